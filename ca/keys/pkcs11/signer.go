@@ -9,7 +9,6 @@ import (
 	"io"
 	"sync"
 
-	"go.step.sm/crypto/kms/apiv1"
 	kms "go.step.sm/crypto/kms/pkcs11"
 
 	"github.com/chancery-project/chancery/ca/keys"
@@ -31,7 +30,7 @@ func (s *signer) Public() crypto.PublicKey { return s.public }
 
 // Sign signs, over a new connection if the one it knew was lost.
 func (s *signer) Sign(random io.Reader, digest []byte, opts crypto.SignerOpts) (sig []byte, err error) {
-	err = s.token.with(func(conn *kms.PKCS11, epoch uint64) error {
+	err = s.token.withKey(s.ref, func(conn *kms.PKCS11, epoch uint64) error {
 		key, err := s.current(conn, epoch)
 		if err != nil {
 			return err
@@ -66,10 +65,8 @@ func (s *signer) find(conn *kms.PKCS11, epoch uint64) error {
 
 // locate looks the key up. Caller holds mu.
 func (s *signer) locate(conn *kms.PKCS11, epoch uint64) error {
-	key, err := conn.CreateSigner(&apiv1.CreateSignerRequest{SigningKey: s.ref})
-	if err != nil && !lost(err) && notFound(err) {
-		return fmt.Errorf("%w: %w", keys.ErrNotFound, err)
-	} else if err != nil {
+	key, err := lookUp(conn, s.ref)
+	if err != nil {
 		return err
 	}
 	if s.public != nil && !trust.SameKey(s.public, key.Public()) {

@@ -35,6 +35,7 @@ const (
 type token struct {
 	config Config
 	closed atomic.Bool
+	gone   sync.Map // references of keys that a new login did not find either
 
 	mu      sync.Mutex // guards all below; held while the token is opened, not while it signs
 	conn    *kms.PKCS11
@@ -166,6 +167,27 @@ func (t *token) with(f func(*kms.PKCS11, uint64) error) error {
 	return f(conn, epoch)
 }
 
+// withKey is with for what needs a key. That it is not there is believed only after a new login, once for each key: with its last session a
+// token forgets the login, and later sessions see no private object, without any error (PKCS#11, C_CloseAllSessions and C_FindObjectsInit).
+func (t *token) withKey(ref string, f func(*kms.PKCS11, uint64) error) error {
+	var used uint64
+	err := t.with(func(conn *kms.PKCS11, epoch uint64) error {
+		used = epoch
+		return f(conn, epoch)
+	})
+	_, gone := t.gone.Load(ref)
+	switch {
+	case gone && err == nil:
+		t.gone.Delete(ref)
+	case !gone && errors.Is(err, keys.ErrNotFound):
+		t.drop(used)
+		if err = t.with(f); errors.Is(err, keys.ErrNotFound) {
+			t.gone.Store(ref, true)
+		}
+	}
+	return err
+}
+
 // Generate implements keys.Store. The token makes the key and never gives it out (CKA_SENSITIVE, not CKA_EXTRACTABLE).
 func (t *token) Generate(_ context.Context, kt ca.KeyType) (string, error) {
 	request := &apiv1.CreateKeyRequest{}
@@ -211,7 +233,7 @@ func (t *token) Open(_ context.Context, ref string) (crypto.Signer, error) {
 		return nil, err
 	}
 	s := &signer{token: t, ref: ref}
-	err := t.with(s.find)
+	err := t.withKey(ref, s.find)
 	if err != nil {
 		return nil, fmt.Errorf("opening key %s in token: %w", ref, err)
 	}
@@ -227,17 +249,25 @@ func (t *token) Delete(_ context.Context, ref string) error {
 	if err := checkRef(ref); err != nil {
 		return err
 	}
-	err := t.with(func(conn *kms.PKCS11, _ uint64) error {
-		err := conn.DeleteKey(ref)
-		if err != nil && notFound(err) {
-			return nil
+	err := t.withKey(ref, func(conn *kms.PKCS11, _ uint64) error {
+		if _, err := lookUp(conn, ref); err != nil { // DeleteKey says nothing of a key that it does not see
+			return err
 		}
-		return err
+		return conn.DeleteKey(ref)
 	})
-	if err != nil {
+	if err != nil && !errors.Is(err, keys.ErrNotFound) {
 		return fmt.Errorf("deleting key %s in token: %w", ref, err)
 	}
 	return nil
+}
+
+// lookUp returns a key as a connection knows it, or keys.ErrNotFound if that sees none.
+func lookUp(conn *kms.PKCS11, ref string) (crypto.Signer, error) {
+	key, err := conn.CreateSigner(&apiv1.CreateSignerRequest{SigningKey: ref})
+	if err != nil && !lost(err) && notFound(err) {
+		return nil, fmt.Errorf("%w: %w", keys.ErrNotFound, err)
+	}
+	return key, err
 }
 
 func notFound(err error) bool {

@@ -134,6 +134,36 @@ func TestSoftHSMSessionLoss(t *testing.T) {
 	keystest.New(t, s, ca.P384) // Generate and Open recover as well
 }
 
+// A session that is not logged in, as each new one is after a loss, fails at nothing: it just sees no private key. That is not taken for a key
+// that is gone, nor for one that is deleted.
+func TestSoftHSMLoggedOut(t *testing.T) {
+	hsm := keystest.SoftHSM(t)
+	s := openToken(t, hsm.URI)
+	ref, _ := keystest.New(t, s, ca.P256)
+	lib, slot := library(t, hsm)
+	logout := func() {
+		session, err := lib.OpenSession(slot, p11.CKF_SERIAL_SESSION)
+		if err == nil {
+			err = lib.Logout(session)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	logout()
+	if _, err := s.Open(t.Context(), ref); err != nil {
+		t.Errorf("opening: %v", err)
+	}
+	logout()
+	if err := s.Delete(t.Context(), ref); err != nil {
+		t.Errorf("deleting: %v", err)
+	}
+	s.Close()
+	if _, err := openToken(t, hsm.URI).Open(t.Context(), ref); !errors.Is(err, keys.ErrNotFound) {
+		t.Errorf("opening the key that was deleted: %v", err)
+	}
+}
+
 // A token that goes away and comes back: errors while it is away, signatures afterwards, all with the same signer.
 func TestSoftHSMRestart(t *testing.T) {
 	hsm := keystest.SoftHSM(t)
@@ -241,8 +271,10 @@ func TestSoftHSMKeyThatIsGone(t *testing.T) {
 	if err := other.Delete(t.Context(), ref); err != nil {
 		t.Fatal(err)
 	}
-	if err := keys.Check(key); !errors.Is(err, keys.ErrNotFound) {
-		t.Errorf("got %v", err)
+	for range 5 {
+		if err := keys.Check(key); !errors.Is(err, keys.ErrNotFound) {
+			t.Errorf("got %v", err)
+		}
 	}
 	if s.logins > 3 {
 		t.Errorf("%d logins", s.logins)

@@ -24,6 +24,13 @@ func started(t *testing.T, more string) (srv *Server, stop func()) {
 // startedOn is started with another state.
 func startedOn(t *testing.T, state, more string) (srv *Server, stop func()) {
 	t.Helper()
+	srv = openedOn(t, state, more)
+	return srv, runUntilReady(t, srv)
+}
+
+// openedOn makes the authorities of a server and opens it. It does nothing in the background yet.
+func openedOn(t *testing.T, state, more string) (srv *Server) {
+	t.Helper()
 	dir := t.TempDir()
 	text := strings.Replace(minimal, "{sqlite: state/state.db}", state, 1) + "listen: 127.0.0.1:0\nmetrics: 127.0.0.1:0\n" + more
 	s, err := parseConfig([]byte(text), filepath.Join(dir, "server.yaml"))
@@ -40,6 +47,12 @@ func startedOn(t *testing.T, state, more string) (srv *Server, stop func()) {
 		t.Fatal(err)
 	}
 	t.Cleanup(srv.Close)
+	return srv
+}
+
+// runUntilReady returns once a server is ready; it runs on until it is stopped.
+func runUntilReady(t *testing.T, srv *Server) (stop func()) {
+	t.Helper()
 	if _, _, err := srv.Listen(); err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +64,7 @@ func startedOn(t *testing.T, state, more string) (srv *Server, stop func()) {
 	case err := <-done:
 		t.Fatal(err)
 	}
-	return srv, func() {
+	return func() {
 		cancel()
 		if err := <-done; err != nil && !errors.Is(err, context.Canceled) {
 			t.Error(err)

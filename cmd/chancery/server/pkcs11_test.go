@@ -16,8 +16,9 @@ import (
 // behind its back.
 func TestSoftHSMServer(t *testing.T) {
 	hsm := keystest.SoftHSM(t)
-	srv, stop := started(t, fmt.Sprintf("keys: {pkcs11: %q}\n", hsm.URI))
-	defer stop()
+	srv := openedOn(t, "{sqlite: state.db}", fmt.Sprintf("keys: {pkcs11: %q}\n", hsm.URI))
+	// Before the server runs, and signs in the background: SoftHSM is a library in this process, which crashes or hangs if a session is
+	// closed while another thread uses it. So the server's own certificate, its CRL and the checks of its keys all meet the loss.
 	lib := p11.New(hsm.Module)
 	lib.Initialize() // it is already
 	slots, err := lib.GetSlotList(true)
@@ -27,6 +28,7 @@ func TestSoftHSMServer(t *testing.T) {
 	if err := lib.CloseAllSessions(slots[0]); err != nil {
 		t.Fatal(err)
 	}
+	defer runUntilReady(t, srv)()
 	for _, w := range srv.authority.Keys() {
 		key, err := w.Open(t.Context())
 		if err == nil {

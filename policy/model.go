@@ -22,6 +22,19 @@ type Target struct {
 	Refs []TargetRef `json:"refs,omitempty"`
 }
 
+// Selects reports whether a workload's labels are those that the target asks for. One with Refs asks for none; Namespace is not looked at.
+func (t *Target) Selects(labels map[string]string) bool {
+	if len(t.Refs) > 0 {
+		return true
+	}
+	for k, v := range t.Labels {
+		if got, ok := labels[k]; !ok || got != v {
+			return false
+		}
+	}
+	return true
+}
+
 // TargetRef names a Service, ServiceEntry, Gateway or GatewayClass.
 type TargetRef struct {
 	Group     string `json:"group,omitempty"`

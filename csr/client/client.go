@@ -70,7 +70,7 @@ type Config struct {
 
 // Policies keeps what servers say of the policies of workloads, which is a csr/client/policies.Table.
 type Policies interface {
-	Begin() // another server is talked to: its generations are its own
+	Leave() // the stream has ended; the generations of the next server are its own
 	Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{})
 	Take([]*chanceryv1.PolicySet)
 	Older() bool // what the server has said last is older than what another one had said

@@ -198,7 +198,7 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 		return false, refusedBy(err)
 	}
 	if p := c.config.Policies; p != nil {
-		p.Begin()
+		defer p.Leave()
 	}
 	updates, ended := receive(ctx, w.stream)
 	patience := firstUpdate

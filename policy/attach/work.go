@@ -151,12 +151,7 @@ func attaches(o *policy.Object, w *policy.Workload, rootNamespace string) bool {
 	case w.Gateway != nil && w.Gateway.Waypoint && o.Ref.Kind != peerKind:
 		return false
 	}
-	for k, v := range t.Labels {
-		if got, ok := w.Labels[k]; !ok || got != v {
-			return false
-		}
-	}
-	return true
+	return t.Selects(w.Labels)
 }
 
 // ignored reports whether an object is for nobody: Istio has no PeerAuthentication that selects workloads of all namespaces.

@@ -22,8 +22,8 @@ const (
 	maxKind     = 63
 
 	// olderGrace is for how long policies that were read less far than others are refused of servers that can read them: an API server that was restored
-	// from a backup, or replaced by another, has lower revisions for good. It runs from the first refusal, by the monotonic clock, and anew after a restart.
-	// While servers cannot read them it does not run: what they have is old, and nothing says that there is nothing newer.
+	// from a backup, or replaced by another, has lower revisions for good. It is added up over those servers, by the monotonic clock, and anew after a restart.
+	// Without a server, or with one that cannot read them, it does not run: nothing says then that there is nothing newer.
 	olderGrace = 10 * time.Minute
 	// olderSettles is how long the server of the moment must have had nothing newer then: one that is a moment behind has it by that time.
 	olderSettles = 30 * time.Second
@@ -159,19 +159,13 @@ func (t *Table) compare(set *policy.Set, said []*chanceryv1.PolicyReading) *olde
 // wait keeps a set that is older until the server says something else, or its time has come; then it returns false. mu is held.
 func (t *Table) wait(s *chanceryv1.PolicySet, why *older) bool {
 	now := time.Now()
-	var from time.Time
-	if t.older != nil {
+	from := now
+	switch {
+	case why.failing:
+		t.stopWaiting()
+		from = time.Time{}
+	case t.older != nil && !t.older.from.IsZero():
 		from = t.older.from
-	}
-	if why.failing {
-		t.since, from = time.Time{}, time.Time{}
-	} else {
-		if t.since.IsZero() {
-			t.since = now
-		}
-		if from.IsZero() {
-			from = now
-		}
 	}
 	t.older = &waits{s, why, from}
 	if end := t.end(); !end.IsZero() && !now.Before(end) {
@@ -189,11 +183,15 @@ func (t *Table) end() time.Time {
 	if t.older == nil || t.older.from.IsZero() {
 		return time.Time{}
 	}
-	end := t.since.Add(olderGrace)
-	if settled := t.older.from.Add(olderSettles); settled.After(end) {
-		return settled
+	return t.older.from.Add(max(olderGrace-t.waited, olderSettles))
+}
+
+// stopWaiting drops the set that waits, if there is one; the time that it has waited counts for the next. mu is held.
+func (t *Table) stopWaiting() {
+	if t.older != nil && !t.older.from.IsZero() {
+		t.waited += time.Since(t.older.from)
 	}
-	return end
+	t.older = nil
 }
 
 // relent takes the set that waits once its time has come, until ctx ends.
@@ -234,8 +232,28 @@ func asOlder(err error) bool {
 }
 
 // alike reports whether the objects of a kind say the same in two sets. What else is in them comes from elsewhere: the mesh, and keys that servers fetch.
-func alike(a, b *policy.Set, kind string) bool {
-	return reflect.DeepEqual(objectsOf(a, kind), objectsOf(b, kind))
+//
+// Where the workload's labels changed between them, only the objects count that select it both times: others come and go by the labels, however far they
+// were read. Modes of mTLS do not say what selects them, so there it is enough that no port stops being STRICT.
+func alike(before, now *policy.Set, kind string) bool {
+	x, y := objectsOf(before, kind, now.Workload.Labels), objectsOf(now, kind, before.Workload.Labels)
+	if !maps.Equal(before.Workload.Labels, now.Workload.Labels) && asStrict(x.peer, y.peer) {
+		y.peer = x.peer
+	}
+	return reflect.DeepEqual(x, y)
+}
+
+// asStrict reports whether each port that was STRICT before is so now.
+func asStrict(before, now policy.PeerModes) bool {
+	for _, ports := range []map[uint16]policy.Mode{before.Ports, now.Ports} {
+		for port := range ports {
+			was, _ := before.At(port)
+			if is, _ := now.At(port); was == policy.Strict && is != policy.Strict {
+				return false
+			}
+		}
+	}
+	return before.Mode != policy.Strict || now.Mode == policy.Strict
 }
 
 // objects are those of a kind in a set, by name.
@@ -245,16 +263,19 @@ type objects struct {
 	peer           policy.PeerModes
 }
 
-func objectsOf(s *policy.Set, kind string) (o objects) {
+// objectsOf returns those that select the other labels as well.
+func objectsOf(s *policy.Set, kind string, other map[string]string) (o objects) {
 	all := !slices.Contains([]string{istio.KindPeer, istio.KindRequest, istio.KindAuthorization}, kind)
 	for _, a := range s.Authorizations {
-		if all || a.Ref.Kind == kind {
+		if (all || a.Ref.Kind == kind) && a.Target.Selects(other) {
 			o.authorizations = append(o.authorizations, a)
 		}
 	}
 	if all || kind == istio.KindRequest {
 		for _, r := range s.Requests {
-			o.requests = append(o.requests, withoutKeys(*r))
+			if r.Target.Selects(other) {
+				o.requests = append(o.requests, withoutKeys(*r))
+			}
 		}
 	}
 	if all || kind == istio.KindPeer {

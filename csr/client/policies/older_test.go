@@ -64,7 +64,7 @@ func TestOlderSetsAreRefused(t *testing.T) {
 	n := p.open("", web, &log)
 	n.hear(t, setFor(web, 5, "a"), at("east", 100))
 	n.hear(t, setFor(web, 6, "a", "deny"), at("east", 105))
-	n.Begin()
+	n.Leave()
 	for range 2 {
 		n.hear(t, setFor(web, 90, "a"), failing("east", 104))
 		eq(t, "after an older word", p.enforced(), "[a deny]")
@@ -212,23 +212,75 @@ func TestOlderGrace(t *testing.T) {
 		n.hear(t, setFor(web, 3, "b"), at("east", 101))
 		eq(t, "its revisions count from then on", p.enforced(), "[b]")
 
-		// A server that fails meanwhile sets the clock back, and so does one that has something newer.
+		// A server that fails meanwhile stops the clock; one that has something newer sets it back.
 		n.hear(t, setFor(web, 4, "c"), at("east", 50))
 		after(olderGrace/2, "[b]")
 		n.hear(t, setFor(web, 4, "c"), failing("east", 50))
+		after(olderGrace, "[b]")
 		n.hear(t, setFor(web, 4, "c"), at("east", 50))
-		after(olderGrace-time.Second, "[b]")
+		after(olderGrace/2-time.Second, "[b]")
 		n.hear(t, setFor(web, 5, "d"), at("east", 102))
 		n.hear(t, setFor(web, 6, "e"), at("east", 50))
 		after(olderGrace-time.Second, "[d]")
 
 		// Another server has until it has settled, and one that says nothing has nothing older.
-		n.Begin()
+		n.Leave()
 		after(olderGrace, "[d]")
 		n.hear(t, setFor(web, 7, "f"), at("east", 101))
 		after(olderSettles-time.Second, "[d]")
 		after(2*time.Second, "[f]")
+
+		// The time with servers that read is added up; that without any, or with one that cannot read, is not, whatever that one has.
+		for _, stale := range []string{"g", "f", "g", "f"} {
+			n.hear(t, setFor(web, 8, "g"), at("east", 20))
+			after(olderGrace/5, "[f]")
+			n.Leave()
+			after(olderGrace, "[f]")
+			n.hear(t, setFor(web, 9, stale), failing("east", 100))
+			after(olderGrace, "[f]")
+			n.Leave()
+		}
+		n.hear(t, setFor(web, 8, "g"), at("east", 20))
+		after(olderGrace/5-time.Second, "[f]")
+		after(2*time.Second, "[g]")
 	})
+}
+
+// TestOlderWithOtherLabels: a pod whose labels change gets their policies from a server that has read less far, too, unless that takes back what does not
+// go by those labels.
+func TestOlderWithOtherLabels(t *testing.T) {
+	isolated := web
+	isolated.Labels = map[string]string{"app": "isolated"}
+	type ports = map[uint16]policy.Mode
+	// The first policy, and a RequestAuthentication, go by the workload's labels.
+	set := func(w policy.Workload, mode policy.Mode, p ports, names ...string) *policy.Set {
+		s := setFor(w, 1, names...)
+		s.Authorizations[0].Target.Labels = w.Labels
+		s.Requests = []*policy.RequestAuthentication{{Ref: policy.Ref{Kind: istio.KindRequest, Namespace: "foo", Name: names[0]}, Target: s.Authorizations[0].Target}}
+		s.Peer = policy.PeerModes{Mode: mode, Ports: p}
+		return s
+	}
+	const taken, refused = "[isolate namespace]", "[app namespace]"
+	open := ports{80: policy.Permissive}
+	for name, c := range map[string]struct {
+		said *policy.Set
+		want string
+	}{
+		"by labels alone":         {set(isolated, policy.Strict, open, "isolate", "namespace"), taken},
+		"a port becomes strict":   {set(isolated, policy.Strict, nil, "isolate", "namespace"), taken},
+		"a policy is missing":     {set(isolated, policy.Strict, open, "isolate"), refused},
+		"a removed one is back":   {set(isolated, policy.Strict, open, "isolate", "namespace", "removed"), refused},
+		"a port takes plain text": {set(isolated, policy.Strict, ports{81: policy.Disable}, "isolate", "namespace"), refused},
+		"all take plain text":     {set(isolated, policy.Permissive, nil, "isolate", "namespace"), refused},
+	} {
+		p := newProxies()
+		n := p.open("", web, nil)
+		n.hear(t, set(web, policy.Strict, open, "app", "namespace"), at("east", 100), of(istio.KindPeer, 100), of(istio.KindRequest, 100))
+		n.SetWorkload(isolated)
+		n.hear(t, c.said, at("east", 99), of(istio.KindPeer, 99), of(istio.KindRequest, 99))
+		eq(t, name, p.enforced(), c.want)
+		eq(t, name+", as older", n.Older(), c.want == refused)
+	}
 }
 
 // TestOlderOverRestarts: how far policies were read is kept with them; a file of an older agent has none.

@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"maps"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -71,7 +72,7 @@ type Table struct {
 	asks     chan struct{} // closed when something else is to be said
 	known    readings      // of the set, and of those before
 	older    *waits        // what came last, if it was refused as older; else nil
-	since    time.Time     // when servers that can read them began to have older ones only; zero: they do not
+	waited   time.Duration // of olderGrace, before older.from
 	waits    chan struct{} // full when older is something else
 	dirty    bool          // the file lacks something
 	wake     chan struct{} // full when Run should look
@@ -167,15 +168,20 @@ func (t *Table) SetWorkload(w policy.Workload) {
 		return
 	}
 	t.workload, t.key = w, keyOf(w)
-	t.ours, t.taken, t.refused, t.older = false, 0, nil, nil
-	t.tell()
+	t.forget()
 }
 
-// Begin says that another server is talked to. Its generations are its own: nothing of it is enforced until it has said something.
-func (t *Table) Begin() {
+// Leave says that the server is talked to no longer. What is enforced stands; the generations of the next server are its own.
+func (t *Table) Leave() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.ours, t.taken, t.refused, t.older = false, 0, nil, nil
+	t.forget()
+}
+
+// forget drops what is known of the server's last word. mu is held.
+func (t *Table) forget() {
+	t.ours, t.taken, t.refused = false, 0, nil
+	t.stopWaiting()
 	t.tell()
 }
 
@@ -254,9 +260,7 @@ func (t *Table) take(s *chanceryv1.PolicySet) {
 	}
 	var anyway *older
 	if err == nil {
-		if why := t.compare(set, s.GetReadings()); why == nil {
-			t.older = nil
-		} else if t.wait(s, why) {
+		if why := t.compare(set, s.GetReadings()); why != nil && t.wait(s, why) {
 			err = why
 		} else {
 			anyway = why
@@ -275,7 +279,12 @@ func (t *Table) take(s *chanceryv1.PolicySet) {
 	}
 	known := t.known.with(said, anyway != nil)
 	t.dirty = t.dirty || news || !maps.Equal(known, t.known)
-	t.set, t.number, t.ours, t.refused, t.known, t.older, t.since = set, number, true, nil, known, nil, time.Time{}
+	t.set, t.number, t.ours, t.refused, t.known = set, number, true, nil, known
+	t.stopWaiting()
+	// A server that cannot read still has what was there before a restore: its word is no sign that there was none.
+	if anyway != nil || !slices.ContainsFunc(s.GetReadings(), (*chanceryv1.PolicyReading).GetFailing) {
+		t.waited = 0
+	}
 	if t.dirty {
 		t.look()
 	}
@@ -284,7 +293,7 @@ func (t *Table) take(s *chanceryv1.PolicySet) {
 // refuse notes why a set is not taken. mu is held.
 func (t *Table) refuse(generation uint64, err error) {
 	if !asOlder(err) {
-		t.older = nil // the server has said something else since
+		t.stopWaiting() // the server has said something else since
 	}
 	if t.refused == nil || t.refused.Why != err.Error() {
 		level := slog.LevelError

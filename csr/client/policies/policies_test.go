@@ -203,12 +203,12 @@ func TestAcknowledgements(t *testing.T) {
 	p.say(State{Taken: 2, Consumers: 2})
 	eq(t, "then", n.asked().GetAcknowledged(), 6)
 
-	n.Begin() // another server, with its own generations
+	n.Leave() // another server, with its own generations
 	eq(t, "at another server", n.asked().GetAcknowledged(), 0)
 	n.say(t, setFor(web, 3, "b"))
 	eq(t, "which says the same", n.asked().GetAcknowledged(), 3)
 	eq(t, "times that something was enforced", p.number, 2)
-	n.Begin()
+	n.Leave()
 	n.say(t, setFor(web, 2, "c"))
 	eq(t, "which says something else", n.asked().GetAcknowledged(), 0)
 	p.say(State{})

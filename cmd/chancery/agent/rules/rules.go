@@ -99,7 +99,7 @@ func (r *Rules) String() string {
 	case s.Said:
 		fmt.Fprintf(&b, "policies of generation %d of the server, mTLS %s\n", s.Set.Generation, s.Set.Peer.Mode)
 	default:
-		fmt.Fprintf(&b, "policies that were kept, mTLS %s; no server has confirmed them yet\n", s.Set.Peer.Mode)
+		fmt.Fprintf(&b, "policies that were kept, mTLS %s; no server confirms them now\n", s.Set.Peer.Mode)
 	}
 	if s.Set != nil {
 		for _, a := range s.Set.Authorizations {

@@ -65,7 +65,7 @@ func (s *signer) find(conn *kms.PKCS11, epoch uint64) error {
 
 // locate looks the key up. Caller holds mu.
 func (s *signer) locate(conn *kms.PKCS11, epoch uint64) error {
-	key, err := lookUp(conn, s.ref)
+	key, err := s.token.lookUp(conn, s.ref)
 	if err != nil {
 		return err
 	}

@@ -36,6 +36,9 @@ type token struct {
 	config Config
 	closed atomic.Bool
 	gone   sync.Map // references of keys that a new login did not find either
+	// objects is held while a key is made, looked up or deleted; signatures do not take it. SoftHSM fails to make a key while another
+	// session searches.
+	objects sync.Mutex
 
 	mu      sync.Mutex // guards all below; held while the token is opened, not while it signs
 	conn    *kms.PKCS11
@@ -205,6 +208,8 @@ func (t *token) Generate(_ context.Context, kt ca.KeyType) (string, error) {
 	rand.Read(id[:])
 	request.Name = fmt.Sprintf("pkcs11:id=%x;object=chancery-%x", id, id[:4])
 	err := t.with(func(conn *kms.PKCS11, _ uint64) error {
+		t.objects.Lock()
+		defer t.objects.Unlock()
 		_, err := conn.CreateKey(request)
 		return err
 	})
@@ -250,9 +255,11 @@ func (t *token) Delete(_ context.Context, ref string) error {
 		return err
 	}
 	err := t.withKey(ref, func(conn *kms.PKCS11, _ uint64) error {
-		if _, err := lookUp(conn, ref); err != nil { // DeleteKey says nothing of a key that it does not see
+		if _, err := t.lookUp(conn, ref); err != nil { // DeleteKey says nothing of a key that it does not see
 			return err
 		}
+		t.objects.Lock()
+		defer t.objects.Unlock()
 		return conn.DeleteKey(ref)
 	})
 	if err != nil && !errors.Is(err, keys.ErrNotFound) {
@@ -262,7 +269,9 @@ func (t *token) Delete(_ context.Context, ref string) error {
 }
 
 // lookUp returns a key as a connection knows it, or keys.ErrNotFound if that sees none.
-func lookUp(conn *kms.PKCS11, ref string) (crypto.Signer, error) {
+func (t *token) lookUp(conn *kms.PKCS11, ref string) (crypto.Signer, error) {
+	t.objects.Lock()
+	defer t.objects.Unlock()
 	key, err := conn.CreateSigner(&apiv1.CreateSignerRequest{SigningKey: ref})
 	if err != nil && !lost(err) && notFound(err) {
 		return nil, fmt.Errorf("%w: %w", keys.ErrNotFound, err)

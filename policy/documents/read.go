@@ -6,8 +6,13 @@ import (
 	"encoding/json/v2"
 	"errors"
 	"fmt"
+	"io"
+	"regexp"
 	"strings"
 
+	goyaml "go.yaml.in/yaml/v2"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/policy/documents/words"
@@ -58,7 +63,8 @@ func (e *Error) Error() string { return fmt.Sprintf("line %d: %v", e.Line, e.Err
 // Unwrap returns what is wrong.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Read returns the documents of a file, those in lists one by one. What is empty is left out. The error is an *Error where a line is known.
+// Read returns the documents of a file, those in lists one by one. What is empty is left out. The file is UTF-8, or UTF-16 with a byte order mark.
+// The error is an *Error where a line is known.
 func Read(data []byte) ([]Document, error) {
 	if len(data) > MaxFile {
 		return nil, fmt.Errorf("it is larger than %d bytes; split it", MaxFile)
@@ -76,6 +82,29 @@ func Read(data []byte) ([]Document, error) {
 	return all, nil
 }
 
+// One returns the only document of a file as JSON, null if it has none. A second one is an error; each error is an *Error.
+func One(data []byte) ([]byte, error) {
+	switch parts := split(data); len(parts) {
+	case 0:
+		return []byte("null"), nil
+	case 1:
+		return parts[0].toJSON()
+	default:
+		return nil, &Error{parts[1].line, errors.New("a second YAML document begins; there should be one only")}
+	}
+}
+
+// plain returns a file as UTF-8 without a byte order mark, with line feeds alone between its lines (YAML 1.2, sections 5.2 and 5.4).
+func plain(data []byte) []byte {
+	if text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data); err == nil { // else the parser says what is wrong
+		data = text
+	}
+	return bytes.ReplaceAll(bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
+}
+
+// marker is a line with which a document begins or ends.
+var marker = regexp.MustCompile(`^(---|\.\.\.)([ \t\n]|$)`)
+
 type part struct {
 	line int
 	text []byte
@@ -92,10 +121,9 @@ func split(data []byte) []part {
 		now = part{}
 	}
 	n := 0
-	for line := range bytes.Lines(data) {
+	for line := range bytes.Lines(plain(data)) {
 		n++
-		text := bytes.TrimRight(line, " \t\r\n")
-		if string(text) == "---" || string(text) == "..." || bytes.HasPrefix(text, []byte("--- ")) {
+		if marker.Match(line) {
 			end()
 			if line = line[3:]; len(bytes.TrimSpace(line)) == 0 {
 				continue
@@ -113,6 +141,19 @@ func split(data []byte) []part {
 	return parts
 }
 
+// toJSON returns all that a part says. The conversion stops where the first document ends, so the parser is asked whether that is the end of the part.
+func (p part) toJSON() ([]byte, error) {
+	text, err := yaml.YAMLToJSONStrict(p.text)
+	if err != nil {
+		return nil, yamlError(p, err)
+	}
+	var skipped any
+	if d := goyaml.NewDecoder(bytes.NewReader(p.text)); d.Decode(&skipped) == nil && !errors.Is(d.Decode(&skipped), io.EOF) {
+		return nil, &Error{p.line, errors.New("more follows the document that begins here; none of its lines should be indented less than the first, and a line --- should stand between documents")}
+	}
+	return text, nil
+}
+
 // head is what each object says of itself.
 type head struct {
 	APIVersion string `json:"apiVersion"`
@@ -125,9 +166,9 @@ type head struct {
 }
 
 func read(p part) ([]Document, error) {
-	text, err := yaml.YAMLToJSONStrict(p.text)
+	text, err := p.toJSON()
 	if err != nil {
-		return nil, yamlError(p, err)
+		return nil, err
 	}
 	if string(text) == "null" {
 		return nil, nil

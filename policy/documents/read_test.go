@@ -4,6 +4,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"golang.org/x/text/encoding/unicode"
 )
 
 // TestRead: each document knows its line, lists are taken apart, and what is empty is left out.
@@ -35,6 +37,40 @@ items:
 	want := "f:4|security.istio.io|AuthorizationPolicy|shop|a\nf:10: items[0]||Pod|ns|p\nf:10: items[1]|apps|Deployment||d\nf:16: items[0]||Pod||q"
 	if strings.Join(got, "\n") != want {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), want)
+	}
+}
+
+// TestNothingIsPassedOver: the YAML parser stops without a word where its first document ends, and what follows may be a DENY. However a file was saved,
+// all of it is read, or it is refused.
+func TestNothingIsPassedOver(t *testing.T) {
+	const two = "# two\n---\nkind: A\n---\nkind: B\n"
+	wide := func(order unicode.Endianness) string {
+		text, err := unicode.UTF16(order, unicode.UseBOM).NewEncoder().String(strings.ReplaceAll(two, "\n", "\r\n"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return text
+	}
+	for name, text := range map[string]string{
+		"UTF-16, as PowerShell writes it": wide(unicode.LittleEndian),
+		"UTF-16, big-endian":              wide(unicode.BigEndian),
+		"a byte order mark":               "\ufeff" + two,
+		"carriage returns alone":          strings.ReplaceAll(two, "\n", "\r"),
+		"a tab after the marker":          strings.ReplaceAll(two, "---", "---\t# next"),
+		"a comment after the end":         "\n\nkind: A\n... # done\nkind: B\n",
+	} {
+		if docs, err := Read([]byte(text)); err != nil || len(docs) != 2 || docs[1].Kind != "B" || docs[1].Line != 5 {
+			t.Errorf("%s: %d documents, %v", name, len(docs), err)
+		}
+	}
+	for name, text := range map[string]string{
+		"JSON objects in a row":        `{"kind": "A"}` + "\n" + `{"kind": "B"}`,
+		"a beginning that is indented": "  kind: A\nspec: {action: DENY}\n",
+		"Unicode's line separators":    "kind: A\u2028---\u2028kind: B\n",
+	} {
+		if docs, err := Read([]byte(text)); err == nil || !strings.Contains(err.Error(), "line 1: more follows") {
+			t.Errorf("%s: %d documents, %v", name, len(docs), err)
+		}
 	}
 }
 
@@ -102,7 +138,7 @@ func FuzzRead(f *testing.F) {
 	f.Add([]byte("--- &a [*a]\n...\n"))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		docs, err := Read(data)
-		lines := strings.Count(string(data), "\n") + 1
+		lines := strings.Count(string(data), "\n") + strings.Count(string(data), "\r") + 1
 		for _, d := range docs {
 			if d.Line < 1 || d.Line > lines {
 				t.Errorf("line %d of %d", d.Line, lines)

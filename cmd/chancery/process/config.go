@@ -8,11 +8,9 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
-	"sigs.k8s.io/yaml"
-
+	"github.com/chancery-project/chancery/policy/documents"
 	"github.com/chancery-project/chancery/policy/documents/words"
 )
 
@@ -42,38 +40,11 @@ func ReadConfig(path string) ([]byte, error) {
 // DecodeConfig reads YAML into a struct with json tags, strictly: a field that is unknown, also by its case alone, or
 // that occurs twice is an error. Errors name the field by its path, such as clusters[0].issuer, and what would be right.
 func DecodeConfig(data []byte, into any) error {
-	if err := oneDocument(data); err != nil {
+	doc, err := documents.One(data)
+	if err != nil {
 		return err
 	}
-	doc, err := yaml.YAMLToJSONStrict(data)
-	if err != nil {
-		line, said := words.YAML(err)
-		if line == 0 {
-			return errors.New(said)
-		}
-		return fmt.Errorf("line %d: %s", line, said)
-	}
 	return words.Decoding(json.Unmarshal(doc, into, json.RejectUnknownMembers(true)))
-}
-
-// oneDocument refuses a file with more than one YAML document: the parser reads the first and passes over the rest.
-func oneDocument(data []byte) error {
-	content, ended := false, false
-	for i, line := range strings.Split(string(data), "\n") {
-		line = strings.TrimRight(line, " \t\r")
-		if line == "---" || line == "..." || strings.HasPrefix(line, "--- ") { // wherever it stands, it ends what was before
-			ended = content
-			line = line[3:]
-		}
-		switch line = strings.TrimSpace(line); {
-		case line == "" || line[0] == '#' || line[0] == '%' && !content:
-		case ended:
-			return fmt.Errorf("line %d: a second YAML document begins; there should be one only", i+1)
-		default:
-			content = true
-		}
-	}
-	return nil
 }
 
 // SetDefault sets a string that is empty.

@@ -54,6 +54,7 @@ func TestDecodeConfigErrorsNameTheField(t *testing.T) {
 		{"uids: [-1]", "uids[0] should be a whole number from 0"},
 		{"title: a\ntitle: b", `line 2: key "title" occurs twice`},
 		{"- a", "it should hold fields, such as title, list"},
+		{"  title: x\nuids: [1]", "line 1: more follows"},
 		{"a: b: c", "mapping values are not allowed"},
 		{"title: x\n---\nbogus: 1", "line 3: a second YAML document begins"},
 		{"---\ntitle: x\n...\n# and\n--- {bogus: 1}", "line 5: a second YAML document begins"},

@@ -4,10 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
@@ -16,11 +14,8 @@ import (
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
-// maxFiles bounds those of one folder, and maxRead what is read in all, in bytes.
-const (
-	maxFiles = 10_000
-	maxRead  = 1 << 30
-)
+// maxRead bounds what is read in all, in bytes.
+const maxRead = 1 << 30
 
 // Kinds says what is taken of files.
 type Kinds int
@@ -32,11 +27,14 @@ const (
 	AllButTests
 )
 
-// Read reads a file, or all files of a folder and those below it whose names end in .yaml, .yml or .json.
+// Read reads a file, or those of a folder that a server would read (documents.Files).
 func (w *World) Read(name string, kinds Kinds) error {
-	files, err := filesOf(name)
+	files, err := documents.Files(name)
 	if err != nil {
-		return err
+		return fmt.Errorf("reading policies: %w", err)
+	}
+	if len(files) == 0 {
+		return fmt.Errorf("%s has no file whose name ends in .yaml, .yml or .json", name)
 	}
 	found := func() int { return len(w.Objects) + len(w.Workloads) + len(w.Tests) + len(w.Wrong) }
 	before, read := found(), len(w.seen)
@@ -49,35 +47,6 @@ func (w *World) Read(name string, kinds Kinds) error {
 		w.Notes = append(w.Notes, name+" has neither policies nor workloads")
 	}
 	return nil
-}
-
-func filesOf(name string) ([]string, error) {
-	info, err := os.Stat(name)
-	if err != nil {
-		return nil, fmt.Errorf("reading policies: %w", err)
-	}
-	if !info.IsDir() {
-		return []string{name}, nil
-	}
-	var files []string
-	err = filepath.WalkDir(name, func(path string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		if ext := filepath.Ext(path); d.Type().IsRegular() && slices.Contains([]string{".yaml", ".yml", ".json"}, ext) {
-			if files = append(files, path); len(files) > maxFiles {
-				return fmt.Errorf("%s has more than %d files", name, maxFiles)
-			}
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, fmt.Errorf("reading policies: %w", err)
-	}
-	if len(files) == 0 {
-		return nil, fmt.Errorf("%s has no file whose name ends in .yaml, .yml or .json", name)
-	}
-	return files, nil
 }
 
 // readFile reads a file that is not too large.

@@ -17,7 +17,7 @@ import (
 // Config says where policies are read, and what counts for all of them.
 type Config struct {
 	// Files lists YAML files with PeerAuthentications, RequestAuthentications and AuthorizationPolicies as Istio has them, and folders of such files
-	// (*.yaml, *.yml, *.json). They are read again when they change. Default none. Who can write them decides who may talk to whom.
+	// (*.yaml, *.yml, *.json, also in folders within). They are read again when they change. Default none. Who can write them decides who may talk to whom.
 	Files []string `json:"files,omitempty"`
 	// DefaultNamespace is the namespace of objects in files that name none. Default: "default".
 	DefaultNamespace string `json:"defaultNamespace,omitempty"`

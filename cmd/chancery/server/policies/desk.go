@@ -83,7 +83,7 @@ func (p *Place) Open(env Env) (*Desk, error) {
 	var sources []string
 	if len(p.config.Files) > 0 {
 		sources = append(sources, sourceFiles)
-		d.files = files.New(files.Config{Paths: p.config.Files, Extensions: []string{".yaml", ".yml", ".json"}, Take: d.takeFile, Gone: d.fileGone, Logger: env.Logger})
+		d.files = files.New(files.Config{Paths: p.config.Files, Take: d.takeFile, Gone: d.fileGone, Logger: env.Logger})
 	}
 	for _, c := range p.clusters {
 		sources = append(sources, sourceOf(c.name))

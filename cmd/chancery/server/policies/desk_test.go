@@ -493,7 +493,7 @@ func TestHalfWritten(t *testing.T) {
 	one, two := authorization("shop", "one", "DENY", "td/a"), authorization("shop", "two", "DENY", "td/a")
 	w := newWorld(t, &Config{}, map[string]string{"a.yaml": one, "b.yaml": two})
 	var step atomic.Int32
-	w.files = files.New(files.Config{Paths: []string{w.dir}, Extensions: []string{".yaml"}, Gone: w.fileGone, Logger: slog.New(slog.DiscardHandler),
+	w.files = files.New(files.Config{Paths: []string{w.dir}, Gone: w.fileGone, Logger: slog.New(slog.DiscardHandler),
 		Take: func(path string, data []byte) error {
 			defer func() { // while the files are read
 				switch {

@@ -15,12 +15,12 @@ import (
 	"log/slog"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/chancery-project/chancery/policy/documents"
 )
 
 const (
@@ -28,15 +28,14 @@ const (
 	// rereadEvery is how often a file is read though nothing about it seems to have changed: some file systems keep time coarsely.
 	rereadEvery = 30 * time.Second
 	maxFile     = 8 << 20
-	maxFiles    = 10_000
-	maxBytes    = 64 << 20 // of all files
+	maxFiles    = documents.MaxFiles // of all paths
+	maxBytes    = 64 << 20           // of all files
 )
 
 // Config says what is followed, and who is told.
 type Config struct {
-	// Paths are files, and folders of which the files with an Extension count, but for hidden ones.
-	Paths      []string
-	Extensions []string
+	// Paths are files, and folders of which the files count that documents.Files lists.
+	Paths []string
 	// Take is told of a file's content. Its error says why it is not taken; what was taken before of this file stands then.
 	Take func(file string, data []byte) error
 	// Gone is told of a file that was taken and is in its folder no more.
@@ -155,7 +154,7 @@ func (w *Watcher) Look() (told bool) {
 func (w *Watcher) list() (found map[string]string, bad map[string]bool) {
 	found, bad = map[string]string{}, map[string]bool{}
 	for _, path := range w.config.Paths {
-		names, err := w.names(path)
+		names, err := documents.Files(path)
 		if err == nil && len(found)+len(names) > maxFiles {
 			err = fmt.Errorf("%s: with its files there are more than %d; put several objects into one file", path, maxFiles)
 		}
@@ -170,32 +169,6 @@ func (w *Watcher) list() (found map[string]string, bad map[string]bool) {
 		}
 	}
 	return found, bad
-}
-
-func (w *Watcher) names(path string) ([]string, error) {
-	info, err := os.Stat(path)
-	if err != nil {
-		return nil, err
-	}
-	if !info.IsDir() {
-		return []string{path}, nil
-	}
-	entries, err := os.ReadDir(path)
-	if err != nil {
-		return nil, err
-	}
-	var names []string
-	for _, e := range entries {
-		name := filepath.Join(path, e.Name())
-		if strings.HasPrefix(e.Name(), ".") || !slices.Contains(w.config.Extensions, filepath.Ext(name)) {
-			continue
-		}
-		if info, err := os.Stat(name); err == nil && info.IsDir() { // a folder within is not looked into
-			continue
-		}
-		names = append(names, name)
-	}
-	return names, nil
 }
 
 // read reads a file if it seems to be another than before, and tells it if it is.

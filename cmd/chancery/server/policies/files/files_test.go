@@ -25,7 +25,7 @@ type place struct {
 func newPlace(t *testing.T) *place {
 	p := &place{t: t, dir: t.TempDir(), file: filepath.Join(t.TempDir(), "one"), have: map[string]string{}}
 	p.w = New(Config{
-		Paths: []string{p.dir, p.file}, Extensions: []string{".yaml"}, Logger: slog.New(slog.DiscardHandler),
+		Paths: []string{p.dir, p.file}, Logger: slog.New(slog.DiscardHandler),
 		Take: func(file string, data []byte) error {
 			if strings.HasPrefix(string(data), "bad") {
 				return fmt.Errorf("%s:1: bad", file)
@@ -94,6 +94,8 @@ func TestFollowsFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.look(true, "", "a.yaml=22", "one=x")
+	p.write("folder.yaml/c.yaml", "within")
+	p.look(true, "", "a.yaml=22", "c.yaml=within", "one=x")
 }
 
 // TestLastGood: what cannot be read, or is not taken, is not gone.

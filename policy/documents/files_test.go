@@ -1,0 +1,37 @@
+package documents
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// TestFiles: folders within count, and links, as a ConfigMap's volume has them; what is hidden does not, and a link that leads back ends.
+func TestFiles(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, name := range []string{"p/a.yaml", "p/notes.txt", "p/.draft.yaml", "p/team/deny.yml", "p/..1/b.json", "p/..1/shop/c.yaml"} {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name, nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for link, to := range map[string]string{"p/..data": "..1", "p/b.json": "..data/b.json", "p/shop": "..data/shop", "p/team/up": "..", "p/lost.yaml": "nothing", "current": "p/..1"} {
+		if err := os.Symlink(to, link); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for path, want := range map[string]string{
+		"p":           "p/a.yaml p/b.json p/lost.yaml p/shop/c.yaml p/team/deny.yml",
+		"current":     "current/b.json current/shop/c.yaml",
+		"p/notes.txt": "p/notes.txt",
+	} {
+		if got, err := Files(path); err != nil || strings.Join(got, " ") != want {
+			t.Errorf("%s: got %v, %v; want %s", path, got, err, want)
+		}
+	}
+	if _, err := Files("q"); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("what is not there: %v", err)
+	}
+}

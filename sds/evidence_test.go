@@ -208,6 +208,8 @@ func TestD1AFullDisk(t *testing.T) {
 	want(t, "roots", trustedCA(roots.next()["ROOTCA"]), string(bundle.PEM()))
 	roots.ack()
 	newcomer := a.sotw("default")
+	// The counter is of attempts: the other two streams bring it to three by themselves.
+	waitStream(a, "the newcomer has asked", func(StreamStatus) bool { return len(a.sent(NameDefault)) == 2 })
 	for end := time.Now().Add(20 * time.Second); a.metric("svids_kept_back_total", "disk") < 3; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("nobody was kept back")

@@ -15,8 +15,9 @@ const MaxFiles = 10_000
 // Files returns the files that a path stands for, in the order of their names: itself, or, of a folder and all below it, those whose names end in .yaml,
 // .yml or .json. Commands and servers both go by it, so that what was checked is what is enforced.
 //
-// Links are followed and hidden names left out, which is how the volume of a ConfigMap has each file once. A folder that cannot be read is an error; a
-// link to nothing is listed by its name, for the reader to complain of.
+// Links are followed and hidden names left out, which is how the volume of a ConfigMap has each file once. A link to nothing that is named as such a
+// file is listed, for the reader to complain of. Whatever else may have held objects is an error, lest they count as taken away: a folder that cannot be
+// read, any other link to nothing, a pipe or device of such a name.
 func Files(path string) ([]string, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -51,14 +52,21 @@ func (l *listing) add(folder string, within []fs.FileInfo) error {
 			continue
 		}
 		name := filepath.Join(folder, e.Name())
+		counts := slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(name))
 		switch info, err := os.Stat(name); {
 		case err != nil && e.IsDir():
 			return err
+		case err != nil && !counts && e.Type() == fs.ModeSymlink:
+			return fmt.Errorf("%s is a link that cannot be followed, perhaps to a folder of policies; mend it or take it away: %w", name, err)
 		case err != nil || info.Mode().IsRegular():
-			if slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(name)) {
+			if counts {
 				l.files = append(l.files, name)
 			}
-		case info.IsDir() && !slices.ContainsFunc(within, func(above fs.FileInfo) bool { return os.SameFile(above, info) }):
+		case !info.IsDir():
+			if counts {
+				return fmt.Errorf("%s should be a regular file", name)
+			}
+		case !slices.ContainsFunc(within, func(above fs.FileInfo) bool { return os.SameFile(above, info) }):
 			if err := l.add(name, append(within, info)); err != nil {
 				return err
 			}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -33,5 +34,22 @@ func TestFiles(t *testing.T) {
 	}
 	if _, err := Files("q"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("what is not there: %v", err)
+	}
+}
+
+// TestFilesPassesOverNothingUnknown: what may have held policies is never left out as if it were taken away.
+func TestFilesPassesOverNothingUnknown(t *testing.T) {
+	for want, create := range map[string]func() error{
+		"team is a link that cannot be followed": func() error { return os.Symlink("unmounted", "team") },
+		"loop is a link that cannot be followed": func() error { return os.Symlink("loop", "loop") },
+		"deny.yaml should be a regular file":     func() error { return syscall.Mkfifo("deny.yaml", 0o600) },
+	} {
+		t.Chdir(t.TempDir())
+		if err := create(); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := Files("."); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, %v; want %s", got, err, want)
+		}
 	}
 }

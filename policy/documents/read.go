@@ -105,6 +105,9 @@ func plain(data []byte) []byte {
 // marker is a line with which a document begins or ends.
 var marker = regexp.MustCompile(`^(---|\.\.\.)([ \t\n]|$)`)
 
+// directive is a line that may stand before a document (YAML 1.2, section 6.8).
+var directive = regexp.MustCompile(`^%(YAML|TAG)[ \t]`)
+
 type part struct {
 	line int
 	text []byte
@@ -129,7 +132,7 @@ func split(data []byte) []part {
 				continue
 			}
 		}
-		if trimmed := bytes.TrimSpace(line); now.line == 0 && (len(trimmed) == 0 || trimmed[0] == '#' || trimmed[0] == '%') {
+		if trimmed := bytes.TrimSpace(line); now.line == 0 && (len(trimmed) == 0 || trimmed[0] == '#' || directive.Match(line)) {
 			continue
 		}
 		if now.line == 0 {

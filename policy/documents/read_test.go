@@ -54,6 +54,7 @@ func TestNothingIsPassedOver(t *testing.T) {
 	for name, text := range map[string]string{
 		"UTF-16, as PowerShell writes it": wide(unicode.LittleEndian),
 		"UTF-16, big-endian":              wide(unicode.BigEndian),
+		"a directive":                     "%YAML 1.1\n---\nkind: A\n---\nkind: B\n",
 		"a byte order mark":               "\ufeff" + two,
 		"carriage returns alone":          strings.ReplaceAll(two, "\n", "\r"),
 		"a tab after the marker":          strings.ReplaceAll(two, "---", "---\t# next"),
@@ -80,6 +81,7 @@ func TestReadSaysWhere(t *testing.T) {
 		"a: 1\n---\nkind: X\nkind: Y\n":    `line 4: key "kind" occurs twice`,
 		"a: 1\n---\n# c\n\nkind: [1\n":     "line 5: it is no YAML: did not find expected",
 		"a: 1\n---\n- b\n":                 "line 3: it should hold fields, such as apiVersion, kind, metadata",
+		"a: 1\n---\n%kind: X\n":            "line 3: it is no YAML",
 		"kind: {a: b}\n":                   "line 1: kind should be text",
 		"kind: List\nitems: [{kind: 3}]\n": "line 1: items[0]: kind should be text",
 	} {

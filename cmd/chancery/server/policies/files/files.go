@@ -8,7 +8,6 @@ package files
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -56,12 +55,13 @@ type Watcher struct {
 
 // file is one that was read.
 type file struct {
-	path  string // of Config.Paths
-	print fingerprint
-	read  time.Time
-	sum   [sha256.Size]byte
-	size  int64
-	taken bool // at least once
+	path    string // of Config.Paths
+	print   fingerprint
+	read    time.Time
+	sum     [sha256.Size]byte
+	size    int64
+	taken   bool  // at least once
+	refused error // what Take said of this content
 }
 
 // fingerprint changes with most changes of a file.
@@ -158,7 +158,10 @@ func (w *Watcher) list() (found map[string]string, bad map[string]bool) {
 		if err == nil && len(found)+len(names) > maxFiles {
 			err = fmt.Errorf("%s: with its files there are more than %d; put several objects into one file", path, maxFiles)
 		}
-		if w.note(path, err); err != nil {
+		if err != nil || !slices.Contains(names, path) { // whether a file is well, reading it shows
+			w.note(path, err)
+		}
+		if err != nil {
 			bad[path] = true
 			continue
 		}
@@ -180,7 +183,7 @@ func (w *Watcher) read(name string, f *file, room int64) (told bool, err error) 
 	print := printOf(info)
 	now := time.Now()
 	if print == f.print && now.Sub(f.read) < rereadEvery {
-		return false, w.standing(name)
+		return false, f.refused
 	}
 	data, err := content(name, min(maxFile, room))
 	if err != nil {
@@ -189,11 +192,11 @@ func (w *Watcher) read(name string, f *file, room int64) (told bool, err error) 
 	sum := sha256.Sum256(data)
 	if !f.read.IsZero() && sum == f.sum {
 		f.print, f.read = print, now
-		return false, w.standing(name)
+		return false, f.refused
 	}
 	f.print, f.read, f.sum, f.size = print, now, sum, int64(len(data))
-	if err := w.config.Take(name, data); err != nil {
-		return false, err
+	if f.refused = w.config.Take(name, data); f.refused != nil {
+		return false, f.refused
 	}
 	f.taken = true
 	return true, nil
@@ -208,7 +211,7 @@ func printOf(info fs.FileInfo) fingerprint {
 }
 
 func content(name string, most int64) ([]byte, error) {
-	f, err := os.Open(name)
+	f, err := os.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a pipe would wait for a writer
 	if err != nil {
 		return nil, err
 	}
@@ -221,16 +224,6 @@ func content(name string, most int64) ([]byte, error) {
 		err = fmt.Errorf("%s: it has more than %d bytes, or all files together more than %d; split it, or leave out what is not needed", name, maxFile, maxBytes)
 	}
 	return data, err
-}
-
-// standing is the trouble that a file is known to have, as it has not changed since.
-func (w *Watcher) standing(name string) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if t := w.trouble[name]; t != nil {
-		return errors.New(t.why)
-	}
-	return nil
 }
 
 // note takes over what is wrong with a path, and logs what is new of that.

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -125,6 +126,35 @@ func TestLastGood(t *testing.T) {
 	if got := p.w.Trouble(time.Hour); len(got) > 0 {
 		t.Errorf("%q", got)
 	}
+}
+
+// TestTroubleLastsAsLongAsItsCause, also of a file that the config names itself, and of one that comes back as it was.
+func TestTroubleLastsAsLongAsItsCause(t *testing.T) {
+	p := newPlace(t)
+	must := func(errs ...error) {
+		t.Helper()
+		if err := errors.Join(errs...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	volume, linked := t.TempDir(), filepath.Join(t.TempDir(), "b")
+	must(os.Symlink(volume, filepath.Join(p.dir, "team")), os.Symlink(linked, filepath.Join(p.dir, "b.yaml")))
+	p.write("team/a.yaml", "1")
+	p.write("b.yaml", "2")
+	p.write(p.file, "x")
+	all := []string{"a.yaml=1", "b.yaml=2", "one=x"}
+	p.look(true, "", all...)
+	for target, trouble := range map[string]string{volume: "team is a link", linked: "b.yaml: no such file", p.file: "one: no such file"} {
+		must(os.Rename(target, target+"-away"))
+		p.look(false, trouble, all...)
+		must(os.Rename(target+"-away", target))
+		p.look(false, "", all...)
+	}
+	p.write(p.file, "bad")
+	p.look(false, "one:1: bad", all...)
+	p.look(false, "one:1: bad", all...)
+	must(os.Remove(p.file), syscall.Mkfifo(p.file, 0o600))
+	p.look(false, "should be a regular file", all...)
 }
 
 // TestSwappedFolders: as a ConfigMap's volume is changed, by a symlink that points elsewhere; sizes and times may stay.

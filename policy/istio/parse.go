@@ -61,7 +61,7 @@ func (o Options) ParseYAML(data []byte, source string) (objects []policy.Object,
 	first := map[policy.Ref]string{}
 	for _, d := range docs {
 		at := d.At(source)
-		if d.Group() != Group && d.Kind != "" && (d.APIVersion != "" || !isKind(d.Kind)) {
+		if d.Kind != "" && !Known(d) {
 			others = append(others, fmt.Sprintf("%s: %s %s is no policy; it is passed over", at, d.Kind, d.Name))
 			continue
 		}
@@ -76,6 +76,10 @@ func (o Options) ParseYAML(data []byte, source string) (objects []policy.Object,
 	}
 	return objects, others, nil
 }
+
+// Known reports whether a document is meant as one of Istio's policies. Its group or its kind is enough, so that a slip in the other is an error
+// and no DENY is passed over for it.
+func Known(d documents.Document) bool { return d.Group() == Group || isKind(d.Kind) }
 
 func isKind(kind string) bool {
 	return kind == KindAuthorization || kind == KindPeer || kind == KindRequest

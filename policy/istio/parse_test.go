@@ -523,7 +523,7 @@ kind: AuthorizationPolicy
 metadata: {name: F, namespace: a.b, names: x}
 `
 	objects, others, err := Options{DefaultNamespace: "here"}.ParseYAML([]byte(file), "f.yaml")
-	if err != nil || len(others) != 2 || !strings.HasPrefix(others[0], "f.yaml:2: Service web") || !strings.HasPrefix(others[1], "f.yaml:28: AuthorizationPolicy e") {
+	if err != nil || len(others) != 1 || !strings.HasPrefix(others[0], "f.yaml:2: Service web") {
 		t.Fatalf("%v, %v", others, err)
 	}
 	var got []string
@@ -540,6 +540,7 @@ metadata: {name: F, namespace: a.b, names: x}
 		`f.yaml:10: items[1] PeerAuthentication istio-system/b in "" metadata.name`,
 		`f.yaml:20 AuthorisationPolicy here/c in "here" kind`,
 		`f.yaml:24 AuthorizationPolicy here/d in "here" apiVersion`,
+		`f.yaml:28 AuthorizationPolicy here/e in "here" apiVersion`,
 		`f.yaml:32 AuthorizationPolicy a.b/F in "a.b" apiVersion metadata.names metadata.name metadata.namespace`,
 	}
 	if !reflect.DeepEqual(got, want) {

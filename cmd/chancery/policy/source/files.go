@@ -93,9 +93,6 @@ func (w *World) read(file string, kinds Kinds) error {
 	return nil
 }
 
-// Group is the API group of Istio's policies.
-const Group = "security.istio.io"
-
 func (w *World) document(d documents.Document, file string, kinds Kinds) {
 	wrong := func(err error) { w.Wrong = append(w.Wrong, Wrong{d.At(file), about(d) + err.Error()}) }
 	switch {
@@ -110,7 +107,7 @@ func (w *World) document(d documents.Document, file string, kinds Kinds) {
 		}
 		w.Tests = append(w.Tests, t)
 	case kinds == OnlyTests:
-	case d.Group() == Group || d.Kind == istio.KindAuthorization || d.Kind == istio.KindPeer || d.Kind == istio.KindRequest:
+	case istio.Known(d):
 		w.policy(istio.Options{RootNamespace: w.Mesh.RootNamespace}.ParseJSON(d.JSON, d.At(file)))
 	case workloads.Known(d):
 		one, err := workloads.Read(d, file, "default")

@@ -94,7 +94,7 @@ func (w *World) Empty(names []string) error {
 		other = fmt.Sprintf(", the first of them %s", w.Passed[0])
 	}
 	return fmt.Errorf("there is no policy in %s: read were %s with %s, %s and %s%s. A policy is a %s, %s or %s of %s; --allow-empty takes files without any", firstOf(names),
-		many(len(w.seen), "file"), many(len(w.Workloads), "workload"), many(len(w.Tests), "test"), many(len(w.Passed), "other object"), other, istio.KindPeer, istio.KindRequest, istio.KindAuthorization, Group)
+		many(len(w.seen), "file"), many(len(w.Workloads), "workload"), many(len(w.Tests), "test"), many(len(w.Passed), "other object"), other, istio.KindPeer, istio.KindRequest, istio.KindAuthorization, istio.Group)
 }
 
 // maxNamed bounds the files that an error names.

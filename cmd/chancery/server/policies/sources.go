@@ -80,7 +80,7 @@ func (d *Desk) takeFile(path string, data []byte) error {
 	}
 	var all []intake.Read
 	for _, doc := range docs {
-		if ours := []string{"", istio.KindAuthorization, istio.KindPeer, istio.KindRequest}; doc.Group() != istio.Group && !slices.Contains(ours, doc.Kind) {
+		if doc.Kind != "" && !istio.Known(doc) {
 			continue // such as a Deployment in the same file
 		}
 		r := intake.Read{Object: d.parse.ParseJSON(doc.JSON, doc.At(path)), JSON: doc.JSON}

@@ -229,16 +229,13 @@ func (h *Hub) counts() (agents, acknowledged int) {
 func (h *Hub) Wait(ctx context.Context) (agents, acknowledged int) {
 	ticker := time.NewTicker(20 * time.Millisecond)
 	defer ticker.Stop()
-	for {
-		if agents, acknowledged = h.Counts(); agents == acknowledged || h.answered() {
-			return agents, acknowledged
-		}
+	for ctx.Err() == nil && !h.answered() {
 		select {
 		case <-ctx.Done():
-			return agents, acknowledged
 		case <-ticker.C:
 		}
 	}
+	return h.Counts() // only now, lest the last answers are missing
 }
 
 // answered reports whether each agent has acknowledged the last content or refused it.

@@ -46,7 +46,7 @@ func waitState(t *testing.T, table *consumers.Table, what string, newest uint64,
 	}
 }
 
-// waitStream waits until some stream is as a test wants it, and what came of that has been noted.
+// waitStream waits until some stream is as a test wants it. The table of consumers hears of that a moment later.
 func waitStream(a *agent, what string, is func(StreamStatus) bool) {
 	a.t.Helper()
 	for end := time.Now().Add(20 * time.Second); !slices.ContainsFunc(a.server.Streams(), is); time.Sleep(time.Millisecond) {

@@ -223,10 +223,9 @@ func TestD1AContextThatAMigrationNarrows(t *testing.T) {
 	waitStream(a, "the roots of both", func(st StreamStatus) bool {
 		return len(st.Resources) == 3 && !slices.ContainsFunc(st.Resources, func(r ResourceStatus) bool { return r.Acked.Generation < 2 })
 	})
-	s := table.State(2)
-	if s.Generation != 1 || len(s.Lagging) != 1 || !strings.Contains(s.Lagging[0].Why, "newest roots in spiffe://old.test") {
-		t.Errorf("with one context of the old domain alone it is %+v", s)
-	}
+	waitState(t, table, "behind with the one context of the old domain alone", 2, func(s consumers.State) bool {
+		return s.Generation == 1 && len(s.Lagging) == 1 && strings.Contains(s.Lagging[0].Why, "newest roots in spiffe://old.test")
+	})
 	c.ack("default", "ROOTCA") // asks for these alone
 	c.next()
 	waitState(t, table, "without that", 2, func(s consumers.State) bool { return s.Generation == 2 && len(s.Lagging) == 0 })

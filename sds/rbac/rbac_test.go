@@ -380,15 +380,16 @@ func TestRejections(t *testing.T) {
 	if r := s.Rejections[0]; r.Resource != "chancery.http.deny" || !strings.HasPrefix(r.Consumer, "proxy-1 pid ") || len(r.Why) != maxWhy || s.Taken != n {
 		t.Errorf("it is %+v", s)
 	}
-	if !strings.Contains(w.log.String(), "proxy rejected policies") {
-		t.Errorf("the log has %s", w.log)
-	}
 	c.nack("again") // the answer to a response that was answered
 	third := w.enforce(setOf(3, "DENY third"))
 	eq(t, "what comes next", denies(t, c.next()["chancery.http.deny"]), "ns[foo]-policy[p0]-rule[0]")
 	c.ack()
 	s = w.until("it is taken", func(s State) bool { return s.Taken == third })
 	eq(t, "rejections", len(s.Rejections), 0)
+	// Only now: a rejection is logged after the state has it, and before the next answer is read.
+	if !strings.Contains(w.log.String(), "proxy rejected policies") {
+		t.Errorf("the log has %s", w.log)
+	}
 }
 
 // Who is refused learns no reason, and requests are bounded.

@@ -151,7 +151,7 @@ func TestFaultOfWhoDroveBefore(t *testing.T) {
 		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime, fails: errors.New("the parent is down")}
 		r, stop := run(t, c)
 		defer stop()
-		time.Sleep(10 * time.Second)
+		synctest.Sleep(10 * time.Second) // the lease is renewed at this very instant
 		if r.Err() == nil {
 			t.Fatal("the parent's fault is not told")
 		}

@@ -38,6 +38,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/csr/client/source"
 	"github.com/chancery-project/chancery/csr/kube"
+	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -432,10 +433,8 @@ func TestRefusalOfTheWholeCallSaysWhenToTryAgain(t *testing.T) {
 
 func TestServerThatIsNotThere(t *testing.T) {
 	w := newWorld(t)
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	cfg := w.config()
-	cfg.Servers = []string{l.Addr().String()}
-	l.Close()
+	cfg.Servers = []string{process.FreeAddr(t)}
 	_, err := issue(t, client.New(cfg))
 	if _, refused := errors.AsType[*client.Refused](err); err == nil || refused || !strings.Contains(err.Error(), "connection refused") {
 		t.Errorf("got %v", err)

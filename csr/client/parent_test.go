@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/parent/renewal"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/csr/client/source"
+	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -88,9 +89,7 @@ func TestParentContract(t *testing.T) {
 	bearer := token("parent", time.Hour)
 	parenttest.Run(t, parenttest.Config{Secrets: []string{bearer}, Start: func(t *testing.T, p *parenttest.Peer) renewal.Parent {
 		a := &above{t: t, peer: p, token: bearer}
-		l := must(net.Listen("tcp", "127.0.0.1:0"))
-		addr := l.Addr().String()
-		l.Close()
+		addr := process.FreeAddr(t)
 		g := a.serve(addr)
 		p.Switch(func() { g.Stop() }, func() { g = a.serve(addr) })
 		roots := filepath.Join(t.TempDir(), "roots.pem")

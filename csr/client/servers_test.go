@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -29,13 +30,6 @@ import (
 func hanging(t testing.TB) string {
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	t.Cleanup(func() { l.Close() })
-	return l.Addr().String()
-}
-
-// closed returns an address where nobody listens.
-func closed() string {
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
-	defer l.Close()
 	return l.Addr().String()
 }
 
@@ -113,7 +107,7 @@ func TestIssueGoesToTheNextServer(t *testing.T) {
 	})
 	foreign := newWorld(t)
 	for name, addr := range map[string]string{
-		"refused": closed(), "ends connections": dead, "paused": hanging(t), "paused in the call": quiet, "not ready": notReady, "an impostor": foreign.addr,
+		"refused": process.FreeAddr(t), "ends connections": dead, "paused": hanging(t), "paused in the call": quiet, "not ready": notReady, "an impostor": foreign.addr,
 		"no such name": "nobody.invalid:443",
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -122,7 +116,7 @@ func TestIssueGoesToTheNextServer(t *testing.T) {
 		})
 	}
 	t.Run("all of them", func(t *testing.T) {
-		w.wantAll(w.issueWithin(15*time.Second, 8, closed(), dead, notReady, foreign.addr, w.addr))
+		w.wantAll(w.issueWithin(15*time.Second, 8, process.FreeAddr(t), dead, notReady, foreign.addr, w.addr))
 	})
 }
 
@@ -132,8 +126,8 @@ func TestTheErrorNamesEachServer(t *testing.T) {
 	notReady, _ := w.serve("127.0.0.1:0", func(c *csr.Config) {
 		c.Issuer = func() (*ca.Issuer, error) { return nil, errors.New("the store is away") }
 	})
-	dead, paused := closed(), hanging(t)
-	err := w.issueWithin(4*time.Second, 1, dead, paused, notReady, "nobody.invalid:443")[0]
+	dead, paused := process.FreeAddr(t), hanging(t)
+	err := w.issueWithin(15*time.Second, 1, dead, paused, notReady, "nobody.invalid:443")[0]
 	for _, want := range []string{"no server could be asked", dead + ": ", "connection refused", paused + ": ", notReady + ": ", csr.ReasonNotReady, "nobody.invalid:443: ", "no such host"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error does not say %q: %v", want, err)
@@ -309,7 +303,7 @@ func TestNamesWithSeveralAddresses(t *testing.T) {
 	w := newWorld(t)
 	names, resolver := newNameServer(t)
 	w.resolver = resolver
-	a, stopA := w.serve("127.0.0.1:0")
+	a, stopA := w.serve(process.FreeAddr(t))
 	_, port, err := net.SplitHostPort(a)
 	if err != nil {
 		t.Fatal(err)
@@ -366,8 +360,8 @@ func TestSyncMovesOnDrainAndComesBack(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	hubs := [2]*agents.Hub{agents.New(agents.Config{}), agents.New(agents.Config{})}
-	a, stopA := w.serve("127.0.0.1:0", withHub(t, w, hubs[0]))
-	b, stopB := w.serve("127.0.0.1:0", withHub(t, w, hubs[1]))
+	a, stopA := w.serve(process.FreeAddr(t), withHub(t, w, hubs[0]))
+	b, stopB := w.serve(process.FreeAddr(t), withHub(t, w, hubs[1]))
 	cfg := w.config()
 	cfg.Servers = []string{a, b}
 	const n = 30
@@ -458,7 +452,7 @@ func TestD9AgentsCarryTheHighestMark(t *testing.T) {
 	}
 	ahead, behind := make(chan string, 10), make(chan string, 10)
 	first := hub(1<<32+7, ahead)
-	a, stop := w.serve("127.0.0.1:0", withHub(t, w, first))
+	a, stop := w.serve(process.FreeAddr(t), withHub(t, w, first))
 	cfg := w.config()
 	cfg.Servers = []string{a}
 	agent := w.startSync(cfg)

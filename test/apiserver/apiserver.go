@@ -19,7 +19,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -77,25 +76,17 @@ func Start(t testing.TB, auditPolicy string) *Server {
 	return s
 }
 
-// Launch is Start without a test. It tries again with other ports, since neither program can be given port 0 and a picked one
-// may be taken.
-func Launch(c Config) (s *Server, err error) {
-	dir := c.Dir
-	for try := range 3 {
-		c.Dir = filepath.Join(dir, fmt.Sprint(try))
-		if err := os.MkdirAll(c.Dir, 0o700); err != nil {
-			return nil, err
-		}
-		s = &Server{Issuer: Issuer}
-		if err = s.start(c); err == nil {
-			return s, nil
-		}
-		s.Stop()
-		if !strings.Contains(err.Error(), "address already in use") {
-			break
-		}
+// Launch is Start without a test.
+func Launch(c Config) (*Server, error) {
+	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
+		return nil, err
 	}
-	return nil, err
+	s := &Server{Issuer: Issuer}
+	if err := s.start(c); err != nil {
+		s.Stop()
+		return nil, err
+	}
+	return s, nil
 }
 
 func (s *Server) start(c Config) error {
@@ -232,19 +223,12 @@ func (s *Server) Etcd() *process.Process { return s.etcd }
 // RestartAPIServer starts a killed API server again, with what it has in etcd, and waits until it is ready.
 func (s *Server) RestartAPIServer(t testing.TB) {
 	t.Helper()
-	for try := 0; ; try++ {
-		var err error
-		if s.apiserver, err = process.Launch(s.config); err != nil {
-			t.Fatal(err)
-		}
-		err = s.apiserver.Await(60*time.Second, "is ready again", s.ready)
-		if err == nil {
-			return
-		}
-		// A connection of somebody else may have got the port in between.
-		if try == 5 || !strings.Contains(err.Error(), "address already in use") {
-			t.Fatal(err)
-		}
+	var err error
+	if s.apiserver, err = process.Launch(s.config); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.apiserver.Await(60*time.Second, "is ready again", s.ready); err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -28,6 +28,8 @@ import (
 	istio "istio.io/api/security/v1alpha1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	"sigs.k8s.io/yaml"
+
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // trustDomain is that of all servers here; audience that of all good tokens.
@@ -123,7 +125,7 @@ func writeServer(t testing.TB, cfg serverYAML) *Server {
 	t.Helper()
 	s := &Server{Dir: SocketDir(t), yaml: cfg} // a short name: the admin socket lies beside the state
 	s.Config, s.Roots = filepath.Join(s.Dir, "server.yaml"), filepath.Join(s.Dir, "roots.pem")
-	s.yaml.TrustDomain, s.yaml.Listen, s.yaml.Metrics, s.yaml.AddrFile = trustDomain, "127.0.0.1:0", "127.0.0.1:0", "addrs"
+	s.yaml.TrustDomain, s.yaml.Listen, s.yaml.Metrics, s.yaml.AddrFile = trustDomain, process.FreeAddr(t), "127.0.0.1:0", "addrs"
 	s.yaml.AuditLog = "audit.jsonl"
 	if s.yaml.State == nil {
 		s.yaml.State = map[string]any{"sqlite": "state.db"}
@@ -154,27 +156,19 @@ func (s *Server) writeConfig(t testing.TB) {
 func (s *Server) Start(t testing.TB) {
 	t.Helper()
 	addrFile := filepath.Join(s.Dir, s.yaml.AddrFile)
-	for try := 0; ; try++ {
-		os.Remove(addrFile)
-		s.Process = StartProcess(t, ProcessConfig{
-			Name: "server", Path: ChanceryBinary(t), Args: []string{"server", "-c", s.Config}, Dir: s.Dir, Log: filepath.Join(s.Dir, "server.log"),
-		})
-		var addrs map[string]string
-		err := s.Await(30*time.Second, "listens", func() (err error) {
-			addrs, err = readAddrs(addrFile)
-			return err
-		})
-		if err == nil {
-			s.Listen, s.Metrics = addrs["listen"], addrs["metrics"]
-			s.yaml.Listen = s.Listen
-			s.writeConfig(t)
-			return
-		}
-		// A connection of somebody else may have got the port in between; a supervisor would try again, too.
-		if try == 20 || !strings.Contains(err.Error(), "address already in use") {
-			t.Fatal(err)
-		}
+	os.Remove(addrFile)
+	s.Process = StartProcess(t, ProcessConfig{
+		Name: "server", Path: ChanceryBinary(t), Args: []string{"server", "-c", s.Config}, Dir: s.Dir, Log: filepath.Join(s.Dir, "server.log"),
+	})
+	var addrs map[string]string
+	err := s.Await(30*time.Second, "listens", func() (err error) {
+		addrs, err = readAddrs(addrFile)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
+	s.Listen, s.Metrics = addrs["listen"], addrs["metrics"]
 }
 
 // WaitReady waits until /readyz says so.

@@ -51,17 +51,16 @@ func startSPIRE(t testing.TB, web *certFiles, webRoots string) *spire {
 	if web != nil {
 		profile = fmt.Sprintf(`profile "https_web" { serving_cert_file { cert_file_path = %q, key_file_path = %q, file_sync_interval = "1h" } }`, web.Cert, web.Key)
 	}
-	for try := 0; ; try++ {
-		port, err := freePort()
-		if err != nil {
-			t.Fatal(err)
-		}
-		api, err := freePort()
-		if err != nil {
-			t.Fatal(err)
-		}
-		s.endpoint = fmt.Sprintf("127.0.0.1:%d", port)
-		writeFile(t, filepath.Join(s.dir, "server.conf"), fmt.Sprintf(`
+	port, err := freePort()
+	if err != nil {
+		t.Fatal(err)
+	}
+	api, err := freePort()
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.endpoint = fmt.Sprintf("127.0.0.1:%d", port)
+	writeFile(t, filepath.Join(s.dir, "server.conf"), fmt.Sprintf(`
 server {
   bind_address = "127.0.0.1"
   bind_port = "%d"
@@ -85,20 +84,17 @@ plugins {
   NodeAttestor "join_token" { plugin_data {} }
 }
 `, api, s.socket(), spireDomain, s.dir, port, profile, s.dir, s.dir), 0o600)
-		s.Process = StartProcess(t, ProcessConfig{
-			Name: "spire-server", Path: path, Args: []string{"run", "-config", filepath.Join(s.dir, "server.conf")}, Dir: s.dir, Env: []string{"SSL_CERT_FILE=" + webRoots},
-		})
-		err = s.Await(30*time.Second, "is healthy", func() error {
-			_, err := s.try("healthcheck")
-			return err
-		})
-		if err == nil {
-			return s
-		}
-		if try == 20 || !strings.Contains(s.Log(), "address already in use") {
-			t.Fatal(err)
-		}
+	s.Process = StartProcess(t, ProcessConfig{
+		Name: "spire-server", Path: path, Args: []string{"run", "-config", filepath.Join(s.dir, "server.conf")}, Dir: s.dir, Env: []string{"SSL_CERT_FILE=" + webRoots},
+	})
+	err = s.Await(30*time.Second, "is healthy", func() error {
+		_, err := s.try("healthcheck")
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
+	return s
 }
 
 func (s *spire) socket() string { return filepath.Join(s.dir, "api.sock") }

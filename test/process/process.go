@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -243,13 +242,32 @@ func HTTPGet(client *http.Client, url string) ([]byte, error) {
 	return body, nil
 }
 
-// FreePort asks the system for a port on loopback, for programs that cannot take port 0 and say what they got. Another process
-// may take it in between: who uses it must be ready to try again.
+// FreePort asks the system for a port on loopback, for programs that cannot take port 0 and say what they got, or that come back
+// under their old address. A socket stays bound to it, without listening, until this process ends: Linux then picks the port for
+// nobody else, refuses connections to it, and lets a server listen there that sets SO_REUSEADDR, as servers do.
 func FreePort() (int, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return 0, fmt.Errorf("looking for a free port: %w", err)
 	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port, nil
+	binding := errors.Join(
+		syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1),
+		syscall.Bind(fd, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}}),
+	)
+	addr, err := syscall.Getsockname(fd)
+	if err := errors.Join(binding, err); err != nil {
+		syscall.Close(fd)
+		return 0, fmt.Errorf("looking for a free port: %w", err)
+	}
+	return addr.(*syscall.SockaddrInet4).Port, nil
+}
+
+// FreeAddr is 127.0.0.1 with a FreePort.
+func FreeAddr(t testing.TB) string {
+	t.Helper()
+	port, err := FreePort()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return fmt.Sprint("127.0.0.1:", port)
 }

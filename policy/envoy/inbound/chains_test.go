@@ -16,6 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy/inbound"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // getOnly lets GET pass. Where only connections are seen it lets nothing pass, so that a test sees which kind of chain took a connection.
@@ -102,7 +103,7 @@ func (w *world) listener(t *testing.T, set *policy.Set, o inbound.Options) *list
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.Address = netip.AddrPortFrom(loopback, w.port(t))
+	o.Address = netip.MustParseAddrPort(process.FreeAddr(t))
 	l, _, err := inbound.Listener(e, o)
 	if err != nil {
 		t.Fatal(err)

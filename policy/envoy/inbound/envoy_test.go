@@ -42,12 +42,11 @@ type world struct {
 	http   string // addresses of the workload
 	tcp    string
 	bundle []byte
-	ports  map[int]bool // of listeners
 }
 
 func newWorld(t *testing.T) *world {
 	t.Helper()
-	w := &world{dir: t.TempDir(), roots: x509.NewCertPool(), ports: map[int]bool{}}
+	w := &world{dir: t.TempDir(), roots: x509.NewCertPool()}
 	w.caKey = newKey(t)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "root"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
@@ -279,21 +278,6 @@ func (w *world) start(t *testing.T, listeners []*listenerv3.Listener, clusters .
 		}
 		return nil
 	})
-}
-
-// port returns a free one that no other listener of this Envoy has.
-func (w *world) port(t *testing.T) uint16 {
-	t.Helper()
-	for {
-		p, err := process.FreePort()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !w.ports[p] {
-			w.ports[p] = true
-			return uint16(p)
-		}
-	}
 }
 
 var loopback = netip.MustParseAddr("127.0.0.1")

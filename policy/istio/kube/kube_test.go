@@ -252,6 +252,7 @@ func (b *bench) change(kind, name string, change func(o *unstructured.Unstructur
 
 // TestFollow: a real API server's policies are read from the time its definitions are there, with each change, and kept while it is away.
 func TestFollow(t *testing.T) {
+	t.Parallel()
 	b := open(t, apiserver.Start(t, ""))
 	b.follow(b.rest)
 	b.wait("the cluster is known to have no such definitions", func() bool { return b.reader.Whole() && len(b.reader.Absent()) == 3 })

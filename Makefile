@@ -19,7 +19,7 @@ run: build ## start everything embedded; ARGS="--svid-ttl 20s" shows rotation
 build:
 	$(GO) build -trimpath -o bin/chancery ./cmd/chancery
 
-check: ## what runs before each commit: seconds, no test tools
+check: ## what runs before each commit: no test tools
 	test -z "$$(gofmt -l .)" || { gofmt -l .; exit 1; }
 	$(GO) vet ./...
 	$(GO) test -short ./...

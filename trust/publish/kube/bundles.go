@@ -29,6 +29,7 @@ type bundles struct {
 
 	mu       sync.Mutex        // guards the rest
 	found    map[string]*found // by version
+	told     map[string]int    // how often the watch has set found, by version
 	watches  []*follow.Watch
 	err      error
 	contests map[string]*contest // by version
@@ -46,7 +47,7 @@ type found struct {
 
 func newBundles(p *Publisher) *bundles {
 	return &bundles{
-		p: p, found: map[string]*found{}, contests: map[string]*contest{publish.Live: {}, publish.Canary: {}}, wake: make(chan struct{}, 1),
+		p: p, found: map[string]*found{}, told: map[string]int{}, contests: map[string]*contest{publish.Live: {}, publish.Canary: {}}, wake: make(chan struct{}, 1),
 		err: fmt.Errorf("%s: %w", trustBundles, follow.ErrNotListed),
 	}
 }
@@ -136,6 +137,7 @@ func (b *bundles) watch(version string) *follow.Watch {
 	set := func(f *found) {
 		b.mu.Lock()
 		b.found[version] = f
+		b.told[version]++
 		b.mu.Unlock()
 		b.tell()
 	}
@@ -241,6 +243,9 @@ func (b *bundles) write(ctx context.Context, version, roots string, is found, an
 		APIVersion: b.version(), Kind: "ClusterTrustBundle", Spec: &bundleSpec{b.p.config.Signer, roots},
 		Metadata: metadata{Name: name, Labels: map[string]string{publish.VersionLabel: version}, Annotations: annotations},
 	}
+	b.mu.Lock()
+	told := b.told[version]
+	b.mu.Unlock()
 	if err := b.p.apply(ctx, b.client, trustBundles, o, force); err != nil {
 		return fmt.Errorf("writing ClusterTrustBundle %s: %w", name, b.hint(err))
 	}
@@ -250,6 +255,9 @@ func (b *bundles) write(ctx context.Context, version, roots string, is found, an
 	b.p.config.Logger.Info("roots published", "cluster_trust_bundle", name)
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if b.told[version] != told { // perhaps of a change after ours, which it will not tell again
+		return nil
+	}
 	f := &found{Object: publish.Object{Roots: roots}, label: version, ours: true}
 	f.Since, _ = time.Parse(time.RFC3339, annotations[publish.SinceAnnotation])
 	b.found[version] = f

@@ -54,6 +54,7 @@ type object struct {
 	data    map[string]string // our keys, as it has them; nil: there is none
 	ours    bool
 	other   string // manager of one of the keys, if that is not us
+	told    int    // how often the watch has set these three
 	contest contest
 	err     error
 	tries   int
@@ -220,6 +221,7 @@ func (m *configMaps) read(x runtime.Object) {
 	}
 	o.ours, o.other = owners(c.ManagedFields, m.p.config.Manager, paths...)
 	o.other = strings.Clone(o.other)
+	o.told++
 	m.share(o)
 	m.push(at, o)
 }
@@ -260,6 +262,7 @@ func (m *configMaps) lost(at place) {
 	case o == nil:
 	case m.namespaces[at.namespace]:
 		o.data, o.ours, o.other = nil, false, ""
+		o.told++
 		m.push(at, o)
 	default:
 		delete(m.objects, at)
@@ -366,7 +369,7 @@ func (m *configMaps) settle(ctx context.Context, at place, o *object) (again boo
 		m.mu.Unlock()
 		return false
 	}
-	other := o.other
+	other, told := o.other, o.told
 	force, err := o.contest.force(o.ours, other, m.p.config.Force, now)
 	m.mu.Unlock()
 	if err == nil {
@@ -384,7 +387,10 @@ func (m *configMaps) settle(ctx context.Context, at place, o *object) (again boo
 		if force {
 			m.p.config.Logger.Warn("what was changed in a ConfigMap has been put back", "config_map", at.String(), "by", other)
 		}
-		o.data, o.ours, o.other, o.err, o.tries, o.contest.held = data, true, "", nil, 0, ""
+		if o.told == told { // else the watch may have told of a change after ours, which it will not tell again
+			o.data, o.ours, o.other = data, true, ""
+		}
+		o.err, o.tries, o.contest.held = nil, 0, ""
 		return m.p.want.Load() != want
 	}
 	m.failed(at, o, other, err)

@@ -33,9 +33,7 @@ func TestPublish(t *testing.T) {
 		t.Errorf("the canary is of %s with labels %v", b.Spec.SignerName, b.Labels)
 	}
 	w.published()
-	if err := w.publisher.Trouble(); err != nil {
-		t.Error(err)
-	}
+	process.Eventually(t, 90*time.Second, "there is no trouble", w.publisher.Trouble)
 	if _, err := w.configMap(out, w.names[0]); err == nil {
 		t.Error("a namespace that is not selected has one")
 	}

@@ -90,7 +90,5 @@ func TestAPIServerAway(t *testing.T) {
 	w.has(ns, w.names[0], "root-cert.pem", pemOf(one, two))
 	w.trusts(publish.Live, pemOf(one, two))
 	w.published()
-	if err := w.publisher.Trouble(); err != nil {
-		t.Error(err)
-	}
+	process.Eventually(t, 90*time.Second, "there is no trouble", w.publisher.Trouble)
 }

@@ -378,8 +378,9 @@ func testStatus(t *testing.T, s *apiserver.Server) {
 		*o = *policyAgain(t, b, "a")
 	})
 	b.follow(b.rest)
-	b.wait("it is read", func() bool { _, ok := b.get(istio.KindAuthorization, "a"); return ok })
 	ref := policy.Ref{Kind: istio.KindAuthorization, Namespace: "shop", Name: "a"}
+	made := policyAgain(t, b, "a").GetResourceVersion()
+	b.wait("it is read", func() bool { return b.seen(ref) == made })
 	outcome := Outcome{Status: policy.Status{Ref: ref, Accepted: true, Attached: 2, Examples: []string{"shop/web"}}, Took: 1, Of: 1}
 	asked := 0
 	write := func() {

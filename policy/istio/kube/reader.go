@@ -358,9 +358,6 @@ func (f *feed) put(x runtime.Object) {
 	f.mu.Lock()
 	f.failed = nil // a watch that tells works
 	was := f.known[r.Ref]
-	if was != nil {
-		e.written = was.written
-	}
 	f.mu.Unlock()
 	f.tell(o.ResourceVersion, false, func() {
 		if was == nil || was.digest != e.digest {
@@ -369,6 +366,9 @@ func (f *feed) put(x runtime.Object) {
 	})
 	// Only now: who sees the new version here finds that everybody was told of it.
 	f.mu.Lock()
+	if was != nil {
+		e.written = was.written // not earlier: the write that made this version may have been noted meanwhile
+	}
 	f.known[r.Ref] = e
 	f.mu.Unlock()
 }

@@ -136,14 +136,21 @@ func TestRevokedIdentityWaits(t *testing.T) {
 // TestPodThatIsGone gets nothing, though its request is still there.
 func TestPodThatIsGone(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.letGo()
+	var config *signers.Config
+	w := newWorld(t, func(_ *world, _ *Config, c *signers.Config) { config = c })
 	p := w.pod("web-1")
+	w.letGo()
 	asked := w.ask(p, stub(newKey()))
 	now := int64(0)
 	if err := w.Client.CoreV1().Pods(w.namespace).Delete(t.Context(), p.Name, metav1.DeleteOptions{GracePeriodSeconds: &now}); err != nil {
 		t.Fatal(err)
 	}
+	process.Eventually(t, 60*time.Second, "the watch of pods has told", func() error {
+		if config.Alive(t.Context(), p.Namespace, p.Spec.ServiceAccountName, p.Spec.NodeName, csr.PodHash(config.Cluster, string(p.UID))) == nil {
+			return fmt.Errorf("it lives")
+		}
+		return nil
+	})
 	w.drives.Store(true)
 	process.Eventually(t, 60*time.Second, "it is refused", func() error {
 		if w.auditLines("denied", "POD_GONE") == 0 {

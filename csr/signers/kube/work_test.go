@@ -145,6 +145,9 @@ func TestSignedAndNotWritten(t *testing.T) {
 // letGo ends this replica's driving, and waits until it works on nothing.
 func (w *world) letGo() {
 	w.t.Helper()
+	for _, l := range w.controller.lines { // one that has not begun would look as if it had let go
+		process.Eventually(w.t, 40*time.Second, "it follows requests", l.watch.Err)
+	}
 	w.drives.Store(false)
 	process.Eventually(w.t, 20*time.Second, "it lets go", func() error {
 		for _, l := range w.controller.lines {

@@ -3,10 +3,10 @@ export GOTOOLCHAIN := go1.27.3
 GO ?= go
 
 # PKCS#11 needs cgo; all else is built without.
-PKCS11_TEST = CGO_ENABLED=1 $(GO) test -tags pkcs11 -run 'SoftHSM' ./ca/keys/pkcs11 ./cmd/chancery/server
+PKCS11_TEST = CGO_ENABLED=1 $(GO) test -tags pkcs11 -run 'SoftHSM' ./ca/keys/pkcs11 ./internal/server
 
 # AWS KMS against local-kms, a server that speaks its protocol.
-AWS_TEST = $(GO) test -tags awskms -run AWS ./ca/keys/kms ./cmd/chancery/server
+AWS_TEST = $(GO) test -tags awskms -run AWS ./ca/keys/kms ./internal/server
 
 # Rotations on real parts run by themselves: they are about time.
 ROTATIONS = ^Test(Ring|RingLeaves|D4PausedReplica|AgentOffDuringRotation|NACKBlocksRotation|D17Migration)$$
@@ -53,7 +53,7 @@ bench: build ## each claim of speed against a floor or a peer in the same run
 	$(GO) run ./test/bench/naming
 	$(GO) run ./test/bench/policy
 	$(GO) run ./test/bench/policy/clients
-	FLEET_AGENTS=10000 $(GO) test -count=1 -v -run AFleet ./cmd/chancery/agent
+	FLEET_AGENTS=10000 $(GO) test -count=1 -v -run AFleet ./internal/agent
 
 generate: ## code from the .proto files below api
 	bash test/tools/install.sh protoc

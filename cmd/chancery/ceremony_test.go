@@ -10,7 +10,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/chancery-project/chancery/ca/ceremony"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 const ceremonyDoc = "../../docs/ceremony.md"

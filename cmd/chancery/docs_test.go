@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/cmd/chancery/agent"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
-	"github.com/chancery-project/chancery/cmd/chancery/server"
+	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server"
 )
 
 // configFiles are the files whose structs make up the config files.

@@ -22,10 +22,10 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
 	"github.com/chancery-project/chancery/cmd/chancery/doctor"
 	"github.com/chancery-project/chancery/cmd/chancery/inspect"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/log"
 	"github.com/chancery-project/chancery/cmd/chancery/naming"
 	"github.com/chancery-project/chancery/cmd/chancery/policy"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
 	"github.com/chancery-project/chancery/cmd/chancery/replica"
 	"github.com/chancery-project/chancery/cmd/chancery/revoke"
 	"github.com/chancery-project/chancery/cmd/chancery/rotate"
@@ -59,7 +59,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	default:
 		fmt.Fprintf(stderr, "chancery: %v\n", err)
 	}
-	if e, ok := errors.AsType[*process.ExitError](err); ok {
+	if e, ok := errors.AsType[*cli.ExitError](err); ok {
 		return e.Code
 	}
 	return 1
@@ -73,9 +73,9 @@ func newRoot() *cobra.Command {
 		Long: "Chancery issues X.509-SVIDs to workloads that prove themselves with Kubernetes service-account tokens,\n" +
 			"serves them to proxies over SDS and the SPIFFE Workload API, and rotates them.\n\n" +
 			"To see it work on this machine: chancery dev",
-		SilenceErrors: true, SilenceUsage: true, Version: version(info), Args: process.Group, RunE: process.Help,
+		SilenceErrors: true, SilenceUsage: true, Version: version(info), Args: cli.Group, RunE: cli.Help,
 	}
-	root.SetFlagErrorFunc(process.FlagError)
+	root.SetFlagErrorFunc(cli.FlagError)
 	authority := server.AuthorityCommand()
 	authority.AddCommand(ceremony.Command(), ceremony.ImportCommand())
 	root.AddCommand(server.Command(), agent.Command(), dev.Command(), authority,

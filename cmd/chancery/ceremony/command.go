@@ -18,7 +18,8 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/ceremony"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // Command returns `chancery authority ceremony`.
@@ -26,7 +27,7 @@ func Command() *cobra.Command {
 	var file string
 	var sign bool
 	cmd := &cobra.Command{
-		Use: "ceremony -c FILE [--sign]", Short: "Make roots, issuers, cross-certificates and CRLs from one reviewed file", Args: process.NoArgs,
+		Use: "ceremony -c FILE [--sign]", Short: "Make roots, issuers, cross-certificates and CRLs from one reviewed file", Args: cli.NoArgs,
 		Long: "Prints in words every certificate and CRL that the file asks for, after all checks and lints. That is all, unless\n" +
 			"--sign is given: then the same is printed with its serial numbers, signed, and written into the output folder, which\n" +
 			"appears complete or not at all. docs/ceremony.md walks through one.",

@@ -10,14 +10,15 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/cfssl"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // ImportCommand returns `chancery authority import-profile`.
 func ImportCommand() *cobra.Command {
 	var name string
 	cmd := &cobra.Command{
-		Use: "import-profile FILE", Short: "Turn signing profiles of cfssl into profiles for a server's config", Args: process.OneArg,
+		Use: "import-profile FILE", Short: "Turn signing profiles of cfssl into profiles for a server's config", Args: cli.OneArg,
 		Long: "Reads the signing profiles in a config file of cfssl and prints each as a profile for the config of a server. A setting\n" +
 			"that would mean something else here is refused by name, with the reason; then nothing is printed.",
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -6,8 +6,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/chancery-project/chancery/cmd/chancery/agent/rules"
-	config "github.com/chancery-project/chancery/cmd/chancery/server/policies"
+	"github.com/chancery-project/chancery/internal/agent/rules"
+	config "github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 )

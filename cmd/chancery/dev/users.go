@@ -11,10 +11,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/chancery-project/chancery/cmd/chancery/agent"
-	"github.com/chancery-project/chancery/cmd/chancery/agent/rules"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/csr/client/anchor"
+	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/agent/rules"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/trust"

@@ -21,11 +21,11 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/agent"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
 	"github.com/chancery-project/chancery/csr/client/anchor"
 	"github.com/chancery-project/chancery/csr/client/servers"
 	"github.com/chancery-project/chancery/csr/client/source"
+	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/agent"
+	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -15,10 +15,11 @@ import (
 	"github.com/spf13/cobra"
 	"sigs.k8s.io/yaml"
 
-	"github.com/chancery-project/chancery/cmd/chancery/agent"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
-	"github.com/chancery-project/chancery/cmd/chancery/server"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
+	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server"
 )
 
 // Command returns `chancery doctor`.
@@ -26,7 +27,7 @@ func Command() *cobra.Command {
 	var file, format string
 	var offline bool
 	cmd := &cobra.Command{
-		Use: "doctor -c FILE", Short: "Look for what is wrong with a server or an agent", Args: process.NoArgs,
+		Use: "doctor -c FILE", Short: "Look for what is wrong with a server or an agent", Args: cli.NoArgs,
 		Long: "Looks at all that belongs to the server, or agent, whose config is given: what it says itself if it runs, chain, keys,\n" +
 			"logs, file modes, disks, clock. Each finding says what it means and what to do. Nothing is changed. Run it on the same\n" +
 			"machine, as the same user or root; what it may not look at is a finding, too.\n\n" + status.ExitCodes,

@@ -13,7 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -21,7 +22,7 @@ import (
 func Command() *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
-		Use: "inspect FILE|-", Short: "Say in words what PEM certificates, CSRs and CRLs hold", Args: process.OneArg,
+		Use: "inspect FILE|-", Short: "Say in words what PEM certificates, CSRs and CRLs hold", Args: cli.OneArg,
 		Long: "Reads PEM from a file or standard input and prints each certificate, CSR and CRL: identity, validity, keys, usages, and\n" +
 			"what would stop a SPIFFE validator from accepting it. Private keys in the input are named, never printed.",
 		RunE: func(cmd *cobra.Command, args []string) error {

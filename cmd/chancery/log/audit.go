@@ -17,7 +17,8 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 func auditCommand() *cobra.Command {
@@ -25,7 +26,7 @@ func auditCommand() *cobra.Command {
 	var server admin.Flags
 	var against, format string
 	cmd := &cobra.Command{
-		Use: "audit --against agents", Short: "Find certificates in use that no log has", Args: process.NoArgs,
+		Use: "audit --against agents", Short: "Find certificates in use that no log has", Args: cli.NoArgs,
 		Long: "Asks the server which SVIDs its agents say they serve, and looks each up in the logs. One that no log has was not signed by\n" +
 			"the servers that keep them. Exit code 1: there are such; each is named. 2: not all logs or agents could be asked.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -116,7 +117,7 @@ func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedRespon
 	found := fmt.Errorf("log audit: %d certificates in use are in no log", len(v.NotLogged))
 	switch err := incomplete(missing); {
 	case err != nil && len(v.NotLogged) > 0:
-		return &process.ExitError{Code: 2, Err: errors.Join(found, err)}
+		return &cli.ExitError{Code: 2, Err: errors.Join(found, err)}
 	case err != nil:
 		return err
 	case len(v.NotLogged) > 0:

@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/issuelogtest"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 )
 
 // TestAuditFindsCertificatesThatNoLogHas: a serial that is unknown, one that is another identity's, and another
@@ -64,7 +64,7 @@ func TestAuditFindsCertificatesThatNoLogHas(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "3 certificates in use are in no log") {
 		t.Errorf("%v", err)
 	}
-	if e, ok := errors.AsType[*process.ExitError](err); ok {
+	if e, ok := errors.AsType[*cli.ExitError](err); ok {
 		t.Errorf("exit code %d, want 1", e.Code)
 	}
 	for _, want := range []string{
@@ -77,7 +77,7 @@ func TestAuditFindsCertificatesThatNoLogHas(t *testing.T) {
 	}
 	// With a log that cannot be read, what was not found may be there.
 	_, err = run(filepath.Join(t.TempDir(), "gone"), svid(5000, issuelogtest.ID(5000)))
-	if e, ok := errors.AsType[*process.ExitError](err); !ok || e.Code != 2 || !strings.Contains(err.Error(), "INCOMPLETE") || !strings.Contains(err.Error(), "in no log") {
+	if e, ok := errors.AsType[*cli.ExitError](err); !ok || e.Code != 2 || !strings.Contains(err.Error(), "INCOMPLETE") || !strings.Contains(err.Error(), "in no log") {
 		t.Errorf("%v", err)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 )
 
 func TestSerialsAsToolsPrintThem(t *testing.T) {
@@ -16,7 +16,7 @@ func TestSerialsAsToolsPrintThem(t *testing.T) {
 		"64:98:58:38:0C:58:75:9C:C2:1C:87:E4:89:31:04:67:6B:30:8C:55": want, "abc": "0abc",
 		"": "", "xyz": "", want + want: "", `1"`: "",
 	} {
-		got, err := process.CleanSerial(in)
+		got, err := cli.CleanSerial(in)
 		if got != out || (err == nil) != (out != "") {
 			t.Errorf("%q gave %q, %v; want %q", in, got, err, out)
 		}

@@ -10,13 +10,14 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
 func parseQuery(args []string, since string, now time.Time) (q verify.Query, err error) {
 	if since != "" {
-		if q.Since, err = process.TimeOrAgo("--since", since, now); err != nil {
+		if q.Since, err = cli.TimeOrAgo("--since", since, now); err != nil {
 			return q, err
 		}
 	}
@@ -31,7 +32,7 @@ func parseQuery(args []string, since string, now time.Time) (q verify.Query, err
 		}
 		q.SPIFFEID = id.String()
 	default:
-		q.Serial, err = process.CleanSerial(args[0])
+		q.Serial, err = cli.CleanSerial(args[0])
 	}
 	return q, err
 }

@@ -10,8 +10,8 @@ import (
 
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
-	"github.com/chancery-project/chancery/cmd/chancery/server"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/server"
 )
 
 // sources are the logs that a command reads.
@@ -34,7 +34,7 @@ func incomplete(missing []error) error {
 	for _, err := range missing {
 		words = append(words, err.Error())
 	}
-	return &process.ExitError{Code: 2, Err: fmt.Errorf("INCOMPLETE: not all logs could be read: %s", strings.Join(words, "; "))}
+	return &cli.ExitError{Code: 2, Err: fmt.Errorf("INCOMPLETE: not all logs could be read: %s", strings.Join(words, "; "))}
 }
 
 // open returns a reader for each log, and why others could not be opened.

@@ -14,7 +14,8 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust/naming/names"
 )
 
@@ -24,7 +25,7 @@ const patience = 30 * time.Second
 // Command returns `chancery naming`.
 func Command() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "naming", Short: "Show which identities may serve which service", Args: process.Group, RunE: process.Help,
+		Use: "naming", Short: "Show which identities may serve which service", Args: cli.Group, RunE: cli.Help,
 		Long: "Shows secure naming: the identities that may serve a service, as agents are told for the SDS name service:NAMESPACE/NAME.\n" +
 			"docs/naming.md says what names them.",
 	}
@@ -62,7 +63,7 @@ func showCommand() *cobra.Command {
 	c := new(common)
 	why := false
 	cmd := &cobra.Command{
-		Use: "show NAMESPACE/NAME [--why] -c FILE|--admin SOCKET", Short: "Show who may serve a service", Args: process.OneArg,
+		Use: "show NAMESPACE/NAME [--why] -c FILE|--admin SOCKET", Short: "Show who may serve a service", Args: cli.OneArg,
 		Long: "Prints the identities that may serve a service, one a line. With --why each is followed by the objects that name it, and what is wrong with\n" +
 			"objects that speak of the service. A service that nothing says anything of is an error; one that nobody may serve is not.",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -87,7 +88,7 @@ func showCommand() *cobra.Command {
 func listCommand() *cobra.Command {
 	c := new(common)
 	cmd := &cobra.Command{
-		Use: "list -c FILE|--admin SOCKET", Short: "List the services and who may serve them", Args: process.NoArgs,
+		Use: "list -c FILE|--admin SOCKET", Short: "List the services and who may serve them", Args: cli.NoArgs,
 		Long: "Prints each service that is known, with the identities that may serve it, by name; the first thousand.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := c.ask(cmd.Context(), "list", "")

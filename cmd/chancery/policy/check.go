@@ -7,9 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/say"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/source"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/lint"
 )
@@ -132,9 +133,9 @@ func (r *report) finish(out io.Writer, format string, strict bool) error {
 	}
 	switch {
 	case r.ErrorCount > 0:
-		return &process.ExitError{Code: failed, Err: fmt.Errorf("policy check: %d errors", r.ErrorCount)}
+		return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy check: %d errors", r.ErrorCount)}
 	case strict && r.WarningCount > 0:
-		return &process.ExitError{Code: failed, Err: fmt.Errorf("policy check: %d warnings, and --strict", r.WarningCount)}
+		return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy check: %d warnings, and --strict", r.WarningCount)}
 	}
 	return nil
 }

@@ -7,15 +7,15 @@ package policy
 import (
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/simulate"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/status"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
 )
 
 // Command returns `chancery policy`.
 func Command() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "policy", Short: "Check, explain, test, compare and compile policies", Args: process.Group, RunE: process.Help,
+		Use: "policy", Short: "Check, explain, test, compare and compile policies", Args: cli.Group, RunE: cli.Help,
 		Long: "Works on PeerAuthentication, RequestAuthentication and AuthorizationPolicy objects as Istio has them: of files, of a cluster, or of a running\n" +
 			"server. docs/policy.md has the file formats and what is different from Istio.",
 	}

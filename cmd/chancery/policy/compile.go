@@ -10,9 +10,10 @@ import (
 	"google.golang.org/protobuf/proto"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/say"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/source"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/envoy/inbound"
@@ -35,7 +36,7 @@ func compileCommand() *cobra.Command {
 	c := new(compiling)
 	cmd := &cobra.Command{
 		Use:   "compile --for NAMESPACE/WORKLOAD[:PORT] --format envoy|ztunnel -f FILE...|--kubeconfig FILE|-c FILE|--admin SOCKET",
-		Short: "Print what a proxy gets of the policies of a workload", Args: process.NoArgs,
+		Short: "Print what a proxy gets of the policies of a workload", Args: cli.NoArgs,
 		Long: "Prints Envoy's configuration or ztunnel's. For Envoy, without a port: the HTTP filters, the filters of TCP, and the clusters of providers. With a port: the whole\n" +
 			"listener, with its filter chains by the mode of mTLS. With --ecds: each filter under the name by which the agent serves it. What could not be expressed is said\n" +
 			"on standard error.",

@@ -8,9 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/say"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/source"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/compare"
@@ -35,7 +36,7 @@ const (
 func diffCommand() *cobra.Command {
 	d := new(differing)
 	cmd := &cobra.Command{
-		Use: "diff OLD NEW [-f FILE...]", Short: "Say whose requests are decided otherwise by other policies", Args: process.TwoArgs,
+		Use: "diff OLD NEW [-f FILE...]", Short: "Say whose requests are decided otherwise by other policies", Args: cli.TwoArgs,
 		Long: "Decides requests of every known peer to every known workload by the policies of OLD and of NEW, and prints those that are decided otherwise. OLD and NEW are files or\n" +
 			"folders; " + cluster + " is what --kubeconfig has, " + running + " what a running server has. Workloads are those of both, and of -f. The requests are made from the\n" +
 			"rules of both: for each rule some that it matches, and some that it just does not. It ends with 0, or with --exit-code with 1 if anything differs.",
@@ -51,7 +52,7 @@ func diffCommand() *cobra.Command {
 				r.print(cmd.OutOrStdout())
 			}
 			if n := r.changed(); err == nil && d.exitCode && n > 0 {
-				return &process.ExitError{Code: failed, Err: fmt.Errorf("policy diff: %d requests are decided otherwise", n)}
+				return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy diff: %d requests are decided otherwise", n)}
 			}
 			return err
 		},

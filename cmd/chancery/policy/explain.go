@@ -10,9 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/say"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/source"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/witness"
@@ -43,7 +44,7 @@ func explainCommand() *cobra.Command {
 	q := new(question)
 	cmd := &cobra.Command{
 		Use:   "explain --from ID|--plaintext --to NAMESPACE/WORKLOAD:PORT -f FILE...|--kubeconfig FILE|-c FILE|--admin SOCKET",
-		Short: "Say whether a request or connection is let in, by which policy, and what else was tried", Args: process.NoArgs,
+		Short: "Say whether a request or connection is let in, by which policy, and what else was tried", Args: cli.NoArgs,
 		Long: "Decides one request as a proxy beside the workload would, and tells how: the decision, the policy and rule that made it, and each other rule that was\n" +
 			"tried with the field that did not match. --from is a SPIFFE ID, or NAMESPACE/ACCOUNT of the own trust domain.\n\n" +
 			"A token (--jwt) is verified by the keys that the RequestAuthentication has in it, and by those of --jwks; this command fetches none. That a token cannot\n" +

@@ -8,9 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/say"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/source"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 )
@@ -190,7 +191,7 @@ func (r *testsJSON) report(out io.Writer, format string, verbose bool) error {
 		r.print(say.Printer{Out: out}, verbose)
 	}
 	if r.Failed > 0 {
-		return &process.ExitError{Code: failed, Err: fmt.Errorf("policy test: %d of %d failed", r.Failed, r.Failed+r.Passed)}
+		return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy test: %d of %d failed", r.Failed, r.Failed+r.Passed)}
 	}
 	return nil
 }

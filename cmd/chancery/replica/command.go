@@ -18,18 +18,19 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
-	"github.com/chancery-project/chancery/cmd/chancery/server"
-	"github.com/chancery-project/chancery/cmd/chancery/server/replicas"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/internal/server/replicas"
 )
 
 // Command returns `chancery replica`.
 func Command() *cobra.Command {
-	cmd := &cobra.Command{Use: "replica", Short: "Show the servers that share a store, and forget one that is gone", Args: process.Group, RunE: process.Help}
+	cmd := &cobra.Command{Use: "replica", Short: "Show the servers that share a store, and forget one that is gone", Args: cli.Group, RunE: cli.Help}
 	var file, format string
 	lists := &cobra.Command{
-		Use: "list -c FILE", Short: "Show the servers that share the store", Args: process.NoArgs,
+		Use: "list -c FILE", Short: "Show the servers that share the store", Args: cli.NoArgs,
 		Long: "Prints each server that the authority document lists: its log, when it was last heard of, the version of the document that\n" +
 			"it works by, whether it renews issuers, whether it was declared dead. It asks the server that runs here; while none runs it\n" +
 			"reads the store.",
@@ -50,7 +51,7 @@ func Command() *cobra.Command {
 	}
 	lists.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	forgets := &cobra.Command{
-		Use: "forget -c FILE NAME", Short: "Declare a server dead that will not come back", Args: process.OneArg,
+		Use: "forget -c FILE NAME", Short: "Declare a server dead that will not come back", Args: cli.OneArg,
 		Long: "Declares a server dead: the next issuer does not wait for it any more, and it leaves the authority document once all that it\n" +
 			"issued has ended. Its certificates stay valid; what it issued can be found, to be revoked, in its issuance log only.\n" +
 			"One that comes back with its log is there again. One that lost its log or its state.mark is registered anew at its next start.\n" +

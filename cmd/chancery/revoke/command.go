@@ -18,8 +18,9 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
-	"github.com/chancery-project/chancery/cmd/chancery/server/revoking"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server/revoking"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -40,7 +41,7 @@ func Command() *cobra.Command {
 			"`chancery restore`; in the other cases whoever has a good token gets a new one. Connections that stand go on until\n" +
 			"their next handshake. docs/revocation.md says who enforces what.\n\n" +
 			"Exit code 2: INCOMPLETE. Logs of other replicas could not be read, or the CRLs are not out yet; it is tried again.",
-		Args: process.MaybeOneArg,
+		Args: cli.MaybeOneArg,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err
@@ -93,14 +94,14 @@ func (a *asked) request(args []string, now time.Time) (*chanceryv1.RevokeRequest
 		}
 		p.SpiffeId = id.String()
 	case len(args) > 0:
-		serial, err := process.CleanSerial(args[0])
+		serial, err := cli.CleanSerial(args[0])
 		if err != nil {
 			return nil, fmt.Errorf("%w, or a SPIFFE ID such as spiffe://cluster.local/ns/NS/sa/SA", err)
 		}
 		p.Serial = serial
 	}
 	if a.before != "" {
-		t, err := process.TimeOrAgo("--issued-before", a.before, now)
+		t, err := cli.TimeOrAgo("--issued-before", a.before, now)
 		if err != nil {
 			return nil, err
 		}
@@ -117,7 +118,7 @@ func listCommand() *cobra.Command {
 	var server admin.Flags
 	var format string
 	cmd := &cobra.Command{
-		Use: "list -c FILE|--admin SOCKET", Short: "Show what is revoked, and who has it", Args: process.NoArgs,
+		Use: "list -c FILE|--admin SOCKET", Short: "Show what is revoked, and who has it", Args: cli.NoArgs,
 		Long: "Prints the revocations that stand, how many agents have the last CRLs, and who does not enforce them.\n" +
 			"Exit code 2: INCOMPLETE. Logs of other replicas cannot be read, or the CRLs are not out yet; it is tried again.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -144,7 +145,7 @@ func listCommand() *cobra.Command {
 func RestoreCommand() *cobra.Command {
 	var server admin.Flags
 	cmd := &cobra.Command{
-		Use: "restore SPIFFE-ID -c FILE|--admin SOCKET", Short: "Let a revoked identity have certificates again", Args: process.OneArg,
+		Use: "restore SPIFFE-ID -c FILE|--admin SOCKET", Short: "Let a revoked identity have certificates again", Args: cli.OneArg,
 		Long: "Ends the revocation of an identity: it may have new certificates. Those that were revoked stay revoked.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := trust.ParseID(args[0])

@@ -8,7 +8,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // predicateJSON is a predicate in -o json.
@@ -147,7 +148,7 @@ func (a audienceJSON) incomplete(delayed string) error {
 	if len(words) == 0 {
 		return nil
 	}
-	return &process.ExitError{Code: 2, Err: errors.New(strings.Join(words, ". "))}
+	return &cli.ExitError{Code: 2, Err: errors.New(strings.Join(words, ". "))}
 }
 
 func orEmpty(s []string) []string {

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 )
 
 const web = "spiffe://cluster.local/ns/foo/sa/web"
@@ -37,7 +37,7 @@ func TestD13IncompleteAnswersSaySo(t *testing.T) {
 		} {
 			var out bytes.Buffer
 			err := print(&out)
-			e, ok := errors.AsType[*process.ExitError](err)
+			e, ok := errors.AsType[*cli.ExitError](err)
 			if !ok || e.Code != 2 || !strings.Contains(err.Error(), "INCOMPLETE") || !strings.Contains(err.Error(), missing[0]) || out.Len() == 0 {
 				t.Errorf("%s, %s: %v after %q", name, format, err, out.String())
 			}

@@ -14,8 +14,9 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
-	"github.com/chancery-project/chancery/cmd/chancery/server/rotating"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server/rotating"
 )
 
 // patience is how long the server may take: a change is a write to the store, tried again after a conflict.
@@ -77,7 +78,7 @@ func (c *Asker) Start(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) er
 // Command returns `chancery rotate`. Dev is the admin socket of `chancery dev`, which is asked if it answers and no server is named.
 func Command(dev string) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "rotate", Short: "Replace the root or the issuer, with evidence that everybody follows", Args: process.Group, RunE: process.Help,
+		Use: "rotate", Short: "Replace the root or the issuer, with evidence that everybody follows", Args: cli.Group, RunE: cli.Help,
 		Long: "Replaces the root, with the issuer under it, or the issuer alone, in phases: prepare, distribute, activate, reissue, retire.\n" +
 			"Each phase ends once its gates have passed: servers and consumers have said that they are ready for the next one. Nothing is\n" +
 			"restarted, and no connection is lost. docs/rotation.md says what each gate waits for, and what to do if it waits for long.",
@@ -119,7 +120,7 @@ func (w *what) request() (*chanceryv1.StartRotationRequest, error) {
 func planCommand(c *Asker) *cobra.Command {
 	var w what
 	cmd := &cobra.Command{
-		Use: "plan --root|--issuer [--reason compromised] -c FILE|--admin SOCKET", Short: "Say what a rotation would do, and how long it may take", Args: process.NoArgs,
+		Use: "plan --root|--issuer [--reason compromised] -c FILE|--admin SOCKET", Short: "Say what a rotation would do, and how long it may take", Args: cli.NoArgs,
 		Long: "Prints the phases of a rotation, what each waits for and how long it may take with the lifetimes that there are. It changes nothing.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			q, err := w.request()
@@ -137,7 +138,7 @@ func planCommand(c *Asker) *cobra.Command {
 func startCommand(c *Asker) *cobra.Command {
 	var w what
 	cmd := &cobra.Command{
-		Use: "start --root|--issuer [--reason compromised] -c FILE|--admin SOCKET", Short: "Start a rotation", Args: process.NoArgs,
+		Use: "start --root|--issuer [--reason compromised] -c FILE|--admin SOCKET", Short: "Start a rotation", Args: cli.NoArgs,
 		Long: "Starts a rotation and returns at once; `chancery rotate status -w` watches it. Look at `chancery rotate plan` first. There is one at a\n" +
 			"time. With --reason compromised the predecessor is tainted: nothing brings it back, and what it signed is replaced before its time.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -174,7 +175,7 @@ func (t *target) add(cmd *cobra.Command) {
 func ChangeCommand(c *Asker, name, short, long string) *cobra.Command {
 	var t target
 	cmd := &cobra.Command{
-		Use: name + " -c FILE|--admin SOCKET", Short: short, Long: long, Args: process.NoArgs,
+		Use: name + " -c FILE|--admin SOCKET", Short: short, Long: long, Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: name, Rotation: t.rotation})
 		},
@@ -188,7 +189,7 @@ func ChangeCommand(c *Asker, name, short, long string) *cobra.Command {
 func OverrideCommand(c *Asker) *cobra.Command {
 	var t target
 	cmd := &cobra.Command{
-		Use: "override GATE --because TEXT -c FILE|--admin SOCKET", Short: "Let a gate pass without its evidence", Args: process.OneArg,
+		Use: "override GATE --because TEXT -c FILE|--admin SOCKET", Short: "Let a gate pass without its evidence", Args: cli.OneArg,
 		Long: "Lets a gate of the phase pass though not all is there that it waits for: replicas, consumers, readers or stragglers, as\n" +
 			"`chancery " + c.name + " status` shows them. Who is waited for may refuse others, or be refused, until it has caught up. It counts for this\n" +
 			"phase only, and goes with its reason into the audit log and into the authority document. docs/rotation.md says what each risks.",
@@ -249,7 +250,7 @@ func statusCommand(c *Asker) *cobra.Command {
 func StatusCommand(c *Asker, short, long string) *cobra.Command {
 	var watch bool
 	cmd := &cobra.Command{
-		Use: "status [-w] -c FILE|--admin SOCKET", Short: short, Long: long, Args: process.NoArgs,
+		Use: "status [-w] -c FILE|--admin SOCKET", Short: short, Long: long, Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if watch {
 				return c.watch(cmd.Context(), cmd.OutOrStdout())

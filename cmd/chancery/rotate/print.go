@@ -8,7 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // lines are lines of text for people. What others wrote is made printable as a line is added.

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 )
 
 var now = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
@@ -279,7 +279,7 @@ func TestWatchEnds(t *testing.T) {
 				if ended != (i == 3) {
 					t.Fatalf("status %d: ended %t, %v", i, ended, err)
 				}
-				e, failed := errors.AsType[*process.ExitError](err)
+				e, failed := errors.AsType[*cli.ExitError](err)
 				if failed != (ended && code != 0) || failed && e.Code != code || !failed && err != nil {
 					t.Errorf("%s: %v", outcome, err)
 				}

@@ -10,7 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 const (
@@ -88,7 +89,7 @@ func (w *watcher) show(s statusJSON) (ended bool, err error) {
 	case x == nil && w.id != "":
 		return true, fmt.Errorf("%s status: rotation %s has ended, and is so long ago that the server does not know how", w.name, w.id)
 	case x != nil && x.Outcome != "done":
-		return true, &process.ExitError{Code: 2, Err: fmt.Errorf("%s status: %s %s was %s", w.name, kindOf(x), x.ID, process.Printable(x.Outcome))}
+		return true, &cli.ExitError{Code: 2, Err: fmt.Errorf("%s status: %s %s was %s", w.name, kindOf(x), x.ID, process.Printable(x.Outcome))}
 	}
 	return true, nil
 }

@@ -23,13 +23,14 @@ import (
 	"github.com/chancery-project/chancery/ca/backup"
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
-	"github.com/chancery-project/chancery/cmd/chancery/server"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server"
 )
 
 // Command returns `chancery state`.
 func Command() *cobra.Command {
-	cmd := &cobra.Command{Use: "state", Short: "Export and restore the state of a server", Args: process.Group, RunE: process.Help}
+	cmd := &cobra.Command{Use: "state", Short: "Export and restore the state of a server", Args: cli.Group, RunE: cli.Help}
 	cmd.AddCommand(exportCommand(), importCommand())
 	return cmd
 }
@@ -37,7 +38,7 @@ func Command() *cobra.Command {
 func exportCommand() *cobra.Command {
 	var file, out string
 	cmd := &cobra.Command{
-		Use: "export -c FILE -o OUT", Short: "Write the authority document, sealed, to a file", Args: process.NoArgs,
+		Use: "export -c FILE -o OUT", Short: "Write the authority document, sealed, to a file", Args: cli.NoArgs,
 		Long: "Writes the authority document to a new file with mode 0600, as the store has it: authenticated, and with sealed keys. It asks\n" +
 			"the server that runs here, which knows the document even if the store is lost; while none runs it reads the store. With\n" +
 			"`-o -` it prints the export.\n\n" +

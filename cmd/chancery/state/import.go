@@ -24,8 +24,9 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
-	"github.com/chancery-project/chancery/cmd/chancery/server"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server"
 )
 
 // asked is what the flags of an import say.
@@ -40,7 +41,7 @@ func importCommand() *cobra.Command {
 	var file string
 	var ask asked
 	cmd := &cobra.Command{
-		Use: "import -c FILE IN --as NAME --confirm TRUST-DOMAIN", Short: "Restore the state of a server from an export", Args: process.OneArg,
+		Use: "import -c FILE IN --as NAME --confirm TRUST-DOMAIN", Short: "Restore the state of a server from an export", Args: cli.OneArg,
 		Long: "Restores the authority document of an export into the store that the config names: one without a document, or over an\n" +
 			"older or newer one of the same authority. It gets a version above all that was seen, as do CRLs and bundles, so that no\n" +
 			"server or agent takes it for a step back. --as names the admin, who goes into the audit log and into the document.\n\n" +

@@ -13,8 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
-	"github.com/chancery-project/chancery/cmd/chancery/server"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server"
 )
 
 // ExitCodes is what the help of status and doctor says of them.
@@ -25,7 +26,7 @@ const ExitCodes = "Exit code 0: all is well. 2: the worst finding is a warning. 
 func Command() *cobra.Command {
 	var file, format string
 	cmd := &cobra.Command{
-		Use: "status -c FILE", Short: "Ask a running server how it is", Args: process.NoArgs,
+		Use: "status -c FILE", Short: "Ask a running server how it is", Args: cli.NoArgs,
 		Long: "Asks the server whose config is given, over its admin socket, and prints the chain with the life that is left, the\n" +
 			"health of each key, what was issued and refused, logs and clusters; then what is wrong. For root and the server's\n" +
 			"own user. `chancery doctor` looks at more.\n\n" + ExitCodes,

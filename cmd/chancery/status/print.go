@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // Print prints a state for people.

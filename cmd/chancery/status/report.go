@@ -5,7 +5,8 @@ import (
 	"io"
 
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // Report is what status and doctor print as JSON. Its shape is stable: fields are added, never changed.
@@ -31,7 +32,7 @@ func (r *Report) Err(command string) error {
 	if r.Severity == checkup.OK {
 		return nil
 	}
-	return &process.ExitError{Code: r.Severity.ExitCode(), Err: fmt.Errorf("%s: %d critical, %d warnings", command,
+	return &cli.ExitError{Code: r.Severity.ExitCode(), Err: fmt.Errorf("%s: %d critical, %d warnings", command,
 		checkup.CountOf(r.Findings, checkup.Critical), checkup.CountOf(r.Findings, checkup.Warning))}
 }
 

@@ -23,7 +23,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -64,7 +64,7 @@ func TestServersThatDoNotAnswer(t *testing.T) {
 	}
 	var out bytes.Buffer
 	err = run(t.Context(), socket, "json", &out)
-	if e, ok := errors.AsType[*process.ExitError](err); !ok || e.Code != 3 || !strings.Contains(out.String(), `"id": "server.down"`) || strings.Contains(out.String(), `"ca"`) {
+	if e, ok := errors.AsType[*cli.ExitError](err); !ok || e.Code != 3 || !strings.Contains(out.String(), `"id": "server.down"`) || strings.Contains(out.String(), `"ca"`) {
 		t.Errorf("%v: %s", err, out.String())
 	}
 	l, err = net.ListenUnix("unix", &net.UnixAddr{Name: socket + ".old"})

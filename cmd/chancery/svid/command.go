@@ -17,7 +17,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // fetchTimeout bounds `svid fetch`.
@@ -25,14 +26,14 @@ const fetchTimeout = 15 * time.Second
 
 // Command returns `chancery svid`, which looks for an agent at the usual sockets, in this order, if none is named.
 func Command(usual ...string) *cobra.Command {
-	cmd := &cobra.Command{Use: "svid", Short: "Fetch X.509-SVIDs from an agent's SPIFFE Workload API", Args: process.Group, RunE: process.Help}
+	cmd := &cobra.Command{Use: "svid", Short: "Fetch X.509-SVIDs from an agent's SPIFFE Workload API", Args: cli.Group, RunE: cli.Help}
 	f := flags{usual: usual}
 	fetch := &cobra.Command{
-		Use: "fetch", Short: "Print the caller's SVIDs and bundles once", Args: process.NoArgs, PreRunE: f.check,
+		Use: "fetch", Short: "Print the caller's SVIDs and bundles once", Args: cli.NoArgs, PreRunE: f.check,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.fetch(cmd.Context(), cmd.OutOrStdout()) },
 	}
 	watch := &cobra.Command{
-		Use: "watch", Short: "Print them at each renewal, until interrupted", Args: process.NoArgs, PreRunE: f.check,
+		Use: "watch", Short: "Print them at each renewal, until interrupted", Args: cli.NoArgs, PreRunE: f.check,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return process.Ended(cmd.Context(), f.watch(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr()))
 		},

@@ -13,8 +13,9 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/trust/migrate"
+	"github.com/chancery-project/chancery/internal/process"
 	base "github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -60,7 +61,7 @@ func (a *asking) list(ctx context.Context, name, domain string) (resp *chanceryv
 // Command returns `chancery trust`. Dev is the admin socket of `chancery dev`, which is asked if it answers and no server is named.
 func Command(dev string) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "trust", Short: "Show and change which roots are trusted, of foreign trust domains, too", Args: process.Group, RunE: process.Help,
+		Use: "trust", Short: "Show and change which roots are trusted, of foreign trust domains, too", Args: cli.Group, RunE: cli.Help,
 		Long: "Shows of which trust domains the server has roots, where they come from and how old they are, and takes over or forgets those of\n" +
 			"foreign trust domains. docs/federation.md says how two trust domains federate.",
 	}
@@ -76,7 +77,7 @@ func Command(dev string) *cobra.Command {
 
 func listCommand(a *asking) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "list -c FILE|--admin SOCKET", Short: "Show the trust domains of which there are roots", Args: process.NoArgs,
+		Use: "list -c FILE|--admin SOCKET", Short: "Show the trust domains of which there are roots", Args: cli.NoArgs,
 		Long: "Prints a line for each trust domain of which the server has roots, or shall have: what it is to us (own; kin, the other end of a\n" +
 			"migration; former; federated), how many roots it has, the number of its bundle (the generation of an own one, spiffe_sequence of a\n" +
 			"foreign one), how old that is, when it is fetched again, and what went wrong with that. Only the server that renews issuers fetches\n" +
@@ -95,7 +96,7 @@ func listCommand(a *asking) *cobra.Command {
 
 func showCommand(a *asking) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "show DOMAIN -c FILE|--admin SOCKET", Short: "Show the roots of a trust domain, and where they come from", Args: process.OneArg,
+		Use: "show DOMAIN -c FILE|--admin SOCKET", Short: "Show the roots of a trust domain, and where they come from", Args: cli.OneArg,
 		Long: "Prints of a trust domain each root, with its subject key identifier, its end and the SHA-256 of the certificate, who had the bundle\n" +
 			"taken over and when, and how the relationship goes by which it is kept up to date.",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -115,7 +116,7 @@ func showCommand(a *asking) *cobra.Command {
 
 func diffCommand(a *asking) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "diff DOMAIN [FILE] -c FILE|--admin SOCKET", Short: "Compare the roots of a trust domain with a file, or with those before", Args: process.OneOrTwoArgs,
+		Use: "diff DOMAIN [FILE] -c FILE|--admin SOCKET", Short: "Compare the roots of a trust domain with a file, or with those before", Args: cli.OneOrTwoArgs,
 		Long: "Compares the bundle of a trust domain as the server has it (-) with a file (+): a SPIFFE bundle in JSON, or roots in PEM; - is the\n" +
 			"standard input. Without a file it compares the bundle of a foreign trust domain that was there before (-) with the present one (+).\n" +
 			"Exit code: 0 the roots are the same, 2 they differ, 1 it could not be told.",
@@ -128,7 +129,7 @@ func diffCommand(a *asking) *cobra.Command {
 func exportCommand(a *asking) *cobra.Command {
 	var form string
 	cmd := &cobra.Command{
-		Use: "export [DOMAIN] [--format spiffe|pem] -c FILE|--admin SOCKET", Short: "Print the bundle of a trust domain", Args: process.MaybeOneArg,
+		Use: "export [DOMAIN] [--format spiffe|pem] -c FILE|--admin SOCKET", Short: "Print the bundle of a trust domain", Args: cli.MaybeOneArg,
 		Long: "Prints the bundle of a trust domain, the server's own by default: as a SPIFFE bundle (JSON), which others take to federate with it, or\n" +
 			"its roots in PEM, for those who can read nothing else.",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -155,7 +156,7 @@ func exportCommand(a *asking) *cobra.Command {
 func importCommand(a *asking) *cobra.Command {
 	var older bool
 	cmd := &cobra.Command{
-		Use: "import DOMAIN FILE [--older] -c FILE|--admin SOCKET", Short: "Take over the bundle of a foreign trust domain from a file", Args: process.TwoArgs,
+		Use: "import DOMAIN FILE [--older] -c FILE|--admin SOCKET", Short: "Take over the bundle of a foreign trust domain from a file", Args: cli.TwoArgs,
 		Long: "Takes over the bundle of a foreign trust domain: a SPIFFE bundle in JSON, or roots in PEM; - is the standard input. Its identities are\n" +
 			"verified by these roots from then on. With a relationship in the config it is kept up to date from there; without one it stays as it is\n" +
 			"until another one is imported or `chancery trust forget` drops it.\n" +
@@ -187,7 +188,7 @@ func importCommand(a *asking) *cobra.Command {
 
 func refreshCommand(a *asking) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "refresh [DOMAIN] -c FILE|--admin SOCKET", Short: "Fetch the bundles of foreign trust domains now", Args: process.MaybeOneArg,
+		Use: "refresh [DOMAIN] -c FILE|--admin SOCKET", Short: "Fetch the bundles of foreign trust domains now", Args: cli.MaybeOneArg,
 		Long: "Has the server fetch the bundle of a foreign trust domain now, or those of all that its config names, and waits for it.\n" +
 			"Exit code: 0 all were fetched, 1 one was not, or the server could not be asked.",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -232,7 +233,7 @@ func failed(all []*chanceryv1.TrustedDomain) error {
 
 func forgetCommand(a *asking) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "forget DOMAIN -c FILE|--admin SOCKET", Short: "Drop the bundle of a foreign trust domain", Args: process.OneArg,
+		Use: "forget DOMAIN -c FILE|--admin SOCKET", Short: "Drop the bundle of a foreign trust domain", Args: cli.OneArg,
 		Long: "Drops the bundle of a foreign trust domain: none of its identities is accepted any more. One that the config federates with is refused,\n" +
 			"since it would be fetched again: take it out of the config first; then it goes by itself, or at once by this command.",
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	base "github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -86,7 +86,7 @@ func (a *asking) diff(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	if len(gone)+len(came) > 0 {
-		return &process.ExitError{Code: 2, Err: errors.New("trust diff: the roots differ")}
+		return &cli.ExitError{Code: 2, Err: errors.New("trust diff: the roots differ")}
 	}
 	return nil
 }

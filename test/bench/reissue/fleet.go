@@ -12,10 +12,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/cmd/chancery/agent"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/csr/client/anchor"
 	"github.com/chancery-project/chancery/csr/client/source"
+	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/trust"

@@ -17,9 +17,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/say"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/source"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/replay"
@@ -43,7 +44,7 @@ type simulating struct {
 func Command() *cobra.Command {
 	s := new(simulating)
 	cmd := &cobra.Command{
-		Use: "simulate --access-log FILE -f FILE...", Short: "Replay Envoy's access logs against policies", Args: process.NoArgs,
+		Use: "simulate --access-log FILE -f FILE...", Short: "Replay Envoy's access logs against policies", Args: cli.NoArgs,
 		Long: "Decides each request of an access log by these policies, and says which were let in and would be denied, and which the other way around. Logs are in JSON, with the\n" +
 			"fields that docs/policy.md#access-logs lists, or in Envoy's or Istio's text format. Where a line does not say what the policies look at, such as who called, and the\n" +
 			"decision hangs on that, it is counted as one that cannot be told. It ends with 0, or with 1 if it cannot read the policies, the log, or any line of it;\n" +
@@ -65,7 +66,7 @@ func Command() *cobra.Command {
 				return fmt.Errorf("policy simulate: --access-log: none of its %d lines could be read", r.Lines)
 			}
 			if n := r.NewlyDenied + r.NewlyAllowed; s.exit && n > 0 {
-				return &process.ExitError{Code: 1, Err: fmt.Errorf("policy simulate: %d requests are decided otherwise", n)}
+				return &cli.ExitError{Code: 1, Err: fmt.Errorf("policy simulate: %d requests are decided otherwise", n)}
 			}
 			return nil
 		},

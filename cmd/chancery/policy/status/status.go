@@ -17,7 +17,8 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -29,7 +30,7 @@ func Command() *cobra.Command {
 	var server admin.Flags
 	var format string
 	cmd := &cobra.Command{
-		Use: "status [NAMESPACE[/NAME]] -c FILE|--admin SOCKET", Short: "Show what became of each policy", Args: process.MaybeOneArg,
+		Use: "status [NAMESPACE[/NAME]] -c FILE|--admin SOCKET", Short: "Show what became of each policy", Args: cli.MaybeOneArg,
 		Long: "Prints each object that policies are read from: whether it is accepted, for how many workloads it counts, how many agents' proxies have it, and what\n" +
 			"is wrong with it. It ends with 1 if an object is not valid, a proxy rejects what was compiled of one, or the one that is named is not there.",
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/process"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/rotate"
 	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
@@ -22,7 +22,7 @@ const name = "trust migrate"
 // Command returns `chancery trust migrate`. Dev is the admin socket of `chancery dev`, which is asked if it answers and no server is named.
 func Command(dev string) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "migrate", Short: "Move all identities to another trust domain, with evidence that everybody follows", Args: process.Group, RunE: process.Help,
+		Use: "migrate", Short: "Move all identities to another trust domain, with evidence that everybody follows", Args: cli.Group, RunE: cli.Help,
 		Long: "Moves all identities to another trust domain, with a root of its own, in phases: accept (everybody trusts both domains), issue (some\n" +
 			"identities have the new one), only (all have), retire (the old root leaves). Each ends by evidence, or by your word. Nothing is restarted,\n" +
 			"no connection is lost, and until retire `rollback` leads back. docs/migration.md says what to look at, and what to change before and after.",
@@ -103,7 +103,7 @@ func (w *where) request(cmd *cobra.Command, sub string) (*chanceryv1.StartRotati
 func planCommand(c *rotate.Asker) *cobra.Command {
 	var w where
 	cmd := &cobra.Command{
-		Use: "plan --to DOMAIN [--share N] [--namespace NS]... -c FILE|--admin SOCKET", Short: "Say what a migration would do, and what to change before", Args: process.NoArgs,
+		Use: "plan --to DOMAIN [--share N] [--namespace NS]... -c FILE|--admin SOCKET", Short: "Say what a migration would do, and what to change before", Args: cli.NoArgs,
 		Long: "Prints the phases of a migration, what each waits for, how long it may take, and what to look after beside it. It changes nothing.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			q, err := w.request(cmd, "plan")
@@ -121,7 +121,7 @@ func planCommand(c *rotate.Asker) *cobra.Command {
 func startCommand(c *rotate.Asker) *cobra.Command {
 	var w where
 	cmd := &cobra.Command{
-		Use: "start --to DOMAIN [--share N] [--namespace NS]... -c FILE|--admin SOCKET", Short: "Start a migration", Args: process.NoArgs,
+		Use: "start --to DOMAIN [--share N] [--namespace NS]... -c FILE|--admin SOCKET", Short: "Start a migration", Args: cli.NoArgs,
 		Long: "Starts a migration and returns at once; `chancery trust migrate status -w` watches it. Look at `chancery trust migrate plan` first. By default all\n" +
 			"identities move as soon as everybody trusts both domains, and then the old one is retired. With --share or --namespace some move, and the\n" +
 			"others once `chancery trust migrate issue` says so.",
@@ -142,7 +142,7 @@ func issueCommand(c *rotate.Asker) *cobra.Command {
 	var m movers
 	var id string
 	cmd := &cobra.Command{
-		Use: "issue --share N|--namespace NS... -c FILE|--admin SOCKET", Short: "Give the new domain to more identities", Args: process.NoArgs,
+		Use: "issue --share N|--namespace NS... -c FILE|--admin SOCKET", Short: "Give the new domain to more identities", Args: cli.NoArgs,
 		Long: "Gives the new domain to more identities: each gets it as it renews. Share and namespaces only grow; `chancery trust migrate rollback` leads\n" +
 			"back. With --share 100 all have it, and phase issue ends.",
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -1,0 +1,35 @@
+// Package rules forwards to internal/agent/rules.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package rules
+
+import (
+	"log/slog"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/internal/agent/rules"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/sds"
+)
+
+// Deprecated: Rules is not supported API.
+type Rules = rules.Rules
+
+// Deprecated: New is not supported API.
+func New(file string, w policy.Workload, logger *slog.Logger) *Rules {
+	return rules.New(file, w, logger)
+}
+
+// Deprecated: Config is not supported API.
+type Config = rules.Config
+
+// Deprecated: Services is not supported API.
+func Services(c Config) ([]sds.Service, error) {
+	return rules.Services(c)
+}
+
+// Deprecated: Collectors is not supported API.
+func Collectors(all func() []*Rules) []prometheus.Collector {
+	return rules.Collectors(all)
+}

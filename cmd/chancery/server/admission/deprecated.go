@@ -1,0 +1,20 @@
+// Package admission forwards to internal/server/admission.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package admission
+
+import (
+	csradmission "github.com/chancery-project/chancery/csr/admission"
+	"github.com/chancery-project/chancery/internal/server/admission"
+)
+
+// Deprecated: Config is not supported API.
+type Config = admission.Config
+
+// Deprecated: RateConfig is not supported API.
+type RateConfig = admission.RateConfig
+
+// Deprecated: Parse is not supported API.
+func Parse(c Config) (csradmission.Config, error) {
+	return admission.Parse(c)
+}

@@ -1,0 +1,21 @@
+// Package answering forwards to internal/server/answering.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package answering
+
+import (
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/internal/server/answering"
+)
+
+// Deprecated: Service is not supported API.
+type Service = answering.Service
+
+// Deprecated: Describe is not supported API.
+func Describe(d *authority.Document) (*chanceryv1.GetAuthoritiesResponse, error) {
+	return answering.Describe(d)
+}
+
+// Deprecated: Exporter is not supported API.
+type Exporter = answering.Exporter

@@ -1,0 +1,19 @@
+// Package connections forwards to internal/server/connections.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package connections
+
+import (
+	"github.com/chancery-project/chancery/internal/server/connections"
+)
+
+// Deprecated: Config is not supported API.
+type Config = connections.Config
+
+// Deprecated: Times is not supported API.
+type Times = connections.Times
+
+// Deprecated: Parse is not supported API.
+func Parse(c Config) (t Times, err error) {
+	return connections.Parse(c)
+}

@@ -1,0 +1,15 @@
+// Package garbage forwards to internal/server/garbage.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package garbage
+
+import (
+	"context"
+
+	"github.com/chancery-project/chancery/internal/server/garbage"
+)
+
+// Deprecated: Bound is not supported API.
+func Bound(ctx context.Context) {
+	garbage.Bound(ctx)
+}

@@ -1,0 +1,21 @@
+// Package lifetimes forwards to internal/server/lifetimes.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package lifetimes
+
+import (
+	"time"
+
+	"github.com/chancery-project/chancery/internal/server/lifetimes"
+)
+
+// Deprecated: Config is not supported API.
+type Config = lifetimes.Config
+
+// Deprecated: Lifetimes is not supported API.
+type Lifetimes = lifetimes.Lifetimes
+
+// Deprecated: Parse is not supported API.
+func Parse(c Config, leaf time.Duration) (*Lifetimes, error) {
+	return lifetimes.Parse(c, leaf)
+}

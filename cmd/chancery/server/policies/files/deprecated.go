@@ -1,0 +1,19 @@
+// Package files forwards to internal/server/policies/files.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package files
+
+import (
+	"github.com/chancery-project/chancery/internal/server/policies/files"
+)
+
+// Deprecated: Config is not supported API.
+type Config = files.Config
+
+// Deprecated: Watcher is not supported API.
+type Watcher = files.Watcher
+
+// Deprecated: New is not supported API.
+func New(c Config) *Watcher {
+	return files.New(c)
+}

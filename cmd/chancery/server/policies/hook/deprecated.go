@@ -1,0 +1,22 @@
+// Package hook forwards to internal/server/policies/hook.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package hook
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/http"
+
+	"github.com/chancery-project/chancery/internal/server/policies/hook"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Deprecated: Path is not supported API.
+const Path = hook.Path
+
+// Deprecated: Serve is not supported API.
+func Serve(ctx context.Context, l net.Listener, own func() *trust.Identity, h http.Handler, logger *slog.Logger) error {
+	return hook.Serve(ctx, l, own, h, logger)
+}

@@ -1,0 +1,24 @@
+// Package intake forwards to internal/server/policies/intake.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package intake
+
+import (
+	"github.com/chancery-project/chancery/internal/server/policies/intake"
+	"github.com/chancery-project/chancery/policy/attach"
+	"github.com/chancery-project/chancery/policy/jwt/fetch"
+)
+
+// Deprecated: Good is not supported API.
+type Good = intake.Good
+
+// Deprecated: Read is not supported API.
+type Read = intake.Read
+
+// Deprecated: Intake is not supported API.
+type Intake = intake.Intake
+
+// Deprecated: New is not supported API.
+func New(a *attach.Attacher, f *fetch.Fetcher) *Intake {
+	return intake.New(a, f)
+}

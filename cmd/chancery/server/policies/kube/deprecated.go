@@ -1,0 +1,25 @@
+// Package kube forwards to internal/server/policies/kube.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package kube
+
+import (
+	"net/http"
+
+	"k8s.io/client-go/rest"
+
+	"github.com/chancery-project/chancery/internal/server/policies/kube"
+)
+
+// Deprecated: Reach is not supported API.
+func Reach(kubeconfig string) (*rest.Config, *http.Client, error) {
+	return kube.Reach(kubeconfig)
+}
+
+// Deprecated: Bundle is not supported API.
+type Bundle = kube.Bundle
+
+// Deprecated: New is not supported API.
+func New(cfg *rest.Config, client *http.Client, name string) (*Bundle, error) {
+	return kube.New(cfg, client, name)
+}

@@ -1,0 +1,11 @@
+// Package readings forwards to internal/server/policies/readings.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package readings
+
+import (
+	"github.com/chancery-project/chancery/internal/server/policies/readings"
+)
+
+// Deprecated: Book is not supported API.
+type Book = readings.Book

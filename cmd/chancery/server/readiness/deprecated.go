@@ -1,0 +1,18 @@
+// Package readiness forwards to internal/server/readiness.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package readiness
+
+import (
+	"context"
+
+	"github.com/chancery-project/chancery/internal/server/readiness"
+)
+
+// Deprecated: Config is not supported API.
+type Config = readiness.Config
+
+// Deprecated: Watch is not supported API.
+func Watch(ctx context.Context, c Config) {
+	readiness.Watch(ctx, c)
+}

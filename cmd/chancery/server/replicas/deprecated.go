@@ -1,0 +1,27 @@
+// Package replicas forwards to internal/server/replicas.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package replicas
+
+import (
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/internal/server/replicas"
+)
+
+// Deprecated: Config is not supported API.
+type Config = replicas.Config
+
+// Deprecated: Desk is not supported API.
+type Desk = replicas.Desk
+
+// Deprecated: Open is not supported API.
+func Open(c Config) *Desk {
+	return replicas.Open(c)
+}
+
+// Deprecated: List is not supported API.
+func List(doc *authority.Document, own string, notes []board.Note, trouble map[string]string) []*chanceryv1.Replica {
+	return replicas.List(doc, own, notes, trouble)
+}

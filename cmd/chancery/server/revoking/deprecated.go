@@ -1,0 +1,24 @@
+// Package revoking forwards to internal/server/revoking.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package revoking
+
+import (
+	"github.com/chancery-project/chancery/internal/server/revoking"
+)
+
+// Deprecated: Config is not supported API.
+type Config = revoking.Config
+
+// Deprecated: Desk is not supported API.
+type Desk = revoking.Desk
+
+// Deprecated: Open is not supported API.
+func Open(c Config) *Desk {
+	return revoking.Open(c)
+}
+
+// Deprecated: Reasons is not supported API.
+func Reasons() []string {
+	return revoking.Reasons()
+}

@@ -1,0 +1,19 @@
+// Package stores forwards to internal/server/stores.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package stores
+
+import (
+	"github.com/chancery-project/chancery/internal/server/stores"
+)
+
+// Deprecated: Config is not supported API.
+type Config = stores.Config
+
+// Deprecated: Place is not supported API.
+type Place = stores.Place
+
+// Deprecated: Parse is not supported API.
+func Parse(c Config) (*Place, error) {
+	return stores.Parse(c)
+}

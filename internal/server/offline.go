@@ -1,0 +1,86 @@
+package server
+
+import (
+	"context"
+	"crypto/x509"
+	"log/slog"
+	"os"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server/issuance"
+)
+
+// RequestIssuer makes a request in a running server, or in the state if no server holds it (decision D14).
+func RequestIssuer(ctx context.Context, s *Settings, fresh bool) (der []byte, err error) {
+	err = s.EitherWay(ctx, func() error {
+		return s.withAuthority(ctx, func(c authority.Config, actor string) error {
+			der, err = authority.Request(ctx, c, actor, fresh)
+			return err
+		})
+	}, func(ctx context.Context, c chanceryv1.AdminClient) error {
+		resp, err := c.RequestIssuer(ctx, &chanceryv1.RequestIssuerRequest{Fresh: fresh})
+		der = resp.GetRequest()
+		return err
+	})
+	return der, err
+}
+
+// ImportIssuer imports into a running server, or into the state if no server holds it (decision D14).
+func ImportIssuer(ctx context.Context, s *Settings, chain []*x509.Certificate) error {
+	req := new(chanceryv1.ImportIssuerRequest)
+	for _, c := range chain {
+		req.Certificates = append(req.Certificates, c.Raw)
+	}
+	return s.EitherWay(ctx, func() error {
+		return s.withAuthority(ctx, func(c authority.Config, actor string) error { return authority.Import(ctx, c, actor, chain) })
+	}, func(ctx context.Context, c chanceryv1.AdminClient) error {
+		_, err := c.ImportIssuer(ctx, req)
+		return err
+	})
+}
+
+// withAuthority calls f with all that changes the authority document, while no server holds it.
+func (s *Settings) withAuthority(ctx context.Context, f func(c authority.Config, actor string) error) error {
+	logger := slog.New(slog.DiscardHandler)
+	st, err := s.place.Open(ctx, logger)
+	if err != nil {
+		return s.explainStore(err)
+	}
+	defer st.Close()
+	sealer, err := keys.LoadSealer(s.State.SealingKey)
+	if err != nil {
+		return err
+	}
+	log, err := audit.Open(s.AuditLog)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	issued, listed, err := issuance.Open(s.IssuanceLog, log, logger)
+	if err != nil {
+		return err
+	}
+	if issued != nil {
+		defer issued.Close()
+		defer log.Close() // before it
+	}
+	kept, err := s.keys.Open(ctx, sealer, logger)
+	if err != nil {
+		return s.wrong(err)
+	}
+	if kept != nil {
+		defer kept.Close()
+	}
+	return f(authority.Config{
+		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: logger, Replica: s.place.Replica(), Mark: s.place.Mark(), Plugged: s.Issuer.plugged(), IssuanceLog: listed,
+		Profiles: []*ca.Profile{s.profile, ca.ServerProfile()}, Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root, IssuerTTL: s.lifetimes.Issuer,
+	}, process.UserName(uint32(os.Getuid())))
+}
+
+// HasParent reports whether a parent CA renews the issuer.
+func (s *Settings) HasParent() bool { return s.parent != nil }

@@ -1,0 +1,171 @@
+package policies
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/server/policies/reports"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// Bounds of answers.
+const (
+	maxListed   = 10_000
+	maxNamed    = 20
+	maxWords    = 300
+	maxExported = 48 << 20 // an answer of the admin API has room for it
+)
+
+// known says who asks, or why nobody is answered.
+func (d *Desk) known(ctx context.Context, what string) error {
+	if d == nil {
+		return status.Error(codes.FailedPrecondition, "this server knows of no policies: its config has no `policy`")
+	}
+	actor, err := d.env.ActorOf(ctx)
+	if err == nil {
+		d.env.Note(actor, what)
+	}
+	return err
+}
+
+// ListPolicies implements chancery.v1.Admin.
+func (d *Desk) ListPolicies(ctx context.Context, q *chanceryv1.ListPoliciesRequest) (*chanceryv1.ListPoliciesResponse, error) {
+	if err := d.known(ctx, "policy status"); err != nil {
+		return nil, err
+	}
+	said := d.reports()
+	_, older := reports.Older(said)
+	resp := &chanceryv1.ListPoliciesResponse{Trouble: append(d.trouble(0), older...), Generation: d.attacher.Generation()}
+	reached := reports.Reached(said)
+	for _, s := range d.attacher.Statuses(d.env.Pods()) {
+		if q.GetNamespace() != "" && s.Ref.Namespace != q.GetNamespace() || q.GetName() != "" && s.Ref.Name != q.GetName() {
+			continue
+		}
+		if len(resp.Policies) == maxListed {
+			resp.Omitted++
+			continue
+		}
+		text, err := json.Marshal(s)
+		if err != nil {
+			return nil, status.Error(codes.Internal, err.Error())
+		}
+		one := &chanceryv1.PolicyStatus{Status: text}
+		if r := reached[s.Ref]; r != nil {
+			one.Agents, one.Acknowledged, one.Rejections = r.Agents, r.Acknowledged, r.Rejections
+		}
+		resp.Policies = append(resp.Policies, one)
+	}
+	return resp, nil
+}
+
+// ExportPolicies implements chancery.v1.Admin.
+func (d *Desk) ExportPolicies(ctx context.Context, _ *chanceryv1.ExportPoliciesRequest) (*chanceryv1.ExportPoliciesResponse, error) {
+	if err := d.known(ctx, "policies exported"); err != nil {
+		return nil, err
+	}
+	if d.unread() {
+		return nil, status.Errorf(codes.FailedPrecondition, "not all policies were read yet: %q", d.trouble(0))
+	}
+	text, err := json.Marshal(d.meshNow())
+	if err != nil {
+		return nil, status.Error(codes.Internal, err.Error())
+	}
+	resp := &chanceryv1.ExportPoliciesResponse{Mesh: text, Generation: d.attacher.Generation(), Objects: d.intake.Raw()}
+	size := len(text)
+	for _, o := range resp.Objects {
+		size += len(o)
+	}
+	for _, w := range d.workloads() {
+		one, err := json.Marshal(w)
+		if err != nil {
+			return nil, status.Error(codes.Internal, err.Error())
+		}
+		size += len(one)
+		resp.Workloads = append(resp.Workloads, one)
+	}
+	if size > maxExported {
+		return nil, status.Errorf(codes.ResourceExhausted, "objects and workloads have %d bytes; at most %d can be exported: work on the files, or on the cluster", size, maxExported)
+	}
+	return resp, nil
+}
+
+// workloads returns those that agents ask for, and other pods.
+func (d *Desk) workloads() []policy.Workload {
+	all := d.attacher.Workloads()
+	seen := map[string]bool{}
+	for _, w := range all {
+		seen[w.String()] = true
+	}
+	for _, w := range d.env.Pods() {
+		if !seen[w.String()] {
+			all = append(all, w)
+		}
+	}
+	return all
+}
+
+// Status says how the server stands with policies, for `chancery status`; nil without.
+func (d *Desk) Status() *chanceryv1.GetStatusResponse_Policies {
+	if d == nil {
+		return nil
+	}
+	out := &chanceryv1.GetStatusResponse_Policies{Unread: d.unread(), WriteError: reports.Clip(d.unwritten(troubling), maxWords)}
+	long := troubling
+	if out.Unread {
+		long = 0
+	}
+	for _, t := range d.trouble(long) {
+		if out.Error != "" {
+			out.Error += "; "
+		}
+		out.Error = reports.Clip(out.Error+t, 10*maxWords)
+	}
+	n, invalid := d.intake.Counted()
+	out.Objects, out.Invalid = uint32(n), uint32(len(invalid))
+	for _, r := range invalid[:min(len(invalid), maxNamed)] {
+		out.InvalidNames = append(out.InvalidNames, reports.Clip(fmt.Sprintf("%s at %s: %s", r.Ref, r.Source, r.Errors[0]), maxWords))
+	}
+	said := d.reports()
+	out.Rejected, out.Rejections = reports.Rejected(said)
+	out.Older, out.OlderNames = reports.Older(said)
+	return out
+}
+
+func (d *Desk) register() {
+	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
+		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, value))
+	}
+	gauge("chancery_policy_objects", "Objects that policies are read from.", nil, func() float64 {
+		n, _ := d.intake.Counted()
+		return float64(n)
+	})
+	gauge("chancery_policy_invalid", "Objects of these that are not valid: their last good state counts, or they deny.", nil, func() float64 {
+		_, invalid := d.intake.Counted()
+		return float64(len(invalid))
+	})
+	gauge("chancery_policy_unread", "1 while not each source of policies has been read once, and agents are told nothing, else 0.", nil, func() float64 {
+		if d.unread() {
+			return 1
+		}
+		return 0
+	})
+	gauge("chancery_policy_failing", "Files and kinds of objects that cannot be read now: what was last read of them counts.", nil, func() float64 { return float64(len(d.trouble(0))) })
+	gauge("chancery_policy_workloads", "Workloads that agents ask the policies of.", nil, func() float64 { return float64(len(d.attacher.Workloads())) })
+	gauge("chancery_policy_rejected", "Workloads whose proxies reject what was compiled of their policies.", nil, func() float64 {
+		n, _ := reports.Rejected(d.reports())
+		return float64(n)
+	})
+	gauge("chancery_policy_older", "Workloads whose agents keep newer policies than this server has read, and refuse its own.", nil, func() float64 {
+		n, _ := reports.Older(d.reports())
+		return float64(n)
+	})
+	d.env.Metrics.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "chancery_policy_sets_total", Help: "Sets of policies that were worked out anew for a workload.",
+	}, func() float64 { return float64(d.attacher.Touched()) }))
+}

@@ -1,0 +1,194 @@
+package policies
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/chancery-project/chancery/internal/server/policies/intake"
+	own "github.com/chancery-project/chancery/internal/server/policies/kube"
+	"github.com/chancery-project/chancery/internal/server/policies/reports"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/istio/kube"
+)
+
+// kinds is how many kinds of objects there are; a cluster is read once each was.
+const kinds = 3
+
+// reader follows the objects of one cluster.
+type reader struct {
+	cluster
+	source string
+	desk   *Desk
+	*kube.Reader
+
+	mu     sync.Mutex // guards what follows
+	read   map[string]bool
+	failed failure // writing statuses
+}
+
+// failure is what fails, and since when.
+type failure struct {
+	err   error
+	since time.Time
+}
+
+func (f *failure) note(err error, now time.Time) (news bool) {
+	news = (err == nil) != (f.err == nil)
+	if err != nil && f.err == nil {
+		f.since = now
+	}
+	f.err = err
+	return news
+}
+
+// openClusters makes a reader for each cluster. None is asked anything.
+func (d *Desk) openClusters() error {
+	for i, c := range d.place.clusters {
+		cfg, client, err := own.Reach(c.kubeconfig)
+		if err != nil {
+			return fmt.Errorf("policy.clusters[%d]: %w", i, err)
+		}
+		r := &reader{cluster: c, source: sourceOf(c.name), desk: d, read: map[string]bool{}}
+		r.Reader, err = kube.New(kube.Config{
+			REST: cfg, HTTP: client, Source: r.source, Options: d.parse, Logger: d.env.Logger.With("cluster", c.name),
+			Put:  func(o kube.Read) { d.intake.Put(r.source, intake.Read{Object: o.Object, JSON: o.JSON}) },
+			Drop: func(ref policy.Ref) { d.intake.Drop(r.source, ref) }, Replace: r.replace,
+			Tell: d.book.Tell(c.name),
+		})
+		if err != nil {
+			return fmt.Errorf("policy.clusters[%d]: %w", i, err)
+		}
+		d.readers = append(d.readers, r)
+		d.book.Follow(c.name, r.Failing)
+	}
+	return nil
+}
+
+// replace takes all objects of a kind. Once each kind was read, it is known what the cluster has.
+func (r *reader) replace(kind string, all []kube.Read) {
+	objects := make([]intake.Read, 0, len(all))
+	for _, o := range all {
+		objects = append(objects, intake.Read{Object: o.Object, JSON: o.JSON})
+	}
+	r.desk.intake.Replace(r.source, kind, objects)
+	r.mu.Lock()
+	r.read[kind] = true
+	whole := len(r.read) == kinds
+	r.mu.Unlock()
+	if whole {
+		r.desk.attacher.Ready(r.source)
+	}
+}
+
+// whole reports whether each kind was read once.
+func (r *reader) whole() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.read) == kinds
+}
+
+func (r *reader) run(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return r.Run(ctx) })
+	if r.status {
+		g.Go(func() error { r.write(ctx); return nil })
+	}
+	return g.Wait()
+}
+
+// Statuses are written when something has become of objects, and again after a while: others may have changed them.
+const (
+	writeEvery = 2 * time.Second
+	writeAgain = time.Minute
+)
+
+// write writes what became of objects into their statuses, while this server has the lease.
+func (r *reader) write(ctx context.Context) {
+	tick := time.NewTicker(writeEvery)
+	defer tick.Stop()
+	var seen string
+	var last time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		if !r.desk.env.Drives() || !r.whole() {
+			r.note(nil)
+			continue
+		}
+		if now := r.desk.state(); now != seen || time.Since(last) > writeAgain {
+			err := r.Write(ctx, func() []kube.Outcome { return r.desk.outcomes(r.source) })
+			if ctx.Err() != nil {
+				return
+			}
+			if r.note(err); err == nil {
+				seen, last = now, time.Now()
+			}
+		}
+	}
+}
+
+func (r *reader) note(err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.failed.note(err, time.Now()) && err != nil {
+		r.desk.env.Logger.Warn("statuses of policies are not written; it is tried again", "cluster", r.name, "reason", err.Error())
+	}
+}
+
+// unwritten says why statuses are not written for long; empty if they are.
+func (r *reader) unwritten(long time.Duration) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.failed.err == nil || time.Since(r.failed.since) < long {
+		return ""
+	}
+	return fmt.Sprintf("cluster %s: %v", r.name, r.failed.err)
+}
+
+// trouble says what cannot be read, and could not for so long, and what was not read yet.
+func (r *reader) trouble(long time.Duration) []string {
+	all := r.Trouble(long)
+	if len(all) == 0 && !r.whole() {
+		all = append(all, r.source+": not read yet")
+	}
+	return all
+}
+
+// state changes with what becomes of objects.
+func (d *Desk) state() string {
+	took, rejected := uint64(0), 0
+	all := d.reports()
+	for _, r := range all {
+		if r.Set != nil && r.Acknowledged >= r.Set.Generation {
+			took++
+		}
+		rejected += len(r.Rejections)
+	}
+	return fmt.Sprint(d.attacher.Generation(), len(all), took, rejected)
+}
+
+// outcomes says what became of the objects of a source.
+func (d *Desk) outcomes(source string) (all []kube.Outcome) {
+	reached := reports.Reached(d.reports())
+	for _, s := range d.attacher.Statuses(d.env.Pods()) {
+		if s.Source != source {
+			continue
+		}
+		o := kube.Outcome{Status: s}
+		if r := reached[s.Ref]; r != nil {
+			o.Took, o.Of = int(r.Acknowledged), int(r.Agents)
+			for _, j := range r.Rejections {
+				o.Rejections = append(o.Rejections, reports.Clip(j.GetResource()+": "+j.GetWhy(), maxWords))
+			}
+		}
+		all = append(all, o)
+	}
+	return all
+}

@@ -1,0 +1,333 @@
+package policies
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server/clusters"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/trust/naming/names"
+)
+
+// Config says where policies are read, and what counts for all of them.
+type Config struct {
+	// Files lists YAML files with PeerAuthentications, RequestAuthentications and AuthorizationPolicies as Istio has them, and folders of such files
+	// (*.yaml, *.yml, *.json, also in folders within). They are read again when they change. Default none. Who can write them decides who may talk to whom.
+	Files []string `json:"files,omitempty"`
+	// DefaultNamespace is the namespace of objects in files that name none. Default: "default".
+	DefaultNamespace string `json:"defaultNamespace,omitempty"`
+	// Clusters lists the clusters whose objects of these kinds are followed. Agents are told nothing before each has been read once. Default none. Who
+	// can write such objects in a namespace decides who may talk to its workloads.
+	Clusters []ClusterConfig `json:"clusters,omitempty"`
+	// RootNamespace is the namespace whose objects are for all namespaces. Default: that of MeshConfig, else istio-system.
+	RootNamespace string `json:"rootNamespace,omitempty"`
+	// MeshConfig is a file as Istio's mesh config, of which rootNamespace, trustDomainAliases, extensionProviders and pathNormalization are read; what
+	// this group says itself comes first. It is read again when it changes. Default none.
+	MeshConfig string `json:"meshConfig,omitempty"`
+	// Providers are those that policies with action CUSTOM may name, besides those of MeshConfig. Default none.
+	Providers []ProviderConfig `json:"providers,omitempty"`
+	// SeveralProviders lets the CUSTOM policies of one workload name several providers. Default false: such a workload denies what they match, as Istio's
+	// does.
+	SeveralProviders bool `json:"severalProviders,omitempty"`
+	// PathNormalization is what proxies do to paths before they are matched: NONE, BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES. Default: that of
+	// MeshConfig, else BASE.
+	PathNormalization string `json:"pathNormalization,omitempty"`
+	// Compat "istio" takes over what Istio does where it fails open (docs/policy.md). Default: what an enforcer cannot see makes a denial wider.
+	Compat string `json:"compat,omitempty"`
+	// JWKS says how the keys of tokens are fetched. All fields have defaults.
+	JWKS JWKSConfig `json:"jwks,omitzero"`
+	// Webhook answers the API server of a cluster whether an object may be stored. Default none.
+	Webhook *WebhookConfig `json:"webhook,omitempty"`
+}
+
+// ClusterConfig is a cluster whose objects are followed.
+type ClusterConfig struct {
+	// Name is that of an entry of the server's clusters, which has kubeconfig or inCluster. Required.
+	Name string `json:"name"`
+	// Status says whether the server with the lease writes what became of an object into its status: write (default) or none, such as beside an istiod
+	// that does.
+	Status string `json:"status,omitempty"`
+}
+
+// ProviderConfig is an external authorizer.
+type ProviderConfig struct {
+	// Name is what spec.provider.name of policies says. Required.
+	Name string `json:"name"`
+	// Type is grpc or http, or agent: the node's own agent, which answers by the other policies of the workload. Required.
+	Type string `json:"type"`
+	// Service is HOST or NAMESPACE/HOST. Required with grpc and http.
+	Service string `json:"service,omitempty"`
+	// Port is that of Service. Required with grpc and http.
+	Port int `json:"port,omitempty"`
+	// Timeout is how long an answer may take. Default 600s.
+	Timeout string `json:"timeout,omitempty"`
+	// FailOpen allows what the provider does not answer. Default false.
+	FailOpen bool `json:"failOpen,omitempty"`
+	// StatusOnError is the HTTP status of what it does not answer, 200 to 599. Default 403.
+	StatusOnError int `json:"statusOnError,omitempty"`
+	// MaxBodyBytes is how much of a request's body is sent along. Default 0: nothing.
+	MaxBodyBytes uint32 `json:"maxBodyBytes,omitempty"`
+	// PartialBody sends what fits of a longer body. Default false: a longer one is refused with 413.
+	PartialBody bool `json:"partialBody,omitempty"`
+	// PackAsBytes sends the body as bytes instead of text, with grpc. Default false.
+	PackAsBytes bool `json:"packAsBytes,omitempty"`
+	// PathPrefix is put before the path of what is asked, with http. Default none.
+	PathPrefix string `json:"pathPrefix,omitempty"`
+	// IncludeRequestHeaders are those that the provider is sent, with http. Default: Host, Method, Path and Authorization alone.
+	IncludeRequestHeaders []string `json:"includeRequestHeaders,omitempty"`
+	// IncludeAdditionalHeaders are sent along with the values given, with http. Default none.
+	IncludeAdditionalHeaders map[string]string `json:"includeAdditionalHeaders,omitempty"`
+	// HeadersToUpstreamOnAllow are those of the answer that the workload gets, with http. Default none.
+	HeadersToUpstreamOnAllow []string `json:"headersToUpstreamOnAllow,omitempty"`
+	// HeadersToDownstreamOnAllow are those of the answer that who asked gets when it is allowed, with http. Default none.
+	HeadersToDownstreamOnAllow []string `json:"headersToDownstreamOnAllow,omitempty"`
+	// HeadersToDownstreamOnDeny are those that it gets when it is denied, with http. Default: all.
+	HeadersToDownstreamOnDeny []string `json:"headersToDownstreamOnDeny,omitempty"`
+}
+
+// JWKSConfig says how the keys of tokens are fetched.
+type JWKSConfig struct {
+	// AllowHTTP takes jwksUri with http://, where who is on the way can make tokens. Default false.
+	AllowHTTP bool `json:"allowHTTP,omitempty"`
+	// AllowNetworks lists networks (CIDR) that keys may be fetched from though they are loopback, link-local or otherwise not for all. Default none.
+	AllowNetworks []string `json:"allowNetworks,omitempty"`
+	// Roots is a PEM file of those that vouch for the servers of keys. Default: the system's. Who can write it can be such a server, and make tokens.
+	Roots string `json:"roots,omitempty"`
+}
+
+// WebhookConfig says where an API server asks.
+type WebhookConfig struct {
+	// Listen is its HTTPS address, host:port. Required. It shows the server's own certificate, so that the name by which the API server calls must be
+	// among serverNames.
+	Listen string `json:"listen"`
+	// Configuration is the name of the ValidatingWebhookConfiguration whose caBundle the server with the lease keeps right. Default chancery-policy.
+	Configuration string `json:"configuration,omitempty"`
+	// Cluster is the one of policy.clusters that asks. Default: the only one.
+	Cluster string `json:"cluster,omitempty"`
+}
+
+// Paths are the fields that name files.
+func (c *Config) Paths() (all []*string) {
+	if c == nil {
+		return nil
+	}
+	for i := range c.Files {
+		all = append(all, &c.Files[i])
+	}
+	return append(all, &c.MeshConfig, &c.JWKS.Roots)
+}
+
+// Read are the files that are read, for the check that no file is two things.
+func (c *Config) Read() (all []process.File) {
+	if c == nil {
+		return nil
+	}
+	for i, path := range c.Files {
+		all = append(all, process.File{Field: fmt.Sprintf("policy.files[%d]", i), Path: path})
+	}
+	return append(all, process.File{Field: "policy.meshConfig", Path: c.MeshConfig}, process.File{Field: "policy.jwks.roots", Path: c.JWKS.Roots})
+}
+
+// Bounds of a config.
+const (
+	maxPaths     = 1000
+	maxProviders = 1000
+	maxNetworks  = 100
+)
+
+// Place is a Config that was checked.
+type Place struct {
+	config    Config
+	clusters  []cluster
+	mesh      policy.Mesh // as far as the config says itself
+	networks  []netip.Prefix
+	webhook   *WebhookConfig // with defaults
+	webhookOf int            // index of clusters
+}
+
+// cluster is one that is followed.
+type cluster struct {
+	name, kubeconfig string // no kubeconfig: inCluster
+	status           bool
+}
+
+// Parse checks a config. It returns nil where the server has nothing to do with policies.
+func Parse(c *Config, known *clusters.Clusters) (*Place, error) {
+	if c == nil {
+		return nil, nil
+	}
+	p := &Place{config: *c}
+	for _, check := range []func() error{p.checkSources, p.checkMesh, p.checkProviders, p.checkKeys, func() error { return p.checkClusters(known) }, p.checkWebhook} {
+		if err := check(); err != nil {
+			return nil, fmt.Errorf("policy%w", err)
+		}
+	}
+	return p, nil
+}
+
+func (p *Place) checkSources() error {
+	c := &p.config
+	switch {
+	case len(c.Files)+len(c.Clusters) == 0:
+		return errors.New(": files and clusters are both empty, so there could be no policy; set one, or leave policy out")
+	case len(c.Files) > maxPaths:
+		return fmt.Errorf(".files: %d paths; at most %d are followed: name a folder", len(c.Files), maxPaths)
+	}
+	for i, f := range c.Files {
+		if f == "" {
+			return fmt.Errorf(".files[%d] is empty; it should be a file or a folder", i)
+		}
+		if slices.Contains(c.Files[:i], f) {
+			return fmt.Errorf(".files[%d]: %s occurs twice", i, f)
+		}
+	}
+	process.SetDefault(&c.DefaultNamespace, "default")
+	if !isNamespace(c.DefaultNamespace) {
+		return fmt.Errorf(".defaultNamespace: %.80q should be the name of a namespace", c.DefaultNamespace)
+	}
+	return nil
+}
+
+func isNamespace(s string) bool { return !strings.Contains(s, "/") && names.Check(s+"/x") == nil }
+
+func (p *Place) checkMesh() error {
+	c := &p.config
+	if c.RootNamespace != "" && !isNamespace(c.RootNamespace) {
+		return fmt.Errorf(".rootNamespace: %.80q should be the name of a namespace", c.RootNamespace)
+	}
+	p.mesh = policy.Mesh{RootNamespace: c.RootNamespace, SeveralProviders: c.SeveralProviders, Paths: policy.PathNormalization(c.PathNormalization), Compat: c.Compat}
+	all := []policy.PathNormalization{"", policy.PathNone, policy.PathBase, policy.PathMerge, policy.PathDecodeMerge}
+	if !slices.Contains(all, p.mesh.Paths) {
+		return fmt.Errorf(".pathNormalization: %.80q should be one of %s, %s, %s or %s", c.PathNormalization, all[1], all[2], all[3], all[4])
+	}
+	if c.Compat != "" && c.Compat != "istio" {
+		return fmt.Errorf(`.compat: %.80q should be istio, or be left out`, c.Compat)
+	}
+	return nil
+}
+
+func (p *Place) checkProviders() error {
+	if n := len(p.config.Providers); n > maxProviders {
+		return fmt.Errorf(".providers: %d providers; at most %d are read", n, maxProviders)
+	}
+	p.mesh.Providers = map[string]policy.Provider{}
+	for i := range p.config.Providers {
+		c := &p.config.Providers[i]
+		out, err := parseProvider(c)
+		if err != nil {
+			return fmt.Errorf(".providers[%d].%w", i, err)
+		}
+		if _, twice := p.mesh.Providers[c.Name]; twice {
+			return fmt.Errorf(".providers[%d].name: %q occurs twice", i, c.Name)
+		}
+		p.mesh.Providers[c.Name] = out
+	}
+	return nil
+}
+
+func parseProvider(c *ProviderConfig) (policy.Provider, error) {
+	out := policy.Provider{
+		Type: c.Type, Service: c.Service, Port: uint16(c.Port), FailOpen: c.FailOpen, StatusOnError: c.StatusOnError, MaxBodyBytes: c.MaxBodyBytes, PartialBody: c.PartialBody,
+		PackAsBytes: c.PackAsBytes, PathPrefix: c.PathPrefix, IncludeRequestHeaders: c.IncludeRequestHeaders, IncludeAdditionalHeaders: c.IncludeAdditionalHeaders,
+		HeadersToUpstreamOnAllow: c.HeadersToUpstreamOnAllow, HeadersToDownstreamOnAllow: c.HeadersToDownstreamOnAllow, HeadersToDownstreamOnDeny: c.HeadersToDownstreamOnDeny,
+	}
+	if c.Name == "" || len(c.Name) > 253 {
+		return out, errors.New("name: it should be what policies call the provider, of at most 253 bytes")
+	}
+	var err error
+	if out.Timeout, err = process.Duration("timeout", c.Timeout); err != nil {
+		return out, err
+	}
+	http := c.PathPrefix != "" || len(c.IncludeRequestHeaders)+len(c.IncludeAdditionalHeaders)+len(c.HeadersToUpstreamOnAllow)+len(c.HeadersToDownstreamOnAllow)+
+		len(c.HeadersToDownstreamOnDeny) > 0
+	ns, host, named := strings.Cut(c.Service, "/")
+	if !named {
+		ns, host = "x", c.Service
+	}
+	switch {
+	case !slices.Contains([]string{"grpc", "http", "agent"}, c.Type):
+		return out, fmt.Errorf("type: %.80q should be grpc, http or agent", c.Type)
+	case c.Type == "agent" && (c.Service != "" || c.Port != 0):
+		return out, errors.New("service, port: the provider agent is on the node itself; leave them out")
+	case c.Type != "agent" && names.Check(ns+"/"+host) != nil:
+		return out, fmt.Errorf("service: %.80q should be HOST or NAMESPACE/HOST", c.Service)
+	case c.Type != "agent" && (c.Port < 1 || c.Port > 65535):
+		return out, fmt.Errorf("port: %d should be from 1 to 65535", c.Port)
+	case c.Type != "http" && http:
+		return out, fmt.Errorf("pathPrefix and headers are of type http; leave them out with %s", c.Type)
+	case c.PathPrefix != "" && !strings.HasPrefix(c.PathPrefix, "/"):
+		return out, fmt.Errorf("pathPrefix: %.80q should begin with /", c.PathPrefix)
+	case c.StatusOnError != 0 && (c.StatusOnError < 200 || c.StatusOnError > 599):
+		return out, fmt.Errorf("statusOnError: %d should be an HTTP status from 200 to 599", c.StatusOnError)
+	case out.Timeout > time.Hour:
+		return out, fmt.Errorf("timeout: %s should be at most 1h", out.Timeout)
+	case c.MaxBodyBytes == 0 && (c.PartialBody || c.PackAsBytes):
+		return out, errors.New("partialBody, packAsBytes: without maxBodyBytes no body is sent; set it, or leave them out")
+	}
+	return out, nil
+}
+
+func (p *Place) checkKeys() error {
+	if n := len(p.config.JWKS.AllowNetworks); n > maxNetworks {
+		return fmt.Errorf(".jwks.allowNetworks: %d networks; at most %d are read", n, maxNetworks)
+	}
+	for i, text := range p.config.JWKS.AllowNetworks {
+		net, err := netip.ParsePrefix(text)
+		if err != nil || net != net.Masked() {
+			return fmt.Errorf(".jwks.allowNetworks[%d]: %.80q should be a network, such as 10.0.0.0/8", i, text)
+		}
+		p.networks = append(p.networks, net)
+	}
+	return nil
+}
+
+func (p *Place) checkClusters(known *clusters.Clusters) error {
+	for i, c := range p.config.Clusters {
+		field := fmt.Sprintf(".clusters[%d]", i)
+		if c.Name == "" {
+			return fmt.Errorf("%s.name is missing; it should be that of an entry of `clusters`", field)
+		}
+		k, err := known.WithServer(field+".name", c.Name)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(p.clusters, func(o cluster) bool { return o.name == c.Name }) {
+			return fmt.Errorf("%s.name: %q occurs twice", field, c.Name)
+		}
+		if c.Status != "" && c.Status != "write" && c.Status != "none" {
+			return fmt.Errorf("%s.status: %.80q should be write or none", field, c.Status)
+		}
+		p.clusters = append(p.clusters, cluster{c.Name, k.Kubeconfig, c.Status != "none"})
+	}
+	return nil
+}
+
+func (p *Place) checkWebhook() error {
+	c := p.config.Webhook
+	if c == nil {
+		return nil
+	}
+	own := *c
+	p.webhook = &own
+	process.SetDefault(&own.Configuration, "chancery-policy")
+	switch {
+	case c.Listen == "":
+		return errors.New(".webhook.listen is missing; name an address such as 0.0.0.0:9444")
+	case !isNamespace(own.Configuration):
+		return fmt.Errorf(".webhook.configuration: %.80q should be the name of a ValidatingWebhookConfiguration", c.Configuration)
+	case c.Cluster == "" && len(p.clusters) != 1:
+		return fmt.Errorf(".webhook.cluster is missing: policy.clusters has %d entries; name the one that is meant", len(p.clusters))
+	}
+	if c.Cluster != "" {
+		p.webhookOf = slices.IndexFunc(p.clusters, func(o cluster) bool { return o.name == c.Cluster })
+	}
+	if p.webhookOf < 0 {
+		return fmt.Errorf(".webhook.cluster: %.80q is none of policy.clusters", c.Cluster)
+	}
+	return process.CheckAddress(".webhook.listen", c.Listen)
+}

@@ -1,0 +1,188 @@
+package policies
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/chancery-project/chancery/ca/document"
+	agents "github.com/chancery-project/chancery/csr/agents/policies"
+	"github.com/chancery-project/chancery/internal/server/policies/files"
+	"github.com/chancery-project/chancery/internal/server/policies/former"
+	"github.com/chancery-project/chancery/internal/server/policies/intake"
+	"github.com/chancery-project/chancery/internal/server/policies/readings"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/attach"
+	"github.com/chancery-project/chancery/policy/istio"
+	"github.com/chancery-project/chancery/policy/jwt/fetch"
+	"github.com/chancery-project/chancery/rotate/staged"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Env is what a Desk needs of its server.
+type Env struct {
+	Document func() *document.Document // the newest one
+	Domain   trust.Domain
+	Aliases  []trust.Domain // trust domains that count as ours, by the config
+	Foreign  []trust.Domain // that are federated, by the config
+	ActorOf  func(context.Context) (string, error)
+	Note     func(actor, detail string)
+	Pods     func() []policy.Workload // that are known, besides those that agents ask for
+	KeysFile string                   // where fetched keys are kept over restarts,
+	GoodFile string                   // and the last good states of objects
+	Drives   func() bool              // this server has the lease
+	Own      func() *trust.Identity
+	Logger   *slog.Logger
+	Metrics  prometheus.Registerer
+}
+
+// Desk keeps policies up to date and answers what became of them. Nil where the config has none.
+type Desk struct {
+	env      Env
+	place    *Place
+	attacher *attach.Attacher
+	fetcher  *fetch.Fetcher
+	intake   *intake.Intake
+	files    *files.Watcher // nil without
+	meshFile *files.Watcher // nil without
+	parse    istio.Options
+	texts    map[string][]intake.Read // of files, by path; of the goroutine of files
+	readers  []*reader
+	book     readings.Book
+	reports  func() []agents.Report
+	hook     *webhook // nil without
+	mesh     meshes
+	twice    atomic.Pointer[[]string] // objects of files that are there twice
+	stored   string                   // keys, as they are in their file
+	good     intake.Good
+}
+
+// sourceFiles is the source of what lies in files. A cluster's is its name with a word before it, so that none can be the same.
+const sourceFiles = "files"
+
+func sourceOf(cluster string) string { return "cluster " + cluster }
+
+// Open makes a desk. It asks no API server anything before Run.
+func (p *Place) Open(env Env) (*Desk, error) {
+	if p == nil {
+		return nil, nil
+	}
+	d := &Desk{env: env, place: p, texts: map[string][]intake.Read{}, reports: func() []agents.Report { return nil }}
+	if err := d.openMesh(); err != nil {
+		return nil, err
+	}
+	if err := d.openKeys(); err != nil {
+		return nil, err
+	}
+	var sources []string
+	if len(p.config.Files) > 0 {
+		sources = append(sources, sourceFiles)
+		d.files = files.New(files.Config{Paths: p.config.Files, Take: d.takeFile, Gone: d.fileGone, Logger: env.Logger})
+	}
+	for _, c := range p.clusters {
+		sources = append(sources, sourceOf(c.name))
+	}
+	d.attacher = attach.New(d.meshNow(), sources...)
+	d.intake = intake.New(d.attacher, d.fetcher)
+	d.parse = istio.Options{DefaultNamespace: p.config.DefaultNamespace, RootNamespace: d.mesh.root}
+	d.good = intake.Good{File: env.GoodFile, Logger: env.Logger}
+	d.good.Restore(d.intake, d.parse.ParseJSON, sources)
+	if err := d.openClusters(); err != nil {
+		return nil, err
+	}
+	if err := d.openHook(); err != nil {
+		return nil, err
+	}
+	d.register()
+	return d, nil
+}
+
+// Follow says what counts for a workload, for agents; empty where the config has no policies.
+func (d *Desk) Follow() agents.Source {
+	if d == nil {
+		return agents.Source{}
+	}
+	return agents.Source{Follow: func(w policy.Workload) agents.Followed { return d.attacher.Follow(w) }, At: d.book.At}
+}
+
+// Reported says what agents say of their policies. It is set before Run.
+func (d *Desk) Reported(reports func() []agents.Report) {
+	if d != nil {
+		d.reports = reports
+	}
+}
+
+// Former returns the objects that name identities of a trust domain, for a migration that leaves it.
+func (d *Desk) Former(from trust.Domain) []staged.Use {
+	if d == nil {
+		return nil
+	}
+	return former.Uses(d.intake.Objects(), from)
+}
+
+// Run keeps policies up to date until ctx ends.
+func (d *Desk) Run(ctx context.Context) error {
+	if d == nil {
+		return nil
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	if d.files != nil {
+		g.Go(func() error { return d.followFiles(ctx) })
+	}
+	for _, r := range d.readers {
+		g.Go(func() error { return r.run(ctx) })
+	}
+	g.Go(func() error { return d.fetcher.Run(ctx) })
+	g.Go(func() error { return d.followKeys(ctx) })
+	g.Go(func() error { return d.good.Keep(ctx, d.intake) })
+	g.Go(func() error { return d.followMesh(ctx) })
+	g.Go(func() error { return d.hook.run(ctx) })
+	return g.Wait()
+}
+
+// troubling is how long something cannot be read before that is trouble: an API server that starts anew is none.
+const troubling = time.Minute
+
+// trouble says what cannot be read now, and could not for so long, and what has not been read yet.
+func (d *Desk) trouble(long time.Duration) (all []string) {
+	if d.files != nil {
+		all = append(all, d.files.Trouble(long)...)
+		if len(all) == 0 && !d.files.Whole() {
+			all = append(all, "files: not read yet")
+		}
+	}
+	if twice := d.twice.Load(); twice != nil {
+		all = append(all, *twice...)
+	}
+	if d.meshFile != nil {
+		all = append(all, d.meshFile.Trouble(long)...)
+	}
+	for _, r := range d.readers {
+		all = append(all, r.trouble(long)...)
+	}
+	var untold []string
+	for _, r := range d.reports() {
+		if r.Trouble != "" {
+			untold = append(untold, fmt.Sprintf("workload %s of %s keeps the policies that it had: %s", r.Workload, r.Agent, r.Trouble))
+		}
+	}
+	slices.Sort(untold)
+	all = append(all, untold[:min(len(untold), maxNamed)]...)
+	for _, k := range d.fetcher.Status() {
+		if k.Error != "" && k.Fetched.IsZero() {
+			all = append(all, fmt.Sprintf("keys of issuer %q: %s", k.Issuer+k.URI, k.Error))
+		}
+	}
+	return all
+}
+
+// unread reports whether agents are told nothing yet.
+func (d *Desk) unread() bool {
+	return !d.attacher.Known()
+}

@@ -1,0 +1,87 @@
+package policies
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document/strict"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/policy/jwt/fetch"
+)
+
+// maxKeys bounds the file of fetched keys.
+const maxKeys = 64 << 20
+
+// openKeys makes what fetches the keys of tokens. What was fetched before the last stop counts until there is something newer: agents that had
+// those keys should not be told that there are none.
+func (d *Desk) openKeys() error {
+	c := fetch.Config{AllowHTTP: d.place.config.JWKS.AllowHTTP, AllowAddresses: d.place.networks, Logger: d.env.Logger, Metrics: d.env.Metrics}
+	if file := d.place.config.JWKS.Roots; file != "" {
+		data, err := os.ReadFile(file)
+		if err != nil {
+			return fmt.Errorf("policy.jwks.roots: %w", err)
+		}
+		if c.Roots = x509.NewCertPool(); !c.Roots.AppendCertsFromPEM(data) {
+			return fmt.Errorf("policy.jwks.roots: %s has no certificate in PEM", file)
+		}
+	}
+	d.fetcher = fetch.New(c)
+	state, err := strict.Read(d.env.KeysFile, maxKeys)
+	if err == nil && len(state) > maxKeys {
+		err = fmt.Errorf("it has more than %d bytes", maxKeys)
+	}
+	if err == nil {
+		err = d.fetcher.Restore(state)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		d.env.Logger.Warn("keys of tokens that were fetched before are not known; they are fetched anew", "file", d.env.KeysFile, "reason", err.Error())
+	}
+	return nil
+}
+
+// New keys are told and stored this far apart; what could not be stored is stored later.
+const (
+	keysPause = 100 * time.Millisecond
+	keysAgain = time.Minute
+)
+
+// followKeys has agents told of new keys, and keeps them over restarts.
+func (d *Desk) followKeys(ctx context.Context) error {
+	for {
+		changed := d.fetcher.Changed()
+		d.intake.Refill()
+		var again <-chan time.Time
+		if err := d.storeKeys(); err != nil {
+			again = time.After(keysAgain)
+			d.env.Logger.Warn("keys of tokens are not stored; after a restart they have to be fetched before tokens are taken", "reason", err.Error())
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		case <-again:
+		}
+		select { // several come together
+		case <-ctx.Done():
+			return nil
+		case <-time.After(keysPause):
+		}
+	}
+}
+
+func (d *Desk) storeKeys() error {
+	state, err := d.fetcher.State()
+	if err != nil || string(state) == d.stored {
+		return err
+	}
+	if err := process.ReplaceFile(d.env.KeysFile, state, 0o600); err != nil {
+		return err
+	}
+	d.stored = string(state)
+	return nil
+}

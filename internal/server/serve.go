@@ -1,0 +1,36 @@
+package server
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"runtime"
+
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server/garbage"
+)
+
+// Serve runs a server as the main job of this process, until ctx is canceled.
+func Serve(ctx context.Context, settings *Settings, logger *slog.Logger) error {
+	s, err := Open(ctx, settings, logger)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	if _, _, err := s.Listen(); err != nil {
+		return err
+	}
+	tuneRuntime()
+	go garbage.Bound(ctx)
+	defer process.SayStopping(ctx, logger)()
+	return s.Run(ctx, nil)
+}
+
+// tuneRuntime trades for throughput, measured by test/bench/csr.
+func tuneRuntime() {
+	// A sync of the audit log blocks in the kernel for a fifth of a millisecond, and the runtime counts its thread as
+	// running for most of that time: without one more, a server on two cores would stand half idle during each sync.
+	if os.Getenv("GOMAXPROCS") == "" {
+		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 1)
+	}
+}

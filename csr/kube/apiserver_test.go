@@ -45,6 +45,7 @@ type apiServer struct {
 	lag      bool   // pods are not told to watches
 	down     bool   // every request fails
 	hang     bool   // requests other than watches are not answered
+	mute     bool   // no request is answered
 	noStream bool   // no initial events in watches, as before WatchList
 	jwks     []byte // what /openid/v1/jwks has
 	review   func(authn.TokenReviewSpec) authn.TokenReviewStatus
@@ -94,12 +95,12 @@ func (s *apiServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	s.mu.Lock()
 	s.calls[kind]++
-	down, hang := s.down, s.hang
+	down, hang, mute := s.down, s.hang, s.mute
 	s.mu.Unlock()
 	switch {
 	case down:
 		http.Error(w, "the API server is down", http.StatusInternalServerError)
-	case hang && kind != "watch":
+	case mute || hang && kind != "watch":
 		<-r.Context().Done()
 	case kind == "jwks":
 		s.with(func() { w.Write(s.jwks) })

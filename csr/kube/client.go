@@ -9,15 +9,15 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/rest"
 
-	"github.com/chancery-project/chancery/ca/kube"
+	"github.com/chancery-project/chancery/internal/kube"
 )
 
 // Client makes the few sorts of requests that a Cluster needs of its API server.
 type Client struct {
 	core, authn rest.Interface
+	scheme      *runtime.Scheme
 	params      runtime.ParameterCodec
 }
 
@@ -41,15 +41,15 @@ func newClient(cfg *rest.Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	core, err := kube.Group(cfg, transport, scheme, corev1.SchemeGroupVersion, "/api")
+	core, err := kube.Group(cfg, transport, scheme, corev1.SchemeGroupVersion)
 	if err != nil {
 		return nil, err
 	}
-	auth, err := kube.Group(cfg, transport, scheme, authn.SchemeGroupVersion, "/apis")
+	auth, err := kube.Group(cfg, transport, scheme, authn.SchemeGroupVersion)
 	if err != nil {
 		return nil, err
 	}
-	return &Client{core: core, authn: auth, params: runtime.NewParameterCodec(scheme)}, nil
+	return &Client{core: core, authn: auth, scheme: scheme, params: runtime.NewParameterCodec(scheme)}, nil
 }
 
 // kinds are the kinds of objects that we know.
@@ -71,12 +71,6 @@ func (c *Client) getPod(ctx context.Context, namespace, name string) (*corev1.Po
 func (c *Client) listPods(ctx context.Context, namespace string, o metav1.ListOptions) (*corev1.PodList, error) {
 	l := &corev1.PodList{}
 	return l, c.core.Get().Namespace(namespace).Resource("pods").VersionedParams(&o, c.params).Do(ctx).Into(l)
-}
-
-// watchPods watches the pods of all namespaces.
-func (c *Client) watchPods(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-	o.Watch = true
-	return c.core.Get().Resource("pods").VersionedParams(&o, c.params).Watch(ctx)
 }
 
 func (c *Client) reviewToken(ctx context.Context, spec authn.TokenReviewSpec) (*authn.TokenReviewStatus, error) {

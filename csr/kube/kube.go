@@ -211,8 +211,7 @@ func (cfg *Config) check() error {
 // Run keeps the keys and the pods up to date. It blocks until ctx ends and returns nil then.
 func (c *Cluster) Run(ctx context.Context) error {
 	if c.pods != nil {
-		// Not waited for: client-go's reflector may sleep out its backoff, up to 15 s, before it sees that ctx ended.
-		go c.pods.run(ctx)
+		go c.pods.watch.Run(ctx)
 	}
 	return c.tokens.Run(ctx)
 }

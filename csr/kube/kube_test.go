@@ -125,10 +125,9 @@ func TestMetrics(t *testing.T) {
 // BenchmarkAuthenticate is the usual request: a token that was seen before, of a pod that is watched.
 func BenchmarkAuthenticate(b *testing.B) {
 	c := newCluster(b, Config{JWKSFile: jwttest.File(b, jwttest.KeySet(b, "rsa"))})
-	c.pods = newPodWatch("Kubernetes", nil, c.log)
-	c.pods.current = &openedWatch{}
-	c.pods.Replace([]any{testPod()}, "1")
-	c.pods.heard = time.Now().Add(time.Hour)
+	c.pods = newPodWatch("Kubernetes", &Client{}, c.log)
+	c.pods.watch = openWatch{}
+	c.pods.add(c.pods.podOf(testPod()))
 	token := jwttest.Sign(b, "rsa", "rsa", jose.RS256, jwttest.Claims())
 	b.Run("alone", func(b *testing.B) {
 		b.ReportAllocs()
@@ -146,3 +145,9 @@ func BenchmarkAuthenticate(b *testing.B) {
 		})
 	})
 }
+
+// openWatch is a watch that is always up to date.
+type openWatch struct{}
+
+func (openWatch) Run(context.Context)                 {}
+func (openWatch) Lag(time.Time) (time.Duration, bool) { return 0, true }

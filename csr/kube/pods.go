@@ -2,32 +2,25 @@ package kube
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/util/wait"
-	"k8s.io/apimachinery/pkg/watch"
-	"k8s.io/client-go/tools/cache"
+
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/kube"
 )
 
 const (
 	// maxBroken is how long the watch may be broken and still count as synced. A pod deleted meanwhile is thus believed
 	// in no longer than deletionLeeway allows anyway.
 	maxBroken = 60 * time.Second
-	// maxSilent is how long an open watch may say nothing. The API server sends a bookmark every minute, so a longer
-	// silence is a connection that only looks open.
-	maxSilent = 3 * time.Minute
 	// deletionLeeway is how long after its deletion time a pod still counts; the API server's own leeway for tokens.
 	deletionLeeway = 60 * time.Second
 	// maxGone bounds the memory of deleted pods.
@@ -79,129 +72,43 @@ func (w *podWatch) hashOf(uid string) (h podHash) {
 	return h
 }
 
-// podWatch follows the pods of a cluster. It is the store that client-go's reflector fills: an informer would keep
-// whole pods and a queue beside it; this keeps some 400 bytes a pod.
+// podWatch indexes the pods of a cluster, in about 400 bytes each.
 type podWatch struct {
 	cluster string
-	client  *Client
-	log     *slog.Logger
-	failing atomic.Bool // the last list or watch was refused
+	watch   interface { // a *kube.Watch
+		Run(context.Context)
+		Lag(now time.Time) (lag time.Duration, listed bool)
+	}
 
-	mu      sync.RWMutex // guards the rest, so that a reader sees pods and the watch's state of one moment
+	mu      sync.RWMutex // guards the rest
 	byName  map[podName]*pod
 	byHash  map[podHash]*pod
 	byPlace map[place][]*pod
 	gone    map[podHash]struct{} // pods that were seen and are no more; UIDs do not come back
 	ring    []podHash            // the same in order of their end, as a ring
 	next    int                  // where the ring goes on
-
-	listed  bool         // the store has been filled once
-	current *openedWatch // nil if the watch is broken
-	initial *openedWatch // a watch that still sends what there is; current once that is in the store
-	broken  time.Time    // since when
-	heard   time.Time    // when the watch last said something
 }
 
 func newPodWatch(cluster string, client *Client, log *slog.Logger) *podWatch {
-	return &podWatch{
-		cluster: cluster, client: client, log: log,
-		byName: map[podName]*pod{}, byHash: map[podHash]*pod{}, byPlace: map[place][]*pod{}, gone: map[podHash]struct{}{},
+	w := &podWatch{
+		cluster: cluster,
+		byName:  map[podName]*pod{}, byHash: map[podHash]*pod{}, byPlace: map[place][]*pod{}, gone: map[podHash]struct{}{},
 	}
+	w.watch = &kube.Watch{
+		Client: client.core, Scheme: client.scheme, Resource: "pods", Fields: livingPods, Logger: log,
+		Object: &corev1.Pod{}, List: func() runtime.Object { return &corev1.PodList{} },
+		Trim: w.trim, Put: w.add, Drop: w.remove, Replace: w.replace,
+	}
+	return w
 }
 
-// run follows the pods until ctx ends.
-func (w *podWatch) run(ctx context.Context) {
-	log := logr.FromSlogHandler(w.log.Handler())
-	r := cache.NewReflectorWithOptions(&cache.ListWatch{ListWithContextFunc: w.list, WatchFuncWithContext: w.watch},
-		&corev1.Pod{}, w, cache.ReflectorOptions{
-			Name:   "pods",
-			Logger: &log,
-			// The cap bounds how long we are blind after the API server is back.
-			Backoff: &wait.Backoff{Duration: 500 * time.Millisecond, Factor: 2, Jitter: 0.5, Steps: 6, Cap: 10 * time.Second},
-		})
-	r.RunWithContext(logr.NewContext(ctx, log))
-}
-
-func (w *podWatch) list(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-	o.FieldSelector = livingPods
-	l, err := w.client.listPods(ctx, "", o)
-	w.note(ctx, err)
-	if err != nil {
-		return nil, err
-	}
-	for i := range l.Items { // the reflector holds all pages at once
-		strip(&l.Items[i])
-	}
-	return l, nil
-}
-
-func (w *podWatch) watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-	o.FieldSelector = livingPods
-	inner, err := w.client.watchPods(ctx, o)
-	w.note(ctx, err)
-	if err != nil {
-		return nil, err
-	}
-	t := &openedWatch{inner, w}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if o.SendInitialEvents != nil && *o.SendInitialEvents {
-		w.initial = t
-	} else {
-		w.current, w.heard = t, time.Now()
-	}
-	return t, nil
-}
-
-// note logs when requests begin to fail and when they work again, as the reflector says little of that.
-func (w *podWatch) note(ctx context.Context, err error) {
-	if ctx.Err() != nil {
-		return
-	}
-	failing := err != nil
-	switch was := w.failing.Swap(failing); {
-	case failing && !was:
-		w.log.Warn("following the pods fails; until it works again pods are asked for one by one", "error", err)
-	case was && !failing:
-		w.log.Info("following the pods works again")
-	}
-}
-
-// openedWatch is a watch that tells when it ends. The reflector stops each watch that it is through with.
-type openedWatch struct {
-	watch.Interface
-	w *podWatch
-}
-
-// Stop ends the watch.
-func (t *openedWatch) Stop() {
-	t.Interface.Stop()
-	t.w.mu.Lock()
-	defer t.w.mu.Unlock()
-	if t.w.current == t {
-		t.w.current, t.w.broken = nil, time.Now()
-	}
-	if t.w.initial == t {
-		t.w.initial = nil
-	}
-}
-
-// missing says why the watch does not count as synced, or "".
+// missing returns why the index cannot be relied on, or "".
 func (w *podWatch) missing(now time.Time) string {
-	w.mu.RLock()
-	defer w.mu.RUnlock()
-	return w.state(now)
-}
-
-// state is missing for whoever holds mu.
-func (w *podWatch) state(now time.Time) string {
-	switch {
-	case !w.listed:
+	switch lag, listed := w.watch.Lag(now); {
+	case !listed:
 		return "not listed yet"
-	case w.current == nil && now.Sub(w.broken) >= maxBroken:
+	case lag >= maxBroken:
 		return "the watch is broken"
-	case now.Sub(w.heard) >= maxSilent:
-		return "the watch is silent"
 	}
 	return ""
 }
@@ -236,7 +143,7 @@ func (w *podWatch) hashed(h podHash, now time.Time) (p *pod, gone bool) {
 
 // synced returns p, or nil if the watch is not synced. mu is held.
 func (w *podWatch) synced(p *pod, now time.Time) *pod {
-	if w.state(now) != "" {
+	if w.missing(now) != "" {
 		return nil
 	}
 	return p
@@ -246,96 +153,50 @@ func (w *podWatch) synced(p *pod, now time.Time) *pod {
 func (w *podWatch) runs(at place, now time.Time) bool {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	return w.state(now) == "" && slices.ContainsFunc(w.byPlace[at], func(p *pod) bool { return p.alive(now) })
+	return w.missing(now) == "" && slices.ContainsFunc(w.byPlace[at], func(p *pod) bool { return p.alive(now) })
 }
 
-// Add, Update, Delete, Replace, Resync, Bookmark and Transformer are what client-go's reflector wants of a store.
-func (w *podWatch) Add(o any) error {
-	p, ok := o.(*corev1.Pod)
-	if !ok {
-		return fmt.Errorf("adding a pod: got %T", o)
+// GetObjectKind and DeepCopyObject let a pod pass through the watch in place of the full object.
+func (p *pod) GetObjectKind() schema.ObjectKind { return schema.EmptyObjectKind }
+func (p *pod) DeepCopyObject() runtime.Object   { return new(*p) }
+
+func (w *podWatch) trim(o runtime.Object) runtime.Object {
+	if full, ok := o.(*corev1.Pod); ok {
+		return w.podOf(full)
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.heard = time.Now()
-	w.put(w.podOf(p))
-	return nil
+	return o
 }
 
-// Update is Add.
-func (w *podWatch) Update(o any) error { return w.Add(o) }
-
-// Delete forgets a pod and remembers that it is gone.
-func (w *podWatch) Delete(o any) error {
-	p, ok := o.(*corev1.Pod)
-	if !ok {
-		return fmt.Errorf("deleting a pod: got %T", o)
-	}
+func (w *podWatch) add(o runtime.Object) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.heard = time.Now()
-	if old := w.byName[podName{p.Namespace, p.Name}]; old != nil && old.uid == string(p.UID) {
+	w.put(o.(*pod))
+}
+
+// remove forgets a pod and remembers that it is gone.
+func (w *podWatch) remove(o runtime.Object) {
+	p := o.(*pod)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if old := w.byName[p.podName]; old != nil && old.uid == p.uid {
 		w.drop(old)
 	}
-	w.bury(w.hashOf(string(p.UID)))
-	return nil
+	w.bury(p.hash)
 }
 
-// Replace sets what pods there are.
-func (w *podWatch) Replace(list []any, _ string) error {
+func (w *podWatch) replace(list []runtime.Object) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	old := w.byName
-	w.byName, w.byHash, w.byPlace = map[podName]*pod{}, map[podHash]*pod{}, map[place][]*pod{}
+	listed := make(map[podHash]bool, len(list))
 	for _, o := range list {
-		p, ok := o.(*corev1.Pod)
-		if !ok {
-			return fmt.Errorf("listing pods: got %T", o)
-		}
-		w.put(w.podOf(p))
+		w.put(o.(*pod))
+		listed[o.(*pod).hash] = true
 	}
-	for _, p := range old {
-		if w.byHash[p.hash] == nil {
+	for _, p := range w.byName {
+		if !listed[p.hash] {
+			w.drop(p)
 			w.bury(p.hash)
 		}
-	}
-	w.listed, w.heard = true, time.Now()
-	if w.initial != nil {
-		w.current, w.initial = w.initial, nil
-	}
-	return nil
-}
-
-// Resync has nothing to do.
-func (w *podWatch) Resync() error { return nil }
-
-// Bookmark notes that the watch is alive though nothing changed.
-func (w *podWatch) Bookmark(string) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.heard = time.Now()
-	return nil
-}
-
-// Transformer makes the reflector drop what we do not keep before it collects a list.
-func (w *podWatch) Transformer() cache.TransformFunc {
-	return func(o any) (any, error) {
-		if p, ok := o.(*corev1.Pod); ok {
-			strip(p)
-		}
-		return o, nil
-	}
-}
-
-// strip drops of a pod what podOf does not read.
-func strip(p *corev1.Pod) {
-	*p = corev1.Pod{
-		TypeMeta: p.TypeMeta,
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: p.Namespace, Name: p.Name, UID: p.UID, ResourceVersion: p.ResourceVersion, DeletionTimestamp: p.DeletionTimestamp,
-		},
-		Spec:   corev1.PodSpec{NodeName: p.Spec.NodeName, ServiceAccountName: p.Spec.ServiceAccountName},
-		Status: corev1.PodStatus{Phase: p.Status.Phase},
 	}
 }
 

@@ -2,8 +2,11 @@ package kube
 
 import (
 	"fmt"
+	"io"
+	"net/http"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +15,8 @@ import (
 	"google.golang.org/grpc/codes"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
@@ -237,10 +242,18 @@ func TestD18SilentWatch(t *testing.T) {
 				w.Fatal(err)
 			}
 		}
-		time.Sleep(maxSilent)
+		for range 60 {
+			time.Sleep(10 * time.Second)
+			if err := w.c.Ready(); err != nil {
+				w.Fatalf("a quiet API server that sends no bookmarks: %v", err)
+			}
+		}
+		w.s.with(func() { w.s.mute = true })
+		time.Sleep(3 * time.Minute)
 		if w.c.Ready() == nil {
 			w.Error("ready with a silent watch")
 		}
+		w.s.with(func() { w.s.mute = false })
 		w.auth(0, "")
 		w.gets(1)
 	})
@@ -389,12 +402,11 @@ func TestD16Alive(t *testing.T) {
 }
 
 func TestDeletedPodsAreForgottenInTime(t *testing.T) {
-	w := newPodWatch("Kubernetes", nil, nil)
+	w := newPodWatch("Kubernetes", &Client{}, nil)
 	for i := range maxGone + 100 {
 		p := podAs("p", strconv.Itoa(i), "node-1", "web")
-		if w.Add(p) != nil || w.Delete(p) != nil {
-			t.Fatal("store refused a pod")
-		}
+		w.add(w.trim(p))
+		w.remove(w.trim(p))
 	}
 	if len(w.gone) != maxGone || len(w.ring) != maxGone || len(w.byName)+len(w.byHash)+len(w.byPlace) != 0 {
 		t.Errorf("%d gone, %d in the ring, %d %d %d pods", len(w.gone), len(w.ring), len(w.byName), len(w.byHash), len(w.byPlace))
@@ -407,12 +419,12 @@ func TestDeletedPodsAreForgottenInTime(t *testing.T) {
 }
 
 func TestPodWatchIndexesStayInStep(t *testing.T) {
-	w := newPodWatch("Kubernetes", nil, nil)
-	w.Add(podAs("a", "1", "", "web"))
-	w.Update(podAs("a", "1", "node-1", "web"))
-	w.Add(podAs("b", "2", "node-1", "web"))
-	w.Update(podAs("b", "3", "node-2", "web"))
-	w.Delete(podAs("b", "2", "node-1", "web")) // late: it is another pod now
+	w := newPodWatch("Kubernetes", &Client{}, nil)
+	w.add(w.trim(podAs("a", "1", "", "web")))
+	w.add(w.trim(podAs("a", "1", "node-1", "web")))
+	w.add(w.trim(podAs("b", "2", "node-1", "web")))
+	w.add(w.trim(podAs("b", "3", "node-2", "web")))
+	w.remove(w.trim(podAs("b", "2", "node-1", "web"))) // late: it is another pod now
 	want := map[place]int{{"node-1", "foo", "web"}: 1, {"node-2", "foo", "web"}: 1}
 	if len(w.byPlace) != len(want) || len(w.byName) != 2 || len(w.byHash) != 2 {
 		t.Errorf("places %v, %d names, %d hashes", w.byPlace, len(w.byName), len(w.byHash))
@@ -428,5 +440,48 @@ func TestPodWatchIndexesStayInStep(t *testing.T) {
 	}
 	if len(w.byName) != 1 || len(w.byHash) != 1 || len(w.byPlace) != 1 {
 		t.Error("pods of the old list are left")
+	}
+}
+
+// balancer stands for a load balancer that closes connections without a response once it has no backend.
+type balancer struct {
+	backend http.RoundTripper
+	empty   atomic.Bool
+}
+
+func (b *balancer) RoundTrip(r *http.Request) (*http.Response, error) {
+	if b.empty.Load() {
+		return nil, io.EOF
+	}
+	return b.backend.RoundTrip(r)
+}
+
+func TestDeletedPodBehindBalancerWithoutBackends(t *testing.T) {
+	for _, stream := range []bool{true, false} {
+		b := new(balancer)
+		watched(t, func(w watching) {
+			time.Sleep(10 * time.Second)
+			b.empty.Store(true)
+			w.s.with(func() {
+				for events := range w.s.watches {
+					close(events)
+				}
+				clear(w.s.watches)
+			})
+			w.s.remove("foo", "web-0")
+			time.Sleep(maxBroken)
+			for range 20 {
+				w.auth(codes.Unavailable, csr.ReasonPodUnknown)
+				time.Sleep(7 * time.Second)
+			}
+			b.empty.Store(false)
+			w.gone(csr.ReasonPodGone)
+		}, func(s *apiServer, c *Config) {
+			s.noStream, b.backend = !stream, inMemory{s}
+			var err error
+			if c.Client, err = newClient(&rest.Config{Host: "http://api.invalid", Transport: b}); err != nil {
+				t.Fatal(err)
+			}
+		})
 	}
 }

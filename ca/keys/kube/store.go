@@ -28,7 +28,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/ca/kube"
+	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -84,7 +84,7 @@ func Open(c Config) (*Store, error) {
 	scheme := runtime.NewScheme()
 	scheme.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Secret{})
 	metav1.AddToGroupVersion(scheme, corev1.SchemeGroupVersion)
-	core, err := kube.Group(cfg, client, scheme, corev1.SchemeGroupVersion, "/api")
+	core, err := kube.Group(cfg, client, scheme, corev1.SchemeGroupVersion)
 	if err != nil {
 		return nil, fmt.Errorf("making a client from kubeconfig %q: %w", c.Kubeconfig, err)
 	}

@@ -29,8 +29,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
-	"github.com/chancery-project/chancery/ca/kube"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/kube"
 )
 
 // Types of the Secrets. They name the layout of the data, so that a later one can be told apart.
@@ -98,7 +98,7 @@ func (c *Config) Check() error {
 type Store struct {
 	namespace, name string
 	core, coord     rest.Interface
-	params          runtime.ParameterCodec
+	scheme          *runtime.Scheme
 	client          interface{ CloseIdleConnections() }
 	log             *slog.Logger
 	life            context.Context // until Close
@@ -159,7 +159,7 @@ func connect(c Config, log *slog.Logger) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{
-		namespace: c.Namespace, name: c.Name, params: runtime.NewParameterCodec(scheme), client: client, log: log,
+		namespace: c.Namespace, name: c.Name, scheme: scheme, client: client, log: log,
 	}
 	if s.name == "" {
 		s.name = DefaultName
@@ -168,8 +168,8 @@ func connect(c Config, log *slog.Logger) (*Store, error) {
 		s.log = slog.New(slog.DiscardHandler)
 	}
 	s.life, s.end = context.WithCancel(context.Background())
-	if s.core, err = kube.Group(cfg, client, scheme, corev1.SchemeGroupVersion, "/api"); err == nil {
-		s.coord, err = kube.Group(cfg, client, scheme, coordination.SchemeGroupVersion, "/apis")
+	if s.core, err = kube.Group(cfg, client, scheme, corev1.SchemeGroupVersion); err == nil {
+		s.coord, err = kube.Group(cfg, client, scheme, coordination.SchemeGroupVersion)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("making a client from kubeconfig %q: %w", c.Kubeconfig, err)

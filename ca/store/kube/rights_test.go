@@ -88,13 +88,13 @@ func TestRightsThatLack(t *testing.T) {
 			}
 		}
 	})
-	process.Eventually(t, 20*time.Second, "the watch fails", func() error { return watched.has(t, "watching the state fails", 2) })
+	process.Eventually(t, 20*time.Second, "the watch fails", func() error { return watched.has(t, "watch failed", 2) })
 	role.Rules[0].Verbs = append(role.Rules[0].Verbs, "watch")
 	if _, err := roles.Update(ctx, role, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	process.Eventually(t, 60*time.Second, "the watch works", func() error { return watched.has(t, "watching the state works again", 2) })
-	if err := watched.has(t, "watching the state fails", 2); err != nil {
+	process.Eventually(t, 60*time.Second, "the watch works", func() error { return watched.has(t, "watch recovered", 2) })
+	if err := watched.has(t, "watch failed", 2); err != nil {
 		t.Errorf("it is said again and again: %v", err)
 	}
 	if err := admin.Create(ctx, 1, []byte("x")); err != nil {

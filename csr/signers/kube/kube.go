@@ -26,9 +26,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
 
-	"github.com/chancery-project/chancery/ca/kube"
 	"github.com/chancery-project/chancery/csr/signers"
-	follow "github.com/chancery-project/chancery/trust/kube"
+	"github.com/chancery-project/chancery/internal/kube"
 )
 
 // callTime bounds each call to the API server.
@@ -65,7 +64,7 @@ func New(c Config, signer *signers.Signer) (*Controller, error) {
 	scheme.AddKnownTypes(certificatesv1.SchemeGroupVersion, &certificatesv1.PodCertificateRequest{}, &certificatesv1.PodCertificateRequestList{},
 		&certificatesv1.CertificateSigningRequest{}, &certificatesv1.CertificateSigningRequestList{})
 	metav1.AddToGroupVersion(scheme, certificatesv1.SchemeGroupVersion)
-	client, err := follow.Group(cfg, transport, scheme, certificatesv1.SchemeGroupVersion)
+	client, err := kube.Group(cfg, transport, scheme, certificatesv1.SchemeGroupVersion)
 	if err != nil {
 		return nil, fmt.Errorf("making a client from kubeconfig %q: %w", c.Kubeconfig, err)
 	}

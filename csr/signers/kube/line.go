@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/signers"
 	"github.com/chancery-project/chancery/csr/turns"
-	follow "github.com/chancery-project/chancery/trust/kube"
+	"github.com/chancery-project/chancery/internal/kube"
 )
 
 const (
@@ -68,7 +68,7 @@ type line struct {
 	c      *Controller
 	kind   kind
 	signer string
-	watch  *follow.Watch
+	watch  *kube.Watch
 
 	mu       sync.Mutex // guards the rest
 	requests map[string]*request
@@ -82,7 +82,7 @@ type line struct {
 func (c *Controller) newLine(scheme *runtime.Scheme, k kind, signer string) *line {
 	l := &line{c: c, kind: k, signer: signer}
 	l.reset()
-	l.watch = &follow.Watch{
+	l.watch = &kube.Watch{
 		Client: c.client, Scheme: scheme, Resource: k.resource(), Fields: "spec.signerName=" + signer, Object: k.empty(), List: k.list, Logger: c.config.Logger,
 		Put: l.put, Drop: l.drop, Replace: l.replace, Hint: func(err error) error { return hint(err, k.resource(), signer) },
 	}
@@ -312,7 +312,7 @@ func (l *line) trouble() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.watch.Err(); err != nil {
-		if errors.Is(err, follow.ErrNotListed) && time.Since(l.began) < troubling {
+		if errors.Is(err, kube.ErrNotListed) && time.Since(l.began) < troubling {
 			return nil
 		}
 		return err

@@ -18,7 +18,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	api "github.com/chancery-project/chancery/ca/kube"
+	api "github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"

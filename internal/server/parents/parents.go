@@ -14,7 +14,6 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/files"
-	"github.com/chancery-project/chancery/ca/kube"
 	"github.com/chancery-project/chancery/ca/parent/cfssl"
 	parentfiles "github.com/chancery-project/chancery/ca/parent/files"
 	parentkube "github.com/chancery-project/chancery/ca/parent/kube"
@@ -24,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/csr/client/source"
 	"github.com/chancery-project/chancery/csr/issuers"
+	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 )

@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	reach "github.com/chancery-project/chancery/ca/kube"
+	reach "github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish"
 	"github.com/chancery-project/chancery/trust/publish/kube"

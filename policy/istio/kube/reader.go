@@ -19,9 +19,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
 
+	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
-	follow "github.com/chancery-project/chancery/trust/kube"
 )
 
 const (
@@ -83,7 +83,7 @@ func New(c Config) (*Reader, error) {
 			scheme.AddKnownTypeWithName(v.WithKind(kind+"List"), &objects{})
 		}
 		metav1.AddToGroupVersion(scheme, v)
-		client, err := follow.Group(cfg, c.HTTP, scheme, v)
+		client, err := kube.Group(cfg, c.HTTP, scheme, v)
 		if err != nil {
 			return nil, fmt.Errorf("making a client for policies of %s: %w", c.Source, err)
 		}
@@ -175,7 +175,7 @@ type feed struct {
 	read   bool       // it was read once
 	known  map[policy.Ref]*entry
 	upTo   string           // resourceVersion of what is about to be told anew
-	watch  *follow.Watch    // the one that runs, or the last
+	watch  *kube.Watch      // the one that runs, or the last
 	client *rest.RESTClient // of the version that is followed, or was last
 }
 
@@ -272,7 +272,7 @@ func (f *feed) miss() {
 func (f *feed) follow(ctx context.Context, client *rest.RESTClient) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	w := &follow.Watch{
+	w := &kube.Watch{
 		Client: client, Scheme: f.scheme, Resource: f.resource, Object: &object{}, List: func() runtime.Object { return &objects{} }, Logger: f.log,
 		Put: f.put, Drop: f.drop, Replace: f.replace, Version: f.version,
 		Hint: func(err error) error {

@@ -10,10 +10,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/runtime/serializer"
-	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/rest"
 
+	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
@@ -23,7 +22,7 @@ var istio = schema.GroupVersion{Group: "networking.istio.io", Version: "v1"}
 // resource is how objects of a kind are read.
 type resource struct {
 	client   rest.Interface
-	params   runtime.ParameterCodec
+	scheme   *runtime.Scheme
 	name     string // as in URLs
 	fields   string // selector
 	one      runtime.Object
@@ -49,37 +48,26 @@ func resources(cfg *rest.Config, client *http.Client) (map[naming.Kind]resource,
 		}
 		groups[gv.Group] = group
 	}
-	params := runtime.NewParameterCodec(scheme)
 	return map[naming.Kind]resource{
-		naming.KindPod:      {groups[""], params, "pods", "status.phase!=Succeeded,status.phase!=Failed", &corev1.Pod{}, func() runtime.Object { return &corev1.PodList{} }, false},
-		naming.KindService:  {groups[""], params, "services", "", &corev1.Service{}, func() runtime.Object { return &corev1.ServiceList{} }, false},
-		naming.KindSlice:    {groups[discoveryv1.GroupName], params, "endpointslices", "", &discoveryv1.EndpointSlice{}, func() runtime.Object { return &discoveryv1.EndpointSliceList{} }, false},
-		naming.KindEntry:    {groups[istio.Group], params, "serviceentries", "", &custom{}, func() runtime.Object { return &customList{} }, true},
-		naming.KindWorkload: {groups[istio.Group], params, "workloadentries", "", &custom{}, func() runtime.Object { return &customList{} }, true},
+		naming.KindPod:      {groups[""], scheme, "pods", "status.phase!=Succeeded,status.phase!=Failed", &corev1.Pod{}, func() runtime.Object { return &corev1.PodList{} }, false},
+		naming.KindService:  {groups[""], scheme, "services", "", &corev1.Service{}, func() runtime.Object { return &corev1.ServiceList{} }, false},
+		naming.KindSlice:    {groups[discoveryv1.GroupName], scheme, "endpointslices", "", &discoveryv1.EndpointSlice{}, func() runtime.Object { return &discoveryv1.EndpointSliceList{} }, false},
+		naming.KindEntry:    {groups[istio.Group], scheme, "serviceentries", "", &custom{}, func() runtime.Object { return &customList{} }, true},
+		naming.KindWorkload: {groups[istio.Group], scheme, "workloadentries", "", &custom{}, func() runtime.Object { return &customList{} }, true},
 	}, nil
 }
 
 // open makes a client of one group. Custom resources are served as JSON only.
 func open(cfg *rest.Config, client *http.Client, scheme *runtime.Scheme, gv schema.GroupVersion) (rest.Interface, error) {
 	c := rest.CopyConfig(cfg)
-	c.QPS, c.GroupVersion, c.APIPath = -1, &gv, "/apis"
-	c.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
-	switch gv.Group {
-	case corev1.GroupName:
-		c.APIPath = "/api"
-	case istio.Group:
+	if gv == istio {
 		c.ContentType, c.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
 	}
-	return rest.RESTClientForConfigAndClient(c, client)
+	return kube.Group(c, client, scheme, gv)
 }
 
 func (r *resource) get(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 	l := r.list()
 	o.FieldSelector = r.fields
-	return l, r.client.Get().Resource(r.name).VersionedParams(&o, r.params).Do(ctx).Into(l)
-}
-
-func (r *resource) watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-	o.Watch, o.FieldSelector = true, r.fields
-	return r.client.Get().Resource(r.name).VersionedParams(&o, r.params).Watch(ctx)
+	return l, r.client.Get().Resource(r.name).VersionedParams(&o, runtime.NewParameterCodec(r.scheme)).Do(ctx).Into(l)
 }

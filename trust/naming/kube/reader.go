@@ -11,15 +11,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-logr/logr"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/util/wait"
-	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/cache"
 
+	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
@@ -52,18 +49,18 @@ func New(c Config) (*Reader, error) {
 	}
 	r := &Reader{log: c.Logger}
 	for _, kind := range naming.Kinds {
-		r.feeds = append(r.feeds, &feed{kind: kind, resource: all[kind], to: c.Cluster, log: c.Logger.With("resource", all[kind].name)})
+		r.feeds = append(r.feeds, &feed{kind: kind, resource: all[kind], to: c.Cluster, log: c.Logger.With("for", "secure naming")})
 	}
 	return r, nil
 }
 
 // Run reads until ctx ends.
 func (r *Reader) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
 	for _, f := range r.feeds {
-		// Not waited for: client-go's reflector may sleep out its backoff before it sees that ctx ended.
-		go f.run(ctx)
+		wg.Go(func() { f.run(ctx) })
 	}
-	<-ctx.Done()
+	wg.Wait()
 	return nil
 }
 
@@ -78,7 +75,7 @@ func (r *Reader) Trouble(long time.Duration) (all []string) {
 	return all
 }
 
-// feed follows the objects of one kind. It is the store that client-go's reflector fills, and keeps none of them: the engine does.
+// feed passes the objects of one kind to the naming engine.
 type feed struct {
 	resource
 	kind naming.Kind
@@ -86,9 +83,10 @@ type feed struct {
 	log  *slog.Logger
 
 	mu     sync.Mutex // guards the rest
-	failed error      // of the last list or watch; nil if it worked
+	failed error      // of the last check for the definition
 	since  time.Time  // when that began
 	absent bool       // the cluster has no such definition
+	watch  *kube.Watch
 	stop   context.CancelFunc
 }
 
@@ -106,7 +104,7 @@ func (f *feed) run(ctx context.Context) {
 		case apierrors.IsNotFound(err):
 			f.miss()
 		case err != nil:
-			f.note(ctx, err)
+			f.probeFailed(ctx, err)
 			pause = 5 * time.Second
 		default:
 			following, stop := context.WithCancel(ctx)
@@ -139,103 +137,75 @@ func (f *feed) miss() {
 	}
 }
 
-// follow lists and watches until ctx ends.
+// follow lists and watches until ctx is canceled.
 func (f *feed) follow(ctx context.Context) {
-	log := logr.FromSlogHandler(f.log.Handler())
-	r := cache.NewReflectorWithOptions(&cache.ListWatch{ListWithContextFunc: f.list, WatchFuncWithContext: f.open}, f.one, f, cache.ReflectorOptions{
-		Name:   f.name,
-		Logger: &log,
-		// The cap bounds how long we are blind after the API server is back.
-		Backoff: &wait.Backoff{Duration: 500 * time.Millisecond, Factor: 2, Jitter: 0.5, Steps: 6, Cap: 10 * time.Second},
-	})
-	r.RunWithContext(logr.NewContext(ctx, log))
-}
-
-func (f *feed) list(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-	l, err := f.get(ctx, o)
-	f.note(ctx, err)
-	return l, err
-}
-
-func (f *feed) open(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-	w, err := f.watch(ctx, o)
-	f.note(ctx, err)
-	return w, err
-}
-
-// note logs when requests begin to fail and when they work again, as the reflector says little of that.
-func (f *feed) note(ctx context.Context, err error) {
-	if ctx.Err() != nil {
-		return
-	}
-	if f.optional && apierrors.IsNotFound(err) {
-		f.miss()
-		return
+	w := &kube.Watch{
+		Client: f.client, Scheme: f.scheme, Resource: f.name, Fields: f.fields, Object: f.one, List: f.list,
+		Logger: f.log, Trim: f.trim, Replace: f.replace,
+		Put:  func(o runtime.Object) { f.to.Put(o.(*trimmed).kept) },
+		Drop: func(o runtime.Object) { f.to.Drop(o.(*trimmed).kept.Key()) },
+		Hint: func(err error) error {
+			if f.optional && apierrors.IsNotFound(err) {
+				f.miss()
+			}
+			return err
+		},
 	}
 	f.mu.Lock()
-	was := f.failed
-	if f.failed = err; err != nil && was == nil {
-		f.since = time.Now()
-	}
+	f.watch, f.failed = w, nil
 	f.mu.Unlock()
-	switch {
-	case err != nil && was == nil:
-		f.log.Warn("what secure naming reads cannot be followed; what was last read of it counts until it works again", "reason", err.Error())
-	case err == nil && was != nil:
-		f.log.Info("what secure naming reads can be followed again")
+	w.Run(ctx)
+}
+
+// probeFailed records that the check for a CustomResourceDefinition failed.
+func (f *feed) probeFailed(ctx context.Context, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.failed == nil && ctx.Err() == nil {
+		f.since = time.Now()
+		f.log.Warn("Kubernetes list failed; retrying", "resource", f.name, "error", err)
 	}
+	f.failed = err
 }
 
 func (f *feed) trouble(long time.Duration) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.failed == nil || time.Since(f.since) < long {
+	since, err := f.since, f.failed
+	if err == nil && f.watch != nil {
+		since, err = f.watch.Failing()
+	}
+	if err == nil || time.Since(since) < long {
 		return ""
 	}
-	return fmt.Sprintf("%s cannot be read since %s: %.300s", f.name, f.since.UTC().Format(time.RFC3339), strings.ToValidUTF8(f.failed.Error(), "?"))
+	return fmt.Sprintf("%s cannot be read since %s: %.300s",
+		f.name, since.UTC().Format(time.RFC3339), strings.ToValidUTF8(err.Error(), "?"))
 }
 
-// Add, Update, Delete, Replace, Resync and Transformer are what client-go's reflector wants of a store.
-func (f *feed) Add(o any) error {
+// trimmed carries the part of an object that naming needs through the watch.
+type trimmed struct {
+	metav1.TypeMeta
+	kept naming.Object
+}
+
+// DeepCopyObject returns t, which is immutable.
+func (t *trimmed) DeepCopyObject() runtime.Object { return t }
+
+func (f *feed) trim(o runtime.Object) runtime.Object {
+	if _, done := o.(*trimmed); done {
+		return o
+	}
 	kept, err := convert(f.kind, o)
 	if err != nil {
-		return err
+		panic(err) // the watch delivers only the type of f.one
 	}
-	f.to.Put(kept)
-	return nil
+	return &trimmed{kept: kept}
 }
 
-// Update is Add.
-func (f *feed) Update(o any) error { return f.Add(o) }
-
-// Delete takes word that an object is gone.
-func (f *feed) Delete(o any) error {
-	kept, err := convert(f.kind, o)
-	if err != nil {
-		return err
-	}
-	f.to.Drop(kept.Key())
-	return nil
-}
-
-// Replace takes all objects.
-func (f *feed) Replace(list []any, _ string) error {
-	all := make([]naming.Object, 0, len(list))
-	for _, o := range list {
-		kept, err := convert(f.kind, o)
-		if err != nil {
-			return err
-		}
-		all = append(all, kept)
+func (f *feed) replace(list []runtime.Object) {
+	all := make([]naming.Object, len(list))
+	for i, o := range list {
+		all[i] = o.(*trimmed).kept
 	}
 	f.to.Replace(f.kind, all)
-	return nil
-}
-
-// Resync has nothing to do.
-func (f *feed) Resync() error { return nil }
-
-// Transformer makes the reflector collect what we keep, not whole objects.
-func (f *feed) Transformer() cache.TransformFunc {
-	return func(o any) (any, error) { return convert(f.kind, o) }
 }

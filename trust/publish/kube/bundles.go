@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
 
-	follow "github.com/chancery-project/chancery/trust/kube"
+	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/trust/publish"
 )
 
@@ -30,7 +30,7 @@ type bundles struct {
 	mu       sync.Mutex        // guards the rest
 	found    map[string]*found // by version
 	told     map[string]int    // how often the watch has set found, by version
-	watches  []*follow.Watch
+	watches  []*kube.Watch
 	err      error
 	contests map[string]*contest // by version
 	wake     chan struct{}
@@ -48,7 +48,7 @@ type found struct {
 func newBundles(p *Publisher) *bundles {
 	return &bundles{
 		p: p, found: map[string]*found{}, told: map[string]int{}, contests: map[string]*contest{publish.Live: {}, publish.Canary: {}}, wake: make(chan struct{}, 1),
-		err: fmt.Errorf("%s: %w", trustBundles, follow.ErrNotListed),
+		err: fmt.Errorf("%s: %w", trustBundles, kube.ErrNotListed),
 	}
 }
 
@@ -125,7 +125,7 @@ func (b *bundles) connect(ctx context.Context) error {
 			if b.beta = gv != version.String(); b.beta {
 				version = certificatesv1beta1.SchemeGroupVersion
 			}
-			b.client, err = follow.Group(b.p.config.REST, b.p.config.HTTP, b.p.scheme, version)
+			b.client, err = kube.Group(b.p.config.REST, b.p.config.HTTP, b.p.scheme, version)
 			return err
 		}
 	}
@@ -133,7 +133,7 @@ func (b *bundles) connect(ctx context.Context) error {
 		"--runtime-config=certificates.k8s.io/v1beta1/clustertrustbundles=true), or leave publishing.clusterTrustBundle out")
 }
 
-func (b *bundles) watch(version string) *follow.Watch {
+func (b *bundles) watch(version string) *kube.Watch {
 	set := func(f *found) {
 		b.mu.Lock()
 		b.found[version] = f
@@ -141,7 +141,7 @@ func (b *bundles) watch(version string) *follow.Watch {
 		b.mu.Unlock()
 		b.tell()
 	}
-	w := &follow.Watch{
+	w := &kube.Watch{
 		Client: b.client, Scheme: b.p.scheme, Resource: trustBundles, Fields: "metadata.name=" + publish.BundleName(b.p.config.Signer, version), Logger: b.p.config.Logger,
 		Object: &certificatesv1.ClusterTrustBundle{}, List: func() runtime.Object { return &certificatesv1.ClusterTrustBundleList{} },
 		Put: func(o runtime.Object) { set(b.read(o)) }, Drop: func(runtime.Object) { set(nil) },

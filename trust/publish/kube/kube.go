@@ -31,8 +31,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
 
+	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/trust"
-	follow "github.com/chancery-project/chancery/trust/kube"
 	"github.com/chancery-project/chancery/trust/publish"
 )
 
@@ -96,7 +96,7 @@ func New(c Config) (*Publisher, error) {
 	metav1.AddToGroupVersion(s, corev1.SchemeGroupVersion)
 	metav1.AddToGroupVersion(s, certificatesv1.SchemeGroupVersion)
 	metav1.AddToGroupVersion(s, certificatesv1beta1.SchemeGroupVersion)
-	core, err := follow.Group(c.REST, c.HTTP, s, corev1.SchemeGroupVersion)
+	core, err := kube.Group(c.REST, c.HTTP, s, corev1.SchemeGroupVersion)
 	if err != nil {
 		return nil, fmt.Errorf("making a client: %w", err)
 	}
@@ -228,7 +228,7 @@ func (p *Publisher) Trouble() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if time.Since(p.began) < troubling {
-		errs = slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, follow.ErrNotListed) })
+		errs = slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, kube.ErrNotListed) })
 	}
 	return errors.Join(errs...)
 }

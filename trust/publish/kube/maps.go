@@ -16,7 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	follow "github.com/chancery-project/chancery/trust/kube"
+	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/trust/publish"
 )
 
@@ -66,7 +66,7 @@ type object struct {
 // configMaps publishes in each namespace that is selected.
 type configMaps struct {
 	p       *Publisher
-	watches []*follow.Watch
+	watches []*kube.Watch
 	news    chan struct{}
 
 	mu         sync.Mutex // guards the rest
@@ -79,13 +79,13 @@ type configMaps struct {
 
 func newMaps(p *Publisher) *configMaps {
 	m := &configMaps{p: p, news: make(chan struct{}, workers), namespaces: map[string]bool{}, objects: map[place]*object{}}
-	m.watches = append(m.watches, &follow.Watch{
+	m.watches = append(m.watches, &kube.Watch{
 		Client: p.core, Scheme: p.scheme, Resource: "namespaces", Logger: p.config.Logger, Hint: m.hint,
 		Object: &corev1.Namespace{}, List: func() runtime.Object { return &corev1.NamespaceList{} },
 		Put: m.namespace, Drop: m.namespaceGone, Replace: m.allNamespaces,
 	})
 	for name := range p.config.ConfigMaps {
-		m.watches = append(m.watches, &follow.Watch{
+		m.watches = append(m.watches, &kube.Watch{
 			Client: p.core, Scheme: p.scheme, Resource: "configmaps", Fields: "metadata.name=" + name, Logger: p.config.Logger, Hint: m.hint,
 			Object: &corev1.ConfigMap{}, List: func() runtime.Object { return &corev1.ConfigMapList{} },
 			Put: m.put, Drop: m.gone, Replace: func(all []runtime.Object) { m.replace(name, all) },

@@ -17,8 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
-	reach "github.com/chancery-project/chancery/ca/kube"
-	follow "github.com/chancery-project/chancery/trust/kube"
+	"github.com/chancery-project/chancery/internal/kube"
 )
 
 const (
@@ -27,7 +26,7 @@ const (
 )
 
 // Reach returns how the API server of a kubeconfig is reached; empty: that of the pod.
-func Reach(kubeconfig string) (*rest.Config, *http.Client, error) { return reach.Client(kubeconfig) }
+func Reach(kubeconfig string) (*rest.Config, *http.Client, error) { return kube.Client(kubeconfig) }
 
 // Bundle is the caBundle of a configuration.
 type Bundle struct {
@@ -41,7 +40,7 @@ func New(cfg *rest.Config, client *http.Client, name string) (*Bundle, error) {
 	if err := admissionv1.AddToScheme(scheme); err != nil {
 		return nil, err
 	}
-	c, err := follow.Group(cfg, client, scheme, admissionv1.SchemeGroupVersion)
+	c, err := kube.Group(cfg, client, scheme, admissionv1.SchemeGroupVersion)
 	if err != nil {
 		return nil, fmt.Errorf("making a client for %s: %w", resource, err)
 	}

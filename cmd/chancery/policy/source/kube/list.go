@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/kube"
+	"github.com/chancery-project/chancery/internal/kube"
 )
 
 // Bounds on what is read.

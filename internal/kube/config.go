@@ -1,7 +1,7 @@
-// Package kube owns how we reach an API server: what is taken from a kubeconfig or from our own pod, with client-go's
-// parts and not its clientset, which knows every kind of object and would be two fifths of our binary.
+// Package kube connects to a Kubernetes API server and watches its objects.
 //
-// It refuses an API server whose certificate is not verified: whoever answers could then make up what we ask for.
+// It uses client-go's REST client and reflector but not the clientset, which would add two thirds to the binary. The
+// API server's certificate must be verified.
 package kube
 
 import (
@@ -50,11 +50,14 @@ func Client(path string) (*rest.Config, *http.Client, error) {
 	return cfg, client, nil
 }
 
-// Group returns a client for the objects of one group and version, which the scheme knows; path is /api for the core group
-// and /apis for all others. Groups of one API server share the HTTP client.
-func Group(cfg *rest.Config, client *http.Client, scheme *runtime.Scheme, gv schema.GroupVersion, path string) (*rest.RESTClient, error) {
+// Group returns a client for the objects of one group and version, which the scheme knows. Groups of one API server share the HTTP client.
+func Group(cfg *rest.Config, client *http.Client, scheme *runtime.Scheme, gv schema.GroupVersion) (*rest.RESTClient, error) {
 	c := rest.CopyConfig(cfg)
-	c.QPS, c.GroupVersion, c.APIPath = -1, &gv, path
+	c.QPS, c.GroupVersion, c.APIPath = -1, &gv, "/apis"
+	c.WarningHandler = rest.NoWarnings{} // they would go to standard error, past our log
+	if gv.Group == "" {
+		c.APIPath = "/api"
+	}
 	c.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
 	return rest.RESTClientForConfigAndClient(c, client)
 }

@@ -1,0 +1,186 @@
+package kube
+
+import (
+	"context"
+	"errors"
+	"reflect"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/apis/meta/internalversion"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/rest"
+)
+
+const (
+	pageSize = 250
+	// requestTimeout bounds one page of a list, and the wait for a watch's response headers.
+	requestTimeout = 30 * time.Second
+	// maxSilence is how long a watch may be silent before it is reopened. Bookmarks usually come every minute, but
+	// they are optional, so only a new request can tell a quiet cluster from a dead connection.
+	maxSilence = 90 * time.Second
+	// probation is how long a watch must last to count as healthy when the previous one was accepted and then failed.
+	probation = 5 * time.Second
+
+	metadataOnly = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1," +
+		"application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
+)
+
+var (
+	// emptyWatch is what client-go returns instead of an error when the connection closes before a response, as it
+	// does behind a load balancer without backends.
+	emptyWatch  = reflect.TypeOf(watch.NewEmptyWatch())
+	errNoAnswer = errors.New("the connection closed or timed out without a response")
+)
+
+func (r *run) request(o metav1.ListOptions) *rest.Request {
+	o.FieldSelector = r.w.Fields
+	req := r.w.Client.Get().Namespace(r.w.Namespace).Resource(r.w.Resource)
+	if r.w.List == nil {
+		req.SetHeader("Accept", metadataOnly)
+	}
+	return req.VersionedParams(&o, runtime.NewParameterCodec(r.w.Scheme))
+}
+
+// IsWatchListSemanticsUnSupported tells the reflector not to try a streaming list.
+func (r *run) IsWatchListSemanticsUnSupported() bool { return r.w.List == nil }
+
+// list reads all pages and trims each before it requests the next. It ignores the reflector's options: at
+// resourceVersion 0 an API server disregards the limit and sends everything in one response.
+func (r *run) list(ctx context.Context, _ metav1.ListOptions) (runtime.Object, error) {
+	all := &internalversion.List{}
+	for more := r.w.List != nil; more; more = all.Continue != "" {
+		if err := r.appendPage(ctx, all); err != nil {
+			return nil, r.fail(err)
+		}
+	}
+	return all, nil
+}
+
+func (r *run) appendPage(ctx context.Context, all *internalversion.List) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	page := r.w.List()
+	if err := r.request(metav1.ListOptions{Limit: pageSize, Continue: all.Continue}).Do(ctx).Into(page); err != nil {
+		return err
+	}
+	m, err := meta.ListAccessor(page)
+	if err != nil {
+		return err
+	}
+	all.ResourceVersion, all.Continue = m.GetResourceVersion(), m.GetContinue()
+	return meta.EachListItemWithAlloc(page, func(o runtime.Object) error {
+		all.Items = append(all.Items, r.trim(o))
+		return nil
+	})
+}
+
+func (r *run) watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
+	listing := o.SendInitialEvents != nil && *o.SendInitialEvents
+	ctx, cancel := context.WithCancel(ctx)
+	timeout := time.AfterFunc(requestTimeout, cancel) // a deadline would also end the open watch
+	inner, err := r.open(ctx, o)
+	if !timeout.Stop() || err == nil && reflect.TypeOf(inner) == emptyWatch {
+		if err == nil {
+			inner.Stop()
+		}
+		err = errNoAnswer
+	}
+	if err != nil {
+		cancel()
+		_, answered := errors.AsType[*apierrors.StatusError](err)
+		if expired(err) || listing && answered && !apierrors.IsTooManyRequests(err) {
+			return nil, err // the reflector lists next, which shows whether anything is wrong
+		}
+		return nil, r.fail(err)
+	}
+	if r.w.List == nil {
+		r.call(func() { r.w.Replace(nil) })
+	}
+	r.update(func(w *Watch) {
+		w.synced = w.synced || w.List == nil
+		if r.streaming = listing; !listing && !r.suspect {
+			r.established(w)
+		}
+	})
+	s := &stream{events: make(chan watch.Event), cancel: cancel}
+	go r.relay(ctx, inner, s.events, listing)
+	return s, nil
+}
+
+func (r *run) open(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
+	o.Watch = true
+	if o.ResourceVersion == "" && o.SendInitialEvents == nil {
+		// An API server with streaming lists turns this request into one, which fails on an older etcd. One without
+		// them rejects the parameter that prevents that.
+		fromNow := o
+		fromNow.SendInitialEvents, fromNow.ResourceVersionMatch = new(false), metav1.ResourceVersionMatchNotOlderThan
+		if w, err := r.request(fromNow).Watch(ctx); !apierrors.IsInvalid(err) && !apierrors.IsBadRequest(err) {
+			return w, err
+		}
+	}
+	return r.request(o).Watch(ctx)
+}
+
+func expired(err error) bool { return apierrors.IsResourceExpired(err) || apierrors.IsGone(err) }
+
+// relay passes events to the reflector and tracks the health of the watch.
+func (r *run) relay(ctx context.Context, inner watch.Interface, out chan<- watch.Event, listing bool) {
+	defer close(out)
+	defer inner.Stop()
+	defer r.update(func(w *Watch) {
+		if w.open {
+			w.current = time.Now()
+		}
+		w.open, r.streaming = false, false
+	})
+	silence := time.NewTimer(maxSilence)
+	defer silence.Stop()
+	var proven <-chan time.Time
+	if !listing {
+		proven = time.After(probation)
+	}
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-silence.C:
+			return
+		case <-proven:
+			r.update(r.established)
+		case e, ok := <-inner.ResultChan():
+			if !ok {
+				return
+			}
+			if e.Type == watch.Error && !listing && ctx.Err() == nil {
+				if err := apierrors.FromObject(e.Object); !expired(err) {
+					r.update(func(*Watch) { r.suspect = true })
+					r.fail(err)
+				}
+			}
+			select {
+			case out <- e:
+			case <-ctx.Done():
+			}
+			silence.Reset(maxSilence)
+		}
+	}
+}
+
+// stream is an open watch as the reflector sees it.
+type stream struct {
+	events chan watch.Event
+	cancel context.CancelFunc
+}
+
+func (s *stream) ResultChan() <-chan watch.Event { return s.events }
+
+// Stop waits for the relay, so that its last state change precedes those of the next watch.
+func (s *stream) Stop() {
+	s.cancel()
+	for range s.events {
+	}
+}

@@ -138,8 +138,8 @@ func version(path string) int {
 }
 
 // newCluster makes a cluster and starts it.
-func newCluster(program func(string) []string) (c *Cluster, err error) {
-	c = &Cluster{program: program}
+func newCluster(program func(string) []string) (_ *Cluster, err error) {
+	c := &Cluster{program: program}
 	if c.dir, err = os.MkdirTemp("", "pg-"); err != nil { // not the test's folder: a socket's name has 107 bytes at most
 		return nil, err
 	}

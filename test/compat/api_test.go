@@ -1,0 +1,44 @@
+package compat
+
+import (
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/test/process"
+)
+
+func apidiff(t *testing.T, dir string, args ...string) (string, error) {
+	cmd := exec.Command(process.Tool(t, "apidiff"), args...)
+	cmd.Dir = dir
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+func TestGoAPI(t *testing.T) {
+	if out, err := apidiff(t, process.Root(t), filepath.Join(process.Tool(t, "released"), "api")); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+}
+
+func TestAPIDiffFollowsMovedTypes(t *testing.T) {
+	dir := t.TempDir()
+	const released = "type T struct{ F int }; func (*T) M() {}"
+	write(t, dir+"/go.mod", "module m\ngo 1.27")
+	write(t, dir+"/a/a.go", "package a; "+released)
+	if out, err := apidiff(t, dir, "-w", "api"); err != nil {
+		t.Fatal(out)
+	}
+	write(t, dir+"/a/a.go", `package a; import "m/internal/b"; type T = b.T`)
+	for source, want := range map[string]string{
+		released:                 "",
+		"type T struct{ F int }": "M: removed",
+		"type T struct{ F bool }; func (*T) M() {}": "T.F: changed",
+	} {
+		write(t, dir+"/internal/b/b.go", "package b; "+source)
+		if out, err := apidiff(t, dir, "api"); (err == nil) != (want == "") || !strings.Contains(out, want) {
+			t.Errorf("%s: want %q, got %v\n%s", source, want, err, out)
+		}
+	}
+}

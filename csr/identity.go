@@ -24,7 +24,7 @@ type grant struct {
 // node (ImpersonatedIdentity, decisions D16 to D18). The caller's own comes in the trust domain that a migration's plan gives it; one that was
 // asked for by name over Istio's API, or by a node agent, as it was asked for or not at all.
 func (s *Service) identity(ctx context.Context, call *lines.Call, c caller, a ask) (grant, *Denial) {
-	if a.identity == "" {
+	if a.identity == "" && a.pod == "" {
 		return planned(call, c.ID, &c.attestation)
 	}
 	id, err := trust.ParseID(a.identity)
@@ -33,6 +33,9 @@ func (s *Service) identity(ctx context.Context, call *lines.Call, c caller, a as
 	}
 	if err != nil {
 		return grant{}, notAllowed("%v", err)
+	}
+	if a.pod != "" {
+		return s.podIdentity(ctx, call, c, id, a.pod)
 	}
 	if id.Path() == c.ID.Path() {
 		if a.api == apiNative {

@@ -156,6 +156,7 @@ type ask struct {
 	lifetime time.Duration
 	api      string
 	agent    []byte // whose table the certificate will be in; empty for a client that keeps none
+	pod      string // UID of the pod that a node agent requests it for
 }
 
 // issue decides on one request of an authenticated caller and has it signed, by the issuer of the call.

@@ -51,7 +51,10 @@ func (s *Service) sync(g grpc.ServerStream) error {
 			host, _, _ := net.SplitHostPort(c.remote)
 			place += host
 		}
-		err := s.agents.Serve(agents.Caller{ID: c.ID.String(), Remote: c.remote, Place: place, Ends: c.Ends, MaxAge: s.maxAge}, g)
+		err := s.agents.Serve(agents.Caller{
+			ID: c.ID.String(), Remote: c.remote, Place: place, Ends: c.Ends, MaxAge: s.maxAge,
+			Node: &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
+		}, g)
 		if !errors.Is(err, agents.ErrBusy) {
 			return err
 		}
@@ -118,7 +121,7 @@ func (s *Service) result(ctx context.Context, call *lines.Call, c caller, agent 
 	var cert *ca.Certificate
 	var id fmt.Stringer
 	if d == nil {
-		shared, cert, id, d = s.issue(ctx, call, c, ask{r.GetCsr(), r.GetSpiffeId(), ttl, apiNative, agent})
+		shared, cert, id, d = s.issue(ctx, call, c, ask{r.GetCsr(), r.GetSpiffeId(), ttl, apiNative, agent, r.GetPodUid()})
 	}
 	if d != nil {
 		refusal := &chanceryv1.Refusal{Code: uint32(d.Code), Reason: d.Reason, Message: d.message(c)}

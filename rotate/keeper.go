@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	mrand "math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/chancery-project/chancery/trust"
@@ -62,6 +63,8 @@ type Keeper struct {
 	revoked chan struct{}      // full once the SVID in use is found to be revoked
 	hurry   chan time.Duration // what Renew asked for and Run has not taken up
 
+	failing atomic.Bool // the last attempt failed
+
 	mu       sync.Mutex // guards all below; they change together
 	current  *trust.Identity
 	changed  chan struct{}     // closed when current is replaced
@@ -86,6 +89,30 @@ func (k *Keeper) Renew(within time.Duration) {
 	}
 }
 
+// Retry is like Renew, but has no effect unless the last attempt failed.
+func (k *Keeper) Retry(within time.Duration) {
+	if k.failing.Load() {
+		k.Renew(within)
+	}
+}
+
+// Restore serves an SVID from an earlier run if it is unexpired, not revoked and verifies against the bundle. It must
+// be called before Run, which then renews the SVID at its usual time.
+func (k *Keeper) Restore(got Issued, key crypto.Signer, received time.Time) error {
+	id, err := trust.NewIdentity(k.config.ID, got.Chain, key, got.Bundle, time.Now())
+	if err != nil {
+		return err
+	}
+	if received.Before(id.ReceivedAt) {
+		id.ReceivedAt = received
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.adopted, k.roots = got.Bundle, got.Bundle.Generation()
+	k.swap(id, got.Bundle)
+	return nil
+}
+
 // Current returns the identity, nil before the first, and a channel that is closed when there is a newer one. It
 // never blocks. What it returns may have ended, if nothing newer could be had: callers that authenticate look at NotAfter.
 func (k *Keeper) Current() (*trust.Identity, <-chan struct{}) {
@@ -98,11 +125,15 @@ func (k *Keeper) Current() (*trust.Identity, <-chan struct{}) {
 func (k *Keeper) Run(ctx context.Context) error {
 	var tries Tries
 	together := true // others may have got an SVID at the same moment
+	if restored, _ := k.Current(); restored != nil {
+		together = k.sleepUntil(ctx, renewAt(restored.ReceivedAt, restored.NotAfter(), together, mrand.Float64()))
+	}
 	for ctx.Err() == nil {
 		next, err := k.renew(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
+		k.failing.Store(err != nil)
 		if k.config.Observe != nil {
 			k.config.Observe(err)
 		}

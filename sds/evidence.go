@@ -24,15 +24,19 @@ const (
 )
 
 // join notes a stream in its caller's table; nil where none is kept.
-func (s *Server) join(p Peer, api string) *consumers.Stream {
+func (s *Server) join(sub *subscription) *consumers.Stream {
 	if s.cfg.Consumers == nil {
 		return nil
 	}
-	table := s.cfg.Consumers(p)
+	table := s.cfg.Consumers(sub.peer)
 	if table == nil {
 		return nil
 	}
-	return table.Join(consumers.ProcessOf(p), api)
+	stream := table.Join(consumers.ProcessOf(sub.peer), sub.api)
+	if sub.pod != nil {
+		stream.SetPod(sub.pod.Name, sub.peer.PodUID)
+	}
+	return stream
 }
 
 func (s *Server) leave(sub *subscription) {

@@ -119,14 +119,15 @@ func (s *secretService) FetchSecrets(ctx context.Context, r *discoveryv3.Discove
 	if err != nil {
 		return nil, err
 	}
-	sub := &subscription{api: APIStateOfTheWorld, peer: p, names: make(map[string]*entry)}
-	sub.consumer = s.join(p, APIStateOfTheWorld)
+	seen, _ := source()
+	sub := &subscription{api: APIStateOfTheWorld, peer: p, pod: seen.Pod, names: make(map[string]*entry)}
+	sub.consumer = s.join(sub)
 	defer s.leave(sub)
 	defer sub.forget(s.Server)
 	if _, err := sub.replace(s.Server, r.GetResourceNames()); err != nil {
 		return nil, err
 	}
-	seen, _ := source()
+	seen, _ = source() // holding the names may have changed it
 	s.prepare(sub, seen)
 	d := s.compare(sub, seen)
 	s.reportAbsent(sub, d.absent)

@@ -38,7 +38,7 @@ type Config struct {
 	Attest Attest
 
 	// Files lists the directories whose files file-cert: and file-root: names may name. Every caller that Attest
-	// accepts can read the keys in them. None: such names are unknown.
+	// accepts can read the keys in them, unless View.Pod restricts it. None: such names are unknown.
 	Files []string
 
 	// Consumers returns the table in which a caller is noted before it gets an SVID (decision D1). Nil, or a nil table: it is noted
@@ -47,6 +47,9 @@ type Config struct {
 
 	// Services is told which services are asked for by name; see View.Asks. May be nil.
 	Services holds.Services
+
+	// Pods attributes connections to pods, in node mode. Optional.
+	Pods *socket.Pods
 
 	// Also are other services on the socket. Each asks for itself whom it serves.
 	Also []Service
@@ -107,7 +110,7 @@ func NewServer(cfg Config) (*Server, error) {
 // Run serves on ln, which must be a Unix socket (see Listen), until ctx ends or the listener fails; it closes ln. At
 // the end clients get Unavailable, which they answer by coming back. A server runs once.
 func (s *Server) Run(ctx context.Context, ln net.Listener) error {
-	return s.serve(ctx, ln, socket.Credentials{Limit: socket.NewLimit()})
+	return s.serve(ctx, ln, socket.Credentials{Limit: socket.NewLimit(), Pods: s.cfg.Pods})
 }
 
 func (s *Server) serve(ctx context.Context, ln net.Listener, creds credentials.TransportCredentials) error {
@@ -187,7 +190,8 @@ func (s *Server) open(ctx context.Context, api string) (*subscription, Source, e
 	if err != nil {
 		return nil, nil, err
 	}
-	sub := &subscription{api: api, peer: p, since: time.Now(), names: make(map[string]*entry)}
+	first, _ := source()
+	sub := &subscription{api: api, peer: p, pod: first.Pod, since: time.Now(), names: make(map[string]*entry)}
 	sub.pump = &pump.Pump[*View]{
 		Wakes: &s.wakes, Source: source, After: func(v *View) { s.observe(sub, v) }, Ended: func() { sub.unsettled(0) },
 	}
@@ -197,7 +201,7 @@ func (s *Server) open(ctx context.Context, api string) (*subscription, Source, e
 		return nil, nil, errStopping
 	}
 	s.streams[sub] = struct{}{}
-	sub.consumer = s.join(p, api)
+	sub.consumer = s.join(sub)
 	if sub.isWorkload() {
 		s.workloads.Add(1)
 	} else {

@@ -38,6 +38,7 @@ const (
 type subscription struct {
 	api   string
 	peer  Peer
+	pod   *view.Pod // nil outside node mode
 	since time.Time
 	pump  *pump.Pump[*View] // nil for a single answer
 
@@ -192,7 +193,7 @@ func (sub *subscription) add(s *Server, name string) *entry {
 	if e == nil {
 		e = new(entry)
 		sub.names[name] = e
-		e.held = s.holds.Hold(name)
+		e.held = sub.pod.Allows(name) && s.holds.Hold(name)
 	}
 	return e
 }

@@ -223,8 +223,10 @@ type HeldIssuer struct {
 	// Subject key identifier.
 	Issuer []byte `protobuf:"bytes,1,opt,name=issuer,proto3" json:"issuer,omitempty"`
 	// When the last of these SVIDs ends.
-	Until         *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
-	Consumers     uint32                 `protobuf:"varint,3,opt,name=consumers,proto3" json:"consumers,omitempty"`
+	Until     *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
+	Consumers uint32                 `protobuf:"varint,3,opt,name=consumers,proto3" json:"consumers,omitempty"`
+	// Set by a node agent: NAMESPACE/NAME of one pod that holds such an SVID, at most 320 bytes.
+	Pod           string `protobuf:"bytes,4,opt,name=pod,proto3" json:"pod,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -278,6 +280,13 @@ func (x *HeldIssuer) GetConsumers() uint32 {
 		return x.Consumers
 	}
 	return 0
+}
+
+func (x *HeldIssuer) GetPod() string {
+	if x != nil {
+		return x.Pod
+	}
+	return ""
 }
 
 type LaggingConsumer struct {
@@ -422,7 +431,9 @@ type SyncRequest struct {
 	// Names of resources that consumers ask for and that are of a former domain of a migration, at most 20 of 300 bytes each.
 	FormerNames []string `protobuf:"bytes,10,rep,name=former_names,json=formerNames,proto3" json:"former_names,omitempty"`
 	// The workloads whose policies the agent enforces or has enforced, at most 1,000.
-	Workloads     []*PolicyWorkload `protobuf:"bytes,11,rep,name=workloads,proto3" json:"workloads,omitempty"`
+	Workloads []*PolicyWorkload `protobuf:"bytes,11,rep,name=workloads,proto3" json:"workloads,omitempty"`
+	// Set by a node agent, which wants SyncUpdate.node.
+	Node          bool `protobuf:"varint,12,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -534,6 +545,152 @@ func (x *SyncRequest) GetWorkloads() []*PolicyWorkload {
 	return nil
 }
 
+func (x *SyncRequest) GetNode() bool {
+	if x != nil {
+		return x.Node
+	}
+	return false
+}
+
+// NodePods lists all pending and running pods of a node agent's node. The node is that of the agent's own pod.
+type NodePods struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// Sorted by UID.
+	Pods []*NodePod `protobuf:"bytes,2,rep,name=pods,proto3" json:"pods,omitempty"`
+	// Why the server cannot list the pods. If set, pods is empty and the agent keeps its last list.
+	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodePods) Reset() {
+	*x = NodePods{}
+	mi := &file_chancery_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodePods) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodePods) ProtoMessage() {}
+
+func (x *NodePods) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodePods.ProtoReflect.Descriptor instead.
+func (*NodePods) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *NodePods) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *NodePods) GetPods() []*NodePod {
+	if x != nil {
+		return x.Pods
+	}
+	return nil
+}
+
+func (x *NodePods) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+type NodePod struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Uid            string                 `protobuf:"bytes,1,opt,name=uid,proto3" json:"uid,omitempty"`
+	Namespace      string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name           string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	ServiceAccount string                 `protobuf:"bytes,4,opt,name=service_account,json=serviceAccount,proto3" json:"service_account,omitempty"`
+	Labels         map[string]string      `protobuf:"bytes,5,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *NodePod) Reset() {
+	*x = NodePod{}
+	mi := &file_chancery_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodePod) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodePod) ProtoMessage() {}
+
+func (x *NodePod) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodePod.ProtoReflect.Descriptor instead.
+func (*NodePod) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *NodePod) GetUid() string {
+	if x != nil {
+		return x.Uid
+	}
+	return ""
+}
+
+func (x *NodePod) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *NodePod) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *NodePod) GetServiceAccount() string {
+	if x != nil {
+		return x.ServiceAccount
+	}
+	return ""
+}
+
+func (x *NodePod) GetLabels() map[string]string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
 // PolicyWorkload is a workload whose policies an agent wants, and what became of those it has.
 type PolicyWorkload struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -555,14 +712,16 @@ type PolicyWorkload struct {
 	Rejections []*PolicyRejection `protobuf:"bytes,9,rep,name=rejections,proto3" json:"rejections,omitempty"`
 	// How far the policies were read that are enforced, where the set that was sent last was read less far and was refused for that: it is sent
 	// again once the server has caught up. At most 300; empty if it was not.
-	Newer         []*PolicyReading `protobuf:"bytes,10,rep,name=newer,proto3" json:"newer,omitempty"`
+	Newer []*PolicyReading `protobuf:"bytes,10,rep,name=newer,proto3" json:"newer,omitempty"`
+	// Set by a node agent: a pod of its node. The server then takes fields 2 to 6 from that pod.
+	PodUid        string `protobuf:"bytes,11,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PolicyWorkload) Reset() {
 	*x = PolicyWorkload{}
-	mi := &file_chancery_proto_msgTypes[7]
+	mi := &file_chancery_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -574,7 +733,7 @@ func (x *PolicyWorkload) String() string {
 func (*PolicyWorkload) ProtoMessage() {}
 
 func (x *PolicyWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[7]
+	mi := &file_chancery_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -587,7 +746,7 @@ func (x *PolicyWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyWorkload.ProtoReflect.Descriptor instead.
 func (*PolicyWorkload) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{7}
+	return file_chancery_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PolicyWorkload) GetKey() string {
@@ -660,6 +819,13 @@ func (x *PolicyWorkload) GetNewer() []*PolicyReading {
 	return nil
 }
 
+func (x *PolicyWorkload) GetPodUid() string {
+	if x != nil {
+		return x.PodUid
+	}
+	return ""
+}
+
 // PolicyReading is how far policies of one kind were read in one cluster.
 type PolicyReading struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -677,7 +843,7 @@ type PolicyReading struct {
 
 func (x *PolicyReading) Reset() {
 	*x = PolicyReading{}
-	mi := &file_chancery_proto_msgTypes[8]
+	mi := &file_chancery_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -689,7 +855,7 @@ func (x *PolicyReading) String() string {
 func (*PolicyReading) ProtoMessage() {}
 
 func (x *PolicyReading) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[8]
+	mi := &file_chancery_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -702,7 +868,7 @@ func (x *PolicyReading) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyReading.ProtoReflect.Descriptor instead.
 func (*PolicyReading) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{8}
+	return file_chancery_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PolicyReading) GetCluster() string {
@@ -749,7 +915,7 @@ type PolicyRejection struct {
 
 func (x *PolicyRejection) Reset() {
 	*x = PolicyRejection{}
-	mi := &file_chancery_proto_msgTypes[9]
+	mi := &file_chancery_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -761,7 +927,7 @@ func (x *PolicyRejection) String() string {
 func (*PolicyRejection) ProtoMessage() {}
 
 func (x *PolicyRejection) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[9]
+	mi := &file_chancery_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -774,7 +940,7 @@ func (x *PolicyRejection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyRejection.ProtoReflect.Descriptor instead.
 func (*PolicyRejection) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{9}
+	return file_chancery_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PolicyRejection) GetGeneration() uint64 {
@@ -822,7 +988,7 @@ type PolicySet struct {
 
 func (x *PolicySet) Reset() {
 	*x = PolicySet{}
-	mi := &file_chancery_proto_msgTypes[10]
+	mi := &file_chancery_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -834,7 +1000,7 @@ func (x *PolicySet) String() string {
 func (*PolicySet) ProtoMessage() {}
 
 func (x *PolicySet) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[10]
+	mi := &file_chancery_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -847,7 +1013,7 @@ func (x *PolicySet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicySet.ProtoReflect.Descriptor instead.
 func (*PolicySet) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{10}
+	return file_chancery_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PolicySet) GetKey() string {
@@ -894,7 +1060,7 @@ type DocumentMark struct {
 
 func (x *DocumentMark) Reset() {
 	*x = DocumentMark{}
-	mi := &file_chancery_proto_msgTypes[11]
+	mi := &file_chancery_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -906,7 +1072,7 @@ func (x *DocumentMark) String() string {
 func (*DocumentMark) ProtoMessage() {}
 
 func (x *DocumentMark) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[11]
+	mi := &file_chancery_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -919,7 +1085,7 @@ func (x *DocumentMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DocumentMark.ProtoReflect.Descriptor instead.
 func (*DocumentMark) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{11}
+	return file_chancery_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DocumentMark) GetVersion() uint64 {
@@ -957,7 +1123,7 @@ type ServedSvid struct {
 
 func (x *ServedSvid) Reset() {
 	*x = ServedSvid{}
-	mi := &file_chancery_proto_msgTypes[12]
+	mi := &file_chancery_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -969,7 +1135,7 @@ func (x *ServedSvid) String() string {
 func (*ServedSvid) ProtoMessage() {}
 
 func (x *ServedSvid) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[12]
+	mi := &file_chancery_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -982,7 +1148,7 @@ func (x *ServedSvid) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedSvid.ProtoReflect.Descriptor instead.
 func (*ServedSvid) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{12}
+	return file_chancery_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ServedSvid) GetSpiffeId() string {
@@ -1042,14 +1208,16 @@ type SyncUpdate struct {
 	Naming []*ServiceIdentities `protobuf:"bytes,10,rep,name=naming,proto3" json:"naming,omitempty"`
 	// Of workloads in the agent's last SyncRequest.workloads, whenever there is something new to say of one; what is said of none stands, as
 	// while the server has not read all sources of policies. An update of version 0 brings this alone.
-	Policies      []*PolicySet `protobuf:"bytes,11,rep,name=policies,proto3" json:"policies,omitempty"`
+	Policies []*PolicySet `protobuf:"bytes,11,rep,name=policies,proto3" json:"policies,omitempty"`
+	// Sent to node agents at the start of a stream and after each change. An update of version 0 may bring this alone.
+	Node          *NodePods `protobuf:"bytes,12,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SyncUpdate) Reset() {
 	*x = SyncUpdate{}
-	mi := &file_chancery_proto_msgTypes[13]
+	mi := &file_chancery_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1061,7 +1229,7 @@ func (x *SyncUpdate) String() string {
 func (*SyncUpdate) ProtoMessage() {}
 
 func (x *SyncUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[13]
+	mi := &file_chancery_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1074,7 +1242,7 @@ func (x *SyncUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncUpdate.ProtoReflect.Descriptor instead.
 func (*SyncUpdate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{13}
+	return file_chancery_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SyncUpdate) GetVersion() uint64 {
@@ -1154,6 +1322,13 @@ func (x *SyncUpdate) GetPolicies() []*PolicySet {
 	return nil
 }
 
+func (x *SyncUpdate) GetNode() *NodePods {
+	if x != nil {
+		return x.Node
+	}
+	return nil
+}
+
 type IssueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 to 100 requests.
@@ -1166,7 +1341,7 @@ type IssueRequest struct {
 
 func (x *IssueRequest) Reset() {
 	*x = IssueRequest{}
-	mi := &file_chancery_proto_msgTypes[14]
+	mi := &file_chancery_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1178,7 +1353,7 @@ func (x *IssueRequest) String() string {
 func (*IssueRequest) ProtoMessage() {}
 
 func (x *IssueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[14]
+	mi := &file_chancery_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1191,7 +1366,7 @@ func (x *IssueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueRequest.ProtoReflect.Descriptor instead.
 func (*IssueRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{14}
+	return file_chancery_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *IssueRequest) GetRequests() []*CertificateRequest {
@@ -1220,13 +1395,15 @@ type CertificateRequest struct {
 	// When the SVID ends that this one is to replace: of those that wait for a server that has much to do, who has little time left
 	// comes first. Absent: when the certificate ends that the connection shows.
 	ReplacesUntil *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=replaces_until,json=replacesUntil,proto3" json:"replaces_until,omitempty"`
+	// Set by a node agent: the pod of its node that the certificate is for. spiffe_id must be that pod's identity.
+	PodUid        string `protobuf:"bytes,5,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CertificateRequest) Reset() {
 	*x = CertificateRequest{}
-	mi := &file_chancery_proto_msgTypes[15]
+	mi := &file_chancery_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1238,7 +1415,7 @@ func (x *CertificateRequest) String() string {
 func (*CertificateRequest) ProtoMessage() {}
 
 func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[15]
+	mi := &file_chancery_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1251,7 +1428,7 @@ func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateRequest.ProtoReflect.Descriptor instead.
 func (*CertificateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{15}
+	return file_chancery_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CertificateRequest) GetCsr() []byte {
@@ -1282,6 +1459,13 @@ func (x *CertificateRequest) GetReplacesUntil() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *CertificateRequest) GetPodUid() string {
+	if x != nil {
+		return x.PodUid
+	}
+	return ""
+}
+
 type IssueResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result for each request, in their order.
@@ -1298,7 +1482,7 @@ type IssueResponse struct {
 
 func (x *IssueResponse) Reset() {
 	*x = IssueResponse{}
-	mi := &file_chancery_proto_msgTypes[16]
+	mi := &file_chancery_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1310,7 +1494,7 @@ func (x *IssueResponse) String() string {
 func (*IssueResponse) ProtoMessage() {}
 
 func (x *IssueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[16]
+	mi := &file_chancery_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1323,7 +1507,7 @@ func (x *IssueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueResponse.ProtoReflect.Descriptor instead.
 func (*IssueResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{16}
+	return file_chancery_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *IssueResponse) GetResults() []*Result {
@@ -1367,7 +1551,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_chancery_proto_msgTypes[17]
+	mi := &file_chancery_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1379,7 +1563,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[17]
+	mi := &file_chancery_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1392,7 +1576,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{17}
+	return file_chancery_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Result) GetOutcome() isResult_Outcome {
@@ -1451,7 +1635,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +1647,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1476,7 +1660,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{18}
+	return file_chancery_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -1519,7 +1703,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1531,7 +1715,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1544,7 +1728,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{19}
+	return file_chancery_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -1584,7 +1768,7 @@ type Bundle struct {
 
 func (x *Bundle) Reset() {
 	*x = Bundle{}
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1596,7 +1780,7 @@ func (x *Bundle) String() string {
 func (*Bundle) ProtoMessage() {}
 
 func (x *Bundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1609,7 +1793,7 @@ func (x *Bundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bundle.ProtoReflect.Descriptor instead.
 func (*Bundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{20}
+	return file_chancery_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Bundle) GetTrustDomain() string {
@@ -1651,7 +1835,7 @@ type DomainRoots struct {
 
 func (x *DomainRoots) Reset() {
 	*x = DomainRoots{}
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1663,7 +1847,7 @@ func (x *DomainRoots) String() string {
 func (*DomainRoots) ProtoMessage() {}
 
 func (x *DomainRoots) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1676,7 +1860,7 @@ func (x *DomainRoots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainRoots.ProtoReflect.Descriptor instead.
 func (*DomainRoots) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{21}
+	return file_chancery_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DomainRoots) GetTrustDomain() string {
@@ -1708,7 +1892,7 @@ type Federation struct {
 
 func (x *Federation) Reset() {
 	*x = Federation{}
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1720,7 +1904,7 @@ func (x *Federation) String() string {
 func (*Federation) ProtoMessage() {}
 
 func (x *Federation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1733,7 +1917,7 @@ func (x *Federation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Federation.ProtoReflect.Descriptor instead.
 func (*Federation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{22}
+	return file_chancery_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Federation) GetTrustDomain() string {
@@ -1771,7 +1955,7 @@ type ForeignBundle struct {
 
 func (x *ForeignBundle) Reset() {
 	*x = ForeignBundle{}
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1783,7 +1967,7 @@ func (x *ForeignBundle) String() string {
 func (*ForeignBundle) ProtoMessage() {}
 
 func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1796,7 +1980,7 @@ func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForeignBundle.ProtoReflect.Descriptor instead.
 func (*ForeignBundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{23}
+	return file_chancery_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ForeignBundle) GetTrustDomain() string {
@@ -1835,7 +2019,7 @@ type SignedFederation struct {
 
 func (x *SignedFederation) Reset() {
 	*x = SignedFederation{}
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1847,7 +2031,7 @@ func (x *SignedFederation) String() string {
 func (*SignedFederation) ProtoMessage() {}
 
 func (x *SignedFederation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1860,7 +2044,7 @@ func (x *SignedFederation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedFederation.ProtoReflect.Descriptor instead.
 func (*SignedFederation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{24}
+	return file_chancery_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SignedFederation) GetFederation() []byte {
@@ -1900,7 +2084,7 @@ type ServiceIdentities struct {
 
 func (x *ServiceIdentities) Reset() {
 	*x = ServiceIdentities{}
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1912,7 +2096,7 @@ func (x *ServiceIdentities) String() string {
 func (*ServiceIdentities) ProtoMessage() {}
 
 func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1925,7 +2109,7 @@ func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceIdentities.ProtoReflect.Descriptor instead.
 func (*ServiceIdentities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{25}
+	return file_chancery_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ServiceIdentities) GetService() string {
@@ -1968,7 +2152,7 @@ type StartRotationRequest struct {
 
 func (x *StartRotationRequest) Reset() {
 	*x = StartRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1980,7 +2164,7 @@ func (x *StartRotationRequest) String() string {
 func (*StartRotationRequest) ProtoMessage() {}
 
 func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1993,7 +2177,7 @@ func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRotationRequest.ProtoReflect.Descriptor instead.
 func (*StartRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{26}
+	return file_chancery_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StartRotationRequest) GetKind() string {
@@ -2045,7 +2229,7 @@ type PlanRotationResponse struct {
 
 func (x *PlanRotationResponse) Reset() {
 	*x = PlanRotationResponse{}
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2057,7 +2241,7 @@ func (x *PlanRotationResponse) String() string {
 func (*PlanRotationResponse) ProtoMessage() {}
 
 func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2070,7 +2254,7 @@ func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRotationResponse.ProtoReflect.Descriptor instead.
 func (*PlanRotationResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{27}
+	return file_chancery_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PlanRotationResponse) GetPhases() []*PlannedPhase {
@@ -2115,7 +2299,7 @@ type PlannedPhase struct {
 
 func (x *PlannedPhase) Reset() {
 	*x = PlannedPhase{}
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2127,7 +2311,7 @@ func (x *PlannedPhase) String() string {
 func (*PlannedPhase) ProtoMessage() {}
 
 func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2140,7 +2324,7 @@ func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedPhase.ProtoReflect.Descriptor instead.
 func (*PlannedPhase) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{28}
+	return file_chancery_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PlannedPhase) GetPhase() string {
@@ -2186,7 +2370,7 @@ type GetRotationRequest struct {
 
 func (x *GetRotationRequest) Reset() {
 	*x = GetRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2198,7 +2382,7 @@ func (x *GetRotationRequest) String() string {
 func (*GetRotationRequest) ProtoMessage() {}
 
 func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2211,7 +2395,7 @@ func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRotationRequest.ProtoReflect.Descriptor instead.
 func (*GetRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{29}
+	return file_chancery_proto_rawDescGZIP(), []int{31}
 }
 
 type ChangeRotationRequest struct {
@@ -2232,7 +2416,7 @@ type ChangeRotationRequest struct {
 
 func (x *ChangeRotationRequest) Reset() {
 	*x = ChangeRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2244,7 +2428,7 @@ func (x *ChangeRotationRequest) String() string {
 func (*ChangeRotationRequest) ProtoMessage() {}
 
 func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2257,7 +2441,7 @@ func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRotationRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{30}
+	return file_chancery_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ChangeRotationRequest) GetChange() string {
@@ -2321,7 +2505,7 @@ type RotationStatus struct {
 
 func (x *RotationStatus) Reset() {
 	*x = RotationStatus{}
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2333,7 +2517,7 @@ func (x *RotationStatus) String() string {
 func (*RotationStatus) ProtoMessage() {}
 
 func (x *RotationStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2346,7 +2530,7 @@ func (x *RotationStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus.ProtoReflect.Descriptor instead.
 func (*RotationStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{31}
+	return file_chancery_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RotationStatus) GetRotation() *Rotation {
@@ -2407,7 +2591,7 @@ type FormerUse struct {
 
 func (x *FormerUse) Reset() {
 	*x = FormerUse{}
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2419,7 +2603,7 @@ func (x *FormerUse) String() string {
 func (*FormerUse) ProtoMessage() {}
 
 func (x *FormerUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2432,7 +2616,7 @@ func (x *FormerUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerUse.ProtoReflect.Descriptor instead.
 func (*FormerUse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{32}
+	return file_chancery_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *FormerUse) GetKind() string {
@@ -2502,7 +2686,7 @@ type Rotation struct {
 
 func (x *Rotation) Reset() {
 	*x = Rotation{}
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2514,7 +2698,7 @@ func (x *Rotation) String() string {
 func (*Rotation) ProtoMessage() {}
 
 func (x *Rotation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2527,7 +2711,7 @@ func (x *Rotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rotation.ProtoReflect.Descriptor instead.
 func (*Rotation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{33}
+	return file_chancery_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Rotation) GetId() string {
@@ -2724,7 +2908,7 @@ type Gate struct {
 
 func (x *Gate) Reset() {
 	*x = Gate{}
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2736,7 +2920,7 @@ func (x *Gate) String() string {
 func (*Gate) ProtoMessage() {}
 
 func (x *Gate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2749,7 +2933,7 @@ func (x *Gate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gate.ProtoReflect.Descriptor instead.
 func (*Gate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{34}
+	return file_chancery_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Gate) GetName() string {
@@ -2814,7 +2998,7 @@ type RotationOverride struct {
 
 func (x *RotationOverride) Reset() {
 	*x = RotationOverride{}
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2826,7 +3010,7 @@ func (x *RotationOverride) String() string {
 func (*RotationOverride) ProtoMessage() {}
 
 func (x *RotationOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2839,7 +3023,7 @@ func (x *RotationOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationOverride.ProtoReflect.Descriptor instead.
 func (*RotationOverride) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{35}
+	return file_chancery_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RotationOverride) GetGate() string {
@@ -2885,7 +3069,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2897,7 +3081,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2910,7 +3094,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{36}
+	return file_chancery_proto_rawDescGZIP(), []int{38}
 }
 
 type ListReplicasResponse struct {
@@ -2925,7 +3109,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2937,7 +3121,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2950,7 +3134,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{37}
+	return file_chancery_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -2996,7 +3180,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3008,7 +3192,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3021,7 +3205,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{38}
+	return file_chancery_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Replica) GetName() string {
@@ -3110,7 +3294,7 @@ type ForgetReplicaRequest struct {
 
 func (x *ForgetReplicaRequest) Reset() {
 	*x = ForgetReplicaRequest{}
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3122,7 +3306,7 @@ func (x *ForgetReplicaRequest) String() string {
 func (*ForgetReplicaRequest) ProtoMessage() {}
 
 func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3135,7 +3319,7 @@ func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaRequest.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{39}
+	return file_chancery_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ForgetReplicaRequest) GetName() string {
@@ -3153,7 +3337,7 @@ type ForgetReplicaResponse struct {
 
 func (x *ForgetReplicaResponse) Reset() {
 	*x = ForgetReplicaResponse{}
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3165,7 +3349,7 @@ func (x *ForgetReplicaResponse) String() string {
 func (*ForgetReplicaResponse) ProtoMessage() {}
 
 func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3178,7 +3362,7 @@ func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{40}
+	return file_chancery_proto_rawDescGZIP(), []int{42}
 }
 
 type ExportStateRequest struct {
@@ -3189,7 +3373,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3201,7 +3385,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3214,7 +3398,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{41}
+	return file_chancery_proto_rawDescGZIP(), []int{43}
 }
 
 type ExportStateResponse struct {
@@ -3227,7 +3411,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3239,7 +3423,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3252,7 +3436,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{42}
+	return file_chancery_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ExportStateResponse) GetExport() []byte {
@@ -3277,7 +3461,7 @@ type Predicate struct {
 
 func (x *Predicate) Reset() {
 	*x = Predicate{}
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3289,7 +3473,7 @@ func (x *Predicate) String() string {
 func (*Predicate) ProtoMessage() {}
 
 func (x *Predicate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3302,7 +3486,7 @@ func (x *Predicate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Predicate.ProtoReflect.Descriptor instead.
 func (*Predicate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{43}
+	return file_chancery_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Predicate) GetSerial() string {
@@ -3347,7 +3531,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3359,7 +3543,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3372,7 +3556,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{44}
+	return file_chancery_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RevokeRequest) GetPredicate() *Predicate {
@@ -3425,7 +3609,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3437,7 +3621,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3450,7 +3634,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{45}
+	return file_chancery_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RevokeResponse) GetCertificates() []*RevokedCertificate {
@@ -3521,7 +3705,7 @@ type RevokedCertificate struct {
 
 func (x *RevokedCertificate) Reset() {
 	*x = RevokedCertificate{}
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3533,7 +3717,7 @@ func (x *RevokedCertificate) String() string {
 func (*RevokedCertificate) ProtoMessage() {}
 
 func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3546,7 +3730,7 @@ func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedCertificate.ProtoReflect.Descriptor instead.
 func (*RevokedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{46}
+	return file_chancery_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RevokedCertificate) GetSerial() string {
@@ -3586,7 +3770,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3598,7 +3782,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3611,7 +3795,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{47}
+	return file_chancery_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RestoreRequest) GetSpiffeId() string {
@@ -3629,7 +3813,7 @@ type RestoreResponse struct {
 
 func (x *RestoreResponse) Reset() {
 	*x = RestoreResponse{}
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3641,7 +3825,7 @@ func (x *RestoreResponse) String() string {
 func (*RestoreResponse) ProtoMessage() {}
 
 func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3654,7 +3838,7 @@ func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
 func (*RestoreResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{48}
+	return file_chancery_proto_rawDescGZIP(), []int{50}
 }
 
 type ListRevocationsRequest struct {
@@ -3665,7 +3849,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3677,7 +3861,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3690,7 +3874,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{49}
+	return file_chancery_proto_rawDescGZIP(), []int{51}
 }
 
 type ListRevocationsResponse struct {
@@ -3710,7 +3894,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3722,7 +3906,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3735,7 +3919,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{50}
+	return file_chancery_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -3797,7 +3981,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3809,7 +3993,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3822,7 +4006,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51}
+	return file_chancery_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Revocation) GetId() string {
@@ -3882,7 +4066,7 @@ type ListServedRequest struct {
 
 func (x *ListServedRequest) Reset() {
 	*x = ListServedRequest{}
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3894,7 +4078,7 @@ func (x *ListServedRequest) String() string {
 func (*ListServedRequest) ProtoMessage() {}
 
 func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3907,7 +4091,7 @@ func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedRequest.ProtoReflect.Descriptor instead.
 func (*ListServedRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{52}
+	return file_chancery_proto_rawDescGZIP(), []int{54}
 }
 
 type ListServedResponse struct {
@@ -3921,7 +4105,7 @@ type ListServedResponse struct {
 
 func (x *ListServedResponse) Reset() {
 	*x = ListServedResponse{}
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3933,7 +4117,7 @@ func (x *ListServedResponse) String() string {
 func (*ListServedResponse) ProtoMessage() {}
 
 func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3946,7 +4130,7 @@ func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedResponse.ProtoReflect.Descriptor instead.
 func (*ListServedResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{53}
+	return file_chancery_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListServedResponse) GetAgents() []*ServedByAgent {
@@ -3975,7 +4159,7 @@ type ServedByAgent struct {
 
 func (x *ServedByAgent) Reset() {
 	*x = ServedByAgent{}
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3987,7 +4171,7 @@ func (x *ServedByAgent) String() string {
 func (*ServedByAgent) ProtoMessage() {}
 
 func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4000,7 +4184,7 @@ func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedByAgent.ProtoReflect.Descriptor instead.
 func (*ServedByAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{54}
+	return file_chancery_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ServedByAgent) GetSpiffeId() string {
@@ -4034,7 +4218,7 @@ type RequestIssuerRequest struct {
 
 func (x *RequestIssuerRequest) Reset() {
 	*x = RequestIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4046,7 +4230,7 @@ func (x *RequestIssuerRequest) String() string {
 func (*RequestIssuerRequest) ProtoMessage() {}
 
 func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4059,7 +4243,7 @@ func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerRequest.ProtoReflect.Descriptor instead.
 func (*RequestIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{55}
+	return file_chancery_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RequestIssuerRequest) GetFresh() bool {
@@ -4079,7 +4263,7 @@ type RequestIssuerResponse struct {
 
 func (x *RequestIssuerResponse) Reset() {
 	*x = RequestIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4091,7 +4275,7 @@ func (x *RequestIssuerResponse) String() string {
 func (*RequestIssuerResponse) ProtoMessage() {}
 
 func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4104,7 +4288,7 @@ func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerResponse.ProtoReflect.Descriptor instead.
 func (*RequestIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{56}
+	return file_chancery_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RequestIssuerResponse) GetRequest() []byte {
@@ -4124,7 +4308,7 @@ type ImportIssuerRequest struct {
 
 func (x *ImportIssuerRequest) Reset() {
 	*x = ImportIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4136,7 +4320,7 @@ func (x *ImportIssuerRequest) String() string {
 func (*ImportIssuerRequest) ProtoMessage() {}
 
 func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4149,7 +4333,7 @@ func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerRequest.ProtoReflect.Descriptor instead.
 func (*ImportIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{57}
+	return file_chancery_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ImportIssuerRequest) GetCertificates() [][]byte {
@@ -4167,7 +4351,7 @@ type ImportIssuerResponse struct {
 
 func (x *ImportIssuerResponse) Reset() {
 	*x = ImportIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4179,7 +4363,7 @@ func (x *ImportIssuerResponse) String() string {
 func (*ImportIssuerResponse) ProtoMessage() {}
 
 func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4192,7 +4376,7 @@ func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerResponse.ProtoReflect.Descriptor instead.
 func (*ImportIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{58}
+	return file_chancery_proto_rawDescGZIP(), []int{60}
 }
 
 type GetAuthoritiesRequest struct {
@@ -4203,7 +4387,7 @@ type GetAuthoritiesRequest struct {
 
 func (x *GetAuthoritiesRequest) Reset() {
 	*x = GetAuthoritiesRequest{}
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4215,7 +4399,7 @@ func (x *GetAuthoritiesRequest) String() string {
 func (*GetAuthoritiesRequest) ProtoMessage() {}
 
 func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4228,7 +4412,7 @@ func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{59}
+	return file_chancery_proto_rawDescGZIP(), []int{61}
 }
 
 type GetAuthoritiesResponse struct {
@@ -4240,7 +4424,7 @@ type GetAuthoritiesResponse struct {
 
 func (x *GetAuthoritiesResponse) Reset() {
 	*x = GetAuthoritiesResponse{}
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4252,7 +4436,7 @@ func (x *GetAuthoritiesResponse) String() string {
 func (*GetAuthoritiesResponse) ProtoMessage() {}
 
 func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4265,7 +4449,7 @@ func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{60}
+	return file_chancery_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *GetAuthoritiesResponse) GetDomains() []*DomainAuthorities {
@@ -4288,7 +4472,7 @@ type DomainAuthorities struct {
 
 func (x *DomainAuthorities) Reset() {
 	*x = DomainAuthorities{}
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4300,7 +4484,7 @@ func (x *DomainAuthorities) String() string {
 func (*DomainAuthorities) ProtoMessage() {}
 
 func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4313,7 +4497,7 @@ func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainAuthorities.ProtoReflect.Descriptor instead.
 func (*DomainAuthorities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{61}
+	return file_chancery_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *DomainAuthorities) GetTrustDomain() string {
@@ -4363,7 +4547,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4375,7 +4559,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4388,7 +4572,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{62}
+	return file_chancery_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Authority) GetId() string {
@@ -4441,7 +4625,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4453,7 +4637,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4466,7 +4650,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{63}
+	return file_chancery_proto_rawDescGZIP(), []int{65}
 }
 
 type GetStatusResponse struct {
@@ -4517,7 +4701,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4529,7 +4713,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4542,7 +4726,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64}
+	return file_chancery_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *GetStatusResponse) GetTime() *timestamppb.Timestamp {
@@ -4723,7 +4907,7 @@ type ListTrustRequest struct {
 
 func (x *ListTrustRequest) Reset() {
 	*x = ListTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4735,7 +4919,7 @@ func (x *ListTrustRequest) String() string {
 func (*ListTrustRequest) ProtoMessage() {}
 
 func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4748,7 +4932,7 @@ func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustRequest.ProtoReflect.Descriptor instead.
 func (*ListTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{65}
+	return file_chancery_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListTrustRequest) GetTrustDomain() string {
@@ -4770,7 +4954,7 @@ type ListTrustResponse struct {
 
 func (x *ListTrustResponse) Reset() {
 	*x = ListTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4782,7 +4966,7 @@ func (x *ListTrustResponse) String() string {
 func (*ListTrustResponse) ProtoMessage() {}
 
 func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4795,7 +4979,7 @@ func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustResponse.ProtoReflect.Descriptor instead.
 func (*ListTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66}
+	return file_chancery_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListTrustResponse) GetDomains() []*TrustedDomain {
@@ -4835,7 +5019,7 @@ type TrustedDomain struct {
 
 func (x *TrustedDomain) Reset() {
 	*x = TrustedDomain{}
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4847,7 +5031,7 @@ func (x *TrustedDomain) String() string {
 func (*TrustedDomain) ProtoMessage() {}
 
 func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4860,7 +5044,7 @@ func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedDomain.ProtoReflect.Descriptor instead.
 func (*TrustedDomain) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{67}
+	return file_chancery_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *TrustedDomain) GetTrustDomain() string {
@@ -4939,7 +5123,7 @@ type Relationship struct {
 
 func (x *Relationship) Reset() {
 	*x = Relationship{}
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4951,7 +5135,7 @@ func (x *Relationship) String() string {
 func (*Relationship) ProtoMessage() {}
 
 func (x *Relationship) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4964,7 +5148,7 @@ func (x *Relationship) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relationship.ProtoReflect.Descriptor instead.
 func (*Relationship) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68}
+	return file_chancery_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Relationship) GetUrl() string {
@@ -5038,7 +5222,7 @@ type ImportTrustRequest struct {
 
 func (x *ImportTrustRequest) Reset() {
 	*x = ImportTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5050,7 +5234,7 @@ func (x *ImportTrustRequest) String() string {
 func (*ImportTrustRequest) ProtoMessage() {}
 
 func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5063,7 +5247,7 @@ func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustRequest.ProtoReflect.Descriptor instead.
 func (*ImportTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{69}
+	return file_chancery_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ImportTrustRequest) GetTrustDomain() string {
@@ -5103,7 +5287,7 @@ type ImportTrustResponse struct {
 
 func (x *ImportTrustResponse) Reset() {
 	*x = ImportTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5115,7 +5299,7 @@ func (x *ImportTrustResponse) String() string {
 func (*ImportTrustResponse) ProtoMessage() {}
 
 func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5128,7 +5312,7 @@ func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustResponse.ProtoReflect.Descriptor instead.
 func (*ImportTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{70}
+	return file_chancery_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ImportTrustResponse) GetChanged() bool {
@@ -5148,7 +5332,7 @@ type RefreshTrustRequest struct {
 
 func (x *RefreshTrustRequest) Reset() {
 	*x = RefreshTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5160,7 +5344,7 @@ func (x *RefreshTrustRequest) String() string {
 func (*RefreshTrustRequest) ProtoMessage() {}
 
 func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5173,7 +5357,7 @@ func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustRequest.ProtoReflect.Descriptor instead.
 func (*RefreshTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{71}
+	return file_chancery_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RefreshTrustRequest) GetTrustDomain() string {
@@ -5192,7 +5376,7 @@ type RefreshTrustResponse struct {
 
 func (x *RefreshTrustResponse) Reset() {
 	*x = RefreshTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5204,7 +5388,7 @@ func (x *RefreshTrustResponse) String() string {
 func (*RefreshTrustResponse) ProtoMessage() {}
 
 func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5217,7 +5401,7 @@ func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustResponse.ProtoReflect.Descriptor instead.
 func (*RefreshTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{72}
+	return file_chancery_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RefreshTrustResponse) GetDomains() []*TrustedDomain {
@@ -5237,7 +5421,7 @@ type ShowNamingRequest struct {
 
 func (x *ShowNamingRequest) Reset() {
 	*x = ShowNamingRequest{}
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5249,7 +5433,7 @@ func (x *ShowNamingRequest) String() string {
 func (*ShowNamingRequest) ProtoMessage() {}
 
 func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5262,7 +5446,7 @@ func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingRequest.ProtoReflect.Descriptor instead.
 func (*ShowNamingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{73}
+	return file_chancery_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ShowNamingRequest) GetService() string {
@@ -5285,7 +5469,7 @@ type ShowNamingResponse struct {
 
 func (x *ShowNamingResponse) Reset() {
 	*x = ShowNamingResponse{}
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5297,7 +5481,7 @@ func (x *ShowNamingResponse) String() string {
 func (*ShowNamingResponse) ProtoMessage() {}
 
 func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5310,7 +5494,7 @@ func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingResponse.ProtoReflect.Descriptor instead.
 func (*ShowNamingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{74}
+	return file_chancery_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ShowNamingResponse) GetServices() []*NamedService {
@@ -5347,7 +5531,7 @@ type NamedService struct {
 
 func (x *NamedService) Reset() {
 	*x = NamedService{}
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5359,7 +5543,7 @@ func (x *NamedService) String() string {
 func (*NamedService) ProtoMessage() {}
 
 func (x *NamedService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5372,7 +5556,7 @@ func (x *NamedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedService.ProtoReflect.Descriptor instead.
 func (*NamedService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{75}
+	return file_chancery_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *NamedService) GetService() string {
@@ -5417,7 +5601,7 @@ type NamedIdentity struct {
 
 func (x *NamedIdentity) Reset() {
 	*x = NamedIdentity{}
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5429,7 +5613,7 @@ func (x *NamedIdentity) String() string {
 func (*NamedIdentity) ProtoMessage() {}
 
 func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5442,7 +5626,7 @@ func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedIdentity.ProtoReflect.Descriptor instead.
 func (*NamedIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{76}
+	return file_chancery_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *NamedIdentity) GetSpiffeId() string {
@@ -5484,7 +5668,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5496,7 +5680,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5509,7 +5693,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77}
+	return file_chancery_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -5541,7 +5725,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5553,7 +5737,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5566,7 +5750,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{78}
+	return file_chancery_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*PolicyStatus {
@@ -5612,7 +5796,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5624,7 +5808,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5637,7 +5821,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79}
+	return file_chancery_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *PolicyStatus) GetStatus() []byte {
@@ -5676,7 +5860,7 @@ type ExportPoliciesRequest struct {
 
 func (x *ExportPoliciesRequest) Reset() {
 	*x = ExportPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5688,7 +5872,7 @@ func (x *ExportPoliciesRequest) String() string {
 func (*ExportPoliciesRequest) ProtoMessage() {}
 
 func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5701,7 +5885,7 @@ func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80}
+	return file_chancery_proto_rawDescGZIP(), []int{82}
 }
 
 type ExportPoliciesResponse struct {
@@ -5719,7 +5903,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5731,7 +5915,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5744,7 +5928,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81}
+	return file_chancery_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -5799,7 +5983,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5811,7 +5995,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5824,7 +6008,7 @@ func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Policies.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Policies) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 0}
 }
 
 func (x *GetStatusResponse_Policies) GetError() string {
@@ -5912,7 +6096,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5924,7 +6108,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5937,7 +6121,7 @@ func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Federated.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Federated) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 1}
 }
 
 func (x *GetStatusResponse_Federated) GetTrustDomain() string {
@@ -5981,7 +6165,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5993,7 +6177,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6006,7 +6190,7 @@ func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_BundleEndpoint.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_BundleEndpoint) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64, 2}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 2}
 }
 
 func (x *GetStatusResponse_BundleEndpoint) GetListen() string {
@@ -6048,7 +6232,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6060,7 +6244,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6073,7 +6257,7 @@ func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Document.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Document) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64, 3}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 3}
 }
 
 func (x *GetStatusResponse_Document) GetVersion() uint64 {
@@ -6129,7 +6313,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6141,7 +6325,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6154,7 +6338,7 @@ func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Log.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Log) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64, 4}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 4}
 }
 
 func (x *GetStatusResponse_Log) GetId() uint32 {
@@ -6197,7 +6381,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6209,7 +6393,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6222,7 +6406,7 @@ func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Store.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Store) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64, 5}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 5}
 }
 
 func (x *GetStatusResponse_Store) GetKind() string {
@@ -6313,7 +6497,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6325,7 +6509,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6338,7 +6522,7 @@ func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Certificate.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64, 6}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 6}
 }
 
 func (x *GetStatusResponse_Certificate) GetKind() string {
@@ -6395,7 +6579,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6407,7 +6591,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6420,7 +6604,7 @@ func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Key.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Key) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64, 7}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 7}
 }
 
 func (x *GetStatusResponse_Key) GetName() string {
@@ -6480,7 +6664,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6492,7 +6676,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6505,7 +6689,7 @@ func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Outcome.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Outcome) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64, 8}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 8}
 }
 
 func (x *GetStatusResponse_Outcome) GetOutcome() string {
@@ -6550,7 +6734,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6562,7 +6746,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6575,7 +6759,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 9}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -6625,7 +6809,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6637,7 +6821,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6650,7 +6834,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 10}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -6726,7 +6910,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6738,7 +6922,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6751,7 +6935,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 11}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -6837,7 +7021,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6849,7 +7033,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6862,7 +7046,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 12}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -6904,12 +7088,13 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12+\n" +
 	"\x04held\x18\x04 \x03(\v2\x17.chancery.v1.HeldIssuerR\x04held\x12\x1c\n" +
 	"\tconsumers\x18\x05 \x01(\rR\tconsumers\x126\n" +
-	"\alagging\x18\x06 \x03(\v2\x1c.chancery.v1.LaggingConsumerR\alagging\"t\n" +
+	"\alagging\x18\x06 \x03(\v2\x1c.chancery.v1.LaggingConsumerR\alagging\"\x86\x01\n" +
 	"\n" +
 	"HeldIssuer\x12\x16\n" +
 	"\x06issuer\x18\x01 \x01(\fR\x06issuer\x120\n" +
 	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x1c\n" +
-	"\tconsumers\x18\x03 \x01(\rR\tconsumers\"W\n" +
+	"\tconsumers\x18\x03 \x01(\rR\tconsumers\x12\x10\n" +
+	"\x03pod\x18\x04 \x01(\tR\x03pod\"W\n" +
 	"\x0fLaggingConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
@@ -6918,7 +7103,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x03why\x18\x03 \x01(\tR\x03why\"V\n" +
 	"\aReissue\x12\x18\n" +
 	"\aissuers\x18\x01 \x03(\fR\aissuers\x121\n" +
-	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within\"\xdd\x03\n" +
+	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within\"\xf1\x03\n" +
 	"\vSyncRequest\x12\"\n" +
 	"\facknowledged\x18\x01 \x01(\x04R\facknowledged\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\tR\arefused\x12/\n" +
@@ -6931,7 +7116,21 @@ const file_chancery_proto_rawDesc = "" +
 	"\x13unknown_authorities\x18\t \x03(\tR\x12unknownAuthorities\x12!\n" +
 	"\fformer_names\x18\n" +
 	" \x03(\tR\vformerNames\x129\n" +
-	"\tworkloads\x18\v \x03(\v2\x1b.chancery.v1.PolicyWorkloadR\tworkloads\"\xc5\x03\n" +
+	"\tworkloads\x18\v \x03(\v2\x1b.chancery.v1.PolicyWorkloadR\tworkloads\x12\x12\n" +
+	"\x04node\x18\f \x01(\bR\x04node\"^\n" +
+	"\bNodePods\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12(\n" +
+	"\x04pods\x18\x02 \x03(\v2\x14.chancery.v1.NodePodR\x04pods\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\xeb\x01\n" +
+	"\aNodePod\x12\x10\n" +
+	"\x03uid\x18\x01 \x01(\tR\x03uid\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12'\n" +
+	"\x0fservice_account\x18\x04 \x01(\tR\x0eserviceAccount\x128\n" +
+	"\x06labels\x18\x05 \x03(\v2 .chancery.v1.NodePod.LabelsEntryR\x06labels\x1a9\n" +
+	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xde\x03\n" +
 	"\x0ePolicyWorkload\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12'\n" +
@@ -6945,7 +7144,8 @@ const file_chancery_proto_rawDesc = "" +
 	"rejections\x18\t \x03(\v2\x1c.chancery.v1.PolicyRejectionR\n" +
 	"rejections\x120\n" +
 	"\x05newer\x18\n" +
-	" \x03(\v2\x1a.chancery.v1.PolicyReadingR\x05newer\x1a9\n" +
+	" \x03(\v2\x1a.chancery.v1.PolicyReadingR\x05newer\x12\x17\n" +
+	"\apod_uid\x18\v \x01(\tR\x06podUid\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"s\n" +
@@ -6977,7 +7177,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x16\n" +
 	"\x06serial\x18\x02 \x01(\fR\x06serial\x12)\n" +
 	"\x10certificate_hash\x18\x03 \x01(\fR\x0fcertificateHash\x127\n" +
-	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\"\xfe\x03\n" +
+	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\"\xa9\x04\n" +
 	"\n" +
 	"SyncUpdate\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12+\n" +
@@ -6993,15 +7193,17 @@ const file_chancery_proto_rawDesc = "" +
 	"federation\x126\n" +
 	"\x06naming\x18\n" +
 	" \x03(\v2\x1e.chancery.v1.ServiceIdentitiesR\x06naming\x122\n" +
-	"\bpolicies\x18\v \x03(\v2\x16.chancery.v1.PolicySetR\bpolicies\"a\n" +
+	"\bpolicies\x18\v \x03(\v2\x16.chancery.v1.PolicySetR\bpolicies\x12)\n" +
+	"\x04node\x18\f \x01(\v2\x15.chancery.v1.NodePodsR\x04node\"a\n" +
 	"\fIssueRequest\x12;\n" +
 	"\brequests\x18\x01 \x03(\v2\x1f.chancery.v1.CertificateRequestR\brequests\x12\x14\n" +
-	"\x05agent\x18\x02 \x01(\fR\x05agent\"\xbd\x01\n" +
+	"\x05agent\x18\x02 \x01(\fR\x05agent\"\xd6\x01\n" +
 	"\x12CertificateRequest\x12\x10\n" +
 	"\x03csr\x18\x01 \x01(\fR\x03csr\x12\x1b\n" +
 	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x125\n" +
 	"\blifetime\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\blifetime\x12A\n" +
-	"\x0ereplaces_until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\rreplacesUntil\"\xcd\x01\n" +
+	"\x0ereplaces_until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\rreplacesUntil\x12\x17\n" +
+	"\apod_uid\x18\x05 \x01(\tR\x06podUid\"\xcd\x01\n" +
 	"\rIssueResponse\x12-\n" +
 	"\aresults\x18\x01 \x03(\v2\x13.chancery.v1.ResultR\aresults\x12+\n" +
 	"\x06bundle\x18\x02 \x01(\v2\x13.chancery.v1.BundleR\x06bundle\x12 \n" +
@@ -7493,7 +7695,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 96)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -7502,267 +7704,273 @@ var file_chancery_proto_goTypes = []any{
 	(*LaggingConsumer)(nil),                  // 4: chancery.v1.LaggingConsumer
 	(*Reissue)(nil),                          // 5: chancery.v1.Reissue
 	(*SyncRequest)(nil),                      // 6: chancery.v1.SyncRequest
-	(*PolicyWorkload)(nil),                   // 7: chancery.v1.PolicyWorkload
-	(*PolicyReading)(nil),                    // 8: chancery.v1.PolicyReading
-	(*PolicyRejection)(nil),                  // 9: chancery.v1.PolicyRejection
-	(*PolicySet)(nil),                        // 10: chancery.v1.PolicySet
-	(*DocumentMark)(nil),                     // 11: chancery.v1.DocumentMark
-	(*ServedSvid)(nil),                       // 12: chancery.v1.ServedSvid
-	(*SyncUpdate)(nil),                       // 13: chancery.v1.SyncUpdate
-	(*IssueRequest)(nil),                     // 14: chancery.v1.IssueRequest
-	(*CertificateRequest)(nil),               // 15: chancery.v1.CertificateRequest
-	(*IssueResponse)(nil),                    // 16: chancery.v1.IssueResponse
-	(*Result)(nil),                           // 17: chancery.v1.Result
-	(*Refusal)(nil),                          // 18: chancery.v1.Refusal
-	(*Certificate)(nil),                      // 19: chancery.v1.Certificate
-	(*Bundle)(nil),                           // 20: chancery.v1.Bundle
-	(*DomainRoots)(nil),                      // 21: chancery.v1.DomainRoots
-	(*Federation)(nil),                       // 22: chancery.v1.Federation
-	(*ForeignBundle)(nil),                    // 23: chancery.v1.ForeignBundle
-	(*SignedFederation)(nil),                 // 24: chancery.v1.SignedFederation
-	(*ServiceIdentities)(nil),                // 25: chancery.v1.ServiceIdentities
-	(*StartRotationRequest)(nil),             // 26: chancery.v1.StartRotationRequest
-	(*PlanRotationResponse)(nil),             // 27: chancery.v1.PlanRotationResponse
-	(*PlannedPhase)(nil),                     // 28: chancery.v1.PlannedPhase
-	(*GetRotationRequest)(nil),               // 29: chancery.v1.GetRotationRequest
-	(*ChangeRotationRequest)(nil),            // 30: chancery.v1.ChangeRotationRequest
-	(*RotationStatus)(nil),                   // 31: chancery.v1.RotationStatus
-	(*FormerUse)(nil),                        // 32: chancery.v1.FormerUse
-	(*Rotation)(nil),                         // 33: chancery.v1.Rotation
-	(*Gate)(nil),                             // 34: chancery.v1.Gate
-	(*RotationOverride)(nil),                 // 35: chancery.v1.RotationOverride
-	(*ListReplicasRequest)(nil),              // 36: chancery.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),             // 37: chancery.v1.ListReplicasResponse
-	(*Replica)(nil),                          // 38: chancery.v1.Replica
-	(*ForgetReplicaRequest)(nil),             // 39: chancery.v1.ForgetReplicaRequest
-	(*ForgetReplicaResponse)(nil),            // 40: chancery.v1.ForgetReplicaResponse
-	(*ExportStateRequest)(nil),               // 41: chancery.v1.ExportStateRequest
-	(*ExportStateResponse)(nil),              // 42: chancery.v1.ExportStateResponse
-	(*Predicate)(nil),                        // 43: chancery.v1.Predicate
-	(*RevokeRequest)(nil),                    // 44: chancery.v1.RevokeRequest
-	(*RevokeResponse)(nil),                   // 45: chancery.v1.RevokeResponse
-	(*RevokedCertificate)(nil),               // 46: chancery.v1.RevokedCertificate
-	(*RestoreRequest)(nil),                   // 47: chancery.v1.RestoreRequest
-	(*RestoreResponse)(nil),                  // 48: chancery.v1.RestoreResponse
-	(*ListRevocationsRequest)(nil),           // 49: chancery.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),          // 50: chancery.v1.ListRevocationsResponse
-	(*Revocation)(nil),                       // 51: chancery.v1.Revocation
-	(*ListServedRequest)(nil),                // 52: chancery.v1.ListServedRequest
-	(*ListServedResponse)(nil),               // 53: chancery.v1.ListServedResponse
-	(*ServedByAgent)(nil),                    // 54: chancery.v1.ServedByAgent
-	(*RequestIssuerRequest)(nil),             // 55: chancery.v1.RequestIssuerRequest
-	(*RequestIssuerResponse)(nil),            // 56: chancery.v1.RequestIssuerResponse
-	(*ImportIssuerRequest)(nil),              // 57: chancery.v1.ImportIssuerRequest
-	(*ImportIssuerResponse)(nil),             // 58: chancery.v1.ImportIssuerResponse
-	(*GetAuthoritiesRequest)(nil),            // 59: chancery.v1.GetAuthoritiesRequest
-	(*GetAuthoritiesResponse)(nil),           // 60: chancery.v1.GetAuthoritiesResponse
-	(*DomainAuthorities)(nil),                // 61: chancery.v1.DomainAuthorities
-	(*Authority)(nil),                        // 62: chancery.v1.Authority
-	(*GetStatusRequest)(nil),                 // 63: chancery.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                // 64: chancery.v1.GetStatusResponse
-	(*ListTrustRequest)(nil),                 // 65: chancery.v1.ListTrustRequest
-	(*ListTrustResponse)(nil),                // 66: chancery.v1.ListTrustResponse
-	(*TrustedDomain)(nil),                    // 67: chancery.v1.TrustedDomain
-	(*Relationship)(nil),                     // 68: chancery.v1.Relationship
-	(*ImportTrustRequest)(nil),               // 69: chancery.v1.ImportTrustRequest
-	(*ImportTrustResponse)(nil),              // 70: chancery.v1.ImportTrustResponse
-	(*RefreshTrustRequest)(nil),              // 71: chancery.v1.RefreshTrustRequest
-	(*RefreshTrustResponse)(nil),             // 72: chancery.v1.RefreshTrustResponse
-	(*ShowNamingRequest)(nil),                // 73: chancery.v1.ShowNamingRequest
-	(*ShowNamingResponse)(nil),               // 74: chancery.v1.ShowNamingResponse
-	(*NamedService)(nil),                     // 75: chancery.v1.NamedService
-	(*NamedIdentity)(nil),                    // 76: chancery.v1.NamedIdentity
-	(*ListPoliciesRequest)(nil),              // 77: chancery.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),             // 78: chancery.v1.ListPoliciesResponse
-	(*PolicyStatus)(nil),                     // 79: chancery.v1.PolicyStatus
-	(*ExportPoliciesRequest)(nil),            // 80: chancery.v1.ExportPoliciesRequest
-	(*ExportPoliciesResponse)(nil),           // 81: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 82: chancery.v1.PolicyWorkload.LabelsEntry
-	(*GetStatusResponse_Policies)(nil),       // 83: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 84: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 85: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 86: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 87: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 88: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 89: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 90: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 91: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_AuditLog)(nil),       // 92: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 93: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 94: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 95: chancery.v1.GetStatusResponse.Cluster
-	(*timestamppb.Timestamp)(nil),            // 96: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 97: google.protobuf.Duration
+	(*NodePods)(nil),                         // 7: chancery.v1.NodePods
+	(*NodePod)(nil),                          // 8: chancery.v1.NodePod
+	(*PolicyWorkload)(nil),                   // 9: chancery.v1.PolicyWorkload
+	(*PolicyReading)(nil),                    // 10: chancery.v1.PolicyReading
+	(*PolicyRejection)(nil),                  // 11: chancery.v1.PolicyRejection
+	(*PolicySet)(nil),                        // 12: chancery.v1.PolicySet
+	(*DocumentMark)(nil),                     // 13: chancery.v1.DocumentMark
+	(*ServedSvid)(nil),                       // 14: chancery.v1.ServedSvid
+	(*SyncUpdate)(nil),                       // 15: chancery.v1.SyncUpdate
+	(*IssueRequest)(nil),                     // 16: chancery.v1.IssueRequest
+	(*CertificateRequest)(nil),               // 17: chancery.v1.CertificateRequest
+	(*IssueResponse)(nil),                    // 18: chancery.v1.IssueResponse
+	(*Result)(nil),                           // 19: chancery.v1.Result
+	(*Refusal)(nil),                          // 20: chancery.v1.Refusal
+	(*Certificate)(nil),                      // 21: chancery.v1.Certificate
+	(*Bundle)(nil),                           // 22: chancery.v1.Bundle
+	(*DomainRoots)(nil),                      // 23: chancery.v1.DomainRoots
+	(*Federation)(nil),                       // 24: chancery.v1.Federation
+	(*ForeignBundle)(nil),                    // 25: chancery.v1.ForeignBundle
+	(*SignedFederation)(nil),                 // 26: chancery.v1.SignedFederation
+	(*ServiceIdentities)(nil),                // 27: chancery.v1.ServiceIdentities
+	(*StartRotationRequest)(nil),             // 28: chancery.v1.StartRotationRequest
+	(*PlanRotationResponse)(nil),             // 29: chancery.v1.PlanRotationResponse
+	(*PlannedPhase)(nil),                     // 30: chancery.v1.PlannedPhase
+	(*GetRotationRequest)(nil),               // 31: chancery.v1.GetRotationRequest
+	(*ChangeRotationRequest)(nil),            // 32: chancery.v1.ChangeRotationRequest
+	(*RotationStatus)(nil),                   // 33: chancery.v1.RotationStatus
+	(*FormerUse)(nil),                        // 34: chancery.v1.FormerUse
+	(*Rotation)(nil),                         // 35: chancery.v1.Rotation
+	(*Gate)(nil),                             // 36: chancery.v1.Gate
+	(*RotationOverride)(nil),                 // 37: chancery.v1.RotationOverride
+	(*ListReplicasRequest)(nil),              // 38: chancery.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),             // 39: chancery.v1.ListReplicasResponse
+	(*Replica)(nil),                          // 40: chancery.v1.Replica
+	(*ForgetReplicaRequest)(nil),             // 41: chancery.v1.ForgetReplicaRequest
+	(*ForgetReplicaResponse)(nil),            // 42: chancery.v1.ForgetReplicaResponse
+	(*ExportStateRequest)(nil),               // 43: chancery.v1.ExportStateRequest
+	(*ExportStateResponse)(nil),              // 44: chancery.v1.ExportStateResponse
+	(*Predicate)(nil),                        // 45: chancery.v1.Predicate
+	(*RevokeRequest)(nil),                    // 46: chancery.v1.RevokeRequest
+	(*RevokeResponse)(nil),                   // 47: chancery.v1.RevokeResponse
+	(*RevokedCertificate)(nil),               // 48: chancery.v1.RevokedCertificate
+	(*RestoreRequest)(nil),                   // 49: chancery.v1.RestoreRequest
+	(*RestoreResponse)(nil),                  // 50: chancery.v1.RestoreResponse
+	(*ListRevocationsRequest)(nil),           // 51: chancery.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),          // 52: chancery.v1.ListRevocationsResponse
+	(*Revocation)(nil),                       // 53: chancery.v1.Revocation
+	(*ListServedRequest)(nil),                // 54: chancery.v1.ListServedRequest
+	(*ListServedResponse)(nil),               // 55: chancery.v1.ListServedResponse
+	(*ServedByAgent)(nil),                    // 56: chancery.v1.ServedByAgent
+	(*RequestIssuerRequest)(nil),             // 57: chancery.v1.RequestIssuerRequest
+	(*RequestIssuerResponse)(nil),            // 58: chancery.v1.RequestIssuerResponse
+	(*ImportIssuerRequest)(nil),              // 59: chancery.v1.ImportIssuerRequest
+	(*ImportIssuerResponse)(nil),             // 60: chancery.v1.ImportIssuerResponse
+	(*GetAuthoritiesRequest)(nil),            // 61: chancery.v1.GetAuthoritiesRequest
+	(*GetAuthoritiesResponse)(nil),           // 62: chancery.v1.GetAuthoritiesResponse
+	(*DomainAuthorities)(nil),                // 63: chancery.v1.DomainAuthorities
+	(*Authority)(nil),                        // 64: chancery.v1.Authority
+	(*GetStatusRequest)(nil),                 // 65: chancery.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                // 66: chancery.v1.GetStatusResponse
+	(*ListTrustRequest)(nil),                 // 67: chancery.v1.ListTrustRequest
+	(*ListTrustResponse)(nil),                // 68: chancery.v1.ListTrustResponse
+	(*TrustedDomain)(nil),                    // 69: chancery.v1.TrustedDomain
+	(*Relationship)(nil),                     // 70: chancery.v1.Relationship
+	(*ImportTrustRequest)(nil),               // 71: chancery.v1.ImportTrustRequest
+	(*ImportTrustResponse)(nil),              // 72: chancery.v1.ImportTrustResponse
+	(*RefreshTrustRequest)(nil),              // 73: chancery.v1.RefreshTrustRequest
+	(*RefreshTrustResponse)(nil),             // 74: chancery.v1.RefreshTrustResponse
+	(*ShowNamingRequest)(nil),                // 75: chancery.v1.ShowNamingRequest
+	(*ShowNamingResponse)(nil),               // 76: chancery.v1.ShowNamingResponse
+	(*NamedService)(nil),                     // 77: chancery.v1.NamedService
+	(*NamedIdentity)(nil),                    // 78: chancery.v1.NamedIdentity
+	(*ListPoliciesRequest)(nil),              // 79: chancery.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),             // 80: chancery.v1.ListPoliciesResponse
+	(*PolicyStatus)(nil),                     // 81: chancery.v1.PolicyStatus
+	(*ExportPoliciesRequest)(nil),            // 82: chancery.v1.ExportPoliciesRequest
+	(*ExportPoliciesResponse)(nil),           // 83: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 84: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 85: chancery.v1.PolicyWorkload.LabelsEntry
+	(*GetStatusResponse_Policies)(nil),       // 86: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 87: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 88: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 89: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 90: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 91: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 92: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 93: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 94: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_AuditLog)(nil),       // 95: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 96: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 97: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 98: chancery.v1.GetStatusResponse.Cluster
+	(*timestamppb.Timestamp)(nil),            // 99: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 100: google.protobuf.Duration
 }
 var file_chancery_proto_depIdxs = []int32{
-	96,  // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	99,  // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	3,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	4,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
-	96,  // 3: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	97,  // 4: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
-	12,  // 5: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
-	11,  // 6: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
+	99,  // 3: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	100, // 4: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	14,  // 5: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
+	13,  // 6: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 7: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
-	7,   // 8: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
-	82,  // 9: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
-	9,   // 10: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
-	8,   // 11: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
-	8,   // 12: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	96,  // 13: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
-	20,  // 14: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
-	11,  // 15: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
-	1,   // 16: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
-	5,   // 17: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
-	24,  // 18: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
-	25,  // 19: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
-	10,  // 20: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
-	15,  // 21: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	97,  // 22: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	96,  // 23: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
-	17,  // 24: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
-	20,  // 25: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
-	1,   // 26: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
-	19,  // 27: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
-	18,  // 28: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	97,  // 29: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	96,  // 30: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	21,  // 31: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
-	23,  // 32: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	28,  // 33: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	97,  // 34: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	97,  // 35: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	33,  // 36: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
-	33,  // 37: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	96,  // 38: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
-	32,  // 39: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	96,  // 40: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	96,  // 41: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	96,  // 42: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	96,  // 43: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
-	34,  // 44: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
-	35,  // 45: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	96,  // 46: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	97,  // 47: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	96,  // 48: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	96,  // 49: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	38,  // 50: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	96,  // 51: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	96,  // 52: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	96,  // 53: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	43,  // 54: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	97,  // 55: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	46,  // 56: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	96,  // 57: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	51,  // 58: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	43,  // 59: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	96,  // 60: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	96,  // 61: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	54,  // 62: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	12,  // 63: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	61,  // 64: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	62,  // 65: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	96,  // 66: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	96,  // 67: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	96,  // 68: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	86,  // 69: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	89,  // 70: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	97,  // 71: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	90,  // 72: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	91,  // 73: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	92,  // 74: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	93,  // 75: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	95,  // 76: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	94,  // 77: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	88,  // 78: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	33,  // 79: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	83,  // 80: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	84,  // 81: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	85,  // 82: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	67,  // 83: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	96,  // 84: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	96,  // 85: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	68,  // 86: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	96,  // 87: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	96,  // 88: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	96,  // 89: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	97,  // 90: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	67,  // 91: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	75,  // 92: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	76,  // 93: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	96,  // 94: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	79,  // 95: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	9,   // 96: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	96,  // 97: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	68,  // 98: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	96,  // 99: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	87,  // 100: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	96,  // 101: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	96,  // 102: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	38,  // 103: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	96,  // 104: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	96,  // 105: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	96,  // 106: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	96,  // 107: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	97,  // 108: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	96,  // 109: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	96,  // 110: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	96,  // 111: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	96,  // 112: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	96,  // 113: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	96,  // 114: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	14,  // 115: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	6,   // 116: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 117: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	59,  // 118: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	55,  // 119: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	57,  // 120: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	44,  // 121: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	47,  // 122: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	49,  // 123: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	52,  // 124: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	63,  // 125: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	36,  // 126: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	39,  // 127: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	41,  // 128: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	26,  // 129: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	26,  // 130: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	29,  // 131: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	65,  // 132: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	69,  // 133: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	71,  // 134: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	73,  // 135: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	77,  // 136: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	80,  // 137: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	30,  // 138: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	16,  // 139: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	13,  // 140: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 141: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	60,  // 142: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	56,  // 143: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	58,  // 144: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	45,  // 145: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	48,  // 146: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	50,  // 147: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	53,  // 148: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	64,  // 149: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	37,  // 150: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	40,  // 151: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	42,  // 152: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	27,  // 153: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	31,  // 154: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	31,  // 155: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	66,  // 156: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	70,  // 157: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	72,  // 158: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	74,  // 159: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	78,  // 160: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	81,  // 161: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	31,  // 162: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	139, // [139:163] is the sub-list for method output_type
-	115, // [115:139] is the sub-list for method input_type
-	115, // [115:115] is the sub-list for extension type_name
-	115, // [115:115] is the sub-list for extension extendee
-	0,   // [0:115] is the sub-list for field type_name
+	9,   // 8: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
+	8,   // 9: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
+	84,  // 10: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	85,  // 11: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	11,  // 12: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
+	10,  // 13: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
+	10,  // 14: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
+	99,  // 15: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	22,  // 16: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
+	13,  // 17: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
+	1,   // 18: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
+	5,   // 19: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
+	26,  // 20: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
+	27,  // 21: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
+	12,  // 22: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
+	7,   // 23: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
+	17,  // 24: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
+	100, // 25: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	99,  // 26: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	19,  // 27: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
+	22,  // 28: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
+	1,   // 29: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
+	21,  // 30: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
+	20,  // 31: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
+	100, // 32: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	99,  // 33: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	23,  // 34: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
+	25,  // 35: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
+	30,  // 36: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
+	100, // 37: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	100, // 38: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	35,  // 39: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
+	35,  // 40: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
+	99,  // 41: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	34,  // 42: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
+	99,  // 43: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	99,  // 44: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	99,  // 45: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	99,  // 46: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	36,  // 47: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
+	37,  // 48: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
+	99,  // 49: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	100, // 50: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	99,  // 51: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	99,  // 52: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	40,  // 53: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	99,  // 54: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	99,  // 55: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	99,  // 56: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	45,  // 57: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	100, // 58: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	48,  // 59: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	99,  // 60: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	53,  // 61: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	45,  // 62: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	99,  // 63: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	99,  // 64: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	56,  // 65: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	14,  // 66: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	63,  // 67: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	64,  // 68: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	99,  // 69: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	99,  // 70: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	99,  // 71: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	89,  // 72: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	92,  // 73: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	100, // 74: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	93,  // 75: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	94,  // 76: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	95,  // 77: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	96,  // 78: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	98,  // 79: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	97,  // 80: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	91,  // 81: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	35,  // 82: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	86,  // 83: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	87,  // 84: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	88,  // 85: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	69,  // 86: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	99,  // 87: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	99,  // 88: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	70,  // 89: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	99,  // 90: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	99,  // 91: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	99,  // 92: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	100, // 93: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	69,  // 94: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	77,  // 95: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	78,  // 96: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	99,  // 97: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	81,  // 98: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	11,  // 99: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	99,  // 100: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	70,  // 101: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	99,  // 102: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	90,  // 103: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	99,  // 104: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	99,  // 105: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	40,  // 106: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	99,  // 107: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	99,  // 108: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	99,  // 109: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	99,  // 110: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	100, // 111: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	99,  // 112: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	99,  // 113: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	99,  // 114: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	99,  // 115: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	99,  // 116: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	99,  // 117: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	16,  // 118: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	6,   // 119: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 120: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	61,  // 121: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	57,  // 122: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	59,  // 123: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	46,  // 124: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	49,  // 125: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	51,  // 126: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	54,  // 127: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	65,  // 128: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	38,  // 129: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	41,  // 130: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	43,  // 131: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	28,  // 132: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	28,  // 133: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	31,  // 134: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	67,  // 135: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	71,  // 136: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	73,  // 137: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	75,  // 138: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	79,  // 139: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	82,  // 140: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	32,  // 141: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	18,  // 142: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	15,  // 143: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 144: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	62,  // 145: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	58,  // 146: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	60,  // 147: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	47,  // 148: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	50,  // 149: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	52,  // 150: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	55,  // 151: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	66,  // 152: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	39,  // 153: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	42,  // 154: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	44,  // 155: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	29,  // 156: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	33,  // 157: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	33,  // 158: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	68,  // 159: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	72,  // 160: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	74,  // 161: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	76,  // 162: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	80,  // 163: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	83,  // 164: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	33,  // 165: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	142, // [142:166] is the sub-list for method output_type
+	118, // [118:142] is the sub-list for method input_type
+	118, // [118:118] is the sub-list for extension type_name
+	118, // [118:118] is the sub-list for extension extendee
+	0,   // [0:118] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -7770,19 +7978,19 @@ func file_chancery_proto_init() {
 	if File_chancery_proto != nil {
 		return
 	}
-	file_chancery_proto_msgTypes[17].OneofWrappers = []any{
+	file_chancery_proto_msgTypes[19].OneofWrappers = []any{
 		(*Result_Certificate)(nil),
 		(*Result_Refusal)(nil),
 	}
-	file_chancery_proto_msgTypes[26].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[30].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[28].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[32].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   96,
+			NumMessages:   99,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -122,6 +122,9 @@ type stream struct {
 	left     bool
 
 	policies *policies.Stream
+
+	node Node
+	pods *chanceryv1.NodePods // waiting to be sent
 }
 
 // New returns a hub that has nothing to send yet.

@@ -70,6 +70,7 @@ type news struct {
 	update  *update             // nil: naming alone
 	reissue *chanceryv1.Reissue // what it is told of SVIDs to replace
 	named   bool                // and of its services
+	pods    *chanceryv1.NodePods
 }
 
 // next returns what the stream is to be sent now; and else what is closed when there is something newer for all, and when to look
@@ -82,7 +83,8 @@ func (h *Hub) next(s *stream, now time.Time) (n news, changed <-chan struct{}, a
 		return news{}, h.changed, time.Time{}
 	}
 	due, again := h.turnOf(s, u, now)
-	if n.named = s.named && !now.Before(s.paused); !due && !n.named {
+	n.pods, s.pods = s.pods, nil
+	if n.named = s.named && !now.Before(s.paused); !due && !n.named && n.pods == nil {
 		if s.named && (again.IsZero() || s.paused.Before(again)) {
 			again = s.paused
 		}

@@ -31,6 +31,8 @@ type Caller struct {
 	Ends time.Time
 	// MaxAge is how old the caller's connection gets; the stream ends somewhat earlier. 0 = DefaultMaxAge.
 	MaxAge time.Duration
+	// Node is used if the caller requests the pods of its node. Optional.
+	Node Node
 }
 
 // How many messages of an agent are read: a second over time, and at once. More wait where they are.
@@ -44,7 +46,7 @@ var ErrBusy = errors.New("too many Sync streams")
 
 // Serve serves one stream until it ends, at the latest a while after the caller's credential.
 func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
-	s := &stream{id: c.ID, remote: c.Remote, place: c.ID + " " + c.Place, look: time.NewTimer(time.Hour)} // set where there is something to come
+	s := &stream{id: c.ID, node: c.Node, remote: c.Remote, place: c.ID + " " + c.Place, look: time.NewTimer(time.Hour)} // set where there is something to come
 	defer s.look.Stop()
 	if err := h.join(s); err != nil {
 		return err
@@ -99,6 +101,13 @@ func (h *Hub) encode(s *stream, n news) (*encoded, error) {
 		}
 		m.parts = append(m.parts, mem.SliceBuffer(n.update.shared), mem.SliceBuffer(own))
 	}
+	if n.pods != nil {
+		pods, err := proto.Marshal(&chanceryv1.SyncUpdate{Node: n.pods})
+		if err != nil {
+			return nil, fmt.Errorf("encoding the pods of a node: %w", err)
+		}
+		m.parts = append(m.parts, mem.SliceBuffer(pods))
+	}
 	if !n.named {
 		return m, nil
 	}
@@ -142,6 +151,7 @@ func (h *Hub) receive(s *stream, consumers *evidence.Stream, g grpc.ServerStream
 	pace := rate.NewLimiter(messageRate, messageBurst)
 	told := uint64(0) // the highest version that Seen knows by this stream
 	var unknown []string
+	sendingPods := false
 	for {
 		if err := pace.Wait(g.Context()); err != nil {
 			return err
@@ -152,6 +162,10 @@ func (h *Hub) receive(s *stream, consumers *evidence.Stream, g grpc.ServerStream
 		}
 		if err := h.take(s, m); err != nil {
 			return err
+		}
+		if m.GetNode() && s.node != nil && !sendingPods {
+			sendingPods = true
+			go h.sendPods(g.Context(), s)
 		}
 		h.ask(s, m.GetServices())
 		s.policies.Ask(m.GetWorkloads())

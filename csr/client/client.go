@@ -81,6 +81,7 @@ type Client struct {
 	config  Config
 	servers servers.Servers
 	line    standing.Line
+	batches batchQueue
 
 	mu          sync.Mutex               // guards all below
 	last        *trust.Bundle            // with the newest CRLs; nil before the first
@@ -123,13 +124,9 @@ func (r *Refused) RetryAfter() time.Duration { return r.After }
 // Issue asks for one certificate for the key and returns what the server answered, not yet verified: the chain, leaf
 // first, and the bundle.
 func (c *Client) Issue(ctx context.Context, key crypto.Signer) ([]*x509.Certificate, *trust.Bundle, error) {
-	der, err := c.csr(key)
+	req, err := c.request(c.config.ID, key)
 	if err != nil {
 		return nil, nil, err
-	}
-	req := &chanceryv1.CertificateRequest{Csr: der, SpiffeId: c.config.ID.String()}
-	if c.config.TTL > 0 {
-		req.Lifetime = durationpb.New(c.config.TTL)
 	}
 	var chain []*x509.Certificate
 	var bundle *trust.Bundle
@@ -141,15 +138,11 @@ func (c *Client) Issue(ctx context.Context, key crypto.Signer) ([]*x509.Certific
 		req.ReplacesUntil = timestamppb.New(who.own.NotAfter())
 	}
 	do := func(ctx context.Context, conn *grpc.ClientConn, t turn) error {
-		ctx, cancel := t.answer(ctx)
-		defer cancel()
-		known := c.seen()
-		resp, err := chanceryv1.NewIssuanceClient(conn).Issue(ctx, &chanceryv1.IssueRequest{Requests: []*chanceryv1.CertificateRequest{req}, Agent: c.config.Agent})
+		resp, err := c.call(ctx, conn, t, req)
 		if err != nil {
-			return refusedBy(err)
+			return err
 		}
-		c.seeCheckpoints(resp.GetCheckpoints(), known)
-		chain, bundle, err = c.read(resp)
+		chain, bundle, err = c.read(resp, 0)
 		return err
 	}
 	settled := false
@@ -196,19 +189,39 @@ func (c *Client) token(ctx context.Context, haveSVID bool) (string, error) {
 	return token, err
 }
 
-func (c *Client) csr(key crypto.Signer) ([]byte, error) {
-	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{URIs: []*url.URL{c.config.ID.URL()}}, key)
+func (c *Client) request(id trust.ID, key crypto.Signer) (*chanceryv1.CertificateRequest, error) {
+	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{URIs: []*url.URL{id.URL()}}, key)
 	if err != nil {
 		return nil, fmt.Errorf("making CSR: %w", err)
 	}
-	return der, nil
+	req := &chanceryv1.CertificateRequest{Csr: der, SpiffeId: id.String()}
+	if c.config.TTL > 0 {
+		req.Lifetime = durationpb.New(c.config.TTL)
+	}
+	return req, nil
 }
 
-func (c *Client) read(resp *chanceryv1.IssueResponse) ([]*x509.Certificate, *trust.Bundle, error) {
-	if n := len(resp.GetResults()); n != 1 {
-		return nil, nil, fmt.Errorf("the server answered one request with %d results", n)
+// call sends requests to one server. The response has one result for each.
+func (c *Client) call(
+	ctx context.Context, conn *grpc.ClientConn, t turn, requests ...*chanceryv1.CertificateRequest,
+) (*chanceryv1.IssueResponse, error) {
+	ctx, cancel := t.answer(ctx)
+	defer cancel()
+	known := c.seen()
+	resp, err := chanceryv1.NewIssuanceClient(conn).Issue(ctx, &chanceryv1.IssueRequest{Requests: requests, Agent: c.config.Agent})
+	if err != nil {
+		return nil, refusedBy(err)
 	}
-	result := resp.GetResults()[0]
+	c.seeCheckpoints(resp.GetCheckpoints(), known)
+	if n := len(resp.GetResults()); n != len(requests) {
+		return nil, fmt.Errorf("the server answered with %d results; expected %d", n, len(requests))
+	}
+	return resp, nil
+}
+
+// read returns the result with this index.
+func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificate, *trust.Bundle, error) {
+	result := resp.GetResults()[i]
 	if r := result.GetRefusal(); r != nil {
 		return nil, nil, &Refused{codes.Code(r.GetCode()), r.GetReason(), r.GetMessage(), r.GetRetryAfter().AsDuration()}
 	}

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -44,7 +45,11 @@ func (c *Client) dial(a servers.Address, own *trust.Identity, untrusted *atomic.
 }
 
 func (c *Client) open(a servers.Address, config *tls.Config) (*grpc.ClientConn, error) {
-	target, options := "passthrough:///"+a.Addr, []grpc.DialOption{grpc.WithNoProxy(), grpc.WithAuthority(a.Name)}
+	target, options := "passthrough:///"+a.Addr, []grpc.DialOption{grpc.WithNoProxy(), grpc.WithAuthority(a.Name),
+		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+			return (&net.Dialer{Timeout: connectTime}).DialContext(ctx, "tcp", addr) // an address may drop all packets
+		}),
+	}
 	if servers.ViaProxy(a.Name) {
 		target, options = a.Name, nil
 	}

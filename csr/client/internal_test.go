@@ -40,7 +40,12 @@ func TestPacing(t *testing.T) {
 		for range 10 {
 			p.after(down, 0)
 		}
-		step("long down", down, 0, 30*time.Second, 90*time.Second, true)
+		step("long down", down, 0, 2*time.Second, 6*time.Second, true)
+		denied := &Refused{Code: codes.Unauthenticated}
+		for range 10 {
+			p.after(denied, 0)
+		}
+		step("long denied", denied, 0, 30*time.Second, 90*time.Second, true)
 		step("ended after long", down, time.Hour, 250*time.Millisecond, 750*time.Millisecond, true)
 		step("refused", refusedBy(refused.Err()), 0, 20*time.Second, 22*time.Second, true)
 		step("an older server", unknown, 0, 5*time.Minute, 15*time.Minute, true)

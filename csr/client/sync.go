@@ -21,6 +21,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"golang.org/x/time/rate"
+
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client/standing"
 	"github.com/chancery-project/chancery/trust"
@@ -30,6 +32,9 @@ import (
 const (
 	firstBackoff = 500 * time.Millisecond
 	maxBackoff   = time.Minute
+	// outageBackoff caps the backoff while no server is available. With jitter and a dial that times out, an agent
+	// reconnects within 10 s of a server's return.
+	outageBackoff = 4 * time.Second
 	// steady is how long a stream must have lived for the next try to come soon.
 	steady = 10 * time.Second
 	// withoutSync is how long Sync leaves a server alone that does not know it.
@@ -54,12 +59,15 @@ const (
 
 	// consumersEvery is how often it is said at the most what has changed of consumers alone.
 	consumersEvery = time.Second
+	// nodeReportInterval is the minimum time between two reports of a node agent. Each covers all pods, and a server
+	// reads five a second.
+	nodeReportInterval = 200 * time.Millisecond
 	// maxWithin bounds what a server may give as time to replace SVIDs.
 	maxWithin = time.Hour
 
 	maxServed  = 1000
-	maxNaming  = 4 << 20 // and as much of policies
-	maxUpdate  = trust.MaxCRLBytes + trust.MaxSignedBundle + trust.MaxSignedFederation + 2*maxNaming + 1<<20
+	maxNaming  = 4 << 20 // and as much each of policies and pods
+	maxUpdate  = trust.MaxCRLBytes + trust.MaxSignedBundle + trust.MaxSignedFederation + 3*maxNaming + 1<<20
 	readsKin   = 1    // the bit of SyncRequest.reads
 	maxNames   = 20   // of unknown trust domains, and of former ones
 	maxMark    = 64   // bytes of a document mark's MAC
@@ -84,6 +92,30 @@ type SyncConfig struct {
 	Names func() (unknown, former []string)
 	// Reissue is told which issuers' SVIDs should be replaced within a time; again and again while that is so. May be nil.
 	Reissue func(issuers [][]byte, within time.Duration)
+	// Connected is called when a stream delivers its first update. Optional.
+	Connected func()
+	// Applied receives each update that Apply accepted, before it is acknowledged. See Client.Restore. Optional.
+	Applied func(*chanceryv1.SyncUpdate)
+	// Pods makes this a node agent's stream, and receives each list of the node's pods.
+	Pods func(*chanceryv1.NodePods)
+	// Reconnect closes the stream when it receives a value, so that another server is tried. Optional.
+	Reconnect <-chan struct{}
+}
+
+// Restore verifies an update that SyncConfig.Applied received in an earlier run, and returns its roots and CRLs. It
+// fails if the update is older than the pinned trust state.
+func (c *Client) Restore(u *chanceryv1.SyncUpdate) (*trust.Bundle, error) {
+	if !c.config.Anchor.Pinned() {
+		return nil, errors.New("no bundle key is pinned")
+	}
+	bundle, err := c.readUpdate(u, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.last = bundle
+	return bundle, nil
 }
 
 // Sync keeps roots and CRLs as the server has them, over a stream that it opens again whenever it ends, until ctx ends.
@@ -91,6 +123,7 @@ type SyncConfig struct {
 // asked again from time to time.
 func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 	p := pacing{backoff: firstBackoff}
+	warnings := rate.NewLimiter(rate.Every(time.Minute), 10)
 	for ctx.Err() == nil {
 		began := time.Now()
 		err := c.syncOnce(ctx, s)
@@ -98,10 +131,10 @@ func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 			return nil
 		}
 		wait, say := p.after(err, time.Since(began))
-		if say != "" {
+		if say != "" && warnings.Allow() {
 			c.config.Logger.Warn(say, "server", strings.Join(c.config.Servers, ","), "reason", err.Error(), "retry_in", wait.Round(time.Millisecond).String())
 		} else {
-			c.config.Logger.Debug("the stream ended as it should; opening another one", "reason", err.Error(), "retry_in", wait.Round(time.Millisecond).String())
+			c.config.Logger.Debug("Sync stream closed; reconnecting", "reason", err.Error(), "retry_in", wait.Round(time.Millisecond).String())
 		}
 		select {
 		case <-ctx.Done():
@@ -110,46 +143,6 @@ func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 	}
 	return nil
 }
-
-// pacing spaces the tries of Sync.
-type pacing struct {
-	backoff time.Duration
-	told    bool // that the server does not know Sync
-}
-
-// after returns how long to wait after a stream that has lived for a while, and what to say; nothing if it was said, or if
-// the server sent the agent on its way, as it does before it stops and with each stream that has grown old.
-func (p *pacing) after(err error, lived time.Duration) (wait time.Duration, say string) {
-	if status.Code(err) == codes.Unimplemented { // an older server: that is no trouble, and no news the second time
-		if !p.told {
-			say = "the server does not know Sync: revocations do not reach this agent"
-		}
-		p.told = true
-		return jitter(withoutSync), say
-	}
-	p.told = false
-	if lived > steady {
-		p.backoff = firstBackoff
-	}
-	wait = jitter(p.backoff)
-	r, refused := errors.AsType[*Refused](err)
-	if refused && r.After > 0 {
-		wait += min(r.After, maxBackoff)
-	}
-	p.backoff = min(2*p.backoff, maxBackoff)
-	switch {
-	case refused && r.Reason == reasonMove:
-		return wait, ""
-	case errors.Is(err, errDisowned):
-		return wait, ""
-	case toldToGo(err): // nobody said when to come, and all may be told at once
-		return wait + mrand.N(moveSpread), ""
-	}
-	return wait, "not in touch with the server; the last good roots and CRLs stay"
-}
-
-// jitter spreads a fleet whose server came back: from a half to one and a half.
-func jitter(d time.Duration) time.Duration { return d/2 + mrand.N(d) }
 
 // syncOnce opens one stream, with the credentials of this moment, and follows it to its end. Another server is tried only
 // while there is no stream that has brought anything.
@@ -224,6 +217,9 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 				defer connected.Dec()
 				w.leave = c.line.Join(&standing.Connection{To: t.to, Only: t.all == 1, Conn: conn})
 				defer w.leave()
+				if s.Connected != nil {
+					s.Connected()
+				}
 			}
 			w.hear(u)
 		case <-next.changed:
@@ -232,10 +228,15 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 		case <-next.asked:
 		case <-next.ruled:
 		case <-next.wait:
+			if s.Pods != nil {
+				w.retry() // changes of the served SVIDs were not watched meanwhile
+			}
 		case <-again.C:
 			w.retry()
 		case err := <-ended:
 			return began, refusedBy(err)
+		case <-s.Reconnect:
+			return began, status.Error(codes.Unavailable, "the server does not list the pods of this node")
 		case <-w.late():
 			return began, errBehind
 		case <-w.disowned:
@@ -248,6 +249,9 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 
 // hear takes in what the server says. An update of version 0 brings naming and policies alone.
 func (w *talk) hear(u *chanceryv1.SyncUpdate) {
+	if w.config.Pods != nil && u.GetNode() != nil {
+		w.config.Pods(u.GetNode())
+	}
 	if t := w.Client.config.Naming; t != nil {
 		t.Take(u.GetNaming())
 	}
@@ -298,6 +302,11 @@ type cues struct {
 // say tells the server what has changed. What is known of consumers alone is said at most once a second, but at once when the last
 // of them has reached the newest generation. It returns what to wait for: that more changes, or that it may be said.
 func (w *talk) say() (next cues, err error) {
+	if w.state.Node = w.config.Pods != nil; w.state.Node {
+		if left := nodeReportInterval - time.Since(w.sentAt); left > 0 {
+			return cues{wait: time.After(left)}, nil
+		}
+	}
 	var served []*trust.Identity
 	served, next.changed = w.config.Served()
 	w.state.Reads = readsKin
@@ -445,6 +454,9 @@ func (w *talk) take(u *chanceryv1.SyncUpdate) {
 	w.mu.Lock()
 	w.last = bundle
 	w.mu.Unlock()
+	if w.config.Applied != nil {
+		w.config.Applied(u)
+	}
 	w.open, w.why, w.newest = nil, "", bundle.Generation()
 	w.state.Acknowledged, w.state.Refused = u.GetVersion(), ""
 	metrics.updates.WithLabelValues("applied").Inc()
@@ -502,7 +514,7 @@ func servedOf(ids []*trust.Identity) []*chanceryv1.ServedSvid {
 			SpiffeId: id.ID.String(), Serial: id.Leaf().SerialNumber.Bytes(), CertificateHash: hash[:], NotAfter: timestamppb.New(id.NotAfter()),
 		})
 	}
-	slices.SortFunc(out, func(a, b *chanceryv1.ServedSvid) int { return cmp.Compare(a.GetSpiffeId(), b.GetSpiffeId()) })
+	slices.SortStableFunc(out, func(a, b *chanceryv1.ServedSvid) int { return cmp.Compare(a.GetSpiffeId(), b.GetSpiffeId()) })
 	return out
 }
 

@@ -67,6 +67,7 @@ type statement struct {
 	ends   uint32
 	held   []leaf
 	why    string
+	pods   map[uint64]string // by issuer, one pod that holds an SVID from it
 }
 
 func (x *statement) until(now int64) uint32 {
@@ -163,6 +164,12 @@ func (s *Stream) statement(m *chanceryv1.ConsumersState, now time.Time) statemen
 			end++
 		}
 		x.held = append(x.held, leaf{issuer: issuerOf(h.GetIssuer()), until: uint32(end), at: x.at})
+		if h.GetPod() != "" {
+			if x.pods == nil {
+				x.pods = map[uint64]string{}
+			}
+			x.pods[issuerOf(h.GetIssuer())] = strings.Clone(shorten(h.GetPod(), maxName))
+		}
 	}
 	var words []string
 	for _, c := range m.GetLagging() {

@@ -82,6 +82,11 @@ func (e *entry) judge(a *aim, words bool) (v verdict) {
 			if a.kin && !x.kin && !x.blind {
 				return "it is of a version that knows no second trust domain of one authority: update it"
 			}
+			for _, issuer := range a.leave {
+				if pod := x.pods[issuer]; pod != "" && x.why == "" {
+					return "pod " + pod + " still has an SVID from the old issuer"
+				}
+			}
 			return cmp.Or(x.why, fmt.Sprintf("its consumers have generation %d of the bundle, and certificates of %d issuers", x.low, len(x.held)))
 		}
 		if x.blind && (a.generation > 0 || len(a.leave) > 0) || a.kin && !x.kin || a.generation > 0 && x.low < a.generation {

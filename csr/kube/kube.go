@@ -160,6 +160,7 @@ func build(cfg Config) (*Cluster, error) {
 	}
 	if cfg.Client != nil {
 		c.pods = newPodWatch(cfg.Name, cfg.Client, c.log)
+		c.pods.keepLabels = len(c.agents) > 0
 	}
 	if c.metrics, err = newMetrics(cfg.Metrics, c); err != nil {
 		return nil, fmt.Errorf("registering metrics: %w", err)

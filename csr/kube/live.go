@@ -155,21 +155,8 @@ func (c *Cluster) Alive(ctx context.Context, namespace, account, node string, ha
 // OnNode checks that the caller is a node agent whose node runs a live pod of the namespace and account. The caller
 // must come from Authenticate with a pod-bound token, never from a certificate alone (decision D16).
 func (c *Cluster) OnNode(ctx context.Context, caller csr.Caller, namespace, account string) error {
-	refuse := func(reason, format string, args ...any) error {
-		return deny(codes.PermissionDenied, reason, format, args...)
-	}
-	agent := caller.Namespace + "/" + caller.ServiceAccount
-	switch {
-	case c.pods == nil:
-		return refuse(csr.ReasonNoPodWatch, "service account %s asks for %s/%s, not for itself; only node agents may, and not in cluster %s: its pods are not watched, so nobody can tell what runs on a node", agent, namespace, account, c.name)
-	case caller.Method != csr.MethodToken || caller.PodUID == "":
-		return refuse(csr.ReasonTokenNoPod, "asking for another pod needs a token that is bound to a pod")
-	case caller.Cluster != "" && caller.Cluster != c.name:
-		return refuse(csr.ReasonCluster, "the caller is of cluster %s, not %s", caller.Cluster, c.name)
-	case !c.agents[agent]:
-		return refuse(csr.ReasonNotNodeAgent, "service account %s is no node agent", agent)
-	case caller.Node == "":
-		return refuse(csr.ReasonNotOnNode, "the caller's node is not known")
+	if err := c.checkNodeAgent(caller, namespace+"/"+account); err != nil {
+		return err
 	}
 	if err := jwt.CheckAccount(namespace, account); err != nil {
 		return refuse(csr.ReasonNotOnNode, "%v", err)

@@ -3,6 +3,7 @@ package kube
 import (
 	"context"
 	"log/slog"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -42,8 +43,9 @@ type pod struct {
 	podName
 	uid, node, account string
 	hash               podHash
-	running            bool      // Pending or Running
-	deletion           time.Time // when it is or was to be gone; zero if nobody deleted it
+	running            bool              // Pending or Running
+	deletion           time.Time         // when it is or was to be gone; zero if nobody deleted it
+	labels             map[string]string // nil unless the cluster has node agents
 }
 
 func (p *pod) place() place { return place{p.node, p.namespace, p.account} }
@@ -61,6 +63,9 @@ func (w *podWatch) podOf(o *corev1.Pod) *pod {
 		hash:    w.hashOf(string(o.UID)),
 		running: o.Status.Phase == corev1.PodPending || o.Status.Phase == corev1.PodRunning,
 	}
+	if w.keepLabels {
+		p.labels = o.Labels
+	}
 	if o.DeletionTimestamp != nil {
 		p.deletion = o.DeletionTimestamp.Time
 	}
@@ -72,10 +77,11 @@ func (w *podWatch) hashOf(uid string) (h podHash) {
 	return h
 }
 
-// podWatch indexes the pods of a cluster, in about 400 bytes each.
+// podWatch indexes the pods of a cluster, in about 400 bytes each plus labels.
 type podWatch struct {
-	cluster string
-	watch   interface { // a *kube.Watch
+	cluster    string
+	keepLabels bool
+	watch      interface { // a *kube.Watch
 		Run(context.Context)
 		Lag(now time.Time) (lag time.Duration, listed bool)
 	}
@@ -83,6 +89,7 @@ type podWatch struct {
 	mu      sync.RWMutex // guards the rest
 	byName  map[podName]*pod
 	byHash  map[podHash]*pod
+	byNode  map[string]*nodeIndex
 	byPlace map[place][]*pod
 	gone    map[podHash]struct{} // pods that were seen and are no more; UIDs do not come back
 	ring    []podHash            // the same in order of their end, as a ring
@@ -91,8 +98,8 @@ type podWatch struct {
 
 func newPodWatch(cluster string, client *Client, log *slog.Logger) *podWatch {
 	w := &podWatch{
-		cluster: cluster,
-		byName:  map[podName]*pod{}, byHash: map[podHash]*pod{}, byPlace: map[place][]*pod{}, gone: map[podHash]struct{}{},
+		cluster: cluster, byNode: map[string]*nodeIndex{},
+		byName: map[podName]*pod{}, byHash: map[podHash]*pod{}, byPlace: map[place][]*pod{}, gone: map[podHash]struct{}{},
 	}
 	w.watch = &kube.Watch{
 		Client: client.core, Scheme: client.scheme, Resource: "pods", Fields: livingPods, Logger: log,
@@ -203,6 +210,9 @@ func (w *podWatch) replace(list []runtime.Object) {
 // put stores a pod. mu is held for writing.
 func (w *podWatch) put(p *pod) {
 	if old := w.byName[p.podName]; old != nil {
+		if reflect.DeepEqual(old, p) { // most updates change only the status
+			return
+		}
 		w.drop(old)
 		if old.uid != p.uid {
 			w.bury(old.hash)
@@ -213,10 +223,12 @@ func (w *podWatch) put(p *pod) {
 	}
 	w.byName[p.podName], w.byHash[p.hash] = p, p
 	w.byPlace[p.place()] = append(w.byPlace[p.place()], p)
+	w.addToNode(p)
 }
 
 // drop forgets a pod. mu is held for writing.
 func (w *podWatch) drop(p *pod) {
+	w.removeFromNode(p)
 	delete(w.byName, p.podName)
 	delete(w.byHash, p.hash)
 	peers := slices.DeleteFunc(w.byPlace[p.place()], func(o *pod) bool { return o == p })

@@ -18,6 +18,8 @@ import (
 
 	"k8s.io/client-go/rest"
 
+	"k8s.io/apimachinery/pkg/runtime"
+
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
 )
@@ -434,7 +436,7 @@ func TestPodWatchIndexesStayInStep(t *testing.T) {
 			t.Errorf("%v: %d pods, want %d", at, len(w.byPlace[at]), n)
 		}
 	}
-	w.Replace([]any{podAs("c", "4", "node-1", "web")}, "9")
+	w.replace([]runtime.Object{w.trim(podAs("c", "4", "node-1", "web"))})
 	if _, gone := w.named(podName{"foo", "a"}, "1", time.Now()); !gone {
 		t.Error("a pod that a new list lacks should be gone")
 	}

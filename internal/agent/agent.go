@@ -1,12 +1,14 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
+	"path/filepath"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/csr/client"
@@ -17,67 +19,86 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sds/socket"
 )
+
+// mode is the part of an agent that differs between sidecar and node mode.
+type mode interface {
+	// configure adds the attestation of callers and the policy services.
+	configure(*sds.Config)
+	keepers() []*Keeper
+	ready() error
+	// pages are plain-text pages of the metrics endpoint, by path.
+	pages() map[string]func() string
+	run(context.Context) error
+}
 
 // Serve runs an agent as the main job of this process, until ctx is canceled.
 func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	boundGarbage()
 	registry := process.NewRegistry()
-	metrics, l, err := s.listen() // what follows is this agent's as long as it has the socket
+	metrics, l, err := s.listen() // the socket's lock also protects the files opened below
 	if err != nil {
 		return err
 	}
-	defer func() { metrics.Close(); l.Close() }() // for an error before they are served on
-	table, kept, err := s.open(logger)
+	defer func() { metrics.Close(); l.Close() }()
+	table, pinned, err := s.open(logger)
 	if err != nil {
 		return err
 	}
 	defer table.Close()
 	named := naming.Open(naming.Config{File: s.Bundle + endNaming, Logger: logger})
-	police, err := s.police(registry, logger)
+	var server *sds.Server
+	config := KeeperConfig{
+		Client: client.Config{
+			Servers: s.Addresses(), Domain: s.domain, Cluster: s.Cluster, ID: s.id, TTL: s.ttl,
+			Roots: source.RootsFile(s.ServerRoots), RootsAt: "serverRoots, " + s.ServerRoots,
+			Token: source.TokenFile(s.TokenFile), Metrics: client.NewMetrics(registry), Anchor: pinned, Naming: named,
+			Foreign: foreign.Open(foreign.Config{File: s.Bundle + endFederation, Anchor: pinned, Logger: logger}),
+		},
+		Logger: logger, Observe: CountRenewals(registry), Table: table,
+		NotEnforcing: func() []string { return NotEnforcing(server.Streams()) },
+		Streams:      func() []sds.StreamStatus { return server.Streams() },
+	}
+	m, err := s.newMode(config, registry)
 	if err != nil {
 		return err
 	}
-	var server *sds.Server
-	keeper := NewKeeper(KeeperConfig{
-		Client: client.Config{
-			Servers: s.Addresses(), Domain: s.id.Domain(), Roots: source.RootsFile(s.ServerRoots), Token: source.TokenFile(s.TokenFile),
-			Cluster: s.Cluster, ID: s.id, TTL: s.ttl, Metrics: client.NewMetrics(registry), Anchor: kept, RootsAt: "serverRoots, " + s.ServerRoots,
-			Foreign: foreign.Open(foreign.Config{File: s.Bundle + endFederation, Anchor: kept, Logger: logger}), Naming: named, Policies: police.client(),
-		},
-		Logger: logger, Observe: CountRenewals(registry), NotEnforcing: func() []string { return NotEnforcing(server.Streams()) }, Table: table,
-		Streams: func() []sds.StreamStatus { return server.Streams() },
-	})
-	source := SourceOf(keeper, s.naming)
-	server, err = sds.NewServer(sds.Config{
-		Files: s.Files, Logger: logger, Metrics: sds.NewMetrics(registry), Consumers: func(sds.Peer) *consumers.Table { return table },
-		Services: services{named, s.naming}, Also: police.services,
-		Attest: func(_ context.Context, p sds.Peer) (sds.Source, error) { return source, s.admit(p) },
-	})
-	if err != nil {
+	serving := sds.Config{
+		Files: s.Files, Logger: logger, Metrics: sds.NewMetrics(registry), Services: services{named, s.naming},
+		Consumers: func(sds.Peer) *consumers.Table { return table },
+	}
+	m.configure(&serving)
+	if server, err = sds.NewServer(serving); err != nil {
 		return s.wrong(err)
 	}
-	keepers := func() []*Keeper { return []*Keeper{keeper} }
-	registry.MustRegister(Expiries(keepers)...)
-	registry.MustRegister(Evidence(keepers)...)
-	logger.Info("agent serves", "socket", s.Socket, "metrics", metrics.Addr().String(), "spiffe_id", s.id.String())
+	registry.MustRegister(Expiries(m.keepers)...)
+	registry.MustRegister(Evidence(m.keepers)...)
+	logger.Info("agent serves", "socket", s.Socket, "metrics", metrics.Addr().String(), "spiffe_id", s.Identity, "node_mode", s.Node != nil)
 	defer process.SayStopping(ctx, logger)()
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return keeper.Run(ctx) })
+	g.Go(func() error { return m.run(ctx) })
 	g.Go(func() error {
-		return process.HTTP{
-			Metrics: registry, Ready: func() error { return cmp.Or(ready(keeper), police.ready()) },
-			Texts: map[string]func() string{"/checkpoints": keeper.checkpoints, "/policies": police.String},
-		}.Run(ctx, metrics)
+		return process.HTTP{Metrics: registry, Ready: m.ready, Texts: m.pages()}.Run(ctx, metrics)
 	})
 	g.Go(func() error { return server.Run(ctx, l) })
-	g.Go(func() error { return police.run(ctx) })
 	return g.Wait()
+}
+
+func (s *Settings) newMode(c KeeperConfig, reg prometheus.Registerer) (mode, error) {
+	cache, err := openCache(s.Cache, c.Logger)
+	if err != nil {
+		return nil, s.wrong(err)
+	}
+	if s.Node != nil {
+		return newNode(s, c, cache, reg)
+	}
+	return newSidecar(s, c, cache, reg)
 }
 
 // open reads what is kept over restarts.
 func (s *Settings) open(logger *slog.Logger) (*consumers.Table, *anchor.Anchor, error) {
-	kept, err := anchor.Open(anchor.Config{File: s.Bundle, Domain: s.id.Domain(), Logger: logger})
+	kept, err := anchor.Open(anchor.Config{File: s.Bundle, Domain: s.domain, Logger: logger})
 	if err != nil {
 		return nil, nil, s.wrong(fmt.Errorf("bundle: %w", err))
 	}
@@ -89,9 +110,9 @@ func (s *Settings) open(logger *slog.Logger) (*consumers.Table, *anchor.Anchor, 
 }
 
 // listen opens the metrics address and the socket, and says where.
-func (s *Settings) listen() (metrics, socket net.Listener, err error) {
+func (s *Settings) listen() (metrics, workloads net.Listener, err error) {
 	defer func() {
-		for _, l := range []net.Listener{metrics, socket} {
+		for _, l := range []net.Listener{metrics, workloads} {
 			if err != nil && l != nil {
 				l.Close()
 			}
@@ -100,8 +121,15 @@ func (s *Settings) listen() (metrics, socket net.Listener, err error) {
 	if metrics, err = process.Listen("metrics", s.Metrics); err != nil {
 		return nil, nil, s.wrong(err)
 	}
-	if socket, err = sds.Listen(s.Socket); err != nil {
+	lock := s.Socket + ".lock"
+	if s.Node != nil {
+		lock = filepath.Join(s.Node.StateDir, "socket.lock")
+		if err := os.MkdirAll(s.policyDir(), 0o700); err != nil {
+			return metrics, nil, s.wrong(fmt.Errorf("node.stateDir: %w", err))
+		}
+	}
+	if workloads, err = socket.ListenWithLock(s.Socket, lock); err != nil {
 		return metrics, nil, s.wrong(fmt.Errorf("socket: %w", err))
 	}
-	return metrics, socket, process.WriteAddrFile(s.AddrFile, fmt.Sprintf("metrics=%s\n", metrics.Addr()))
+	return metrics, workloads, process.WriteAddrFile(s.AddrFile, fmt.Sprintf("metrics=%s\n", metrics.Addr()))
 }

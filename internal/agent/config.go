@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -55,13 +57,18 @@ type Config struct {
 	// .policies at their ends, lie the bundles of foreign trust domains, the last word on who may serve the services that were asked for, and the
 	// last policies of the workload. Who can write them can have the agent trust other roots, and other peers, and let others in.
 	Bundle string `json:"bundle,omitempty"`
-	// Identity is the SPIFFE ID to fetch and serve, such as spiffe://cluster.local/ns/foo/sa/web. Required.
+	// Identity is the SPIFFE ID to fetch and serve, such as spiffe://cluster.local/ns/foo/sa/web. Required, unless Node is set.
 	Identity string `json:"identity"`
+	// Node makes the agent serve every pod of its node instead of one identity. It requires TrustDomain. Default none.
+	Node *NodeConfig `json:"node,omitempty"`
+	// Cache keeps SVIDs and their keys across restarts, encrypted. Default: on in node mode, otherwise off.
+	Cache *CacheConfig `json:"cache,omitempty"`
 	// AllowUIDs lists the Unix users that are served, besides root and the agent's own. Default none.
 	AllowUIDs []uint32 `json:"allowUIDs,omitempty"`
 	// SVIDTTL is the lifetime to ask for. Default: the server's. The server moves it to between 5s and its maxTTL.
 	SVIDTTL string `json:"svidTTL,omitempty"`
-	// Files lists folders whose PEM files are served as file-cert: and file-root: to every allowed user. Default none.
+	// Files lists folders whose PEM files are served as file-cert: and file-root: to every allowed user. In node mode a pod reads
+	// only their subdirectory NAMESPACE/SERVICEACCOUNT. Default none.
 	Files []string `json:"files,omitempty"`
 	// Naming lists which identities a service may have, for the SDS name service:NS/NAME, whatever the server says of it. Default none: the
 	// server is asked.
@@ -117,10 +124,12 @@ type GatewayServiceConfig struct {
 type Settings struct {
 	Config
 	file   string
-	id     trust.ID
-	ttl    time.Duration         // 0 = the server's default
-	naming map[string][]trust.ID // by NAMESPACE/NAME
-	rules  *policy.Workload      // whose policies count; nil: none are served
+	id     trust.ID // zero in node mode
+	domain trust.Domain
+	podUID func(sds.Peer) (string, error) // attests callers in node mode
+	ttl    time.Duration                  // 0 = the server's default
+	naming map[string][]trust.ID          // by NAMESPACE/NAME
+	rules  *policy.Workload               // whose policies count; nil: none are served
 }
 
 // Load reads a config file.
@@ -139,22 +148,24 @@ func parseConfig(data []byte, file string) (*Settings, error) {
 	}
 	process.SetDefault(&s.Socket, DefaultSocket)
 	process.SetDefault(&s.Metrics, "127.0.0.1:9444")
-	process.SetDefault(&s.Consumers, s.Socket+".consumers")
-	process.SetDefault(&s.Bundle, s.Socket+".bundle")
 	paths := []*string{&s.ServerRoots, &s.TokenFile, &s.Socket, &s.Consumers, &s.Bundle, &s.AddrFile, &s.LabelsFile}
+	paths = append(paths, s.setStateDefaults()...)
 	for i := range s.Files {
 		paths = append(paths, &s.Files[i])
 	}
 	if err := process.Absolute(file, paths...); err != nil {
 		return nil, err
 	}
-	for _, check := range []func() error{s.checkPresent, s.parse, s.parseNaming, s.parseWorkload} {
+	for _, check := range []func() error{s.checkPresent, s.parse, s.parseIdentity, s.parseNode, s.parseNaming, s.parseWorkload} {
 		if err := check(); err != nil {
 			return nil, s.wrong(err)
 		}
 	}
 	return s, nil
 }
+
+// Domain returns the configured trust domain.
+func (s *Settings) Domain() trust.Domain { return s.domain }
 
 // Addresses returns where the servers are, host:port each.
 func (s *Settings) Addresses() []string {
@@ -180,11 +191,14 @@ func (s *Settings) checkPresent() error {
 		{"tokenFile", s.TokenFile, "name the file of the service-account token"},
 		{"identity", s.Identity, "give a SPIFFE ID like spiffe://cluster.local/ns/NS/sa/SA"},
 	} {
-		if f.value == "" {
+		if f.value == "" && (f.name != "identity" || s.Node == nil) {
 			return fmt.Errorf("%s is missing; %s", f.name, f.like)
 		}
 	}
-	if err := process.CheckDistinct([]process.File{{Field: "socket", Path: s.Socket}, {Field: "consumers", Path: s.Consumers}, {Field: "bundle", Path: s.Bundle},
+	cache := cmp.Or(s.Cache, &CacheConfig{})
+	if err := process.CheckDistinct([]process.File{
+		{Field: "cache.file", Path: cache.File}, {Field: "cache.keyFile", Path: cache.KeyFile},
+		{Field: "socket", Path: s.Socket}, {Field: "consumers", Path: s.Consumers}, {Field: "bundle", Path: s.Bundle},
 		{Field: "bundle with " + endFederation, Path: s.Bundle + endFederation}, {Field: "bundle with " + endNaming, Path: s.Bundle + endNaming},
 		{Field: "bundle with " + endPolicies, Path: s.Bundle + endPolicies}, {Field: "addrFile", Path: s.AddrFile}},
 		[]process.File{{Field: "serverRoots", Path: s.ServerRoots}, {Field: "tokenFile", Path: s.TokenFile}, {Field: "labelsFile", Path: s.LabelsFile}}); err != nil {
@@ -213,6 +227,14 @@ func (s *Settings) parse() (err error) {
 	if err := process.CheckAddress("metrics", s.Metrics); err != nil {
 		return err
 	}
+	s.ttl, err = process.Duration("svidTTL", s.SVIDTTL)
+	return err
+}
+
+func (s *Settings) parseIdentity() (err error) {
+	if s.Node != nil {
+		return nil
+	}
 	if s.id, err = trust.ParseID(s.Identity); err != nil {
 		return fmt.Errorf("identity: %w", err)
 	}
@@ -228,8 +250,8 @@ func (s *Settings) parse() (err error) {
 			return fmt.Errorf("trustDomain is %s, but identity %s is of %s; they should be the same", domain, s.id, s.id.Domain())
 		}
 	}
-	s.ttl, err = process.Duration("svidTTL", s.SVIDTTL)
-	return err
+	s.domain = s.id.Domain()
+	return nil
 }
 
 // parseNaming reads the rules of secure naming.

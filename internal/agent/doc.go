@@ -1,6 +1,7 @@
-// Package agent owns the node agent as a process: its config file, the joining of a client of the CSR endpoint, a
-// keeper of the leaf and a server of SDS and the Workload API, and the command `chancery agent`.
+// Package agent assembles the agent, which obtains SVIDs from a server and serves them on a Unix socket over SDS and the
+// SPIFFE Workload API.
 //
-// Server, keeper and SDS know nothing of each other: they meet here, in one trust.Identity that is swapped as a whole
-// (invariant 6). It refuses callers whose Unix user is not listed.
+// In sidecar mode it serves one configured identity to the listed Unix users. In node mode it serves every pod of its
+// node: the server lists the pods, the kernel tells which pod a caller runs in, and a caller sees only that pod's key,
+// files and policies.
 package agent

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/rotate"
+	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -88,83 +88,46 @@ func (k *Keeper) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
 	if id != nil {
 		own = id.Bundle.Generation()
 	}
-	known := k.table.State(own)
+	s := consumersState(k.table, own)
+	addHeld(s, id, "")
+	return s, changed
+}
+
+// consumersState reports a table's consumers. own is the lowest bundle generation that the agent itself serves.
+func consumersState(table *consumers.Table, own uint64) *chanceryv1.ConsumersState {
+	known := table.State(own)
 	s := &chanceryv1.ConsumersState{Agent: known.Agent[:], Generation: own, Consumers: uint32(known.Consumers)}
 	if known.Consumers > 0 {
-		s.Generation = min(own, known.Generation)
+		s.Generation, s.Until = min(own, known.Generation), timestamppb.New(known.Until)
 	}
-	until := known.Until
 	for _, h := range known.Held {
-		s.Held = append(s.Held, &chanceryv1.HeldIssuer{Issuer: h.Issuer, Until: timestamppb.New(h.Until), Consumers: uint32(h.Consumers)})
-	}
-	if id != nil && time.Now().Before(id.NotAfter()) {
-		s.Held = holdOwn(s.Held, id.Leaf())
-		if id.NotAfter().After(until) {
-			until = id.NotAfter()
-		}
-	}
-	if !until.IsZero() {
-		s.Until = timestamppb.New(until)
+		s.Held = append(s.Held, &chanceryv1.HeldIssuer{
+			Issuer: h.Issuer, Until: timestamppb.New(h.Until), Consumers: uint32(h.Consumers), Pod: h.Pod,
+		})
 	}
 	for _, l := range known.Lagging {
 		s.Lagging = append(s.Lagging, &chanceryv1.LaggingConsumer{Name: l.Name, Generation: l.Generation, Why: l.Why})
 	}
-	return s, changed
+	return s
 }
 
-// holdOwn adds the issuer of the agent's own SVID.
-func holdOwn(held []*chanceryv1.HeldIssuer, leaf *x509.Certificate) []*chanceryv1.HeldIssuer {
-	at := slices.IndexFunc(held, func(h *chanceryv1.HeldIssuer) bool { return bytes.Equal(h.GetIssuer(), leaf.AuthorityKeyId) })
+// addHeld adds an SVID that the agent holds and could hand out at any time. id may be nil.
+func addHeld(s *chanceryv1.ConsumersState, id *trust.Identity, pod string) {
+	if id == nil || !time.Now().Before(id.NotAfter()) {
+		return
+	}
+	issuer, expiry := id.Leaf().AuthorityKeyId, timestamppb.New(id.NotAfter())
+	if id.NotAfter().After(s.GetUntil().AsTime()) {
+		s.Until = expiry
+	}
+	at := slices.IndexFunc(s.Held, func(h *chanceryv1.HeldIssuer) bool { return bytes.Equal(h.GetIssuer(), issuer) })
 	if at < 0 {
-		held = append(held, &chanceryv1.HeldIssuer{Issuer: leaf.AuthorityKeyId, Until: timestamppb.New(leaf.NotAfter)})
-		return held[max(0, len(held)-maxHeld):]
+		s.Held = append(s.Held, &chanceryv1.HeldIssuer{Issuer: issuer, Until: expiry, Pod: pod})
+		s.Held = s.Held[max(0, len(s.Held)-maxHeld):]
+	} else if id.NotAfter().After(s.Held[at].GetUntil().AsTime()) {
+		s.Held[at].Until = expiry
 	}
-	if leaf.NotAfter.After(held[at].GetUntil().AsTime()) {
-		held[at].Until = timestamppb.New(leaf.NotAfter)
-	}
-	return held
 }
 
 // maxHeld is the bound of ConsumersState.held.
 const maxHeld = 32
-
-// Evidence are collectors of what is known of the keepers' consumers.
-func Evidence(keepers func() []*Keeper) []prometheus.Collector {
-	gauge := func(name, help string, read func() float64) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, read)
-	}
-	states := func() (consumers, lowest, newest uint64) {
-		for i, k := range keepers() {
-			var own uint64
-			if id, _ := k.Current(); id != nil {
-				own = id.Bundle.Generation()
-			}
-			acknowledged := own
-			if k.table != nil {
-				s := k.table.State(own)
-				if consumers += uint64(s.Consumers); s.Consumers > 0 {
-					acknowledged = min(own, s.Generation)
-				}
-			}
-			newest = max(newest, own)
-			if i == 0 || acknowledged < lowest {
-				lowest = acknowledged
-			}
-		}
-		return consumers, lowest, newest
-	}
-	return []prometheus.Collector{
-		gauge("chancery_agent_consumers", "Processes that were handed an SVID that has not ended, connected or not.", func() float64 {
-			n, _, _ := states()
-			return float64(n)
-		}),
-		gauge("chancery_agent_bundle_generation", "Generation of the trust domain's bundle that is served; 0 before the first came by Sync.", func() float64 {
-			_, _, n := states()
-			return float64(n)
-		}),
-		gauge("chancery_agent_acknowledged_generation", "Lowest generation of the bundle that the agent and each of its consumers have acknowledged; 0 if that is not known of one.", func() float64 {
-			_, n, _ := states()
-			return float64(n)
-		}),
-	}
-}

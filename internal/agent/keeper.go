@@ -7,18 +7,15 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/csr/client/foreign"
 	"github.com/chancery-project/chancery/csr/client/naming"
-	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
@@ -29,6 +26,7 @@ import (
 type Keeper struct {
 	*rotate.Keeper
 	client       *client.Client
+	cache        *svidCache // nil if there is none
 	logger       *slog.Logger
 	notEnforcing func() []string
 	table        *consumers.Table // nil: none is kept
@@ -56,8 +54,7 @@ type KeeperConfig struct {
 
 // NewKeeper joins a keeper and a client: the client shows the keeper's SVID, the keeper gets what the client brings.
 func NewKeeper(c KeeperConfig) *Keeper {
-	k := &Keeper{notEnforcing: c.NotEnforcing, logger: c.Logger, table: c.Table, pinned: func() bool { return c.Client.Anchor != nil && c.Client.Anchor.Pinned() },
-		foreign: c.Client.Foreign, naming: c.Client.Naming, streams: c.Streams}
+	k := unconnectedKeeper(c)
 	if c.Table != nil {
 		c.Client.Agent = c.Table.ID()
 	}
@@ -77,12 +74,28 @@ func NewKeeper(c KeeperConfig) *Keeper {
 	return k
 }
 
+// unconnectedKeeper returns a Keeper that still lacks its client and its rotate.Keeper.
+func unconnectedKeeper(c KeeperConfig) *Keeper {
+	pinned := c.Client.Anchor
+	return &Keeper{
+		notEnforcing: c.NotEnforcing, logger: c.Logger, table: c.Table, streams: c.Streams,
+		foreign: c.Client.Foreign, naming: c.Client.Naming, pinned: func() bool { return pinned != nil && pinned.Pinned() },
+	}
+}
+
+// reconnected cuts short the backoff of a failing renewal, because a server is reachable again.
+func (k *Keeper) reconnected() { k.Retry(2 * time.Second) }
+
 // Run keeps the identity fresh, and its roots and CRLs, until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return k.Keeper.Run(ctx) })
 	g.Go(func() error {
 		s := client.SyncConfig{Served: k.served, Apply: k.apply, NotEnforcing: k.notices, Reissue: k.reissue, Names: k.names}
+		s.Connected = k.reconnected
+		if k.cache != nil {
+			s.Applied = k.cache.setUpdate
+		}
 		if k.table != nil {
 			s.Consumers = k.evidence
 		}
@@ -90,6 +103,9 @@ func (k *Keeper) Run(ctx context.Context) error {
 	})
 	if k.table != nil {
 		g.Go(func() error { return k.table.Run(ctx) })
+	}
+	if k.cache != nil {
+		g.Go(func() error { return k.cache.run(ctx) })
 	}
 	if k.naming != nil {
 		g.Go(func() error { return k.naming.Run(ctx) })
@@ -118,71 +134,4 @@ func ready(k *Keeper) error {
 		return fmt.Errorf("the identity ended at %s", id.NotAfter().UTC().Format(time.RFC3339))
 	}
 	return nil
-}
-
-// Expiries are collectors of the time that the keepers' SVIDs, roots and CRLs have left.
-func Expiries(keepers func() []*Keeper) []prometheus.Collector {
-	crls := process.Expiries{
-		Name: "chancery_agent_crl_expiry_seconds", Help: "Seconds until a CRL that is served ends, by its issuer's key.",
-		Read: func() map[string]time.Time {
-			out := map[string]time.Time{}
-			for _, k := range keepers() {
-				if id, _ := k.Current(); id != nil {
-					maps.Copy(out, id.Bundle.CRLs().Ends())
-				}
-			}
-			return out
-		},
-	}
-	withheld := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_agent_crls_withheld", Help: "Identities whose proxies get no CRLs, because those that there are would cut off peers that are not revoked.",
-	}, func() float64 {
-		n := 0
-		for _, k := range keepers() {
-			if k.Withheld() != "" {
-				n++
-			}
-		}
-		return float64(n)
-	})
-	return []prometheus.Collector{svidExpiries(keepers), crls, withheld}
-}
-
-func svidExpiries(keepers func() []*Keeper) prometheus.Collector {
-	return process.Expiries{
-		Name: "chancery_agent_svid_expiry_seconds", Help: "Seconds until an SVID or root ends, by certificate.",
-		Read: func() map[string]time.Time {
-			out := map[string]time.Time{}
-			for _, k := range keepers() {
-				id, _ := k.Current()
-				if id == nil {
-					continue
-				}
-				out[id.ID.String()] = id.NotAfter()
-				for _, r := range id.Bundle.All() {
-					out[fmt.Sprintf("root %x", r.SubjectKeyId)] = r.NotAfter
-				}
-			}
-			return out
-		},
-	}
-}
-
-// CountRenewals returns a function that counts the outcomes of tries to renew, and when one last succeeded.
-func CountRenewals(reg prometheus.Registerer) func(error) {
-	last := prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "chancery_agent_last_renewal_timestamp_seconds", Help: "Unix time of the last successful renewal.",
-	})
-	tries := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "chancery_agent_renewals_total", Help: "Tries to renew, by result (ok, error).",
-	}, []string{"result"})
-	reg.MustRegister(last, tries)
-	return func(err error) {
-		if err != nil {
-			tries.WithLabelValues("error").Inc()
-			return
-		}
-		tries.WithLabelValues("ok").Inc()
-		last.SetToCurrentTime()
-	}
 }

@@ -8,20 +8,25 @@ import (
 
 	"github.com/chancery-project/chancery/csr/client/naming"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/view"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // SourceOf shows one keeper's identity to whoever is let in, with what is known of foreign trust domains and of who may serve a service. What
 // naming says of a service counts, whatever a server says. A view is made once for each change.
 func SourceOf(k *Keeper, naming map[string][]trust.ID) sds.Source {
-	v := &views{keeper: k, naming: naming, view: &sds.View{Naming: naming, Asks: k.naming != nil}, said: map[string]string{}}
-	return v.current
+	return newViews(k, naming).current
+}
+
+func newViews(k *Keeper, naming map[string][]trust.ID) *views {
+	return &views{keeper: k, naming: naming, view: &sds.View{Naming: naming, Asks: k.naming != nil}, said: map[string]string{}}
 }
 
 // views makes a view for each change.
 type views struct {
-	keeper *Keeper
-	naming map[string][]trust.ID // of the config
+	keeper  *Keeper
+	naming  map[string][]trust.ID // of the config
+	evicted <-chan struct{}       // closed when the pod is gone; nil in sidecar mode
 
 	mu      sync.Mutex // guards all below
 	of      inputs
@@ -46,6 +51,11 @@ func (i *inputs) same(o *inputs) bool {
 func (v *views) current() (*sds.View, <-chan struct{}) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	select {
+	case <-v.evicted:
+		return &sds.View{Pod: &view.Pod{Name: v.view.Pod.Name}}, nil
+	default:
+	}
 	k := v.keeper
 	var in inputs
 	var renewed <-chan struct{}
@@ -69,6 +79,7 @@ func (v *views) current() (*sds.View, <-chan struct{}) {
 		go func(changed chan struct{}) { // as long as the agent, or until the next change
 			defer close(changed)
 			select {
+			case <-v.evicted:
 			case <-renewed:
 			case <-in.federated:
 			case <-in.named:
@@ -83,8 +94,10 @@ func (v *views) make(in inputs) *sds.View {
 	if in.same(&v.of) {
 		return v.view
 	}
-	next := &sds.View{Naming: v.naming, Asks: v.view.Asks, Generation: v.view.Generation + 1}
-	if len(in.known) > 0 {
+	next := &sds.View{Naming: v.naming, Asks: v.view.Asks, Pod: v.view.Pod, Generation: v.view.Generation + 1}
+	if len(in.known) > 0 && len(v.naming) == 0 {
+		next.Naming = in.known // immutable, and shared by all pods
+	} else if len(in.known) > 0 {
 		next.Naming = maps.Clone(in.known)
 		maps.Copy(next.Naming, v.naming)
 	}

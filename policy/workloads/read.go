@@ -209,14 +209,6 @@ func OfPod(p policy.Workload, source string) *Workload {
 	return w
 }
 
-// Labels of the pods that proxies of the Gateway API run in.
-const (
-	gatewayName  = "gateway.networking.k8s.io/gateway-name"
-	gatewayClass = "gateway.networking.k8s.io/gateway-class-name"
-	managedBy    = "gateway.istio.io/managed"
-	waypoints    = "istio.io-mesh-controller"
-)
-
 func (p *pod) workload(name, namespace string, labels map[string]string) *Workload {
 	w := &Workload{Workload: policy.Workload{Namespace: namespace, Name: name, Labels: maps.Clone(labels), ServiceAccount: p.ServiceAccount}}
 	for _, l := range volatile {
@@ -225,9 +217,7 @@ func (p *pod) workload(name, namespace string, labels map[string]string) *Worklo
 	if w.ServiceAccount == "" {
 		w.ServiceAccount = "default"
 	}
-	if gateway := labels[gatewayName]; gateway != "" {
-		w.Gateway = &policy.Gateway{Name: gateway, Class: labels[gatewayClass], Waypoint: labels[managedBy] == waypoints}
-	}
+	w.Gateway = policy.GatewayOf(labels)
 	for _, c := range p.Containers {
 		for _, port := range c.Ports {
 			if port.Protocol == "" || port.Protocol == "TCP" {

@@ -19,6 +19,8 @@ type row struct {
 	Count    int         `json:"count"`          // of processes, where several are counted together
 	API      string      `json:"api"`
 	Node     string      `json:"node,omitempty"`
+	Pod      string      `json:"pod,omitempty"` // in node mode
+	PodUID   string      `json:"podUID,omitempty"`
 	SVIDs    []handed    `json:"svids"` // in the order in which they were handed out
 	Contexts []trusts    `json:"contexts,omitempty"`
 	Rejected []rejection `json:"rejected,omitempty"`
@@ -130,6 +132,9 @@ func (r *row) name() string {
 	if r.Count > 1 {
 		return fmt.Sprintf("%d processes that are not connected, uid %d", r.Count, r.UID)
 	}
+	if r.Pod != "" {
+		return fmt.Sprintf("pod %s, pid %d", r.Pod, r.PID)
+	}
 	var b strings.Builder
 	b.WriteString(r.API)
 	if r.Node != "" {
@@ -149,7 +154,7 @@ func (r *row) check() error {
 		return fmt.Errorf("it has %d SVIDs", len(r.SVIDs))
 	case len(r.Contexts) > maxContexts+1:
 		return fmt.Errorf("it has %d validation contexts", len(r.Contexts))
-	case len(r.API) > maxNode || len(r.Node) > maxNode || len(r.Boot) > maxNode:
+	case len(r.API) > maxNode || len(r.Node) > maxNode || len(r.Boot) > maxNode || len(r.Pod) > maxPod || len(r.PodUID) > maxNode:
 		return errors.New("one of its texts is too long")
 	case len(r.Rejected) > maxRejected+1:
 		return fmt.Errorf("it has %d rejections", len(r.Rejected))

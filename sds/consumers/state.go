@@ -30,6 +30,7 @@ type Held struct {
 	Issuer    []byte // subject key identifier
 	Until     time.Time
 	Consumers int
+	Pod       string // one pod among the consumers, in node mode
 }
 
 // Lagging is a consumer that is behind.
@@ -109,6 +110,7 @@ func (c *consumer) hold(all map[string]*Held, now moment, n int) {
 			all[key] = h
 		}
 		h.Consumers += n
+		h.Pod = max(h.Pod, c.Pod) // the same one each time
 		if until.After(h.Until) {
 			h.Until = until
 		}

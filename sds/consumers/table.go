@@ -28,6 +28,7 @@ const (
 	maxRejected  = 64    // likewise
 	maxName      = 4096  // bytes of a resource name
 	maxWords     = 300   // bytes of a rejection
+	maxPod       = 160   // bytes of a pod's namespace and name
 	maxNode      = 100   // bytes of what a consumer calls itself
 
 	// strayFor is how long a validation context counts that a process no longer asks for, while it is connected otherwise: its
@@ -147,6 +148,13 @@ func (t *Table) Join(p Process, api string) *Stream {
 	}
 	c.streams[s] = struct{}{}
 	return s
+}
+
+// SetPod records the pod of the stream's process. The name is NAMESPACE/NAME.
+func (s *Stream) SetPod(name, uid string) {
+	s.table.mu.Lock()
+	defer s.table.mu.Unlock()
+	s.of.Pod, s.of.PodUID = clip(name, maxPod), clip(uid, maxNode)
 }
 
 // Hand enters SVIDs that are about to be sent, and returns once the file has them. After an error they must not be sent.

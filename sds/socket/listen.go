@@ -25,7 +25,11 @@ const maxPath = len(syscall.RawSockaddrUnix{}.Path) - 1
 // The socket's mode is 0666: who may connect is decided for each call, on credentials that the kernel vouches for.
 // Whoever can write the directory can put a socket of their own in its place and pose as the agent, so it must belong
 // to the agent's user.
-func Listen(path string) (net.Listener, error) {
+func Listen(path string) (net.Listener, error) { return ListenWithLock(path, path+".lock") }
+
+// ListenWithLock is like Listen with the lock file elsewhere. A workload that could open the lock file could keep the
+// agent from restarting.
+func ListenWithLock(path, lockFile string) (net.Listener, error) {
 	if len(path) > maxPath {
 		return nil, fmt.Errorf("listening on socket: path %q is %d bytes long; the kernel allows %d", path, len(path), maxPath)
 	}
@@ -35,7 +39,7 @@ func Listen(path string) (net.Listener, error) {
 	if _, err := isSocket(path); err != nil { // before a lock's file is left beside something else
 		return nil, fmt.Errorf("listening on socket %s: %w", path, err)
 	}
-	lock, err := hold(path + ".lock")
+	lock, err := hold(lockFile)
 	if err != nil {
 		return nil, fmt.Errorf("listening on socket %s: %w", path, err)
 	}

@@ -33,11 +33,19 @@ type Peer struct {
 	// connection; use it through SyscallConn. Nil where the kernel has no SO_PEERPIDFD (before Linux 6.5) or the
 	// process had already ended.
 	PIDFD *os.File
+
+	// PodUID is the pod that the process runs in, and PodError the reason why there is none. Both are set only by
+	// Credentials with Pods.
+	PodUID   string
+	PodError error
+
+	unverified bool // the kernel supports pidfds and gave none, so PID may already belong to another process
 }
 
 // Credentials are gRPC server credentials that add no security, but learn from the kernel who connects.
 type Credentials struct {
 	Limit *Limit // of connections; nil = none
+	Pods  *Pods  // attributes connections to pods; optional
 }
 
 // ServerHandshake asks the kernel for the peer's credentials.
@@ -46,14 +54,24 @@ func (cr Credentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInf
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := cr.Limit.enter(p.UID); err != nil {
+	if cr.Pods != nil {
+		p.PodUID, p.PodError = cr.Pods.Of(p)
+	}
+	conn := &peerConn{Conn: c, peer: p}
+	if p.PodUID != "" { // pods choose their own UIDs, so they are limited by pod
+		conn.pods = cr.Pods
+		err = cr.Pods.enter(conn)
+	} else {
+		conn.limit = cr.Limit
+		err = cr.Limit.enter(p.UID)
+	}
+	if err != nil {
 		if p.PIDFD != nil {
 			p.PIDFD.Close()
 		}
 		return nil, nil, err
 	}
-	c = &peerConn{Conn: c, peer: p, limit: cr.Limit}
-	return c, Info{credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity}, p}, nil
+	return conn, Info{credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity}, p}, nil
 }
 
 // ClientHandshake is not supported: these credentials are for the server.
@@ -77,6 +95,7 @@ type peerConn struct {
 	net.Conn
 	peer  Peer
 	limit *Limit
+	pods  *Pods
 	once  sync.Once
 }
 
@@ -85,6 +104,7 @@ func (c *peerConn) Close() error {
 	err := c.Conn.Close()
 	c.once.Do(func() {
 		c.limit.leave(c.peer.UID)
+		c.pods.leave(c)
 		if c.peer.PIDFD != nil {
 			err = errors.Join(err, c.peer.PIDFD.Close())
 		}
@@ -119,6 +139,8 @@ func peerOfConn(c net.Conn) (Peer, error) {
 		}
 		if n, err := unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PEERPIDFD); err == nil {
 			p.PIDFD = os.NewFile(uintptr(n), "pidfd")
+		} else if !errors.Is(err, unix.ENOPROTOOPT) {
+			p.unverified = true
 		}
 	})
 	if err := errors.Join(err, credErr); err != nil {
@@ -132,7 +154,7 @@ func peerOfConn(c net.Conn) (Peer, error) {
 // startOf returns when a process was started, as the kernel counts it, or else a number that no other connection has.
 func startOf(p Peer) uint64 {
 	unknown := mrand.Uint64() | 1<<63
-	if p.PID <= 0 {
+	if p.PID <= 0 || p.unverified {
 		return unknown
 	}
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.PID))
@@ -148,6 +170,9 @@ func startOf(p Peer) uint64 {
 	}
 	return start
 }
+
+// Alive reports whether PID still belongs to the process that connected. Call it after reading from /proc/PID.
+func (p Peer) Alive() bool { return startOf(p) == p.Start }
 
 // startTime reads field 22 of /proc/PID/stat. The second, in brackets, is what the program calls itself, and may hold anything.
 func startTime(stat string) (uint64, bool) {

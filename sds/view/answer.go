@@ -111,7 +111,9 @@ func (v *View) Answer(f *files.Watcher, name string) Answer {
 		}
 		return contextAnswer(v, k, name)
 	case KindFileCert, KindFileRoot:
-		return fileAnswer(f, name)
+		if v.Pod.Allows(name) {
+			return fileAnswer(f, name)
+		}
 	}
 	return Answer{}
 }

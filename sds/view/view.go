@@ -5,6 +5,7 @@
 package view
 
 import (
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -31,6 +32,27 @@ type View struct {
 
 	// Generation grows with each change of the view.
 	Generation uint64
+
+	// Pod is the caller's pod, in node mode. It is the same in all views of one caller.
+	Pod *Pod
+}
+
+// Pod is the pod that a view is for.
+type Pod struct {
+	Name string   // NAMESPACE/NAME
+	Dirs []string // the only directories whose files it may read
+}
+
+// Allows reports whether a resource name refers to no file outside the pod's directories. A nil Pod allows all names.
+func (p *Pod) Allows(name string) bool {
+	ref, isFile := FileRef(name)
+	if p == nil || !isFile {
+		return true
+	}
+	inside := func(path string) bool {
+		return slices.ContainsFunc(p.Dirs, func(dir string) bool { return strings.HasPrefix(filepath.Clean(path), dir+"/") })
+	}
+	return inside(ref.Certificates) && (ref.Key == "" || inside(ref.Key))
 }
 
 // Own returns the bundle of the caller's own trust domain with its kin; nil if there is none yet.

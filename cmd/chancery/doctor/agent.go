@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -66,7 +67,7 @@ type agentExam struct {
 func examineAgent(ctx context.Context, s *agent.Settings, offline bool) *status.Report {
 	e := &agentExam{exam: exam{offline: offline, now: time.Now()}, agent: s, facts: agentFacts{Identity: s.Identity, Server: strings.Join(s.Addresses(), ","), SVIDs: []svidFacts{}}}
 	var err error
-	if e.id, err = trust.ParseID(s.Identity); err != nil { // the config was checked
+	if e.id, err = trust.ParseID(s.Identity); err != nil && s.Node == nil { // the config was checked
 		e.unchecked("identity", err)
 	}
 	for _, check := range []struct {
@@ -170,14 +171,14 @@ func (e *agentExam) checkServer(ctx context.Context) {
 	}
 	var bundle *trust.Bundle
 	if err == nil {
-		bundle, err = trust.NewBundle(e.id.Domain(), 0, roots)
+		bundle, err = trust.NewBundle(e.agent.Domain(), 0, roots)
 	}
 	if err != nil {
 		e.found("roots.unusable", checkup.Critical, subject, "cannot be used: %v", err)
 		return
 	}
 	// What the agent has learned since counts beside the file, as it does for the agent: other roots, and other trust domains of a migration.
-	if kept, err := anchor.Open(anchor.Config{File: e.agent.Bundle, Domain: e.id.Domain()}); err == nil {
+	if kept, err := anchor.Open(anchor.Config{File: e.agent.Bundle, Domain: e.agent.Domain()}); err == nil {
 		e.kept = kept.Bundle()
 	}
 	unreachable := map[string]string{} // by address, why
@@ -207,7 +208,7 @@ func (e *agentExam) tryServer(ctx context.Context, addr string, bundle *trust.Bu
 		return fmt.Sprintf("cannot be reached: %v", err)
 	}
 	defer conn.Close()
-	want := trust.SystemID(e.id.Domain(), "server")
+	want := trust.SystemID(e.agent.Domain(), "server")
 	config := trust.ClientTLS(want, trust.Only(bundle), func() *trust.Identity { return nil })
 	config.VerifyConnection = func(cs tls.ConnectionState) error {
 		if e.kept != nil && servers.Verify(cs.PeerCertificates, e.kept) == nil {
@@ -246,6 +247,10 @@ func (e *agentExam) checkSocket(ctx context.Context) {
 		return
 	}
 	conn.Close()
+	if e.agent.Node != nil {
+		e.checkNodeReady(ctx, subject)
+		return
+	}
 	got, err := workloadapi.FetchX509Context(ctx, workloadapi.WithAddr("unix://"+e.agent.Socket))
 	switch {
 	case grpcstatus.Code(err) == codes.PermissionDenied:
@@ -286,5 +291,22 @@ func (e *agentExam) checkAgentFiles(context.Context) {
 		if _, err := os.ReadDir(dir); err != nil {
 			e.found("file.unreadable", checkup.Warning, "folder "+dir, "cannot be read: %v", err)
 		}
+	}
+}
+
+// checkNodeReady queries a node agent's readiness, because its socket serves only workload pods.
+func (e *agentExam) checkNodeReady(ctx context.Context, subject string) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+e.agent.Metrics+"/readyz", nil)
+	var resp *http.Response
+	if err == nil {
+		resp, err = (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
+	}
+	if err != nil {
+		e.unchecked(subject, err)
+		return
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		e.found("agent.no-identity", checkup.Critical, subject, "is not ready: it has no pod list or no valid SVID; see its log")
 	}
 }

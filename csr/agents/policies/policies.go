@@ -1,6 +1,6 @@
 // Package policies owns which workloads the agents of the Sync streams ask policies for, what each was sent, and what became of it there.
 //
-// It refuses to tell an agent of workloads that are not of its own identity, and more than it has room for, of one stream, of one place and in all. What agents report is their word: nothing is decided by it. It
+// It refuses to tell an agent of workloads that are not of its own identity or node, and more than it has room for, of one stream, of one place and in all. What agents report is their word: nothing is decided by it. It
 // says nothing while its source knows nothing, so that what an agent was told before stands (decision D26).
 package policies
 
@@ -96,6 +96,7 @@ type Stream struct {
 
 	items []*item // this and the next belong to the desk's lock
 	left  bool
+	pods  []*chanceryv1.NodePod // of a node agent's node, sorted by UID
 }
 
 // item is one workload of one stream. Its fields belong to the desk's lock.
@@ -172,6 +173,9 @@ func (s *Stream) Ask(said []*chanceryv1.PolicyWorkload) {
 	var fresh []*chanceryv1.PolicyWorkload
 	s.items = make([]*item, 0, len(said))
 	for _, w := range said {
+		if w.GetPodUid() != "" && !s.describePod(w) {
+			continue
+		}
 		it := had[w.GetKey()]
 		if it == nil || !it.entry.is(w) {
 			fresh = append(fresh, w)
@@ -208,6 +212,9 @@ func (e *entry) is(w *chanceryv1.PolicyWorkload) bool {
 
 // own reports whether a workload is of the identity that an agent has proved: who may talk to others is nobody else's business.
 func (s *Stream) own(w *chanceryv1.PolicyWorkload) error {
+	if w.GetPodUid() != "" {
+		return nil // describePod found it on the agent's node
+	}
 	id, err := trust.ParseID(s.agent)
 	if err != nil {
 		return err

@@ -68,3 +68,10 @@ func (l *Line) For(leaf *x509.Certificate) *Connection {
 	}
 	return l.current
 }
+
+// Current returns the stream's connection, or nil. Node agents send all their batches over it.
+func (l *Line) Current() *Connection {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.current
+}

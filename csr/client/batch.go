@@ -1,0 +1,134 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"crypto"
+	"crypto/x509"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// A server signs the requests of a batch in turn and syncs its audit log for each, while concurrent batches share
+// those syncs. Several medium batches therefore finish sooner than one large one.
+const (
+	maxBatchSize = 32
+	maxBatches   = 8
+	batchTimeout = 15 * time.Second
+)
+
+// PodRequest is a node agent's request for the certificate of a pod on its node.
+type PodRequest struct {
+	ID       trust.ID
+	UID      string
+	Key      crypto.Signer
+	Replaces time.Time // expiry of the pod's current SVID; zero if it has none
+}
+
+type batchQueue struct {
+	mu      sync.Mutex
+	waiting []*queued
+	senders int
+}
+
+// queued is one request. Its result may be read once done is closed.
+type queued struct {
+	ctx  context.Context
+	req  *chanceryv1.CertificateRequest
+	done chan struct{}
+
+	chain  []*x509.Certificate
+	bundle *trust.Bundle
+	err    error
+}
+
+// IssuePod is like Issue, for a pod of the agent's node. Concurrent calls are batched; a single call is not delayed.
+func (c *Client) IssuePod(ctx context.Context, r PodRequest) ([]*x509.Certificate, *trust.Bundle, error) {
+	req, err := c.request(r.ID, r.Key)
+	if err != nil {
+		return nil, nil, err
+	}
+	req.PodUid = r.UID
+	if !r.Replaces.IsZero() {
+		req.ReplacesUntil = timestamppb.New(r.Replaces)
+	}
+	item, q := &queued{ctx: ctx, req: req, done: make(chan struct{})}, &c.batches
+	q.mu.Lock()
+	q.waiting = append(q.waiting, item)
+	if q.senders < maxBatches {
+		q.senders++
+		go func() {
+			for batch := q.next(); len(batch) > 0; batch = q.next() {
+				c.sendBatch(batch)
+			}
+		}()
+	}
+	q.mu.Unlock()
+	select {
+	case <-item.done:
+		return item.chain, item.bundle, item.err
+	case <-ctx.Done():
+		return nil, nil, ctx.Err()
+	}
+}
+
+// next removes a batch from the queue, pods without an SVID first. If it is empty, the calling sender must exit.
+func (q *batchQueue) next() []*queued {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.waiting = slices.DeleteFunc(q.waiting, func(x *queued) bool { return x.ctx.Err() != nil })
+	slices.SortStableFunc(q.waiting, func(a, b *queued) int {
+		return cmp.Compare(a.req.GetReplacesUntil().GetSeconds(), b.req.GetReplacesUntil().GetSeconds())
+	})
+	batch := slices.Clone(q.waiting[:min(len(q.waiting), maxBatchSize)])
+	q.waiting = slices.Delete(q.waiting, 0, len(batch))
+	if len(batch) == 0 {
+		q.senders--
+	}
+	return batch
+}
+
+// sendBatch completes every request of a batch. Those that one server is unable to sign go to the next.
+func (c *Client) sendBatch(pending []*queued) {
+	do := func(ctx context.Context, conn *grpc.ClientConn, t turn) error {
+		requests := make([]*chanceryv1.CertificateRequest, len(pending))
+		for i, x := range pending {
+			requests[i] = x.req
+		}
+		resp, err := c.call(ctx, conn, t, requests...)
+		if err != nil {
+			return err
+		}
+		var retry []*queued
+		for i, x := range pending {
+			if x.chain, x.bundle, x.err = c.read(resp, i); unable(x.err) {
+				retry, err = append(retry, x), x.err
+			} else {
+				close(x.done)
+			}
+		}
+		pending = retry
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), batchTimeout)
+	defer cancel()
+	ctx, who, err := c.withCredentials(ctx)
+	settled := err != nil
+	if s := c.line.Current(); !settled && s != nil && (s.Only || !c.servers.Avoids(s.To)) {
+		settled, err = c.overStanding(ctx, s, do)
+	}
+	if !settled {
+		err = c.askAll(ctx, who.own, do)
+	}
+	for _, x := range pending {
+		x.err = err
+		close(x.done)
+	}
+}

@@ -1,0 +1,91 @@
+// Package attest finds the Kubernetes pod of the process at the other end of a Unix socket, from its cgroup.
+package attest
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+
+	"github.com/chancery-project/chancery/sds"
+)
+
+// Reasons for refusing a caller. They are sent to the caller and used as metric labels.
+const (
+	ReasonNotVisible = "process_not_visible"
+	ReasonExited     = "process_exited"
+	ReasonNotInPod   = "not_in_a_pod"
+)
+
+// Attestor maps processes to pods.
+type Attestor struct{ pattern *regexp.Regexp }
+
+// New returns an attestor for a kubelet with this cgroupRoot, which is usually empty.
+//
+// A path is matched from its start, through directories that only root can create. A pod or a user with a delegated
+// cgroup can name subdirectories freely, so a pod UID found further down proves nothing.
+func New(cgroupRoot string) *Attestor {
+	const (
+		uid      = `([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12})`
+		qos      = `(?:burstable|besteffort)`
+		slice    = `/(?:[a-z0-9_]+-)*kubepods`
+		top      = `(?:/kubepods|` + slice + `\.slice)`
+		class    = `(?:/` + qos + `|` + slice + `-` + qos + `\.slice)?`
+		podSlice = slice + `(?:-` + qos + `)?-pod` + uid + `\.slice`
+		pod      = `(?:/pod` + uid + `|` + podSlice + `)/`
+		// An agent in its own cgroup namespace sees paths relative to its container.
+		up = `(?:/\.\.)+`
+		// containerd with the cgroupfs driver under a kubelet with the systemd driver.
+		mixed = `(?:/system\.slice/(?:containerd|k3s|k3s-agent|rke2-agent|rke2-server)\.service|` + up + `)?` + podSlice + `:`
+	)
+	root := `(?:/kubelet|/kubelet\.slice)?` // as in kind
+	if cgroupRoot != "" {
+		root = regexp.QuoteMeta(strings.TrimSuffix(cgroupRoot, "/"))
+	}
+	return &Attestor{regexp.MustCompile(`^(?:(?:(?:` + up + `)?` + root + top + `|` + up + `)` + class + pod + `|` + mixed + `)`)}
+}
+
+// PodUID returns the UID of a peer's pod. The error is an *sds.Refused.
+func (a *Attestor) PodUID(p sds.Peer) (string, error) {
+	if p.PID <= 0 {
+		return "", &sds.Refused{Reason: ReasonNotVisible, Err: errors.New("the agent needs the host's PID namespace (hostPID)")}
+	}
+	cgroups, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", p.PID))
+	if err != nil {
+		return "", &sds.Refused{Reason: ReasonNotVisible, Err: err}
+	}
+	if !p.Alive() { // the PID may have been reused before the read
+		return "", &sds.Refused{Reason: ReasonExited}
+	}
+	uid, err := a.parse(string(cgroups))
+	if err != nil {
+		return "", &sds.Refused{Reason: ReasonNotInPod, Err: err}
+	}
+	return uid, nil
+}
+
+// parse reads /proc/PID/cgroup. With cgroup v1, all hierarchies that name a pod must agree.
+func (a *Attestor) parse(cgroups string) (string, error) {
+	found := ""
+	for line := range strings.Lines(cgroups) {
+		fields := strings.SplitN(line, ":", 3)
+		if len(fields) < 3 {
+			continue
+		}
+		match := a.pattern.FindStringSubmatch(fields[2])
+		if match == nil {
+			continue
+		}
+		uid := strings.ReplaceAll(cmp.Or(match[1:]...), "_", "-")
+		if found != "" && found != uid {
+			return "", fmt.Errorf("the process is in the cgroups of two pods, %s and %s", found, uid)
+		}
+		found = uid
+	}
+	if found == "" {
+		return "", fmt.Errorf("no pod in cgroups %.1000q; if the kubelet has a cgroupRoot, set node.cgroupRoot", cgroups)
+	}
+	return found, nil
+}

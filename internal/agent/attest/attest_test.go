@@ -1,0 +1,57 @@
+package attest
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/sds"
+)
+
+const (
+	own   = "2c48913c-b29f-11e7-9350-020968147796"
+	other = "72f7f152-440c-66ac-9084-e0fc1d8a910c"
+)
+
+func TestCgroups(t *testing.T) {
+	expand := strings.NewReplacer("OWN_", strings.ReplaceAll(own, "-", "_"), "OWN", own, "OTHER", other).Replace
+	for name, c := range map[string]struct{ root, cgroups, want string }{
+		"v2 cgroupfs":   {"", "0::/kubepods/burstable/podOWN/9bca", own},
+		"v2 guaranteed": {"", "0::/kubepods/podOWN/9bca", own},
+		"v2 systemd containerd": {"",
+			"0::/kubepods.slice/kubepods-besteffort.slice/kubepods-besteffort-podOWN_.slice/cri-containerd-9bca.scope", own},
+		"v2 systemd CRI-O":      {"", "0::/kubepods.slice/kubepods-podOWN_.slice/crio-9bca.scope/container", own},
+		"v1 cgroupfs CRI-O":     {"", "5:rdma:/\n4:cpu,cpuacct:/kubepods/podOWN/crio-9bca\n3:pids:/kubepods/podOWN/crio-9bca\n0::/\n", own},
+		"v1 systemd":            {"", "1:name=systemd:/kubepods.slice/kubepods-podOWN_.slice/cri-containerd-9bca.scope", own},
+		"mixed drivers":         {"", "3:pids:/system.slice/containerd.service/kubepods-burstable-podOWN_.slice:cri-containerd:9bca", own},
+		"kind":                  {"", "0::/kubelet.slice/kubelet-kubepods.slice/kubelet-kubepods-podOWN_.slice/cri-containerd-9bca.scope", own},
+		"relative, same class":  {"", "0::/../../kubepods-burstable-podOWN_.slice/cri-containerd-9bca.scope", own},
+		"relative, other class": {"", "0::/../../../besteffort/podOWN/9bca", own},
+		"custom root":           {"/k8s", "0::/k8s/kubepods/podOWN/9bca", own},
+		"cluster in a pod":      {"", "0::/kubepods/podOWN/9bca/kubepods/podOTHER/1234", own},
+		"unknown root":          {"", "0::/k8s/kubepods/podOWN/9bca", ""},
+		"host process":          {"", "0::/system.slice/sshd.service", ""},
+		"delegated to a user":   {"", "0::/user.slice/user-1000.slice/user@1000.service/kubepods/podOWN/9bca", ""},
+		"delegated, relative":   {"", "0::/../../../../user.slice/kubepods/podOWN/9bca", ""},
+		"inside a static pod":   {"", "0::/kubepods/pod0123456789abcdef0123456789abcdef/9bca/kubepods/podOWN/1", ""},
+		"hierarchies disagree":  {"", "4:cpu:/kubepods/podOWN/9bca\n3:pids:/kubepods/podOTHER/1234\n", ""},
+		"empty":                 {},
+	} {
+		if got, err := New(c.root).parse(expand(c.cgroups)); got != c.want || (err == nil) != (c.want != "") {
+			t.Errorf("%s: got %q, %v; want %q", name, got, err, c.want)
+		}
+	}
+}
+
+func TestUnverifiableProcesses(t *testing.T) {
+	for want, peer := range map[string]sds.Peer{
+		ReasonNotVisible: {},
+		ReasonExited:     {PID: int32(os.Getpid()), Start: 1}, // an earlier process with this PID
+	} {
+		_, err := New("").PodUID(peer)
+		if r, ok := errors.AsType[*sds.Refused](err); !ok || r.Reason != want {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}

@@ -1,0 +1,178 @@
+package agent
+
+import (
+	"bytes"
+	"context"
+	"crypto"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"golang.org/x/time/rate"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document/strict"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/csr/client/anchor"
+	"github.com/chancery-project/chancery/csr/client/shelf"
+	"github.com/chancery-project/chancery/rotate"
+	"github.com/chancery-project/chancery/sds/view"
+	"github.com/chancery-project/chancery/trust"
+)
+
+const (
+	// cacheContext is the associated data of the encrypted file. It names the format; do not reword it.
+	cacheContext = "chancery agent cache 1"
+	maxCache     = 32 << 20
+	// cacheInterval is the minimum time between two writes for changed SVIDs.
+	cacheInterval = 500 * time.Millisecond
+)
+
+// svidCache keeps SVIDs, their keys, and the roots and CRLs in one encrypted file, so that a restarted agent can serve
+// without a server. A cache that cannot be used is ignored.
+type svidCache struct {
+	file   *shelf.File
+	sealer *keys.Sealer
+	// entries returns what to save, and a channel that is closed when it changes.
+	entries func() ([]cacheEntry, <-chan struct{})
+
+	mu     sync.Mutex // guards update and serializes writes
+	update []byte     // an encoded SyncUpdate with the current roots and CRLs
+}
+
+type cacheContent struct {
+	Update  []byte       `json:"update"`
+	Entries []cacheEntry `json:"entries"`
+}
+
+type cacheEntry struct {
+	Pod      *podSpec  `json:"pod,omitempty"`
+	Chain    [][]byte  `json:"chain,omitempty"`
+	Key      []byte    `json:"key,omitempty"` // PKCS #8
+	Received time.Time `json:"received,omitzero"`
+
+	id *trust.Identity // the source of Chain, Key and Received when saving; may be nil
+}
+
+// openCache returns nil if c is nil.
+func openCache(c *CacheConfig, logger *slog.Logger) (*svidCache, error) {
+	if c == nil {
+		return nil, nil
+	}
+	sealer, err := keys.LoadSealer(c.KeyFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		os.Remove(c.File) // unreadable without its key, which is normal after a reboot
+		if err = os.MkdirAll(filepath.Dir(c.KeyFile), 0o700); err == nil {
+			sealer, err = keys.CreateSealer(c.KeyFile)
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cache.keyFile: %w", err)
+	}
+	return &svidCache{sealer: sealer, file: &shelf.File{
+		Path: c.File, Logger: logger, Useless: "ignoring the SVID cache", Lost: "cannot write the SVID cache",
+	}}, nil
+}
+
+// load returns the cached bundle and entries, or nothing.
+func (c *svidCache) load(verifier *client.Client) (bundle *trust.Bundle, entries []cacheEntry) {
+	c.file.Read(maxCache, func(data []byte) error {
+		plain, err := c.sealer.Open(bytes.TrimSuffix(data, []byte("\n")), cacheContext)
+		if err != nil {
+			return err
+		}
+		var content cacheContent
+		if err := strict.JSON(plain, &content); err != nil {
+			return err
+		}
+		update := new(chanceryv1.SyncUpdate)
+		if err := proto.Unmarshal(content.Update, update); err != nil {
+			return err
+		}
+		if bundle, err = verifier.Restore(update); err == nil {
+			c.update, entries = content.Update, content.Entries
+		}
+		return err
+	})
+	return bundle, entries
+}
+
+// restore gives a keeper the cached SVID if it is still valid.
+func (e *cacheEntry) restore(k *Keeper, bundle *trust.Bundle) {
+	if len(e.Chain) == 0 {
+		return
+	}
+	chain, chainErr := anchor.Certificates(e.Chain)
+	key, keyErr := x509.ParsePKCS8PrivateKey(e.Key)
+	err := errors.Join(chainErr, keyErr)
+	if signer, ok := key.(crypto.Signer); ok && err == nil {
+		err = k.Restore(rotate.Issued{Chain: chain, Bundle: bundle}, signer, e.Received)
+	}
+	if err != nil {
+		k.logger.Info("discarding a cached SVID", "reason", err.Error())
+	}
+}
+
+// setUpdate saves new roots and CRLs. It runs before the server gets their acknowledgement, so a crash cannot bring
+// back CRLs that an admin was told had been replaced.
+func (c *svidCache) setUpdate(u *chanceryv1.SyncUpdate) {
+	update, _ := proto.Marshal(&chanceryv1.SyncUpdate{ // it was just unmarshaled
+		Bundle: u.GetBundle(), SignedBundle: u.GetSignedBundle(), Crls: u.GetCrls(), Issuers: u.GetIssuers(),
+	})
+	c.mu.Lock()
+	same := bytes.Equal(c.update, update)
+	c.update = update
+	c.mu.Unlock()
+	if !same {
+		c.save()
+	}
+}
+
+// save writes the file, and returns a channel that is closed when it is out of date.
+func (c *svidCache) save() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	entries, changed := c.entries()
+	if c.update != nil && !c.file.Write(func() ([]byte, error) { return c.encode(entries) }) {
+		os.Remove(c.file.Path) // no cache is safer than one with old CRLs
+	}
+	return changed
+}
+
+func (c *svidCache) encode(entries []cacheEntry) (_ []byte, err error) {
+	for i := range entries {
+		if e := &entries[i]; e.id != nil {
+			e.Chain, e.Received = view.RawOf(e.id.Chain), e.id.ReceivedAt
+			if e.Key, err = x509.MarshalPKCS8PrivateKey(e.id.Key); err != nil {
+				return nil, err
+			}
+		}
+	}
+	plain, err := json.Marshal(cacheContent{c.update, entries})
+	if err != nil {
+		return nil, err
+	}
+	return c.sealer.Seal(plain, cacheContext), nil
+}
+
+// run saves after each change, and once more when ctx is canceled.
+func (c *svidCache) run(ctx context.Context) error {
+	defer c.save()
+	for pace := rate.NewLimiter(rate.Every(cacheInterval), 2); pace.Wait(ctx) == nil; {
+		select {
+		case <-c.save():
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}

@@ -1,0 +1,123 @@
+package agent
+
+import (
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+// Expiries are collectors of the time that the keepers' SVIDs, roots and CRLs have left.
+func Expiries(keepers func() []*Keeper) []prometheus.Collector {
+	crls := process.Expiries{
+		Name: "chancery_agent_crl_expiry_seconds", Help: "Seconds until a CRL that is served ends, by its issuer's key.",
+		Read: func() map[string]time.Time {
+			out := map[string]time.Time{}
+			for _, k := range keepers() {
+				if id, _ := k.Current(); id != nil {
+					maps.Copy(out, id.Bundle.CRLs().Ends())
+				}
+			}
+			return out
+		},
+	}
+	withheld := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "chancery_agent_crls_withheld", Help: "Identities whose proxies get no CRLs, because those that there are would cut off peers that are not revoked.",
+	}, func() float64 {
+		n := 0
+		for _, k := range keepers() {
+			if k.Withheld() != "" {
+				n++
+			}
+		}
+		return float64(n)
+	})
+	return []prometheus.Collector{svidExpiries(keepers), crls, withheld}
+}
+
+func svidExpiries(keepers func() []*Keeper) prometheus.Collector {
+	return process.Expiries{
+		Name: "chancery_agent_svid_expiry_seconds", Help: "Seconds until an SVID or root ends, by certificate.",
+		Read: func() map[string]time.Time {
+			out := map[string]time.Time{}
+			for _, k := range keepers() {
+				id, _ := k.Current()
+				if id == nil {
+					continue
+				}
+				if first, ok := out[id.ID.String()]; !ok || id.NotAfter().Before(first) { // pods can share an ID
+					out[id.ID.String()] = id.NotAfter()
+				}
+				for _, r := range id.Bundle.All() {
+					out[fmt.Sprintf("root %x", r.SubjectKeyId)] = r.NotAfter
+				}
+			}
+			return out
+		},
+	}
+}
+
+// CountRenewals returns a function that counts the outcomes of tries to renew, and when one last succeeded.
+func CountRenewals(reg prometheus.Registerer) func(error) {
+	last := prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "chancery_agent_last_renewal_timestamp_seconds", Help: "Unix time of the last successful renewal.",
+	})
+	tries := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "chancery_agent_renewals_total", Help: "Tries to renew, by result (ok, error).",
+	}, []string{"result"})
+	reg.MustRegister(last, tries)
+	return func(err error) {
+		if err != nil {
+			tries.WithLabelValues("error").Inc()
+			return
+		}
+		tries.WithLabelValues("ok").Inc()
+		last.SetToCurrentTime()
+	}
+}
+
+// Evidence are collectors of what is known of the keepers' consumers.
+func Evidence(keepers func() []*Keeper) []prometheus.Collector {
+	gauge := func(name, help string, read func() float64) prometheus.Collector {
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, read)
+	}
+	states := func() (consumers, lowest, newest uint64) {
+		counted := map[any]bool{} // the pods of a node share one table
+		for i, k := range keepers() {
+			var own uint64
+			if id, _ := k.Current(); id != nil {
+				own = id.Bundle.Generation()
+			}
+			acknowledged := own
+			if k.table != nil && !counted[k.table] {
+				counted[k.table] = true
+				s := k.table.State(own)
+				if consumers += uint64(s.Consumers); s.Consumers > 0 {
+					acknowledged = min(own, s.Generation)
+				}
+			}
+			newest = max(newest, own)
+			if i == 0 || acknowledged < lowest {
+				lowest = acknowledged
+			}
+		}
+		return consumers, lowest, newest
+	}
+	return []prometheus.Collector{
+		gauge("chancery_agent_consumers", "Processes that were handed an SVID that has not ended, connected or not.", func() float64 {
+			n, _, _ := states()
+			return float64(n)
+		}),
+		gauge("chancery_agent_bundle_generation", "Generation of the trust domain's bundle that is served; 0 before the first came by Sync.", func() float64 {
+			_, _, n := states()
+			return float64(n)
+		}),
+		gauge("chancery_agent_acknowledged_generation", "Lowest generation of the bundle that the agent and each of its consumers have acknowledged; 0 if that is not known of one.", func() float64 {
+			_, n, _ := states()
+			return float64(n)
+		}),
+	}
+}

@@ -1,0 +1,222 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
+	"github.com/chancery-project/chancery/trust"
+)
+
+const (
+	// unknownPodWait is how long a caller waits for the server to list its pod.
+	unknownPodWait = 3 * time.Second
+
+	reasonUnknownPod = "pod_not_on_node"
+	reasonNoPodList  = "pod_list_unavailable"
+)
+
+// node serves every pod of a node over one Sync stream.
+type node struct {
+	settings *Settings
+	config   KeeperConfig
+	client   *client.Client
+	cache    *svidCache
+	conns    *socket.Pods
+	policies *nodePolicies
+	latency  prometheus.Histogram
+
+	workers   sync.WaitGroup // the goroutines of all pods
+	changed   notify.Signal  // a pod or an SVID changed
+	reconnect chan struct{}
+
+	mu      sync.Mutex      // guards the rest
+	pods    map[string]*pod // by UID
+	bundle  *trust.Bundle   // the latest from Sync or the cache
+	listErr error           // why pods may be out of date
+}
+
+func newNode(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Registerer) (_ *node, err error) {
+	n := &node{
+		settings: s, config: c, cache: cache, conns: &socket.Pods{Of: s.podUID},
+		reconnect: make(chan struct{}), pods: map[string]*pod{},
+		listErr: errors.New("no server has listed the pods of this node yet"),
+		latency: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name: "chancery_agent_pod_ready_seconds", Help: "Time from learning of a pod to holding its first SVID.",
+		}),
+	}
+	if n.policies, err = newNodePolicies(n, reg); err != nil {
+		return nil, err
+	}
+	c.Client.Agent, c.Client.Logger, c.Client.Policies = c.Table.ID(), c.Logger, n.policies
+	n.client = client.New(c.Client)
+	cache.entries = n.cacheEntries
+	reg.MustRegister(n.latency, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "chancery_agent_pods", Help: "Pods on this node.",
+	}, func() float64 { return float64(len(n.all())) }))
+	return n, nil
+}
+
+func (n *node) run(ctx context.Context) error {
+	defer n.workers.Wait()
+	g, ctx := errgroup.WithContext(ctx)
+	n.restore(ctx)
+	g.Go(func() error { return n.cache.run(ctx) })
+	g.Go(func() error { return n.config.Table.Run(ctx) })
+	g.Go(func() error { return n.config.Client.Naming.Run(ctx) })
+	g.Go(func() error {
+		return n.client.Sync(ctx, client.SyncConfig{
+			Pods:  func(list *chanceryv1.NodePods) { n.setPods(ctx, list) },
+			Apply: n.apply, Applied: n.cache.setUpdate, Reissue: n.reissue, Connected: n.reconnected, Reconnect: n.reconnect,
+			Served: n.served, Consumers: n.evidence, NotEnforcing: n.notices, Names: n.names,
+		})
+	})
+	return g.Wait()
+}
+
+// all returns the pods, sorted by UID.
+func (n *node) all() []*pod {
+	n.mu.Lock()
+	pods := slices.Collect(maps.Values(n.pods))
+	n.mu.Unlock()
+	slices.SortFunc(pods, func(a, b *pod) int { return strings.Compare(a.uid, b.uid) })
+	return pods
+}
+
+func (n *node) restore(ctx context.Context) {
+	bundle, entries := n.cache.load(n.client)
+	defer n.changed.Notify()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.bundle = bundle
+	for _, e := range entries {
+		if e.Pod != nil {
+			n.addPod(ctx, e)
+		}
+	}
+}
+
+func (n *node) cacheEntries() (entries []cacheEntry, changed <-chan struct{}) {
+	changed = n.changed.Next()
+	for _, p := range n.all() {
+		entries = append(entries, cacheEntry{Pod: p.spec.Load(), id: p.identity()})
+	}
+	return entries, changed
+}
+
+// setPods starts fetching SVIDs for new pods and evicts those that are gone.
+func (n *node) setPods(ctx context.Context, list *chanceryv1.NodePods) {
+	defer n.changed.Notify()
+	n.mu.Lock()
+	if list.GetError() != "" {
+		n.listErr = fmt.Errorf("the server does not list the pods of this node: %.500s", list.GetError())
+		n.config.Logger.Warn("new pods get no identity", "reason", n.listErr.Error())
+		n.mu.Unlock()
+		return
+	}
+	gone := maps.Clone(n.pods)
+	for _, m := range list.GetPods() {
+		spec := &podSpec{m.GetUid(), m.GetNamespace(), m.GetName(), m.GetServiceAccount(), m.GetLabels()}
+		if p := n.pods[spec.UID]; p != nil {
+			p.spec.Store(spec)
+			delete(gone, spec.UID)
+		} else {
+			n.addPod(ctx, cacheEntry{Pod: spec})
+		}
+	}
+	maps.DeleteFunc(n.pods, func(uid string, _ *pod) bool { return gone[uid] != nil })
+	n.listErr = nil
+	n.mu.Unlock()
+	for _, p := range gone {
+		p.evict()
+		n.conns.Disconnect(p.uid)
+		p.logger.Info("pod is gone; evicted its identity")
+	}
+	n.policies.podsListed()
+}
+
+// podOf returns the pod of a caller. The error is an *sds.Refused, unless ctx was canceled.
+func (n *node) podOf(ctx context.Context, peer sds.Peer) (*pod, error) {
+	if peer.PodError != nil {
+		return nil, peer.PodError
+	}
+	for deadline := time.Now().Add(unknownPodWait); ; {
+		changed := n.changed.Next()
+		n.mu.Lock()
+		p, listErr := n.pods[peer.PodUID], n.listErr
+		n.mu.Unlock()
+		if p != nil {
+			return p, nil
+		}
+		select {
+		case <-changed:
+			continue
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(time.Until(deadline)):
+		}
+		if listErr == nil {
+			return nil, &sds.Refused{Reason: reasonUnknownPod, Err: fmt.Errorf("the server lists no pod with UID %s", peer.PodUID)}
+		}
+		select {
+		case n.reconnect <- struct{}{}: // another server may have the list
+		default:
+		}
+		return nil, &sds.Refused{Reason: reasonNoPodList, Err: listErr}
+	}
+}
+
+func (n *node) configure(c *sds.Config) {
+	c.Pods, c.Also = n.conns, n.policies.services
+	c.Attest = func(ctx context.Context, peer sds.Peer) (sds.Source, error) {
+		p, err := n.podOf(ctx, peer)
+		if err != nil {
+			return nil, err
+		}
+		return p.source, nil
+	}
+}
+
+// keepers returns those that have an SVID.
+func (n *node) keepers() (all []*Keeper) {
+	for _, p := range n.all() {
+		if p.identity() != nil {
+			all = append(all, p.Keeper)
+		}
+	}
+	return all
+}
+
+// ready requires a pod list from a server, so that a rollout stops at an agent that serves only from its cache. One
+// valid SVID is enough: a revoked workload must not make its node's agent unready.
+func (n *node) ready() error {
+	n.mu.Lock()
+	err := n.listErr
+	n.mu.Unlock()
+	if err == nil && !slices.ContainsFunc(n.keepers(), func(k *Keeper) bool { return ready(k) == nil }) {
+		return errors.New("no pod has a valid SVID")
+	}
+	return err
+}
+
+func (n *node) pages() map[string]func() string {
+	pages := map[string]func() string{"/checkpoints": func() string { return strings.Join(n.client.Checkpoints(), "\n") }}
+	if addr, err := netip.ParseAddrPort(n.settings.Metrics); err == nil && addr.Addr().IsLoopback() {
+		pages["/policies"] = n.policies.String // elsewhere, any pod could read the policies of the others
+	}
+	return pages
+}

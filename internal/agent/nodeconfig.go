@@ -1,0 +1,84 @@
+package agent
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"unicode/utf8"
+
+	"github.com/chancery-project/chancery/internal/agent/attest"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// NodeConfig configures node mode.
+type NodeConfig struct {
+	// StateDir holds the agent's files. It must outlive the agent's pod, and workloads must not see it. Default
+	// /var/lib/chancery-agent.
+	StateDir string `json:"stateDir,omitempty"`
+	// CgroupRoot is the cgroup that contains kubepods, if the kubelet sets cgroupRoot. Default: /, /kubelet or
+	// /kubelet.slice.
+	CgroupRoot string `json:"cgroupRoot,omitempty"`
+}
+
+// CacheConfig configures the encrypted SVID cache.
+type CacheConfig struct {
+	// File is the cache. Default: the bundle file's name with .cache appended.
+	File string `json:"file,omitempty"`
+	// KeyFile holds the cache's key and is created if it is missing. Keep it on a tmpfs, so that a copy of the disk
+	// reveals no private key. Default /run/chancery-agent/cache.key.
+	KeyFile string `json:"keyFile,omitempty"`
+}
+
+// setStateDefaults fills in the names of the agent's own files, and returns the paths in node and cache.
+func (s *Settings) setStateDefaults() (paths []*string) {
+	prefix := s.Socket
+	if s.Node != nil {
+		process.SetDefault(&s.Node.StateDir, "/var/lib/chancery-agent")
+		prefix, paths = filepath.Join(s.Node.StateDir, "agent"), append(paths, &s.Node.StateDir)
+		s.Cache = cmp.Or(s.Cache, &CacheConfig{})
+	}
+	process.SetDefault(&s.Consumers, prefix+".consumers")
+	process.SetDefault(&s.Bundle, prefix+".bundle")
+	if s.Cache != nil {
+		process.SetDefault(&s.Cache.File, s.Bundle+".cache")
+		process.SetDefault(&s.Cache.KeyFile, "/run/chancery-agent/cache.key")
+		paths = append(paths, &s.Cache.File, &s.Cache.KeyFile)
+	}
+	return paths
+}
+
+func (s *Settings) parseNode() (err error) {
+	if s.Node == nil {
+		return nil
+	}
+	for _, f := range []struct {
+		name string
+		set  bool
+	}{
+		{"identity", s.Identity != ""}, {"allowUIDs", s.AllowUIDs != nil}, {"labels", s.Labels != nil},
+		{"labelsFile", s.LabelsFile != ""}, {"gateway", s.Gateway != nil},
+	} {
+		if f.set {
+			return fmt.Errorf("%s cannot be combined with node, where each pod determines its own; remove one", f.name)
+		}
+	}
+	if s.TrustDomain == "" {
+		return errors.New("trustDomain is missing; node mode needs the server's, such as cluster.local")
+	}
+	if s.domain, err = trust.ParseDomain(s.TrustDomain); err != nil {
+		return fmt.Errorf("trustDomain: %w", err)
+	}
+	if r := s.Node.CgroupRoot; r != "" && (r[0] != '/' || len(r) > 4096 || !utf8.ValidString(r)) {
+		return fmt.Errorf("node.cgroupRoot: %.80q is not an absolute cgroup path", r)
+	}
+	s.podUID = attest.New(s.Node.CgroupRoot).PodUID
+	shared := filepath.Dir(s.Socket)
+	for _, path := range append([]string{s.Node.StateDir, s.Consumers, s.Bundle, s.Cache.File, s.Cache.KeyFile, s.TokenFile}, s.Files...) {
+		if rel, err := filepath.Rel(shared, path); err == nil && filepath.IsLocal(rel) {
+			return fmt.Errorf("%s is in the socket's directory %s, which pods mount; give the socket its own", path, shared)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,187 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/agent/rules"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/sds"
+)
+
+// firstPoliciesWait is how long a pod's first callers wait for its policies.
+const firstPoliciesWait = 3 * time.Second
+
+// nodePolicies carries the policies of many pods over one Sync stream, as a client.Policies. A pod subscribes when its
+// proxy first requests them, so pods without a proxy cost neither the agent nor the server anything.
+type nodePolicies struct {
+	node     *node
+	services []sds.Service
+	changed  notify.Signal
+
+	mu     sync.Mutex           // guards the rest
+	pods   map[string]*podRules // by UID
+	listed bool                 // the current stream's server has listed the pods
+}
+
+type podRules struct {
+	*rules.Rules
+	pod     *pod
+	waiting context.Context // canceled once policies are known, or after firstPoliciesWait
+}
+
+// policyDir has one file per pod with its last accepted policies.
+func (s *Settings) policyDir() string { return filepath.Join(s.Node.StateDir, "policies") }
+
+func newNodePolicies(n *node, reg prometheus.Registerer) (_ *nodePolicies, err error) {
+	p := &nodePolicies{node: n, pods: map[string]*podRules{}}
+	reg.MustRegister(rules.Collectors(func() (all []*rules.Rules) {
+		for _, r := range p.all() {
+			all = append(all, r.Rules)
+		}
+		return all
+	})...)
+	p.services, err = rules.Services(rules.Config{
+		Of: p.of, Tell: n.settings.DenialsNamePolicies, Logger: n.config.Logger, Metrics: reg,
+	})
+	return p, err
+}
+
+func (p *nodePolicies) all() []*podRules {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.SortedFunc(maps.Values(p.pods), func(a, b *podRules) int { return strings.Compare(a.pod.uid, b.pod.uid) })
+}
+
+// of returns the policies of a caller's pod.
+func (p *nodePolicies) of(peer sds.Peer) (*rules.Rules, error) {
+	pod, err := p.node.podOf(context.Background(), peer)
+	if err != nil {
+		return nil, err
+	}
+	if g := policy.GatewayOf(pod.spec.Load().Labels); g != nil && g.Waypoint {
+		// Its policies depend on the Services that it serves, which the pod does not name.
+		return nil, fmt.Errorf("pod %s is a waypoint, whose policies need a sidecar agent with gateway.services", pod.name)
+	}
+	r := p.subscribe(pod)
+	<-r.waiting.Done()
+	return r.Rules, nil
+}
+
+func (p *nodePolicies) subscribe(pod *pod) *podRules {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if r := p.pods[pod.uid]; r != nil && r.pod == pod {
+		return r
+	}
+	// The UID matched a cgroup path, so it is safe as a file name.
+	file := filepath.Join(p.node.settings.policyDir(), pod.uid)
+	waiting, known := context.WithTimeout(pod.ctx, firstPoliciesWait)
+	r := &podRules{rules.New(file, pod.spec.Load().workload(), pod.logger), pod, waiting}
+	p.pods[pod.uid] = r
+	if pod.ctx.Err() == nil {
+		p.node.workers.Go(func() { r.Table.Run(pod.ctx) })
+	}
+	go func() {
+		defer known()
+		for pod.ctx.Err() == nil {
+			_, changed := r.Table.Asked()
+			if r.Ready() == nil {
+				known()
+			}
+			p.changed.Notify()
+			select {
+			case <-changed:
+			case <-pod.ctx.Done():
+			}
+		}
+	}()
+	return r
+}
+
+// podsListed applies changed labels and deletes the policies of evicted pods.
+func (p *nodePolicies) podsListed() {
+	current := map[string]*pod{}
+	for _, pod := range p.node.all() {
+		current[pod.uid] = pod
+	}
+	defer p.changed.Notify()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.listed = true
+	maps.DeleteFunc(p.pods, func(uid string, r *podRules) bool { return current[uid] != r.pod })
+	for _, r := range p.pods {
+		r.Table.SetWorkload(r.pod.spec.Load().workload())
+	}
+	dir := p.node.settings.policyDir()
+	files, _ := os.ReadDir(dir) // a failure is retried with the next list
+	for _, f := range files {
+		if current[f.Name()] == nil && !strings.Contains(f.Name(), ".") { // files being written have a dot
+			os.Remove(filepath.Join(dir, f.Name()))
+		}
+	}
+}
+
+func (p *nodePolicies) Leave() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.listed = false
+	for _, r := range p.pods {
+		r.Table.Leave()
+	}
+}
+
+func (p *nodePolicies) Asked() (all []*chanceryv1.PolicyWorkload, changed <-chan struct{}) {
+	changed = p.changed.Next()
+	p.mu.Lock()
+	listed := p.listed
+	p.mu.Unlock()
+	if !listed { // the server ignores requests for pods that it has not listed
+		return nil, changed
+	}
+	for _, r := range p.all() {
+		asked, _ := r.Table.Asked()
+		for _, w := range asked {
+			w.Key, w.PodUid, w.Labels, w.Gateway = r.pod.uid+"/"+w.GetKey(), r.pod.uid, nil, ""
+			all = append(all, w)
+		}
+	}
+	return all, changed
+}
+
+func (p *nodePolicies) Take(sets []*chanceryv1.PolicySet) {
+	for _, set := range sets {
+		var uid string
+		uid, set.Key, _ = strings.Cut(set.GetKey(), "/")
+		p.mu.Lock()
+		r := p.pods[uid]
+		p.mu.Unlock()
+		if r != nil {
+			r.Table.Take([]*chanceryv1.PolicySet{set})
+		}
+	}
+}
+
+func (p *nodePolicies) Older() bool {
+	return slices.ContainsFunc(p.all(), func(r *podRules) bool { return r.Table.Older() })
+}
+
+func (p *nodePolicies) String() string {
+	var pods []string
+	for _, r := range p.all() {
+		pods = append(pods, r.String())
+	}
+	return cmp.Or(strings.Join(pods, "\n\n"), "No pod has requested policies.")
+}

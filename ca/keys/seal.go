@@ -34,12 +34,18 @@ type Sealer struct {
 // CreateSealer makes a new sealing key in a file with mode 0600 that must not exist yet. A crash leaves the whole key
 // or none, and once it returns the key is on disk: a document sealed with a key that is lost would be lost with it.
 func CreateSealer(path string) (*Sealer, error) {
-	key := make([]byte, keyBytes)
-	rand.Read(key)
-	if err := durable.Place(path, []byte(base64.StdEncoding.EncodeToString(key)+"\n"), 0o600); err != nil {
+	text := NewSealingKey()
+	if err := durable.Place(path, []byte(text+"\n"), 0o600); err != nil {
 		return nil, fmt.Errorf("writing sealing key %s: %w", path, err)
 	}
-	return newSealer(key)
+	return ParseSealer(text, "")
+}
+
+// NewSealingKey returns a random sealing key in base64.
+func NewSealingKey() string {
+	key := make([]byte, keyBytes)
+	rand.Read(key)
+	return base64.StdEncoding.EncodeToString(key)
 }
 
 // LoadSealer reads the sealing key from a file: 32 bytes in base64, readable by its owner only.
@@ -48,6 +54,11 @@ func LoadSealer(path string) (*Sealer, error) {
 	if err != nil {
 		return nil, err
 	}
+	return ParseSealer(text, path)
+}
+
+// ParseSealer reads a sealing key in base64. path names its origin in messages.
+func ParseSealer(text, path string) (*Sealer, error) {
 	key, err := base64.StdEncoding.DecodeString(text)
 	if err != nil || len(key) != keyBytes {
 		return nil, fmt.Errorf("sealing key %s should be %d bytes in base64", path, keyBytes)

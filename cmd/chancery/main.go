@@ -34,6 +34,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/status"
 	"github.com/chancery-project/chancery/cmd/chancery/svid"
 	"github.com/chancery-project/chancery/cmd/chancery/trust"
+	agentconfig "github.com/chancery-project/chancery/internal/agent"
 )
 
 func main() {
@@ -78,8 +79,9 @@ func newRoot() *cobra.Command {
 	root.SetFlagErrorFunc(cli.FlagError)
 	authority := server.AuthorityCommand()
 	authority.AddCommand(ceremony.Command(), ceremony.ImportCommand())
-	root.AddCommand(server.Command(), agent.Command(), dev.Command(), authority,
-		svid.Command(agent.DefaultSocket, dev.DefaultSocket()), inspect.Command(), log.Command(), revoke.Command(), revoke.RestoreCommand(),
+	root.AddCommand(server.Command(), agent.Command(), agent.CSICommand(), server.BootstrapCommand(),
+		dev.Command(), authority,
+		svid.Command(agentconfig.DefaultSocket, dev.DefaultSocket()), inspect.Command(), log.Command(), revoke.Command(), revoke.RestoreCommand(),
 		rotate.Command(dev.DefaultAdmin()), trust.Command(dev.DefaultAdmin()), naming.Command(),
 		status.Command(), doctor.Command(), state.Command(), replica.Command(), policy.Command())
 	return root

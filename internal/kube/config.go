@@ -12,6 +12,8 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
@@ -88,4 +90,18 @@ func load(path string) (*rest.Config, error) {
 func loopback(host string) bool {
 	ip, err := netip.ParseAddr(host)
 	return host == "localhost" || err == nil && ip.IsLoopback()
+}
+
+// OwnIssuer returns the issuer of this pod's service-account token. The kubelet wrote the token, so it is not verified.
+func OwnIssuer() (string, error) {
+	cfg, err := load("")
+	if err != nil {
+		return "", err
+	}
+	var claims jwt.Claims
+	token, err := jwt.ParseSigned(cfg.BearerToken, []jose.SignatureAlgorithm{jose.RS256, jose.ES256, jose.ES384, jose.ES512})
+	if err != nil || token.UnsafeClaimsWithoutVerification(&claims) != nil {
+		return "", fmt.Errorf("%s is not a JWT", cfg.BearerTokenFile)
+	}
+	return claims.Issuer, nil
 }

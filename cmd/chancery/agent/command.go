@@ -14,7 +14,7 @@ func Command() *cobra.Command {
 	var file string
 	var logs cli.LogFlags
 	cmd := &cobra.Command{
-		Use: "agent -c FILE", Short: "Fetch one identity, keep it fresh and serve it to proxies", Args: cli.NoArgs,
+		Use: "agent -c FILE", Short: "Serve SVIDs to the pods of a node, or to one workload", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			logger, err := logs.Logger(cmd.ErrOrStderr())
 			if err != nil {

@@ -27,15 +27,9 @@ func AuthorityCommand() *cobra.Command {
 			"With --root, the root is kept elsewhere: only its certificate is taken, and the issuer comes from the config's parent,\n" +
 			"or by `authority csr` and `authority import`.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := server.Load(file)
+			s, roots, err := loadWithRoots(file, root)
 			if err != nil {
 				return err
-			}
-			var roots []*x509.Certificate
-			if root != "" {
-				if roots, err = readCertificates(root); err != nil {
-					return fmt.Errorf("--root: %w", err)
-				}
 			}
 			return server.InitWithRoots(cmd.Context(), s, roots, cmd.OutOrStdout())
 		},
@@ -132,4 +126,17 @@ func readCertificates(path string) ([]*x509.Certificate, error) {
 		return nil, fmt.Errorf("reading certificates from %s: %w", path, err)
 	}
 	return certs, nil
+}
+
+// loadWithRoots reads a config and, if it is set, the file of --root.
+func loadWithRoots(file, root string) (*server.Settings, []*x509.Certificate, error) {
+	s, err := server.Load(file)
+	if err != nil || root == "" {
+		return s, nil, err
+	}
+	roots, err := readCertificates(root)
+	if err != nil {
+		return nil, nil, fmt.Errorf("--root: %w", err)
+	}
+	return s, roots, nil
 }

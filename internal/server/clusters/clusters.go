@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/kube"
+	api "github.com/chancery-project/chancery/internal/kube"
 )
 
 // Cluster is a cluster as the server's readiness sees it. One that has never been ready since the start, such as with
@@ -55,6 +56,12 @@ func open(c Config, mode kube.Mode, logger *slog.Logger, reg prometheus.Register
 			return nil, err
 		}
 		cfg.Client = client
+	}
+	if cfg.Issuer == "" && c.InCluster {
+		var err error
+		if cfg.Issuer, err = api.OwnIssuer(); err != nil {
+			return nil, fmt.Errorf("issuer is not set and has no default: %w", err)
+		}
 	}
 	return kube.New(cfg)
 }

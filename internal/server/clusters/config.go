@@ -12,7 +12,8 @@ import (
 type Config struct {
 	// Name is what callers send as clusterid. Required. Renaming a cluster makes its workloads come with a token again.
 	Name string `json:"name"`
-	// Issuer is the exact iss of tokens, such as https://kubernetes.default.svc. Required.
+	// Issuer is the exact iss of tokens, such as https://kubernetes.default.svc. Required, except with InCluster, where it
+	// defaults to the issuer of the server's own token.
 	Issuer string `json:"issuer"`
 	// Audiences are the accepted aud values, one of which a token must have. At least one, and never the issuer, which
 	// is the API server's own audience.

@@ -1,0 +1,88 @@
+{{/* Object names are fixed: a cluster has one CSI driver, and the plain manifests use the same names. */}}
+
+{{- define "chancery.image" -}}
+image: {{ required "image is required: build one with `make image` and pass --set image=NAME" .Values.image | quote }}
+imagePullPolicy: {{ .Values.imagePullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+{{- end }}
+
+{{- define "chancery.unprivileged" -}}
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities: {drop: [ALL]}
+seccompProfile: {type: RuntimeDefault}
+{{- end }}
+
+{{/* Takes .Values.server or .Values.agent. */}}
+{{- define "chancery.scheduling" -}}
+enableServiceLinks: false
+priorityClassName: {{ .priorityClassName | quote }}
+nodeSelector: {{ toJson .nodeSelector }}
+tolerations: {{ toJson .tolerations }}
+{{- end }}
+
+{{- define "chancery.serverDefaults" -}}
+{{- $agents := .Values.cluster.nodeAgents }}
+{{- if .Values.agent.enabled }}
+{{- $agents = append $agents (printf "%s/chancery-agent" .Values.agent.namespace) }}
+{{- end }}
+trustDomain: {{ .Values.trustDomain | quote }}
+listen: ":8443"
+metrics: ":9443"
+serverNames:
+{{- range list "chancery" "chancery-servers" }}
+- {{ . }}.{{ $.Release.Namespace }}.svc
+- {{ . }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}
+{{- end }}
+state:
+  kubernetes: {namespace: {{ .Values.stateNamespace | quote }}, inCluster: true}
+  sealingKey: /etc/chancery/sealing/state.key
+auditLog: /var/lib/chancery/data/audit.jsonl
+issuanceLog: /var/lib/chancery/data/log
+connections: {drainDelay: 10s}
+clusters:
+- name: {{ .Values.cluster.name | quote }}
+  issuer: {{ .Values.cluster.issuer | quote }}
+  audiences: [istio-ca, chancery]
+  inCluster: true
+  tokenReview: {{ .Values.cluster.tokenReview }}
+  nodeAgents: {{ toJson $agents }}
+publishing:
+  configMaps: {name: chancery-roots}
+{{- if .Values.naming.enabled }}
+naming:
+  clusterDomain: {{ .Values.clusterDomain | quote }}
+  clusters: [{name: {{ .Values.cluster.name | quote }}}]
+{{- end }}
+{{- if .Values.policy.enabled }}
+policy:
+  clusters: [{name: {{ .Values.cluster.name | quote }}, status: {{ ternary "write" "none" .Values.policy.writeStatus }}}]
+{{- end }}
+{{- end }}
+
+{{- define "chancery.serverConfig" -}}
+{{- if or (hasKey .Values.server.config "state") (hasKey .Values.server.config "trustDomain") }}
+{{- fail "server.config cannot set state or trustDomain; use the values stateNamespace and trustDomain" }}
+{{- end }}
+{{- if has .Values.stateNamespace (list .Release.Namespace .Values.agent.namespace) }}
+{{- fail "stateNamespace must differ from the release's namespace and from agent.namespace" }}
+{{- end }}
+{{- mergeOverwrite (include "chancery.serverDefaults" . | fromYaml) .Values.server.config | toYaml }}
+{{- end }}
+
+{{- define "chancery.agentDefaults" -}}
+# The second name still resolves while no server is ready, when DNS may cache the first one's absence.
+servers:
+- chancery-servers.{{ .Release.Namespace }}.svc:8443
+- chancery.{{ .Release.Namespace }}.svc:8443
+serverRoots: /etc/chancery/roots/roots.pem
+trustDomain: {{ .Values.trustDomain | quote }}
+cluster: {{ .Values.cluster.name | quote }}
+tokenFile: /etc/chancery/token/token
+metrics: ":9444"
+node: {stateDir: /var/lib/chancery-agent}
+{{- end }}
+
+{{- define "chancery.agentConfig" -}}
+{{- mergeOverwrite (include "chancery.agentDefaults" . | fromYaml) .Values.agent.config | toYaml }}
+{{- end }}

@@ -1,0 +1,115 @@
+{{- if .Values.agent.enabled }}
+{{- $config := include "chancery.agentConfig" . }}
+{{- $kubelet := clean .Values.agent.kubeletDir }}
+{{- /* The release must never own its own namespace: uninstalling would delete the sealing key. */}}
+{{- if and .Values.agent.createNamespace (ne .Values.agent.namespace .Release.Namespace) }}
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: {{ .Values.agent.namespace | quote }}
+  labels: {pod-security.kubernetes.io/enforce: privileged}
+  annotations: {helm.sh/resource-policy: keep}
+---
+{{- end }}
+# The agent has no API permissions. The servers tell it the pods of its node.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: chancery-agent
+  namespace: {{ .Values.agent.namespace | quote }}
+automountServiceAccountToken: false
+---
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata:
+  name: csi.chancery.dev
+spec:
+  attachRequired: false
+  fsGroupPolicy: None
+  volumeLifecycleModes: [Ephemeral]
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: chancery-agent
+  namespace: {{ .Values.agent.namespace | quote }}
+data:
+  agent.yaml: |
+    {{- $config | nindent 4 }}
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: chancery-agent
+  namespace: {{ .Values.agent.namespace | quote }}
+  labels: {app.kubernetes.io/name: chancery-agent}
+spec:
+  selector:
+    matchLabels: {app.kubernetes.io/name: chancery-agent}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: chancery-agent}
+      annotations: {{ merge (dict "checksum/config" (sha256sum $config)) .Values.agent.podAnnotations | toJson }}
+    spec:
+      serviceAccountName: chancery-agent
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      {{- include "chancery.scheduling" .Values.agent | nindent 6 }}
+      hostPID: true # to read the cgroups of callers
+      securityContext: {runAsUser: 0, runAsGroup: 0} # the owner of the host directories
+      containers:
+      - name: agent
+        {{- include "chancery.image" . | nindent 8 }}
+        args: [agent, -c, /etc/chancery/config/agent.yaml]
+        ports: [{name: metrics, containerPort: 9444}]
+        livenessProbe:
+          httpGet: {path: /healthz, port: metrics}
+          timeoutSeconds: 5
+          failureThreshold: 6
+        readinessProbe:
+          httpGet: {path: /readyz, port: metrics}
+          periodSeconds: 2
+          timeoutSeconds: 5
+        resources: {{ toJson .Values.agent.resources }}
+        securityContext:
+          {{- include "chancery.unprivileged" . | nindent 10 }}
+        volumeMounts:
+        - {name: config, mountPath: /etc/chancery/config, readOnly: true}
+        - {name: roots, mountPath: /etc/chancery/roots, readOnly: true}
+        - {name: token, mountPath: /etc/chancery/token, readOnly: true}
+        - {name: socket, mountPath: /run/chancery}
+        - {name: cache-key, mountPath: /run/chancery-agent}
+        - {name: state, mountPath: /var/lib/chancery-agent}
+        {{- range .Values.agent.extraVolumeMounts }}
+        - {{ toJson . }}
+        {{- end }}
+      # A separate container, so that the process that pods talk to is not privileged.
+      - name: csi
+        {{- include "chancery.image" . | nindent 8 }}
+        args: [csi, --node, $(NODE_NAME), --kubelet-dir, {{ quote $kubelet }}]
+        env:
+        - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+        resources:
+          requests: {cpu: 5m, memory: 16Mi}
+          limits: {memory: 128Mi}
+        securityContext: {privileged: true, readOnlyRootFilesystem: true}
+        volumeMounts:
+        - {name: socket, mountPath: /run/chancery, readOnly: true}
+        - {name: pods, mountPath: {{ print $kubelet "/pods" | quote }}, mountPropagation: Bidirectional}
+        - {name: registry, mountPath: {{ print $kubelet "/plugins_registry" | quote }}}
+      volumes:
+      - {name: config, configMap: {name: chancery-agent}}
+      - name: roots
+        configMap:
+          name: {{ (include "chancery.serverConfig" . | fromYaml).publishing.configMaps.name | quote }}
+      - name: token
+        projected:
+          sources: [{serviceAccountToken: {path: token, audience: chancery}}]
+      - {name: socket, hostPath: {type: DirectoryOrCreate, path: /run/chancery}}
+      - {name: cache-key, hostPath: {type: DirectoryOrCreate, path: /run/chancery-agent}}
+      - {name: state, hostPath: {type: DirectoryOrCreate, path: /var/lib/chancery-agent}}
+      - {name: pods, hostPath: {path: {{ print $kubelet "/pods" | quote }}, type: Directory}}
+      - {name: registry, hostPath: {path: {{ print $kubelet "/plugins_registry" | quote }}, type: Directory}}
+      {{- range .Values.agent.extraVolumes }}
+      - {{ toJson . }}
+      {{- end }}
+{{- end }}

@@ -1,0 +1,68 @@
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: chancery
+  namespace: {{ .Release.Namespace | quote }}
+  annotations: {{ toJson .Values.server.serviceAccountAnnotations }}
+automountServiceAccountToken: false
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: chancery-server
+  namespace: {{ .Values.stateNamespace | quote }}
+rules:
+- {apiGroups: [""], resources: [secrets], resourceNames: [chancery-state, chancery-state-notes], verbs: [get, watch, patch]}
+- {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [chancery-state], verbs: [get, patch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: chancery-server
+  namespace: {{ .Values.stateNamespace | quote }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: chancery-server}
+subjects:
+- kind: ServiceAccount
+  name: chancery
+  namespace: {{ .Release.Namespace | quote }}
+---
+{{- $maps := (include "chancery.serverConfig" . | fromYaml).publishing.configMaps }}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: chancery-server
+rules:
+- {apiGroups: [""], resources: [pods], verbs: [get, list, watch]}
+- {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
+- apiGroups: [""]
+  resources: [configmaps]
+  resourceNames: [{{ $maps.name | quote }}{{ if $maps.istio }}, istio-ca-root-cert{{ end }}]
+  verbs: [list, watch, create, patch]
+{{- if ne .Values.cluster.tokenReview "never" }}
+- {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
+{{- end }}
+{{- if .Values.naming.enabled }}
+- {apiGroups: [""], resources: [services], verbs: [list, watch]}
+- {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
+- {apiGroups: [networking.istio.io], resources: [serviceentries, workloadentries], verbs: [list, watch]}
+{{- end }}
+{{- if .Values.policy.enabled }}
+- apiGroups: [security.istio.io]
+  resources: [authorizationpolicies, peerauthentications, requestauthentications]
+  verbs: [list, watch]
+{{- if .Values.policy.writeStatus }}
+- apiGroups: [security.istio.io]
+  resources: [authorizationpolicies/status, peerauthentications/status, requestauthentications/status]
+  verbs: [patch]
+{{- end }}
+{{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: chancery-server
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: chancery-server}
+subjects:
+- kind: ServiceAccount
+  name: chancery
+  namespace: {{ .Release.Namespace | quote }}

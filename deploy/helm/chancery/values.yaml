@@ -1,0 +1,77 @@
+# The image that `make image` built. Required.
+image: ""
+imagePullPolicy: IfNotPresent
+# Each must exist in the release's namespace and in agent.namespace.
+imagePullSecrets: []
+
+# To change it after the first install, see docs/migration.md.
+trustDomain: cluster.local
+# The DNS domain of Services.
+clusterDomain: cluster.local
+# Holds only the CA's state, apart from the sealing key. It is created once and never deleted.
+stateNamespace: chancery-state
+
+# The server's entry in `clusters` (docs/config.md).
+cluster:
+  name: Kubernetes
+  # The issuer of service-account tokens. Empty: that of the server's own token.
+  issuer: ""
+  tokenReview: never
+  # Other node agents as NAMESPACE/SERVICEACCOUNT, such as istio-system/ztunnel.
+  nodeAgents: []
+
+# Secure naming from Services and pods (docs/naming.md).
+naming:
+  enabled: true
+# Istio's security policies from the API server (docs/policy.md). The CRDs need not be installed.
+policy:
+  enabled: true
+  # Leave this off beside an istiod, which writes the same status.
+  writeStatus: false
+
+networkPolicy:
+  enabled: true
+  # Pods of this namespace may read the servers' and agents' metrics.
+  metricsNamespace: monitoring
+  # Servers may reach DNS and these TCP ports: the API server, JWKS URLs, a KMS or a parent CA.
+  egressPorts: [443, 6443, 8443]
+
+server:
+  replicas: 3
+  # Merged over the generated server.yaml (docs/config.md).
+  config: {}
+  # Path of a root whose key is kept elsewhere, for config.parent. Mount it with extraVolumes.
+  rootFile: ""
+  # For each server's audit log and issuance log. Kubernetes does not allow changing these in an upgrade.
+  storage:
+    size: 10Gi
+    className: ""
+  serviceAccountAnnotations: {}
+  resources:
+    requests: {cpu: 100m, memory: 64Mi}
+    limits: {memory: 512Mi}
+  priorityClassName: ""
+  nodeSelector: {kubernetes.io/os: linux}
+  tolerations: []
+  podAnnotations: {}
+  extraVolumes: []
+  extraVolumeMounts: []
+
+agent:
+  enabled: true
+  # Agents need the privileged Pod Security Standard, so they have their own namespace.
+  namespace: chancery-agents
+  createNamespace: true
+  kubeletDir: /var/lib/kubelet
+  # Merged over the generated agent.yaml (docs/config.md).
+  config: {}
+  resources:
+    requests: {cpu: 20m, memory: 48Mi}
+    limits: {memory: 256Mi}
+  priorityClassName: ""
+  nodeSelector: {kubernetes.io/os: linux}
+  tolerations:
+  - operator: Exists
+  podAnnotations: {}
+  extraVolumes: []
+  extraVolumeMounts: []

@@ -1,0 +1,114 @@
+// Package csi is a CSI driver for inline volumes that contain the agent's socket. Pods under the restricted Pod Security
+// Standard may use such volumes, but not hostPath.
+//
+// It mounts the socket's directory rather than the socket, so pods see the new socket of a restarted agent. The mount
+// is read-only, so no pod can replace the socket.
+package csi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"sync"
+
+	spec "github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc"
+	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
+)
+
+// DriverName is the name that pods give as csi.driver.
+const DriverName = "csi.chancery.dev"
+
+// Config configures the driver.
+type Config struct {
+	Node       string
+	SocketDir  string
+	KubeletDir string // the same path as on the host
+	Version    string
+	Logger     *slog.Logger
+}
+
+type driver struct {
+	spec.UnimplementedIdentityServer
+	spec.UnimplementedNodeServer
+	registration.UnimplementedRegistrationServer
+	Config
+	stop context.CancelCauseFunc
+
+	mu sync.Mutex // serializes mounts
+}
+
+// Serve registers with the kubelet and serves it, until ctx is canceled or the kubelet rejects the registration.
+func Serve(ctx context.Context, c Config) error {
+	path := filepath.Join(c.KubeletDir, "plugins_registry", DriverName+".sock")
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	l, err := net.Listen("unix", path)
+	if err != nil {
+		return fmt.Errorf("registering with the kubelet (check --kubelet-dir): %w", err)
+	}
+	defer l.Close()
+	if err := os.Chmod(path, 0o600); err != nil {
+		return err
+	}
+	serving, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	d, g := &driver{Config: c, stop: stop}, grpc.NewServer()
+	spec.RegisterIdentityServer(g, d)
+	spec.RegisterNodeServer(g, d)
+	registration.RegisterRegistrationServer(g, d)
+	context.AfterFunc(serving, g.GracefulStop)
+	err = g.Serve(l)
+	if ctx.Err() != nil {
+		return nil
+	}
+	return cmp.Or(context.Cause(serving), err)
+}
+
+// GetInfo names no endpoint, which makes the kubelet send CSI calls to the registration socket.
+func (d *driver) GetInfo(context.Context, *registration.InfoRequest) (*registration.PluginInfo, error) {
+	return &registration.PluginInfo{Type: registration.CSIPlugin, Name: DriverName, SupportedVersions: []string{"1.0.0"}}, nil
+}
+
+func (d *driver) NotifyRegistrationStatus(
+	_ context.Context, s *registration.RegistrationStatus,
+) (*registration.RegistrationStatusResponse, error) {
+	if s.GetPluginRegistered() {
+		d.Logger.Info("CSI driver registered with the kubelet", "driver", DriverName)
+	} else {
+		d.stop(fmt.Errorf("the kubelet rejected the CSI driver: %s", s.GetError()))
+	}
+	return &registration.RegistrationStatusResponse{}, nil
+}
+
+func (d *driver) GetPluginInfo(context.Context, *spec.GetPluginInfoRequest) (*spec.GetPluginInfoResponse, error) {
+	return &spec.GetPluginInfoResponse{Name: DriverName, VendorVersion: d.Version}, nil
+}
+
+func (d *driver) GetPluginCapabilities(
+	context.Context, *spec.GetPluginCapabilitiesRequest,
+) (*spec.GetPluginCapabilitiesResponse, error) {
+	return &spec.GetPluginCapabilitiesResponse{}, nil
+}
+
+func (d *driver) Probe(context.Context, *spec.ProbeRequest) (*spec.ProbeResponse, error) {
+	_, err := os.Stat(d.SocketDir)
+	return &spec.ProbeResponse{}, err
+}
+
+func (d *driver) NodeGetInfo(context.Context, *spec.NodeGetInfoRequest) (*spec.NodeGetInfoResponse, error) {
+	return &spec.NodeGetInfoResponse{NodeId: d.Node}, nil
+}
+
+func (d *driver) NodeGetCapabilities(
+	context.Context, *spec.NodeGetCapabilitiesRequest,
+) (*spec.NodeGetCapabilitiesResponse, error) {
+	return &spec.NodeGetCapabilitiesResponse{}, nil
+}

@@ -1,0 +1,78 @@
+package csi
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	spec "github.com/container-storage-interface/spec/lib/go/csi"
+	"golang.org/x/sys/unix"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+func (d *driver) checkTarget(path string) error {
+	if pods := filepath.Join(d.KubeletDir, "pods"); !strings.HasPrefix(filepath.Clean(path), pods+"/") {
+		return status.Errorf(codes.InvalidArgument, "target path %q is not under %s; check --kubelet-dir", path, pods)
+	}
+	return nil
+}
+
+func (d *driver) NodePublishVolume(
+	_ context.Context, r *spec.NodePublishVolumeRequest,
+) (*spec.NodePublishVolumeResponse, error) {
+	target := r.GetTargetPath()
+	if err := d.checkTarget(target); err != nil {
+		return nil, err
+	}
+	// The container runtime makes the mount read-only. A remount here would not propagate to the host.
+	if !r.GetReadonly() {
+		return nil, status.Error(codes.InvalidArgument, "the volume must set csi.readOnly: true")
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err := bind(d.SocketDir, target); err != nil {
+		return nil, status.Errorf(codes.Internal, "mounting %s: %v", target, err)
+	}
+	return &spec.NodePublishVolumeResponse{}, nil
+}
+
+// bind mounts source on target, unless it is mounted there already.
+func bind(source, target string) error {
+	want, err := os.Stat(source)
+	if err != nil {
+		return err
+	}
+	if have, err := os.Stat(target); err == nil && os.SameFile(want, have) {
+		return nil
+	}
+	if err := os.MkdirAll(target, 0o755); err != nil {
+		return err
+	}
+	return unix.Mount(source, target, "", unix.MS_BIND, "")
+}
+
+func (d *driver) NodeUnpublishVolume(
+	_ context.Context, r *spec.NodeUnpublishVolumeRequest,
+) (*spec.NodeUnpublishVolumeResponse, error) {
+	target := r.GetTargetPath()
+	err := d.checkTarget(target)
+	if err != nil {
+		return nil, err
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for err == nil { // mounts can be stacked
+		err = unix.Unmount(target, unix.UMOUNT_NOFOLLOW)
+	}
+	if errors.Is(err, unix.EINVAL) { // not a mount point
+		err = os.Remove(target)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, status.Errorf(codes.Internal, "unmounting %s: %v", target, err)
+	}
+	return &spec.NodeUnpublishVolumeResponse{}, nil
+}

@@ -1,0 +1,168 @@
+// Package bootstrap creates a CA in a Kubernetes cluster exactly once, for the Helm chart.
+//
+// Prepare runs before each install and upgrade. It either verifies the existing CA or, in a cluster with no trace of
+// one, creates the sealing key and an empty state with a marker. Init runs before each server starts, and creates the
+// root only in a state that has the marker. Both can be interrupted and repeated, and neither deletes or replaces
+// anything.
+package bootstrap
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Names that the chart and the plain manifests use.
+const (
+	keySecret   = "chancery-sealing-key"
+	keyField    = "state.key"
+	firstServer = "chancery-0"
+	rootsMap    = "chancery-roots"
+
+	// marker is the annotation of the state's Secret that permits creating a root.
+	marker = "chancery.dev/initialize"
+)
+
+// Config describes an installation.
+type Config struct {
+	Domain    trust.Domain
+	Namespace string // of the servers and the sealing key
+	State     statestore.Config
+}
+
+// Prepare verifies the existing CA, or prepares for a new one.
+func Prepare(ctx context.Context, c Config, out io.Writer) error {
+	k, err := connect(c.State)
+	if err != nil {
+		return err
+	}
+	key := new(corev1.Secret)
+	hasKey, err := k.get(ctx, "secrets", c.Namespace, keySecret, key)
+	if err != nil {
+		return err
+	}
+	var sealer *keys.Sealer
+	if hasKey {
+		origin := fmt.Sprintf("%s in Secret %s/%s", keyField, c.Namespace, keySecret)
+		if sealer, err = keys.ParseSealer(string(key.Data[keyField]), origin); err != nil {
+			return err
+		}
+	}
+	hasCA, marked, err := k.state(ctx)
+	switch {
+	case err != nil:
+		return err
+	case hasCA && !hasKey:
+		return fmt.Errorf("namespace %s holds a CA, but its sealing key is missing; restore Secret %s/%s from your backup",
+			c.State.Namespace, c.Namespace, keySecret)
+	case hasCA:
+		return verify(ctx, c, sealer, out)
+	case !marked:
+		if err := k.checkNoEarlierCA(ctx, c); err != nil {
+			return err
+		}
+	}
+	if !hasKey {
+		if err := k.create(ctx, "secrets", c.Namespace, &corev1.Secret{
+			ObjectMeta: metav1.ObjectMeta{Name: keySecret}, StringData: map[string]string{keyField: keys.NewSealingKey()},
+		}); err != nil {
+			return err
+		}
+	}
+	if err := k.createState(ctx); err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "No CA exists yet; %s will create one for %s.\n", firstServer, c.Domain)
+	return nil
+}
+
+func verify(ctx context.Context, c Config, sealer *keys.Sealer, out io.Writer) error {
+	st, err := statestore.Create(ctx, c.State, nil) // a restored backup may lack the Lease
+	if err != nil {
+		return err
+	}
+	defer st.Close()
+	data, version, err := st.Load(ctx)
+	if err != nil {
+		return err
+	}
+	doc, err := document.Decode(data, version, sealer)
+	if err != nil {
+		return fmt.Errorf("cannot open the existing CA: %w", err)
+	}
+	if _, ok := doc.Line(c.Domain); !ok {
+		return fmt.Errorf("the existing CA is for trust domain %s, not %s; correct trustDomain, or use `chancery trust migrate`",
+			strings.Join(slices.Sorted(maps.Keys(doc.Domains)), ", "), c.Domain)
+	}
+	fmt.Fprintf(out, "Keeping the existing CA of %s.\n", c.Domain)
+	return nil
+}
+
+// checkNoEarlierCA looks for what a CA leaves behind when its state is deleted.
+func (k *cluster) checkNoEarlierCA(ctx context.Context, c Config) error {
+	for _, o := range []struct{ resource, namespace, name string }{
+		{"persistentvolumeclaims", c.Namespace, "data-" + firstServer},
+		{"configmaps", c.Namespace, rootsMap},
+		{"configmaps", metav1.NamespaceDefault, rootsMap},
+	} {
+		found, err := k.get(ctx, o.resource, o.namespace, o.name, nil)
+		if err != nil {
+			return err
+		}
+		if found {
+			return fmt.Errorf("namespace %s holds no CA, but %s %s/%s shows that there was one; restore the state "+
+				"(docs/recovery.md) or remove the rest of the old CA (docs/install.md)",
+				c.State.Namespace, o.resource, o.namespace, o.name)
+		}
+	}
+	return nil
+}
+
+// Init returns once the CA exists. The first server creates it, so that its audit log and issuance log record the root.
+// roots are as for server.InitWithRoots.
+func Init(ctx context.Context, s *server.Settings, roots []*x509.Certificate, out io.Writer) error {
+	if s.State.Kubernetes == nil {
+		return errors.New("bootstrap requires state.kubernetes; for other stores use `chancery authority init`")
+	}
+	k, err := connect(*s.State.Kubernetes)
+	if err != nil {
+		return err
+	}
+	for {
+		switch hasCA, marked, err := k.state(ctx); {
+		case err != nil:
+			return err
+		case hasCA && marked:
+			return k.setMarker(ctx, "null")
+		case hasCA:
+			return nil
+		case !marked:
+			return fmt.Errorf("namespace %s holds no CA; restore the state (docs/recovery.md)", k.config.Namespace)
+		case s.State.Replica == firstServer:
+			if err := server.InitWithRoots(ctx, s, roots, out); err != nil {
+				return err
+			}
+			continue
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(time.Second):
+		}
+	}
+}

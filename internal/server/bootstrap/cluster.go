@@ -1,0 +1,89 @@
+package bootstrap
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/rest"
+
+	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	"github.com/chancery-project/chancery/internal/kube"
+)
+
+// cluster makes the API requests of this package.
+type cluster struct {
+	core   rest.Interface
+	config statestore.Config
+}
+
+func connect(c statestore.Config) (*cluster, error) {
+	cfg, client, err := kube.Client(c.Kubeconfig)
+	if err != nil {
+		return nil, err
+	}
+	scheme := runtime.NewScheme()
+	scheme.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Secret{}, &corev1.Namespace{})
+	metav1.AddToGroupVersion(scheme, corev1.SchemeGroupVersion)
+	core, err := kube.Group(cfg, &http.Client{Transport: client.Transport, Timeout: 30 * time.Second}, scheme, corev1.SchemeGroupVersion)
+	c.Name = cmp.Or(c.Name, statestore.DefaultName)
+	return &cluster{core, c}, err
+}
+
+// get reports whether an object exists, and decodes it unless into is nil.
+func (k *cluster) get(ctx context.Context, resource, namespace, name string, into runtime.Object) (bool, error) {
+	result := k.core.Get().Namespace(namespace).Resource(resource).Name(name).Do(ctx)
+	err := result.Error()
+	if err == nil && into != nil {
+		err = result.Into(into)
+	}
+	if err != nil && !apierrors.IsNotFound(err) {
+		return false, fmt.Errorf("reading %s %s/%s: %w", resource, namespace, name, err)
+	}
+	return err == nil, nil
+}
+
+// create creates an object unless it exists.
+func (k *cluster) create(ctx context.Context, resource, namespace string, o runtime.Object) error {
+	err := k.core.Post().NamespaceIfScoped(namespace, namespace != "").Resource(resource).Body(o).Do(ctx).Error()
+	if err != nil && !apierrors.IsAlreadyExists(err) {
+		return fmt.Errorf("creating %s: %w", resource, err)
+	}
+	return nil
+}
+
+func (k *cluster) state(ctx context.Context) (hasCA, marked bool, err error) {
+	s := new(corev1.Secret)
+	_, err = k.get(ctx, "secrets", k.config.Namespace, k.config.Name, s)
+	return len(s.Data) > 0, s.Annotations[marker] == "true", err
+}
+
+// createState creates the namespace and the empty objects of the state. They belong to no Helm release, so neither an
+// uninstall nor a rollback deletes them.
+func (k *cluster) createState(ctx context.Context) error {
+	if err := k.create(ctx, "namespaces", "", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
+		Name: k.config.Namespace, Labels: map[string]string{"pod-security.kubernetes.io/enforce": "restricted"},
+	}}); err != nil {
+		return err
+	}
+	st, err := statestore.Create(ctx, k.config, nil)
+	if err != nil {
+		return err
+	}
+	st.Close()
+	return k.setMarker(ctx, `"true"`)
+}
+
+// setMarker sets the marker to a JSON value; null removes it.
+func (k *cluster) setMarker(ctx context.Context, value string) error {
+	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%s}}}`, marker, value)
+	return k.core.Patch(types.MergePatchType).Namespace(k.config.Namespace).Resource("secrets").Name(k.config.Name).
+		Body(patch).Do(ctx).Error()
+}

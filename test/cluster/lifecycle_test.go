@@ -1,0 +1,64 @@
+package cluster
+
+import "strings"
+
+const (
+	guide     = "docs/install.md"
+	showRoots = "admin authority show -o pem"
+)
+
+// testLifecycle follows the install guide with default values, and checks that no step loses or replaces the CA.
+func testLifecycle(n *node) {
+	install := n.documented(guide, "Install the chart")
+	n.fails(install+" --set server.replica=1", "replica")
+
+	n.step("install the plain manifests")
+	n.sh(`cp -r deploy/kubernetes /tmp/plain; cd /tmp/plain
+		sed -i "s|image: chancery|image: $IMAGE|" server.yaml init/job.yaml
+		sed -i "s|drainDelay: 10s|drainDelay: 1s|" config.yaml
+		kubectl apply -f namespaces.yaml -f rbac.yaml -f config.yaml -f claim.yaml -f network.yaml
+		head -c 32 /dev/urandom | base64 >/tmp/state.key
+		kubectl -n chancery create secret generic chancery-sealing-key --from-file=/tmp/state.key
+		kubectl apply -f init
+		kubectl -n chancery wait --for=condition=complete --timeout=3m job/chancery-init
+		kubectl delete -f init
+		kubectl apply -f .
+		kubectl -n chancery rollout status statefulset/chancery`)
+	roots := n.sh(showRoots)
+	sameCA := func() {
+		n.Helper()
+		published := n.sh(`kubectl get configmap chancery-roots -o jsonpath='{.data.roots\.pem}'`)
+		if got := n.sh(showRoots); got != roots || published != roots {
+			n.Fatalf("roots were\n%s\nand are\n%s\npublished as\n%s", roots, got, published)
+		}
+	}
+
+	n.step("adopt them")
+	n.sh(n.documented(guide, "Adopt the plain manifests"))
+	sameCA()
+	n.fails(n.documented(guide, "Upgrade")+" --set trustDomain=other.test", "the existing CA is for trust domain cluster.local")
+
+	n.step("uninstall, and reinstall without the key or the state")
+	n.sh("cd /root; " + n.documented(guide, "Back up the sealing key") + "; cmp state.key /tmp/state.key")
+	n.sh(n.documented(guide, "Uninstall"))
+	n.sh("kubectl -n chancery delete secret chancery-sealing-key")
+	n.fails(install, "its sealing key is missing")
+	n.sh("kubectl -n chancery create secret generic chancery-sealing-key --from-file=/root/state.key")
+	n.fails(install+" --set stateNamespace=elsewhere", "shows that there was one")
+
+	n.step("reinstall")
+	n.sh(install)
+	sameCA()
+	if out := n.sh(n.documented(guide, "Give a pod its identity")); !strings.Contains(out, "spiffe://cluster.local/ns/default/sa/default") {
+		n.Errorf("the pod printed:\n%s", out)
+	}
+	n.sh("kubectl -n chancery-agents exec daemonset/chancery-agent -c agent -- /chancery doctor -c /etc/chancery/config/agent.yaml")
+
+	n.step("delete the CA")
+	n.sh(n.documented(guide, "Uninstall"))
+	n.sh(n.documented(guide, "Delete the CA"))
+	n.sh(install + " --set server.replicas=1,agent.enabled=false")
+	if n.sh(showRoots) == roots {
+		n.Error("the deleted CA is back")
+	}
+}

@@ -1,0 +1,176 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// timeout bounds each wait. It is generous, because it only matters when a test fails.
+const timeout = 4 * time.Minute
+
+var nodeEnv = []string{
+	"HOME=/root", "KUBECONFIG=/etc/kubernetes/super-admin.conf", "IMAGE=images.test/chancery:1",
+	"PATH=/opt/kubernetes/bin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+}
+
+func TestCluster(t *testing.T) {
+	var tools string
+	for _, name := range []string{"node", "kubernetes", "etcd", "envoy"} {
+		tools = filepath.Dir(process.Tool(t, name))
+	}
+	if os.Getuid() != 0 && os.Getenv("CI") != "true" {
+		t.Skip("the test node needs root")
+	}
+	images := t.TempDir()
+	build := exec.Command("bash", "test/cluster/testdata/images.sh", tools, images)
+	build.Dir = process.Root(t)
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("building images: %v\n%s", err, out)
+	}
+	for name, test := range map[string]func(*node){"traffic": testTraffic, "lifecycle": testLifecycle} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(startNode(t, tools, images))
+		})
+	}
+}
+
+// node is a running one-node cluster.
+type node struct {
+	*testing.T
+	pid     int // of its init process
+	started time.Time
+}
+
+func startNode(t *testing.T, tools, images string) *node {
+	n := &node{T: t, started: time.Now()}
+	mounts, err := exec.Command("findmnt", "-nf", "-t", "cgroup2", "-o", "TARGET").Output()
+	n.check(err)
+	cgroup, err := os.MkdirTemp(strings.TrimSpace(string(mounts)), "chancery-node-")
+	n.check(err)
+	t.Cleanup(func() {
+		process.Eventually(t, timeout, "the node's cgroups are removed", func() error {
+			return exec.Command("find", cgroup, "-depth", "-type", "d", "-delete").Run()
+		})
+	})
+	p := process.Start(t, process.Config{Name: "node", Path: "bash", Env: nodeEnv, Args: []string{
+		"-c", `echo $$ >"$0/cgroup.procs" && exec unshare --net --mount --pid --uts --ipc --cgroup --kill-child "$@"`,
+		cgroup, "bash", "testdata/enter.sh", tools, t.TempDir(), images, process.Root(t),
+	}})
+	p.WaitLog(t, timeout, "the node is ready")
+	child, err := exec.Command("pgrep", "-P", strconv.Itoa(p.PID())).Output()
+	n.check(err)
+	n.pid, err = strconv.Atoi(strings.TrimSpace(string(child)))
+	n.check(err)
+	t.Cleanup(func() {
+		if t.Failed() {
+			out, _ := n.try(`kubectl get pods -A; kubectl events -A --types=Warning | tail -15
+				tail -n 12 /var/log/node/dns /var/log/pods/*/*/*.log | cut -c-450`)
+			t.Log(out)
+		}
+	})
+	return n
+}
+
+func (n *node) check(err error) {
+	n.Helper()
+	if err != nil {
+		n.Fatal(err)
+	}
+}
+
+func (n *node) step(name string) {
+	n.Helper()
+	n.Logf("%3.0f s: %s", time.Since(n.started).Seconds(), name)
+}
+
+// try runs a script on the node, in the repository. The function admin runs a command of the first server.
+func (n *node) try(script string) (string, error) {
+	const prelude = `cd /src
+		admin() { kubectl -n chancery exec chancery-0 -c server -- /chancery "$@" -c /etc/chancery/config/server.yaml; }
+		`
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "nsenter", "-t", strconv.Itoa(n.pid), "-n", "-m", "-p", "-u", "-i",
+		"bash", "-euo", "pipefail", "-c", prelude+script)
+	cmd.Env, cmd.WaitDelay = nodeEnv, time.Second
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		err = fmt.Errorf("%s: %w\n%s", script, err, out)
+	}
+	return strings.TrimSpace(string(out)), err
+}
+
+func (n *node) sh(script string) string {
+	n.Helper()
+	out, err := n.try(script)
+	n.check(err)
+	return out
+}
+
+// fails runs a script that must fail with this message.
+func (n *node) fails(script, message string) {
+	n.Helper()
+	if out, err := n.try(script); err == nil || !strings.Contains(out, message) {
+		n.Fatalf("%s: want a failure with %q, got:\n%s", script, message, out)
+	}
+}
+
+// await repeats a script until its output contains the text.
+func (n *node) await(script, text string) {
+	n.Helper()
+	process.Eventually(n, timeout, fmt.Sprintf("%s prints %q", script, text), func() error {
+		if out, _ := n.try(script); !strings.Contains(out, text) {
+			time.Sleep(500 * time.Millisecond) // kubectl is expensive
+			return errors.New(out)
+		}
+		return nil
+	})
+}
+
+// documented returns the first shell block under a heading of a page.
+func (n *node) documented(page, heading string) string {
+	n.Helper()
+	text, err := os.ReadFile(filepath.Join(process.Root(n), page))
+	n.check(err)
+	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
+	_, block, _ := strings.Cut(section, "```sh\n")
+	block, _, found := strings.Cut(block, "\n```")
+	if !found {
+		n.Fatalf("%s has no shell block under %q", page, heading)
+	}
+	return block
+}
+
+// dial connects to an IP address inside the node's network namespace.
+func (n *node) dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
+	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", n.pid))
+	if err != nil {
+		return nil, err
+	}
+	defer ns.Close()
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
+		if err = unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err == nil {
+			conn, err = new(net.Dialer).DialContext(ctx, network, addr)
+		}
+	})
+	wg.Wait()
+	return conn, err
+}

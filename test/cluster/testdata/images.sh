@@ -1,0 +1,12 @@
+#!/usr/bin/env bash
+# images.sh TOOLS OUT: builds the product's image as users do, one for pod sandboxes, and one with a stock Envoy.
+set -euo pipefail
+tools=$1 out=$2 arch=$(go env GOARCH)
+make --no-print-directory image IMAGE=images.test/chancery:1 ARCHS="$arch" IMAGE_DIR="$out"
+
+install -D "$tools/node/bin/busybox" "$out/pause/busybox"
+go -C deploy/image run . -name images.test/pause:1 -entrypoint '/busybox sleep 9999999' "$arch=$out/pause"
+
+install -D "$tools/envoy" "$out/envoy/usr/local/bin/envoy"
+ldd "$tools/envoy" | grep -o '/[^ ]*' | while read -r library; do install -D "$library" "$out/envoy$library"; done
+go -C deploy/image run . -name images.test/envoy:1 -entrypoint envoy "$arch=$out/envoy"

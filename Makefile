@@ -2,16 +2,11 @@
 export GOTOOLCHAIN := go1.27.3
 GO ?= go
 
-# PKCS#11 needs cgo; all else is built without.
-PKCS11_TEST = CGO_ENABLED=1 $(GO) test -tags pkcs11 -run 'SoftHSM' ./ca/keys/pkcs11 ./internal/server
+# All clones share the build cache and the test tools. Root's home is avoided because tests run PostgreSQL as another user.
+export GOFLAGS := $(sort $(shell $(GO) env GOFLAGS) -trimpath)
+export CHANCERY_TOOLS ?= $(if $(filter 0,$(shell id -u)),/var/cache,$(HOME)/.cache)/chancery-tools
 
-# AWS KMS against local-kms, a server that speaks its protocol.
-AWS_TEST = $(GO) test -tags awskms -run AWS ./ca/keys/kms ./internal/server
-
-# Rotations on real parts run by themselves: they are about time.
-ROTATIONS = ^Test(Ring|RingLeaves|D4PausedReplica|AgentOffDuringRotation|NACKBlocksRotation|D17Migration)$$
-
-.PHONY: run build check test soak tools bench generate fuzz
+.PHONY: run build image check lint test test-cluster test-full soak tools bench generate fuzz
 
 run: build ## start everything embedded; ARGS="--svid-ttl 20s" shows rotation
 	./bin/chancery dev $(ARGS)
@@ -19,29 +14,43 @@ run: build ## start everything embedded; ARGS="--svid-ttl 20s" shows rotation
 build:
 	$(GO) build -trimpath -o bin/chancery ./cmd/chancery
 
+IMAGE ?= chancery:dev
+ARCHS ?= amd64 arm64
+IMAGE_DIR ?= $(CURDIR)/bin
+
+image: ## one archive per architecture in bin/; with PUSH=1, also uploads them as IMAGE
+	for arch in $(ARCHS); do \
+		CGO_ENABLED=0 GOOS=linux GOARCH=$$arch $(GO) build -trimpath -ldflags '-s -w' -tags '$(TAGS)' \
+			-o "$(IMAGE_DIR)/chancery-$$arch/chancery" ./cmd/chancery || exit; \
+	done
+	$(GO) -C deploy/image run . -name '$(IMAGE)' -push=$(or $(PUSH),0) $(foreach a,$(ARCHS),"$a=$(IMAGE_DIR)/chancery-$a")
+
 check: ## what runs before each commit: no test tools
 	test -z "$$(gofmt -l .)" || { gofmt -l .; exit 1; }
 	$(GO) vet ./...
 	$(GO) test -short ./...
 
-tools: ## the pinned test tools into .tools/; minutes the first time on a machine
+tools: ## the pinned test tools into CHANCERY_TOOLS; minutes the first time on a machine
 	bash test/tools/install.sh
+	@test -e .tools || ln -sfn "$(CHANCERY_TOOLS)" .tools # where a plain `go test` looks
 
-test: tools ## all tests, with the real parts
-	$(GO) test -v -count=1 -timeout 30m -skip '$(ROTATIONS)' ./test/e2e
-	$(GO) test -v -count=1 -timeout 20m -parallel 4 -run '$(ROTATIONS)' ./test/e2e
-	$(GO) test -v -count=1 -run 'Exploration|Mutants' ./rotate/stages
-	$(GO) test -v -count=1 -timeout 20m ./policy/...
-	$(GO) test $$($(GO) list ./... | grep -v -e /test/e2e -e chancery/policy)
-	$(AWS_TEST)
-	@if $$($(GO) env CC) --version >/dev/null 2>&1; then \
-		echo $(PKCS11_TEST); $(PKCS11_TEST); \
-	else echo "no C compiler: the tests with SoftHSM2 are skipped"; test "$$CI" != true; fi
+lint:
+	bash test/run.sh static generated vulnerabilities
+
+test: ## the tests for each change, with real parts
+	bash test/run.sh tools build packages keystores e2e rings cluster
+
+test-cluster: ## the image and the chart on a real Kubernetes node; needs root
+	bash test/tools/install.sh etcd envoy kubernetes node
+	bash test/run.sh cluster
+
+test-full: lint ## before a release, and after changes to rotation, state or parsers
+	CHANCERY_FULL=1 bash test/run.sh tools build packages keystores e2e rings cluster race fuzz
 
 soak: tools ## rotations under kill -9 with ever new seeds, for RING_SOAK (2h); RING_SEED=N repeats one
 	RING_SOAK=$${RING_SOAK:-2h} $(GO) test -v -count=1 -timeout 0 -run '^TestRingSoak$$' ./test/e2e
 
-bench: build ## each claim of speed against a floor or a peer in the same run
+bench: build tools ## each claim of speed against a floor or a peer in the same run
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/csr
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/csr -issuance-log
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/csr -two-servers
@@ -49,6 +58,8 @@ bench: build ## each claim of speed against a floor or a peer in the same run
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/log
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/push
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/reissue
+	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/node
+	$(GO) run ./test/bench/sds
 	$(GO) run ./test/bench/verify
 	$(GO) run ./test/bench/naming
 	$(GO) run ./test/bench/policy

@@ -39,6 +39,7 @@ func TestHarnessProcessEndsWithItsGroup(t *testing.T) {
 }
 
 func TestHarnessKubeTokens(t *testing.T) {
+	t.Parallel()
 	k := SharedKube(t)
 	pod := k.RunPod(t, k.Namespace(t, "tokens"), "web", "web-1", "node-a")
 	good := k.BoundToken(t, pod, time.Hour, "istio-ca")
@@ -92,6 +93,7 @@ func (k *Kube) review(t testing.TB, token, audience string) (ok bool, why string
 }
 
 func TestHarnessKubeconfigHoldsItsRulesOnly(t *testing.T) {
+	t.Parallel()
 	k := SharedKube(t)
 	ns := k.Namespace(t, "rbac")
 	pod := k.RunPod(t, ns, "web", "web-1", "node-a")
@@ -115,6 +117,7 @@ func TestHarnessKubeconfigHoldsItsRulesOnly(t *testing.T) {
 // TestHarnessEnvoyPair proves with certificates from files that the pair of Envoys talks mTLS, shows both certificates, and
 // refuses a peer under another SPIFFE ID on either side.
 func TestHarnessEnvoyPair(t *testing.T) {
+	t.Parallel()
 	const web, api, other = "spiffe://cluster.local/ns/foo/sa/web", "spiffe://cluster.local/ns/foo/sa/api", "spiffe://cluster.local/ns/foo/sa/other"
 	Tool(t, "envoy")
 	ca, err := newTestCA("envoy e2e CA")

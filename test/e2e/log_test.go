@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // startLogged starts a server with an issuance log, and returns its folder too.
@@ -55,7 +57,7 @@ func TestKillServerFiftyTimes(t *testing.T) {
 	server, dir := startLogged(t, k.StaticCluster(t))
 	got := issueContinuously(t, server, Ask{Token: k.BoundToken(t, pod, time.Hour, audience)})
 	kills := 50
-	if testing.Short() {
+	if !process.Full() {
 		kills = 5
 	}
 	earlier := filepath.Join(t.TempDir(), "earlier")
@@ -111,6 +113,7 @@ func TestKillServerFiftyTimes(t *testing.T) {
 
 // TestLogCommands: what an auditor does with a log, on one that a server made, while it runs.
 func TestLogCommands(t *testing.T) {
+	t.Parallel()
 	k := SharedKube(t)
 	pod := k.RunPod(t, k.Namespace(t, "logcmd"), "web", "web-1", "node-a")
 	server, dir := startLogged(t, k.StaticCluster(t))

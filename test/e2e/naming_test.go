@@ -174,6 +174,7 @@ func refuses(t *testing.T, client *Envoy, stat, what string) {
 // TestSecureNaming is the example of seed 004: the service datastore is run by the infra team; the test team has a certificate that is as valid as any, and
 // a network that leads to its server. Nobody but the infra team's servers gets a request, also while the service changes its account.
 func TestSecureNaming(t *testing.T) {
+	t.Parallel()
 	Tool(t, "envoy")
 	k := SharedKube(t)
 	infraNS, testNS, clientNS := k.Namespace(t, "infra"), k.Namespace(t, "test"), k.Namespace(t, "client")

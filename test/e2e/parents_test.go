@@ -156,6 +156,7 @@ func verifiesUnder(t *testing.T, s *Server, ask Ask, rootsFile string) {
 // TestParentChancery: a server below another one. Its issuer is renewed while load runs, and its parent is killed with -9 as the next
 // renewal comes: no request fails. Who is not listed gets no issuer.
 func TestParentChancery(t *testing.T) {
+	t.Parallel()
 	k := SharedKube(t)
 	ns := k.Namespace(t, "parent")
 	east, stranger, web := k.RunPod(t, ns, "east", "east-1", "node-a"), k.RunPod(t, ns, "stranger", "stranger-1", "node-a"), k.RunPod(t, ns, "web", "web-1", "node-a")

@@ -12,6 +12,7 @@ import (
 // TestStoryTokenToEnvoyMTLS is the product's whole way: bound tokens of two pods go in at one end, two Envoys talk mTLS at the
 // other, and no request is lost while certificates rotate and while agent and server are killed (decision D8).
 func TestStoryTokenToEnvoyMTLS(t *testing.T) {
+	t.Parallel()
 	Tool(t, "envoy")
 	k := SharedKube(t)
 	ns := k.Namespace(t, "story")
@@ -111,6 +112,7 @@ func issuedTo(t *testing.T, s *Server, id string, seen map[string]int) {
 // TestStoryIstioAgent: a real Istio agent gets its certificate from the server and keeps it fresh, and the Envoy that it runs
 // talks mTLS to one whose certificate comes from our agent.
 func TestStoryIstioAgent(t *testing.T) {
+	t.Parallel()
 	Tool(t, "envoy")
 	Tool(t, "pilot-agent")
 	k := SharedKube(t)

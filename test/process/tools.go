@@ -95,3 +95,6 @@ func logVersion(t testing.TB, name, path string) {
 	}
 	versions.logged[name] = true
 }
+
+// Full reports whether tests should take their long form, as under `make test-full`.
+func Full() bool { return os.Getenv("CHANCERY_FULL") != "" }

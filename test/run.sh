@@ -1,0 +1,104 @@
+#!/usr/bin/env bash
+# run.sh STEP...: runs checks and prints the time of each. The Makefile sets the environment and names the steps.
+# CHANCERY_FULL=1 selects the long form of each step. A failed step is never retried, and does not stop the others.
+set -uo pipefail
+cd "$(dirname "$0")/.." || exit
+full=${CHANCERY_FULL:-}
+export CHANCERY_BIN=$PWD/bin/chancery
+rings='^Test(Ring|RingLeaves|D4PausedReplica|AgentOffDuringRotation|NACKBlocksRotation|D17Migration)$'
+clouds=awskms,gcpkms,azurekms
+
+gotest() { go test -vet=off -count=1 -timeout 30m "$@" | grep --line-buffered -v 'no test files'; }
+
+step_static() {
+	gofmt -l . | { ! grep .; }
+	go mod tidy -diff
+	local staticcheck module
+	staticcheck=$(go tool -n staticcheck)
+	for module in . deploy/image test/tools/apidiff; do
+		(cd $module && go vet ./... && "$staticcheck" ./...)
+	done
+	CGO_ENABLED=1 go vet -tags pkcs11,$clouds ./ca/keys/... ./internal/server
+	CGO_ENABLED=1 "$staticcheck" -tags pkcs11,awskms ./ca/keys/... ./internal/server
+	"$staticcheck" -tags gcpkms,azurekms ./ca/keys/kms # with all three clouds, the stubs' helper would be unused
+	bash test/tools/install.sh shellcheck
+	"$CHANCERY_TOOLS/shellcheck" .ci/run test/run.sh test/cluster/testdata/*.sh
+}
+
+step_generated() {
+	local before
+	before=$(cat api/*/*.pb.go | sha256sum)
+	make --no-print-directory generate
+	[[ $before == "$(cat api/*/*.pb.go | sha256sum)" ]] || { echo "make generate changes the code"; exit 1; }
+}
+
+step_vulnerabilities() {
+	# Its database is not reachable everywhere; what it finds counts only where it can look.
+	if out=$(go tool govulncheck ./... 2>&1); then
+		echo "$out" | tail -3
+	elif ! grep -q '^Vulnerability #' <<<"$out" && # whose numbers may look like an HTTP status
+		grep -qE 'dial tcp|lookup|no such host|connection refused|403|proxyconnect|i/o timeout|fetching vulnerabilities|HTTP GET' <<<"$out"; then
+		echo "the vulnerability database cannot be reached from here; skipped"
+	else
+		echo "$out"
+		exit 1
+	fi
+}
+
+step_tools() { make --no-print-directory tools; }
+
+step_build() { make --no-print-directory build; }
+
+step_packages() {
+	local -a packages
+	mapfile -t packages < <(go list ./... | grep -vE '/test/(e2e|cluster)$')
+	gotest -p 4 "${packages[@]}" # many tests wait for a process or the disk
+	(cd deploy/image && gotest ./...)
+}
+
+step_keystores() {
+	local tags=$clouds
+	if "$(go env CC)" --version &>/dev/null; then
+		tags+=,pkcs11
+	else
+		echo "no C compiler: the tests with SoftHSM2 are skipped"
+		[[ ${CI:-} != true ]]
+	fi
+	gotest -tags $tags -run 'AWS|Azure|SoftHSM' ./ca/keys/kms ./ca/keys/pkcs11 ./internal/server
+}
+
+step_e2e() { gotest -v -parallel 6 -skip "$rings" ./test/e2e; }
+
+step_rings() {
+	local selected=$rings
+	[[ $full ]] || selected='^TestRing$/^(root|compromise)$|^Test(D4PausedReplica|NACKBlocksRotation)$'
+	gotest -v -parallel 4 -run "$selected" ./test/e2e
+}
+
+step_cluster() { gotest -v ./test/cluster; }
+
+step_race() {
+	gotest -race -short ./...
+	gotest -race ./ca/store ./ca/store/postgres # -short skips their real databases
+	gotest -race -run TestNode ./internal/agent
+	gotest -race -tags pkcs11 -run SoftHSM ./ca/keys/pkcs11
+}
+
+# 30 s for parsers of unauthenticated input or of what decides who signs, 5 s for the rest.
+step_fuzz() {
+	bash test/fuzz.sh 30s 'FuzzCSR|FuzzToken|FuzzParseID|FuzzProfile|ca/files FuzzRead|FuzzPEM|FuzzParseCertificates' 5s
+}
+
+failed=0 summary=
+for step in "$@"; do
+	printf '\n== %s\n' "$step"
+	started=$SECONDS result=ok
+	(set -e; "step_$step") # not in a condition, which would turn -e off
+	status=$?
+	((status == 0)) || failed=1 result=FAILED
+	printf -v line '== %-16s %4d s  %s' "$step" $((SECONDS - started)) $result
+	echo "$line"
+	summary+=$line$'\n'
+done
+printf '\n%s== %-16s %4d s\n' "$summary" total $SECONDS
+((failed == 0))

@@ -28,7 +28,7 @@ done
 # The cgroup tree may have no controllers, so resource limits are dropped.
 cat >/usr/local/bin/runc-nolimits <<'X'
 #!/bin/sh
-p=; for a; do [ "$p" = --bundle ] && jq 'del(.linux.resources, .process.oomScoreAdj, .process.rlimits)' "$a/config.json" > "$a/c" && mv "$a/c" "$a/config.json"; p=$a; done
+p=; for a; do [ "$p" = --bundle ] && jq '.linux.resources |= {devices} | del(.process.oomScoreAdj, .process.rlimits)' "$a/config.json" > "$a/c" && mv "$a/c" "$a/config.json"; p=$a; done
 exec /usr/sbin/runc "$@"
 X
 chmod +x /usr/local/bin/runc-nolimits

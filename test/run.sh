@@ -11,7 +11,7 @@ clouds=awskms,gcpkms,azurekms
 gotest() { go test -vet=off -count=1 -timeout 30m "$@" | grep --line-buffered -v 'no test files'; }
 
 step_static() {
-	gofmt -l . | { ! grep .; }
+	if gofmt -l . | grep .; then exit 1; fi
 	go mod tidy -diff
 	local staticcheck module
 	staticcheck=$(go tool -n staticcheck)

@@ -63,7 +63,7 @@ data:
               route_config:
                 response_headers_to_add:
                 - header: {key: x-client, value: "%DOWNSTREAM_PEER_URI_SAN%"}
-                - header: {key: x-client-serial, value: "%DOWNSTREAM_PEER_SERIAL%"}
+                - header: {key: x-client-expires, value: "%DOWNSTREAM_PEER_CERT_V_END%"}
                 virtual_hosts:
                 - {name: all, domains: ["*"], routes: [{match: {prefix: /}, direct_response: {status: 200}}]}
               http_filters:
@@ -160,7 +160,7 @@ data:
               route_config:
                 response_headers_to_add:
                 - header: {key: x-server, value: "%UPSTREAM_PEER_URI_SAN%"}
-                - header: {key: x-server-serial, value: "%UPSTREAM_PEER_SERIAL%"}
+                - header: {key: x-server-expires, value: "%UPSTREAM_PEER_CERT_V_END%"}
                 virtual_hosts:
                 - {name: all, domains: ["*"], routes: [{match: {prefix: /}, route: {cluster: web}}]}
               http_filters:

@@ -80,7 +80,7 @@ func startNode(t *testing.T, tools, images string) *node {
 	t.Cleanup(func() {
 		if t.Failed() {
 			out, _ := n.try(`kubectl get pods -A; kubectl events -A --types=Warning | tail -15
-				tail -n 12 /var/log/node/dns /var/log/pods/*/*/*.log | cut -c-450`)
+				tail -n 12 /var/log/node/dns.log /var/log/pods/*/*/*.log | cut -c-450`)
 			t.Log(out)
 		}
 	})

@@ -113,9 +113,9 @@ func testPolicies(n *node, l *load) {
 
 // load sends requests through the client's Envoy, which makes a full TLS handshake for each and does not retry.
 type load struct {
-	client  *http.Client
-	url     string
-	serials atomic.Pointer[[2]string] // of the client and the server, in the last request
+	client *http.Client
+	url    string
+	expiry atomic.Pointer[[2]string] // of the client and the server, in the last request
 }
 
 func (l *load) request() error {
@@ -128,7 +128,7 @@ func (l *load) request() error {
 	if h := resp.Header; err != nil || resp.StatusCode != http.StatusOK || h.Get("x-client") != clientID || h.Get("x-server") != webID {
 		return fmt.Errorf("%s, %v, %q, %v", resp.Status, h, body, err)
 	}
-	l.serials.Store(&[2]string{resp.Header.Get("x-client-serial"), resp.Header.Get("x-server-serial")})
+	l.expiry.Store(&[2]string{resp.Header.Get("x-client-expires"), resp.Header.Get("x-server-expires")})
 	return nil
 }
 
@@ -154,10 +154,10 @@ func (l *load) start(n *node) (stop func()) {
 
 func (l *load) awaitRenewal(n *node) {
 	n.Helper()
-	before := l.serials.Load()
+	before := l.expiry.Load()
 	process.Eventually(n, timeout, "both proxies present new certificates", func() error {
-		if now := l.serials.Load(); now[0] == before[0] || now[1] == before[1] {
-			return fmt.Errorf("serials %q, before %q", *now, *before)
+		if now := l.expiry.Load(); now[0] == before[0] || now[1] == before[1] {
+			return fmt.Errorf("expiry %q, before %q", *now, *before)
 		}
 		return nil
 	})

@@ -50,26 +50,26 @@ cat >/etc/cni/net.d/10.conflist <<'X'
 {"cniVersion": "0.4.0", "name": "pods", "plugins": [
   {"type": "ptp", "ipam": {"type": "host-local", "subnet": "10.244.0.0/24", "routes": [{"dst": "0.0.0.0/0"}]}}]}
 X
-containerd &>containerd &
+containerd &>containerd.log &
 
 for phase in certs kubeconfig; do
 	kubeadm init phase $phase all --apiserver-advertise-address $address --kubernetes-version "$(kubeadm version -o short)"
-done &>kubeadm
-etcd --data-dir /run/etcd &>etcd &
+done &>kubeadm.log
+etcd --data-dir /run/etcd &>etcd.log &
 kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $address --allow-privileged \
 	--service-cluster-ip-range 10.96.0.0/16 --authorization-mode Node,RBAC --enable-admission-plugins NodeRestriction \
 	--client-ca-file $P/ca.crt --tls-cert-file $P/apiserver.crt --tls-private-key-file $P/apiserver.key \
 	--service-account-issuer https://kubernetes.default.svc.cluster.local \
 	--service-account-key-file $P/sa.pub --service-account-signing-key-file $P/sa.key \
-	--kubelet-client-certificate $P/apiserver-kubelet-client.crt --kubelet-client-key $P/apiserver-kubelet-client.key &>api &
+	--kubelet-client-certificate $P/apiserver-kubelet-client.crt --kubelet-client-key $P/apiserver-kubelet-client.key &>api.log &
 for image in /images/*.tar; do ctr -n k8s.io images import "$image"; done
 until kubectl get --raw /readyz &>/dev/null; do sleep 1; done
 
 kube-controller-manager --kubeconfig $K/super-admin.conf --leader-elect=false --secure-port 0 \
-	--root-ca-file $P/ca.crt --service-account-private-key-file $P/sa.key &>controllers &
-kube-scheduler --kubeconfig $K/scheduler.conf --leader-elect=false --secure-port 0 &>scheduler &
+	--root-ca-file $P/ca.crt --service-account-private-key-file $P/sa.key &>controllers.log &
+kube-scheduler --kubeconfig $K/scheduler.conf --leader-elect=false --secure-port 0 &>scheduler.log &
 kube-proxy --kubeconfig $K/super-admin.conf --cluster-cidr 10.244.0.0/24 \
-	--conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0 &>proxy &
+	--conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0 &>proxy.log &
 cat >$K/Corefile <<X
 cluster.local:53 {
   bind $address
@@ -78,7 +78,7 @@ cluster.local:53 {
   }
 }
 X
-coredns -conf $K/Corefile &>dns &
+coredns -conf $K/Corefile &>dns.log &
 cat >$K/kubelet.yaml <<X
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
@@ -93,7 +93,7 @@ imageGCHighThresholdPercent: 100
 clusterDomain: cluster.local
 clusterDNS: [$address]
 X
-kubelet --config $K/kubelet.yaml --kubeconfig $K/kubelet.conf --node-ip $address &>kubelet &
+kubelet --config $K/kubelet.yaml --kubeconfig $K/kubelet.conf --node-ip $address &>kubelet.log &
 
 for i in {1..8}; do
 	mkdir -p "/var/lib/volumes/$i"

@@ -72,7 +72,7 @@ data:
               route_config:
                 response_headers_to_add:
                 - header: {key: x-client, value: "%DOWNSTREAM_PEER_URI_SAN%"}
-                - header: {key: x-client-serial, value: "%DOWNSTREAM_PEER_SERIAL%"}
+                - header: {key: x-client-expires, value: "%DOWNSTREAM_PEER_CERT_V_END%"}
                 virtual_hosts:
                 - {name: all, domains: ["*"], routes: [{match: {prefix: /}, direct_response: {status: 200}}]}
               http_filters:

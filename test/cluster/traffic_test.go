@@ -15,7 +15,7 @@ import (
 )
 
 // fast shortens the lifetimes and waits, so that renewals and a rotation fit into a test.
-const fast = " --set server.replicas=2,server.config.profile.defaultTTL=90s,server.config.connections.drainDelay=2s" +
+const fast = " --set server.replicas=2,server.config.profile.defaultTTL=90s,server.config.profile.maxTTL=90s,server.config.connections.drainDelay=2s" +
 	",server.config.publishing.kubeletSync=1s,server.config.publishing.reread=1s"
 
 const (

@@ -1,6 +1,7 @@
 package sds
 
 import (
+	"bytes"
 	"context"
 	"crypto/x509"
 	"fmt"
@@ -169,7 +170,8 @@ func svidOf(name, version string, id *trust.Identity) consumers.SVID {
 func (s *Server) waits(sub *subscription, v *View, d due) bool {
 	root, now := d.id.Chain[len(d.id.Chain)-1].AuthorityKeyId, time.Now()
 	lacks := false
-	if view.HasRoot(v.Own(), root) {
+	sameRoot := len(d.chain) > 0 && bytes.Equal(d.chain[len(d.chain)-1].AuthorityKeyId, root) // an ordinary renewal
+	if !sameRoot && view.HasRoot(v.Own(), root) {
 		for _, o := range s.siblings(sub) {
 			lacks = lacks || o.lacks(v, root)
 		}

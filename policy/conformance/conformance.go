@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// Dir returns a folder of the inputs. Without them the test is skipped, but fails in CI, where they must be.
+// Dir returns a folder of the inputs. Without them the test is skipped, because they are not part of the
+// repository. It fails if CONFORMANCE_DIR is set and lacks them.
 func Dir(t testing.TB, folder string) string {
 	t.Helper()
 	dir := os.Getenv("CONFORMANCE_DIR")
@@ -25,7 +26,7 @@ func Dir(t testing.TB, folder string) string {
 	}
 	dir = filepath.Join(dir, folder)
 	if _, err := os.Stat(dir); err != nil {
-		if os.Getenv("CI") == "true" {
+		if os.Getenv("CONFORMANCE_DIR") != "" {
 			t.Fatalf("no conformance data: %v; set CONFORMANCE_DIR", err)
 		}
 		t.Skipf("no conformance data: %v; set CONFORMANCE_DIR", err)

@@ -248,8 +248,8 @@ func (s *Stream) See(o Observed) {
 		changed = s.acknowledge(name, version) || changed
 	}
 	changed = c.giveUp(before) || changed
-	for name := range o.Contexts {
-		changed = c.trust(name) || changed
+	for name, generation := range o.Contexts {
+		changed = c.trust(name, generation) || changed
 	}
 	if changed {
 		t.dirty = true
@@ -353,7 +353,7 @@ func (c *consumer) asks(name string) bool {
 
 // trust brings what a row says of a validation context in line with its streams: the lowest of what they acknowledged. A stream
 // that has not yet acknowledged anything leaves what the process had before. mu is held.
-func (c *consumer) trust(name string) (changed bool) {
+func (c *consumer) trust(name string, reported uint64) (changed bool) {
 	at := slices.IndexFunc(c.Contexts, func(x trusts) bool { return x.Name == name })
 	if at < 0 {
 		if len(c.Contexts) >= maxContexts || len(name) > maxName {
@@ -367,6 +367,9 @@ func (c *consumer) trust(name string) (changed bool) {
 	}
 	x := &c.Contexts[at]
 	x.stray = time.Time{}
+	if reported > 0 && reported == x.Generation { // still the lowest, so the other streams need not be read
+		return changed
+	}
 	lowest, any := uint64(0), false
 	for s := range c.streams {
 		if g := s.seen.Contexts[name]; g > 0 && (!any || g < lowest) {

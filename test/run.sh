@@ -6,6 +6,7 @@ cd "$(dirname "$0")/.." || exit
 full=${CHANCERY_FULL:-}
 export CHANCERY_BIN=$PWD/bin/chancery
 rings='^Test(Ring|RingLeaves|D4PausedReplica|AgentOffDuringRotation|NACKBlocksRotation|D17Migration)$'
+fleet=TestD19AFleetComesBack # needs the processors to itself
 clouds=awskms,gcpkms,azurekms
 
 gotest() { go test -vet=off -count=1 -timeout 30m "$@" | grep --line-buffered -v 'no test files'; }
@@ -52,7 +53,8 @@ step_build() { make --no-print-directory build; }
 step_packages() {
 	local -a packages
 	mapfile -t packages < <(go list ./... | grep -vE '/test/(e2e|cluster)$')
-	gotest -p 4 "${packages[@]}" # many tests wait for a process or the disk
+	gotest -p 4 -parallel 4 -skip $fleet "${packages[@]}" # many tests wait for a process or the disk
+	[[ -z $full ]] || gotest -run $fleet ./internal/agent
 	(cd deploy/image && gotest ./...)
 }
 

@@ -27,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -831,7 +832,7 @@ func TestFormat1(t *testing.T) {
 // the document has it active, nor after the replica has seen that it is not.
 func TestAnyInterleaving(t *testing.T) {
 	rounds := 12
-	if testing.Short() {
+	if !process.Full() {
 		rounds = 4
 	}
 	for round := range rounds {

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/durable/durabletest"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/issuelogtest"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // history is what somebody was told about a log.
@@ -121,7 +122,7 @@ func TestInvariant10LogFaultsAtEachStep(t *testing.T) {
 		t.Errorf("only %d steps were seen", total)
 	}
 	stride := 1
-	if testing.Short() {
+	if !process.Full() {
 		stride = 29
 	}
 	for n := 0; n < total; n += stride {
@@ -176,7 +177,7 @@ func TestInvariant10LogAfterACrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	stride := 1
-	if testing.Short() {
+	if !process.Full() {
 		stride = 19
 	}
 	d.Crashes(stride, func(machine bool, left *durabletest.Left) {

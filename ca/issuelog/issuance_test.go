@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/durable/durabletest"
 	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -186,7 +187,7 @@ func TestInvariant10NothingIsHandedOutWithoutItsIntent(t *testing.T) {
 		t.Errorf("only %d steps were seen", total)
 	}
 	stride := 1
-	if testing.Short() {
+	if !process.Full() {
 		stride = 17
 	}
 	for n := 0; n < total; n += stride {

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/durable/durabletest"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // TestSealingKeyFaultsAtEachStep: after any fault or crash there is no sealing key, or the one whose maker was told so, and a
@@ -69,7 +70,7 @@ func TestSealingKeyFaultsAtEachStep(t *testing.T) {
 }
 
 func modes() []durabletest.Mode {
-	if testing.Short() {
+	if !process.Full() {
 		return []durabletest.Mode{durabletest.FailDone, durabletest.Crash}
 	}
 	return durabletest.Modes

@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -508,7 +509,7 @@ func (a *agent) visit(r *replica) (behind bool) {
 // back, and in the end all replicas have all on CRLs of one number. An agent that asks any of them is told nothing older in the end.
 func TestD13AnyOrderEndsAlike(t *testing.T) {
 	rounds := 4
-	if testing.Short() {
+	if !process.Full() {
 		rounds = 1
 	}
 	for range rounds {

@@ -75,6 +75,7 @@ func TestRecovery(t *testing.T) {
 	}
 	for name, test := range recoveries {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			if len(all[name]) == 0 {
 				t.Fatal("the docs have no such block any more")
 			}

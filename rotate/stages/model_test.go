@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"runtime/debug"
 	"testing"
+
+	"github.com/chancery-project/chancery/test/process"
 )
 
 var (
@@ -17,7 +19,7 @@ var (
 
 func root() []string { return []string{"root"} }
 
-// worlds are those that are explored to their ends; those that short tests leave out come last.
+// worlds are those that are explored to their ends; those that only `make test-full` explores come last.
 func worlds() (small, large []*world) {
 	only2 := [people]uint8{2, 2, 2} // everybody knows b only
 	small = []*world{
@@ -57,7 +59,7 @@ func worlds() (small, large []*world) {
 func TestD2D4Exploration(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	all, large := worlds()
-	if !testing.Short() {
+	if process.Full() {
 		all = append(all, large...)
 	}
 	sum := 0

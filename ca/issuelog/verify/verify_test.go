@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/issuelogtest"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // build makes a log of the records, with the key of another log if one is given.
@@ -62,7 +63,7 @@ func TestEveryFlippedByteIsNamed(t *testing.T) {
 		t.Fatalf("untouched: %+v", r)
 	}
 	sample := 150
-	if testing.Short() {
+	if !process.Full() {
 		sample = 20
 	}
 	rng := rand.New(rand.NewPCG(5, 6))
@@ -79,7 +80,7 @@ func TestEveryFlippedByteIsNamed(t *testing.T) {
 			files++
 		}
 		at := rng.Perm(len(data))
-		if len(at) > 300 || testing.Short() {
+		if len(at) > 300 || !process.Full() {
 			at = at[:min(sample, len(at))]
 		}
 		for _, i := range at {

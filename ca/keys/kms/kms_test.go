@@ -5,6 +5,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/chancery-project/chancery/test/process"
 )
 
 func TestParseURI(t *testing.T) {
@@ -69,8 +71,8 @@ func TestDefaultBuildHasNoSDK(t *testing.T) {
 
 // TestEachTagBuilds: what default builds leave out compiles and passes vet.
 func TestEachTagBuilds(t *testing.T) {
-	if testing.Short() {
-		t.Skip("compiles the clouds' libraries: not under -short")
+	if !process.Full() {
+		t.Skip("links the binary three times; runs in make test-full")
 	}
 	for tag := range sdks {
 		for _, args := range [][]string{{"vet", "-tags", tag, "."}, {"build", "-tags", tag, "-o", os.DevNull, "github.com/chancery-project/chancery/cmd/chancery"}} {

@@ -69,7 +69,9 @@ type Service struct {
 	sampler     *ca.Sampler
 	logger      *slog.Logger
 	metrics     *Metrics
-	denials     *rate.Limiter // of audit records that anybody on the network can cause
+	denials     *rate.Limiter // of audit records on refusals of authenticated callers
+	anonymous   *rate.Limiter // of those that anybody on the network can cause
+	unlogged    refusalCounts
 	faults      *rate.Limiter // of audit records on faults of ours
 	chains      lines.Cache
 	bundles     *answers.Bundles
@@ -112,7 +114,8 @@ func NewService(c Config) (*Service, error) {
 		maxAge: c.MaxConnectionAge, drainDelay: c.DrainDelay,
 		revocations: c.Revocations, agents: c.Agents, ledger: c.Agents.Ledger(), checkpoints: c.Checkpoints, bundles: c.Bundles, tainted: c.Tainted,
 		present: c.Present, issuers: c.Issuers, aliases: c.Aliases, profile: c.Profile, clusters: c.Clusters, admission: admission.New(c.Admission),
-		log: c.Log, sampler: c.Sampler, logger: c.Logger, metrics: c.Metrics, denials: rate.NewLimiter(100, 1000), faults: rate.NewLimiter(100, 1000),
+		log: c.Log, sampler: c.Sampler, logger: c.Logger, metrics: c.Metrics,
+		denials: rate.NewLimiter(1, 1000), faults: rate.NewLimiter(1, 1000), anonymous: rate.NewLimiter(rate.Every(time.Minute), 100),
 	}, nil
 }
 
@@ -241,15 +244,18 @@ func refusal(err error) *Denial {
 }
 
 // denied puts a refusal into audit log and server log. Nothing was signed, so nobody waits for the disk; and since
-// anybody can cause refusals, their number in the log is bounded: the metrics count them all. Faults of ours have a
+// anybody can cause refusals, their number in the log is bounded: the rest is summarized. Faults of ours have a
 // bound of their own, so that strangers cannot hide them.
 func (s *Service) denied(c caller, asked string, d *Denial) {
 	bound, level := s.denials, slog.LevelInfo
 	if d.Code == codes.Internal || d.Code == codes.Unavailable {
 		bound, level = s.faults, slog.LevelError
+	} else if c.ID.IsZero() {
+		bound = s.anonymous
 	}
 	if !bound.Allow() {
 		s.metrics.deniedUnlogged.Inc()
+		s.unlogged.add(s.log, d.Reason, c.remote)
 		return
 	}
 	who := c.requester()

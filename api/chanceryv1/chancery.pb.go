@@ -4695,8 +4695,13 @@ type GetStatusResponse struct {
 	Federation []*GetStatusResponse_Federated `protobuf:"bytes,40,rep,name=federation,proto3" json:"federation,omitempty"`
 	// Absent if others are shown no bundle.
 	BundleEndpoint *GetStatusResponse_BundleEndpoint `protobuf:"bytes,41,opt,name=bundle_endpoint,json=bundleEndpoint,proto3" json:"bundle_endpoint,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The file systems of the logs and the state.
+	Disks []*GetStatusResponse_Disk `protobuf:"bytes,60,rep,name=disks,proto3" json:"disks,omitempty"`
+	// A duration, or "forever".
+	LogRetention        string `protobuf:"bytes,61,opt,name=log_retention,json=logRetention,proto3" json:"log_retention,omitempty"`
+	LogMaintenanceError string `protobuf:"bytes,62,opt,name=log_maintenance_error,json=logMaintenanceError,proto3" json:"log_maintenance_error,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *GetStatusResponse) Reset() {
@@ -4895,6 +4900,27 @@ func (x *GetStatusResponse) GetBundleEndpoint() *GetStatusResponse_BundleEndpoin
 		return x.BundleEndpoint
 	}
 	return nil
+}
+
+func (x *GetStatusResponse) GetDisks() []*GetStatusResponse_Disk {
+	if x != nil {
+		return x.Disks
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetLogRetention() string {
+	if x != nil {
+		return x.LogRetention
+	}
+	return ""
+}
+
+func (x *GetStatusResponse) GetLogMaintenanceError() string {
+	if x != nil {
+		return x.LogMaintenanceError
+	}
+	return ""
 }
 
 type ListTrustRequest struct {
@@ -6720,6 +6746,84 @@ func (x *GetStatusResponse_Outcome) GetTotal() uint64 {
 	return 0
 }
 
+type GetStatusResponse_Disk struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Path  string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Free  uint64                 `protobuf:"varint,2,opt,name=free,proto3" json:"free,omitempty"`
+	// Only the space for admin actions is left.
+	Full bool `protobuf:"varint,3,opt,name=full,proto3" json:"full,omitempty"`
+	// At the growth seen during the last `observed`; absent if there was none.
+	DaysLeft      *float64             `protobuf:"fixed64,4,opt,name=days_left,json=daysLeft,proto3,oneof" json:"days_left,omitempty"`
+	Observed      *durationpb.Duration `protobuf:"bytes,5,opt,name=observed,proto3" json:"observed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetStatusResponse_Disk) Reset() {
+	*x = GetStatusResponse_Disk{}
+	mi := &file_chancery_proto_msgTypes[95]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetStatusResponse_Disk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetStatusResponse_Disk) ProtoMessage() {}
+
+func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[95]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetStatusResponse_Disk.ProtoReflect.Descriptor instead.
+func (*GetStatusResponse_Disk) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{66, 9}
+}
+
+func (x *GetStatusResponse_Disk) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *GetStatusResponse_Disk) GetFree() uint64 {
+	if x != nil {
+		return x.Free
+	}
+	return 0
+}
+
+func (x *GetStatusResponse_Disk) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
+func (x *GetStatusResponse_Disk) GetDaysLeft() float64 {
+	if x != nil && x.DaysLeft != nil {
+		return *x.DaysLeft
+	}
+	return 0
+}
+
+func (x *GetStatusResponse_Disk) GetObserved() *durationpb.Duration {
+	if x != nil {
+		return x.Observed
+	}
+	return nil
+}
+
 type GetStatusResponse_AuditLog struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Path  string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -6734,7 +6838,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6746,7 +6850,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6759,7 +6863,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 10}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -6809,7 +6913,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6821,7 +6925,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6834,7 +6938,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 11}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -6910,7 +7014,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6922,7 +7026,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6935,7 +7039,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 12}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -7021,7 +7125,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7033,7 +7137,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7046,7 +7150,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{66, 13}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -7448,7 +7552,7 @@ const file_chancery_proto_rawDesc = "" +
 	"generation\x12 \n" +
 	"\vcertificate\x18\x05 \x01(\fR\vcertificate\x124\n" +
 	"\atainted\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\atainted\"\x12\n" +
-	"\x10GetStatusRequest\"\xed\x1e\n" +
+	"\x10GetStatusRequest\"\xad!\n" +
 	"\x11GetStatusResponse\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x124\n" +
 	"\astarted\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\astarted\x12!\n" +
@@ -7476,7 +7580,10 @@ const file_chancery_proto_rawDesc = "" +
 	"\n" +
 	"federation\x18( \x03(\v2(.chancery.v1.GetStatusResponse.FederatedR\n" +
 	"federation\x12V\n" +
-	"\x0fbundle_endpoint\x18) \x01(\v2-.chancery.v1.GetStatusResponse.BundleEndpointR\x0ebundleEndpoint\x1a\xa5\x02\n" +
+	"\x0fbundle_endpoint\x18) \x01(\v2-.chancery.v1.GetStatusResponse.BundleEndpointR\x0ebundleEndpoint\x129\n" +
+	"\x05disks\x18< \x03(\v2#.chancery.v1.GetStatusResponse.DiskR\x05disks\x12#\n" +
+	"\rlog_retention\x18= \x01(\tR\flogRetention\x122\n" +
+	"\x15log_maintenance_error\x18> \x01(\tR\x13logMaintenanceError\x1a\xa5\x02\n" +
 	"\bPolicies\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x16\n" +
 	"\x06unread\x18\x02 \x01(\bR\x06unread\x12\x18\n" +
@@ -7545,7 +7652,15 @@ const file_chancery_proto_rawDesc = "" +
 	"\aoutcome\x18\x01 \x01(\tR\aoutcome\x12\x16\n" +
 	"\x06minute\x18\x02 \x01(\x04R\x06minute\x12\x12\n" +
 	"\x04hour\x18\x03 \x01(\x04R\x04hour\x12\x14\n" +
-	"\x05total\x18\x04 \x01(\x04R\x05total\x1a^\n" +
+	"\x05total\x18\x04 \x01(\x04R\x05total\x1a\xa9\x01\n" +
+	"\x04Disk\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
+	"\x04free\x18\x02 \x01(\x04R\x04free\x12\x12\n" +
+	"\x04full\x18\x03 \x01(\bR\x04full\x12 \n" +
+	"\tdays_left\x18\x04 \x01(\x01H\x00R\bdaysLeft\x88\x01\x01\x125\n" +
+	"\bobserved\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\bobservedB\f\n" +
+	"\n" +
+	"_days_left\x1a^\n" +
 	"\bAuditLog\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
@@ -7695,7 +7810,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -7792,19 +7907,20 @@ var file_chancery_proto_goTypes = []any{
 	(*GetStatusResponse_Certificate)(nil),    // 92: chancery.v1.GetStatusResponse.Certificate
 	(*GetStatusResponse_Key)(nil),            // 93: chancery.v1.GetStatusResponse.Key
 	(*GetStatusResponse_Outcome)(nil),        // 94: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_AuditLog)(nil),       // 95: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 96: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 97: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 98: chancery.v1.GetStatusResponse.Cluster
-	(*timestamppb.Timestamp)(nil),            // 99: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 100: google.protobuf.Duration
+	(*GetStatusResponse_Disk)(nil),           // 95: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 96: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 97: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 98: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 99: chancery.v1.GetStatusResponse.Cluster
+	(*timestamppb.Timestamp)(nil),            // 100: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 101: google.protobuf.Duration
 }
 var file_chancery_proto_depIdxs = []int32{
-	99,  // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	100, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	3,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	4,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
-	99,  // 3: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	100, // 4: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	100, // 3: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	101, // 4: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
 	14,  // 5: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
 	13,  // 6: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 7: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
@@ -7815,7 +7931,7 @@ var file_chancery_proto_depIdxs = []int32{
 	11,  // 12: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
 	10,  // 13: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
 	10,  // 14: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	99,  // 15: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	100, // 15: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
 	22,  // 16: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
 	13,  // 17: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
 	1,   // 18: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
@@ -7825,152 +7941,154 @@ var file_chancery_proto_depIdxs = []int32{
 	12,  // 22: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
 	7,   // 23: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
 	17,  // 24: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	100, // 25: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	99,  // 26: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	101, // 25: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	100, // 26: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
 	19,  // 27: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
 	22,  // 28: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
 	1,   // 29: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
 	21,  // 30: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
 	20,  // 31: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	100, // 32: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	99,  // 33: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	101, // 32: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	100, // 33: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
 	23,  // 34: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
 	25,  // 35: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
 	30,  // 36: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	100, // 37: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	100, // 38: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	101, // 37: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	101, // 38: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
 	35,  // 39: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
 	35,  // 40: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	99,  // 41: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	100, // 41: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
 	34,  // 42: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	99,  // 43: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	99,  // 44: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	99,  // 45: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	99,  // 46: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	100, // 43: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	100, // 44: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	100, // 45: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	100, // 46: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
 	36,  // 47: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
 	37,  // 48: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	99,  // 49: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	100, // 50: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	99,  // 51: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	99,  // 52: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	100, // 49: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	101, // 50: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	100, // 51: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	100, // 52: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
 	40,  // 53: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	99,  // 54: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	99,  // 55: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	99,  // 56: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	100, // 54: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	100, // 55: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	100, // 56: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
 	45,  // 57: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	100, // 58: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	101, // 58: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
 	48,  // 59: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	99,  // 60: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	100, // 60: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
 	53,  // 61: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
 	45,  // 62: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	99,  // 63: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	99,  // 64: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	100, // 63: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	100, // 64: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
 	56,  // 65: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
 	14,  // 66: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
 	63,  // 67: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
 	64,  // 68: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	99,  // 69: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	99,  // 70: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	99,  // 71: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	100, // 69: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	100, // 70: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	100, // 71: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
 	89,  // 72: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
 	92,  // 73: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	100, // 74: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	101, // 74: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
 	93,  // 75: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
 	94,  // 76: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	95,  // 77: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	96,  // 78: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	98,  // 79: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	97,  // 80: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	96,  // 77: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	97,  // 78: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	99,  // 79: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	98,  // 80: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
 	91,  // 81: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
 	35,  // 82: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
 	86,  // 83: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
 	87,  // 84: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
 	88,  // 85: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	69,  // 86: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	99,  // 87: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	99,  // 88: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	70,  // 89: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	99,  // 90: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	99,  // 91: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	99,  // 92: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	100, // 93: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	69,  // 94: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	77,  // 95: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	78,  // 96: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	99,  // 97: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	81,  // 98: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	11,  // 99: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	99,  // 100: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	70,  // 101: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	99,  // 102: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	90,  // 103: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	99,  // 104: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	99,  // 105: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	40,  // 106: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	99,  // 107: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	99,  // 108: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	99,  // 109: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	99,  // 110: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	100, // 111: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	99,  // 112: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	99,  // 113: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	99,  // 114: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	99,  // 115: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	99,  // 116: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	99,  // 117: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	16,  // 118: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	6,   // 119: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 120: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	61,  // 121: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	57,  // 122: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	59,  // 123: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	46,  // 124: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	49,  // 125: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	51,  // 126: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	54,  // 127: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	65,  // 128: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	38,  // 129: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	41,  // 130: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	43,  // 131: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	28,  // 132: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	28,  // 133: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	31,  // 134: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	67,  // 135: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	71,  // 136: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	73,  // 137: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	75,  // 138: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	79,  // 139: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	82,  // 140: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	32,  // 141: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	18,  // 142: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	15,  // 143: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 144: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	62,  // 145: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	58,  // 146: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	60,  // 147: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	47,  // 148: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	50,  // 149: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	52,  // 150: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	55,  // 151: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	66,  // 152: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	39,  // 153: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	42,  // 154: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	44,  // 155: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	29,  // 156: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	33,  // 157: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	33,  // 158: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	68,  // 159: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	72,  // 160: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	74,  // 161: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	76,  // 162: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	80,  // 163: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	83,  // 164: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	33,  // 165: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	142, // [142:166] is the sub-list for method output_type
-	118, // [118:142] is the sub-list for method input_type
-	118, // [118:118] is the sub-list for extension type_name
-	118, // [118:118] is the sub-list for extension extendee
-	0,   // [0:118] is the sub-list for field type_name
+	95,  // 86: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	69,  // 87: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	100, // 88: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	100, // 89: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	70,  // 90: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	100, // 91: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	100, // 92: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	100, // 93: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	101, // 94: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	69,  // 95: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	77,  // 96: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	78,  // 97: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	100, // 98: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	81,  // 99: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	11,  // 100: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	100, // 101: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	70,  // 102: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	100, // 103: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	90,  // 104: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	100, // 105: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	100, // 106: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	40,  // 107: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	100, // 108: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	100, // 109: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	100, // 110: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	100, // 111: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	101, // 112: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	100, // 113: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	101, // 114: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	100, // 115: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	100, // 116: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	100, // 117: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	100, // 118: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	100, // 119: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	16,  // 120: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	6,   // 121: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 122: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	61,  // 123: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	57,  // 124: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	59,  // 125: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	46,  // 126: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	49,  // 127: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	51,  // 128: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	54,  // 129: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	65,  // 130: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	38,  // 131: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	41,  // 132: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	43,  // 133: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	28,  // 134: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	28,  // 135: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	31,  // 136: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	67,  // 137: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	71,  // 138: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	73,  // 139: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	75,  // 140: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	79,  // 141: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	82,  // 142: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	32,  // 143: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	18,  // 144: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	15,  // 145: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 146: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	62,  // 147: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	58,  // 148: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	60,  // 149: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	47,  // 150: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	50,  // 151: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	52,  // 152: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	55,  // 153: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	66,  // 154: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	39,  // 155: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	42,  // 156: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	44,  // 157: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	29,  // 158: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	33,  // 159: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	33,  // 160: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	68,  // 161: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	72,  // 162: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	74,  // 163: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	76,  // 164: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	80,  // 165: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	83,  // 166: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	33,  // 167: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	144, // [144:168] is the sub-list for method output_type
+	120, // [120:144] is the sub-list for method input_type
+	120, // [120:120] is the sub-list for extension type_name
+	120, // [120:120] is the sub-list for extension extendee
+	0,   // [0:120] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -7984,13 +8102,14 @@ func file_chancery_proto_init() {
 	}
 	file_chancery_proto_msgTypes[28].OneofWrappers = []any{}
 	file_chancery_proto_msgTypes[32].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[95].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   99,
+			NumMessages:   100,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -34,6 +34,7 @@ type Log struct {
 	pending  *batch
 	writing  *batch // taken from pending by flush; nil before the first
 	flushing bool
+	reject   func(Record) error // see Restrict
 	closed   bool
 	closing  chan struct{} // closed with closed, to end waits
 	spare    []byte        // of the last batch, to be filled again
@@ -87,6 +88,13 @@ func newBatch() *batch { return &batch{done: make(chan struct{}), urgent: make(c
 // returns once both have it, and fails if one of them failed. It is called before the first record.
 func (l *Log) Mirror(write func([]Record) error) { l.mirror = write }
 
+// Restrict makes Append and Note fail for the records that reject returns an error for. Nil accepts all again.
+func (l *Log) Restrict(reject func(Record) error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.reject = reject
+}
+
 // Append writes a record and returns once it is durable. After an error nothing may be done that the record
 // announces: the line may or may not be in the file.
 func (l *Log) Append(r Record) error {
@@ -114,6 +122,11 @@ func (l *Log) add(r Record, urgent bool) (*batch, error) {
 	defer l.mu.Unlock()
 	if l.closed {
 		return nil, errors.New("audit log is closed")
+	}
+	if l.reject != nil {
+		if err := l.reject(r); err != nil {
+			return nil, err
+		}
 	}
 	if len(l.pending.lines) > maxPending {
 		return nil, fmt.Errorf("audit log %s: %d bytes wait for the disk already", l.path, len(l.pending.lines))

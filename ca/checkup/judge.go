@@ -153,6 +153,7 @@ func (s *State) judgeKey(k *Key) []Finding {
 }
 
 func (s *State) judgeLogs() (all []Finding) {
+	all = append(all, s.Storage.judge()...)
 	if a := s.AuditLog; a != nil {
 		if a.Error != "" {
 			all = append(all, Found("audit-log.failed", Critical, "audit log "+a.Path, "cannot be written: %s", a.Error))

@@ -29,6 +29,7 @@ type State struct {
 	Requests    *Requests     `json:"requests,omitempty"`
 	AuditLog    *AuditLog     `json:"auditLog,omitempty"`
 	IssuanceLog *IssuanceLog  `json:"issuanceLog,omitempty"`
+	Storage     *Storage      `json:"storage,omitempty"`
 	CRLs        *CRLs         `json:"crls,omitempty"`
 	Rotation    *Rotation     `json:"rotation,omitempty"` // under way
 	Clusters    []Cluster     `json:"clusters"`

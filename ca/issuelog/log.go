@@ -50,6 +50,9 @@ type Log struct {
 	sequenceFail error // of the last sequence
 	progress     Progress
 
+	maintaining sync.Mutex // guards compressed; held by Maintain
+	compressed  int64      // the next bundle to compress
+
 	sequencing sync.Mutex  // guards tree; held while entries go into it. Taken before mu.
 	tree       *tiles.Tree // as of the checkpoint on disk
 	restarted  bool        // while Open runs: the machine was restarted since the log was last opened

@@ -30,6 +30,7 @@ var configFiles = []string{
 	"../../internal/server/connections/connections.go",
 	"../../internal/server/federating/config.go",
 	"../../internal/agent/config.go",
+	"../../internal/server/logs/config.go",
 	"../../internal/agent/nodeconfig.go",
 	"../../ca/profile.go",
 	"../../internal/server/naming/config.go",

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/server/logs"
 )
 
 // adminTimeout bounds a call to a running server: an import may wait 10 s for agents.
@@ -94,10 +95,18 @@ func (s *Settings) Direct(ctx context.Context, f func(*Stored, *audit.Log) error
 		return err
 	}
 	defer st.Store.Close()
-	log, err := audit.Open(s.AuditLog)
+	log, err := s.OpenAuditLog()
 	if err != nil {
 		return err
 	}
 	defer log.Close()
 	return f(st, log)
+}
+
+// OpenAuditLog opens the audit log. For a new server it also turns on log retention.
+func (s *Settings) OpenAuditLog() (*audit.Log, error) {
+	if err := logs.MarkIfNew(s.AuditLog, s.place.Mark()); err != nil {
+		return nil, err
+	}
+	return audit.Open(s.AuditLog)
 }

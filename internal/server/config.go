@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/federating"
 	"github.com/chancery-project/chancery/internal/server/keystore"
 	"github.com/chancery-project/chancery/internal/server/lifetimes"
+	"github.com/chancery-project/chancery/internal/server/logs"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/parents"
 	"github.com/chancery-project/chancery/internal/server/policies"
@@ -45,6 +46,8 @@ type Config struct {
 	// Default none. Once the authority document lists it, a server does not start without it. Who can write it can hide what
 	// was issued from those who hold no checkpoint of it.
 	IssuanceLog string `json:"issuanceLog,omitempty"`
+	// Logs turns on rotation, compression and retention of both logs. Default: on for new servers, off for upgraded ones.
+	Logs *logs.Config `json:"logs,omitempty"`
 	// Issuer names a plugged-in issuer. Default: root and issuer in the state, made by `authority init`.
 	Issuer *IssuerConfig `json:"issuer,omitempty"`
 	// Parent names a CA that signs this server's issuer, again and again, under a root that is kept elsewhere. Default none.

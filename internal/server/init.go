@@ -11,7 +11,6 @@ import (
 	"os"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
@@ -55,7 +54,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	if err != nil {
 		return err
 	}
-	log, err := audit.Open(s.AuditLog)
+	log, err := s.OpenAuditLog()
 	if err != nil {
 		return err
 	}

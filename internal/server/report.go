@@ -19,6 +19,7 @@ func (s *Server) newReport() *report.Reporter {
 	for _, k := range s.clusters {
 		r.Clusters = append(r.Clusters, report.Cluster{Name: k.Name, Ready: k.Ready, WasReady: k.WasReady})
 	}
+	r.Logs = s.logs.Report
 	return report.New(r)
 }
 

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/x509"
@@ -33,6 +34,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/federating"
 	"github.com/chancery-project/chancery/internal/server/issuance"
 	"github.com/chancery-project/chancery/internal/server/keystore"
+	"github.com/chancery-project/chancery/internal/server/logs"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/parents"
 	"github.com/chancery-project/chancery/internal/server/policies"
@@ -54,6 +56,7 @@ type Server struct {
 	logger     *slog.Logger
 	log        *audit.Log
 	issuance   *issuelog.Log // nil without one
+	logs       *logs.Manager
 	store      store.Store
 	sealer     *keys.Sealer
 	keys       keystore.Store // nil if keys lie sealed in the state
@@ -217,7 +220,7 @@ func (s *Server) openState(ctx context.Context) (err error) {
 	if s.sealer, err = keys.LoadSealer(c.State.SealingKey); err != nil {
 		return err
 	}
-	if s.log, err = audit.Open(c.AuditLog); err != nil {
+	if s.log, err = c.OpenAuditLog(); err != nil {
 		return err
 	}
 	if err := s.firstLog(ctx); err != nil {
@@ -227,6 +230,10 @@ func (s *Server) openState(ctx context.Context) (err error) {
 	if s.issuance, listed, err = issuance.Open(c.IssuanceLog, s.log, s.logger); err != nil {
 		return err
 	}
+	s.logs = logs.New(logs.Env{
+		Config: c.Logs, Audit: s.log, AuditPath: c.AuditLog, Issuance: s.issuance, StateDir: c.State.Dir,
+		Profile: c.profile.Name(), MaxTTL: c.profile.MaxTTL(), Logger: s.logger, Metrics: s.registry,
+	})
 	if err := s.log.Append(audit.Record{Event: audit.Started, Detail: "server of trust domain " + c.TrustDomain}); err != nil {
 		return err
 	}
@@ -373,7 +380,7 @@ func (s *Server) ready() error {
 	if s.issuance != nil && s.issuance.Err() != nil {
 		return s.issuance.Err()
 	}
-	return s.log.Err()
+	return cmp.Or(s.log.Err(), s.logs.Err())
 }
 
 // wanted returns nil if the server can work and should get requests: not so once it is told to stop, though it serves on.
@@ -411,6 +418,7 @@ func (s *Server) Run(told context.Context, started func()) error {
 	defer stop()
 	defer context.AfterFunc(told, stop)()
 	g.Go(func() error { return s.authority.Run(ctx) })
+	g.Go(func() error { return s.logs.Run(ctx) })
 	g.Go(func() error { return s.board.Run(ctx) })
 	g.Go(func() error { return s.rotation.Run(ctx) })
 	g.Go(func() error { return s.rootsFile().Run(ctx) })

@@ -126,6 +126,9 @@ func (s *Settings) parse() (err error) {
 	if s.profile, err = ca.NewProfile("workload", s.Profile); err != nil {
 		return err // it names the profile
 	}
+	if _, err := s.Logs.Parse(); err != nil {
+		return err
+	}
 	if s.keys, err = keystore.Parse(s.Keys); err != nil {
 		return err
 	}

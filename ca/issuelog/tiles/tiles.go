@@ -29,7 +29,20 @@ type Full func(level int, n int64, hashes []tlog.Hash) error
 // Add appends the hash of a leaf.
 func (t *Tree) Add(h tlog.Hash, full Full) error {
 	t.Size++
-	for level := 0; ; level++ {
+	return t.add(0, h, full)
+}
+
+// AddTile appends a full tile of leaves by their root hash. The size must be a multiple of Width.
+func (t *Tree) AddTile(h tlog.Hash, full Full) error {
+	if len(t.Levels) == 0 {
+		t.Levels = append(t.Levels, nil)
+	}
+	t.Size += Width
+	return t.add(1, h, full)
+}
+
+func (t *Tree) add(level int, h tlog.Hash, full Full) error {
+	for ; ; level++ {
 		if level == len(t.Levels) {
 			t.Levels = append(t.Levels, nil)
 		}

@@ -121,6 +121,8 @@ const (
 	failed
 )
 
+const noIntent = "no intent for it comes before: it was signed behind the log's back, or the log was changed"
+
 // enter holds an entry to those before it and returns what does not fit.
 func (l ledger) enter(f *fact, r *Report) (problem string) {
 	sum := sha256.Sum256([]byte(f.serial))
@@ -135,7 +137,7 @@ func (l ledger) enter(f *fact, r *Report) (problem string) {
 		l[key] = standing{what: what}
 		return ""
 	case !known:
-		return "no intent for it comes before: it was signed behind the log's back, or the log was changed"
+		return noIntent
 	case s.state != intended:
 		return "the serial has a result already"
 	case f.event == audit.Failed:

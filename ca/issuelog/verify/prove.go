@@ -65,8 +65,10 @@ func (r *Reader) Search(ctx context.Context, q Query, each func(Found) error) er
 
 func (r *Reader) searchBundle(n int64, needle []byte, q *Query) (found []Found, err error) {
 	name := tiles.BundlePath(n, r.width(n))
-	data, err := r.read(name)
-	if err != nil {
+	data, err := r.entries(n)
+	if err == errPruned {
+		return nil, nil
+	} else if err != nil {
 		return nil, fmt.Errorf("%s/%s: %w", r.Dir, name, err)
 	}
 	if !bytes.Contains(data, needle) {
@@ -102,8 +104,10 @@ func (r *Reader) IndexOf(t time.Time) (int64, error) {
 			return true
 		}
 		name := tiles.BundlePath(int64(n), r.width(int64(n)))
-		data, err := r.read(name)
-		if err != nil {
+		data, err := r.entries(int64(n))
+		if err == errPruned {
+			return true // its age is unknown, and bundles before it may have been kept
+		} else if err != nil {
 			failed = fmt.Errorf("%s/%s: %w", r.Dir, name, err)
 			return true
 		}
@@ -155,7 +159,9 @@ func (r *Reader) Prove(ctx context.Context, serial string) (*Proof, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(p.Entries) == 0 {
+	if len(p.Entries) == 0 && r.isPruned(func(p *issuelog.Pruned) bool { return p.Entries > 0 }) {
+		return nil, fmt.Errorf("serial %s: %w %s, from which expired entries were pruned", serial, ErrNotLogged, r.Checkpoint.Origin)
+	} else if len(p.Entries) == 0 {
 		return nil, fmt.Errorf("serial %s: %w %s of size %d", serial, ErrNotLogged, r.Checkpoint.Origin, r.Checkpoint.Size)
 	}
 	_, _, err = p.Check(r.PublicKey, nil)

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"sync/atomic"
 
 	"golang.org/x/mod/sumdb/tlog"
 
@@ -22,7 +23,8 @@ type Reader struct {
 	PublicKey  string
 	Checkpoint *issuelog.Checkpoint
 
-	edge map[string][]byte // partial tiles and bundle of the checkpoint: a server replaces them with every new one
+	pruned *atomic.Pointer[issuelog.Pruned]
+	edge   map[string][]byte // partial tiles and bundle of the checkpoint: a server replaces them with every new one
 }
 
 // OpenReader reads the checkpoint of a log. An empty public key stands for the one in the folder, which whoever can
@@ -34,7 +36,7 @@ func OpenReader(dir, publicKey string) (*Reader, error) {
 			return nil, err
 		}
 	}
-	r := &Reader{Dir: dir, PublicKey: publicKey}
+	r := &Reader{Dir: dir, PublicKey: publicKey, pruned: new(atomic.Pointer[issuelog.Pruned])}
 	for {
 		data, err := issuelog.ReadSmall(filepath.Join(dir, issuelog.CheckpointFile))
 		if err != nil {
@@ -45,6 +47,9 @@ func OpenReader(dir, publicKey string) (*Reader, error) {
 		}
 		if r.Checkpoint, err = issuelog.ParseCheckpoint(data, publicKey); err != nil {
 			return nil, fmt.Errorf("%s: %w", filepath.Join(dir, issuelog.CheckpointFile), err)
+		}
+		if err := r.readPruned(); err != nil {
+			return nil, err
 		}
 		if r.readEdge() {
 			return r, nil
@@ -80,9 +85,49 @@ func (r *Reader) read(name string) ([]byte, error) {
 	}
 	data, err := readBounded(filepath.Join(r.Dir, name), issuelog.MaxBundle)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = errors.New("it is missing")
+		data, err = issuelog.ReadCompressed(filepath.Join(r.Dir, name))
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		err = errMissing
 	}
 	return data, err
+}
+
+var (
+	errMissing = errors.New("it is missing")
+	errPruned  = errors.New("it was pruned")
+)
+
+func (r *Reader) readPruned() error {
+	p, err := issuelog.ReadPruned(r.Dir, r.PublicKey)
+	if err == nil {
+		r.pruned.Store(p)
+	}
+	return err
+}
+
+// isPruned evaluates a condition on what was pruned. A Reader that OpenReader did not make knows of no pruning.
+func (r *Reader) isPruned(is func(*issuelog.Pruned) bool) bool {
+	return r.pruned != nil && is(r.pruned.Load())
+}
+
+// readPrunable is read, but returns errPruned if the file is missing and the condition explains that.
+func (r *Reader) readPrunable(name string, is func(*issuelog.Pruned) bool) ([]byte, error) {
+	data, err := r.read(name)
+	// A server may have pruned more since the record was read.
+	if err == errMissing && (r.isPruned(is) || r.pruned != nil && r.readPruned() == nil && r.isPruned(is)) {
+		err = errPruned
+	}
+	return data, err
+}
+
+// entries reads a bundle, or returns errPruned.
+func (r *Reader) entries(n int64) ([]byte, error) {
+	lacks := func(p *issuelog.Pruned) bool { return p.Lacks(n) }
+	if r.isPruned(lacks) {
+		return nil, errPruned
+	}
+	return r.readPrunable(tiles.BundlePath(n, r.width(n)), lacks)
 }
 
 func readBounded(path string, most int64) ([]byte, error) {

@@ -35,9 +35,10 @@ type Report struct {
 	Root         tlog.Hash `json:"root"`
 	Intents      int64     `json:"intents"`
 	Certificates int64     `json:"certificates"`
-	Failed       int64     `json:"failed"`  // intents after which signing failed
-	Open         int64     `json:"open"`    // intents without a result: their certificates may exist
-	Pending      int64     `json:"pending"` // entries in the journals, which enter the tree within a second, or at the next start
+	Failed       int64     `json:"failed"`           // intents after which signing failed
+	Open         int64     `json:"open"`             // intents without a result: their certificates may exist
+	Pending      int64     `json:"pending"`          // entries in the journals, which enter the tree within a second, or at the next start
+	Pruned       int64     `json:"pruned,omitempty"` // entries that retention deleted; the other counts exclude them
 	Findings     []Finding `json:"findings"`
 	More         int       `json:"moreFindings,omitempty"` // that were left out
 }
@@ -77,6 +78,9 @@ type verifier struct {
 	differing       []difference
 	earlierRoot     tlog.Hash
 	ledger          ledger
+	orphansUntil    int64       // before this index, a result's intent may have been pruned
+	level1          []tlog.Hash // the last tile of level 1 that was read,
+	level1Name      string      // and its name
 }
 
 // difference is an entry whose hash is not the one in its tile.
@@ -106,6 +110,9 @@ func Log(ctx context.Context, c Config) (*Report, error) {
 	}
 	v.noteEarlier()
 	err = inOrder(r.bundles(), r.readBundle, func(n int64, b bundle) error {
+		if b.tileErr == errPruned {
+			return errors.Join(v.skip(n), ctx.Err())
+		}
 		v.take(n, b)
 		return ctx.Err()
 	})
@@ -140,19 +147,22 @@ type bundle struct {
 	hashes     []tlog.Hash // in the tile; nil if it cannot be read
 	problem    string      // of the bundle as a whole, after its facts
 	tileErr    error
+	pruned     bool // its entries were deleted
 }
 
 // readBundle reads a bundle and its tile of level 0. It is called from many goroutines.
 func (r *Reader) readBundle(n int64) bundle {
 	width := r.width(n)
 	b := bundle{file: tiles.BundlePath(n, width), tile: tiles.Path(0, n, width)}
-	tile, err := r.read(b.tile)
+	tile, err := r.readPrunable(b.tile, func(p *issuelog.Pruned) bool { return n < p.Hashes && p.Lacks(n) })
 	if err == nil {
 		b.hashes, err = tiles.DecodeHashes(tile, width)
 	}
 	b.tileErr = err
-	data, err := r.read(b.file)
-	if err != nil {
+	data, err := r.entries(n)
+	if b.pruned = err == errPruned; b.pruned {
+		return b
+	} else if err != nil {
 		b.problem = err.Error()
 		return b
 	}
@@ -178,6 +188,9 @@ func (v *verifier) take(n int64, b bundle) {
 	}
 	if b.problem != "" {
 		v.find(Finding{File: b.file, Index: -1, Problem: b.problem})
+	}
+	if b.pruned {
+		v.notePruned(n)
 	}
 	var upperE, upperH []upper
 	for i := range v.r.width(n) {
@@ -215,6 +228,9 @@ func (v *verifier) judge(index int64, file string, f *fact) {
 	problem := f.problem
 	if problem == "" {
 		problem = v.ledger.enter(f, v.report)
+	}
+	if problem == noIntent && index < v.orphansUntil {
+		return
 	}
 	if problem != "" {
 		v.find(Finding{File: file, Index: index, Serial: f.serial, Problem: problem})

@@ -273,7 +273,7 @@ func (r *restoring) write(ctx context.Context, next *document.Document, actor st
 	if err != nil {
 		return err
 	}
-	log, err := audit.Open(r.settings.AuditLog)
+	log, err := r.settings.OpenAuditLog()
 	if err != nil {
 		return err
 	}

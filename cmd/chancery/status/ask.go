@@ -91,6 +91,7 @@ func stateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 	for _, o := range r.GetOutcomes() {
 		s.Requests.Add(o.GetOutcome(), checkup.Count{Minute: o.GetMinute(), Hour: o.GetHour(), Total: o.GetTotal()})
 	}
+	s.Storage = storageOf(r)
 	if a := r.GetAuditLog(); a != nil {
 		s.AuditLog = &checkup.AuditLog{Path: a.GetPath(), Bytes: a.GetSize(), Error: a.GetError(), Moved: a.GetMoved()}
 	}

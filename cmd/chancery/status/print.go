@@ -33,6 +33,7 @@ func Print(out io.Writer, s *checkup.State) {
 			say("  %s: %s", reason, countOf(r.Reasons[reason]))
 		}
 	}
+	printStorage(say, s.Storage)
 	if a := s.AuditLog; a != nil {
 		say("audit log %s, %d kB%s", a.Path, (a.Bytes+1023)/1024, orError(a.Error))
 	}

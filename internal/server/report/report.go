@@ -46,7 +46,8 @@ type Config struct {
 	Notes       *adminsocket.Notes
 	AuditLog    string // its file
 	Issuance    *issuelog.Log
-	IssuanceLog string // its folder; empty for none
+	IssuanceLog string                              // its folder; empty for none
+	Logs        func(*chanceryv1.GetStatusResponse) // adds disks and retention; optional
 	Clusters    []Cluster
 	Signing     func() string                                 // what keeps it from signing in Kubernetes,
 	Publishing  func() string                                 // and from publishing there; empty: nothing does
@@ -183,6 +184,9 @@ func chainOf(i *ca.Issuer) []*x509.Certificate {
 
 func (r *Reporter) logs(resp *chanceryv1.GetStatusResponse) {
 	c := r.config
+	if c.Logs != nil {
+		c.Logs(resp)
+	}
 	resp.AuditLog = &chanceryv1.GetStatusResponse_AuditLog{Path: c.AuditLog, Error: text(c.Log.Err()), Moved: c.Log.Moved()}
 	if info, err := os.Stat(c.AuditLog); err == nil {
 		resp.AuditLog.Size = info.Size()

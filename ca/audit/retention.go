@@ -1,0 +1,120 @@
+package audit
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/chancery-project/chancery/ca/durable"
+)
+
+const (
+	// A segment is a rotated file, named PATH.TIME and then PATH.TIME.zst.
+	segmentTime = "20060102T150405.000Z"
+	maxSegment  = 64 << 20
+	// adminSuffix names the file that keeps the admin records of all segments. It is never pruned.
+	adminSuffix = ".admin"
+)
+
+// Maintain rotates the log daily or at 64 MiB, compresses rotated segments, and deletes those older than the retention,
+// unless that is zero. It leaves a log alone that is not a regular file. Calls must not overlap.
+func (l *Log) Maintain(retention time.Duration, now time.Time) error {
+	info, err := os.Lstat(l.path)
+	if err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	period := 24 * time.Hour
+	if retention > 0 {
+		period = min(period, retention/4)
+	}
+	if info.Size() >= maxSegment || info.Size() > 0 && now.Sub(l.firstTime()) >= period {
+		err = l.rotate(l.path + "." + now.UTC().Format(segmentTime))
+	}
+	dir := filepath.Dir(l.path)
+	files, listErr := os.ReadDir(dir) // oldest first, so deleting makes room for compressing
+	errs := []error{err, listErr}
+	for _, f := range files {
+		stamp, ours := strings.CutPrefix(f.Name(), filepath.Base(l.path)+".")
+		stamp, compressed := strings.CutSuffix(stamp, ".zst")
+		switch rotated, err := time.Parse(segmentTime, stamp); {
+		case !ours || err != nil:
+		case !compressed:
+			errs = append(errs, l.compress(filepath.Join(dir, f.Name())))
+		case retention > 0 && now.Sub(rotated) > retention:
+			errs = append(errs, durable.RemoveFile(filepath.Join(dir, f.Name())))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// firstTime returns the time of the file's first record, or zero if it is unreadable.
+func (l *Log) firstTime() time.Time {
+	var first Record
+	if f, err := os.Open(l.path); err == nil {
+		json.NewDecoder(f).Decode(&first)
+		f.Close()
+	}
+	return first.Time
+}
+
+func (l *Log) rotate(segment string) error {
+	l.io.Lock()
+	defer l.io.Unlock()
+	if err := durable.RenameFile(l.path, segment); err != nil {
+		return err
+	}
+	if l.file != nil {
+		l.file.Close()
+		l.file = nil
+	}
+	return l.open()
+}
+
+// compress removes the segment last. After a crash it starts over, which can repeat admin records but loses none.
+func (l *Log) compress(segment string) error {
+	admin, err := writeCompressed(segment, segment+".zst")
+	if err != nil {
+		durable.RemoveFile(segment + ".zst")
+		return fmt.Errorf("compressing %s: %w", segment, err)
+	}
+	kept := &Log{path: l.path + adminSuffix}
+	if err := kept.write(admin); err != nil { // this also syncs the directory
+		return err
+	}
+	return errors.Join(kept.file.Close(), durable.RemoveFile(segment))
+}
+
+// writeCompressed returns the lines of the admin records that it copied.
+func writeCompressed(from, to string) (admin []byte, err error) {
+	in, err := os.Open(from)
+	if err != nil {
+		return nil, err
+	}
+	defer in.Close()
+	out, err := durable.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	defer out.Close()
+	encoder, err := zstd.NewWriter(out, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<20))
+	if err != nil {
+		return nil, err
+	}
+	lines := bufio.NewScanner(io.TeeReader(in, encoder))
+	lines.Buffer(make([]byte, 64<<10), 2*maxPending)
+	for lines.Scan() {
+		if bytes.Contains(lines.Bytes(), []byte(`"event":"admin"`)) {
+			admin = append(append(admin, lines.Bytes()...), '\n')
+		}
+	}
+	return admin, errors.Join(lines.Err(), encoder.Close(), out.Sync())
+}

@@ -1,0 +1,56 @@
+package issuelog
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"sync"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/ca/issuelog/tiles"
+)
+
+const compressedSuffix = ".zst"
+
+var decoder = sync.OnceValues(func() (*zstd.Decoder, error) {
+	return zstd.NewReader(nil, zstd.WithDecoderMaxMemory(MaxBundle))
+})
+
+// ReadCompressed reads a bundle that Maintain has compressed. path is the name it had before.
+func ReadCompressed(path string) ([]byte, error) {
+	data, err := readBounded(path+compressedSuffix, MaxBundle)
+	if err != nil {
+		return nil, err
+	}
+	d, err := decoder()
+	if err != nil {
+		return nil, err
+	}
+	return d.DecodeAll(data, nil)
+}
+
+// compress compresses the full bundles before end. The original is removed only once its replacement is durable.
+func (l *Log) compress(ctx context.Context, end int64) error {
+	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(512<<10))
+	if err != nil {
+		return err
+	}
+	for ; l.compressed < end && ctx.Err() == nil; l.compressed++ {
+		name := tiles.BundlePath(l.compressed, tiles.Width)
+		data, err := readBounded(l.disk.path(name), MaxBundle)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		} else if err != nil {
+			return err
+		}
+		if err := l.disk.replace(name+compressedSuffix, encoder.EncodeAll(data, nil)); err != nil {
+			return err
+		}
+		if err := durable.RemoveFile(l.disk.path(name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,172 @@
+package issuelog
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/ca/issuelog/tiles"
+)
+
+// ArchiveDir holds one checkpoint per day. Every checkpoint in it stays verifiable, whoever put it there.
+const ArchiveDir = "checkpoints"
+
+const (
+	// expiryGrace keeps expired certificates findable for as long as they stay on CRLs.
+	expiryGrace = 2 * time.Hour
+	// maxPruned bounds the files that one call of Maintain gives up.
+	maxPruned = 8192
+)
+
+// Retention says how long a log keeps its parts. Zero keeps them forever.
+type Retention struct {
+	// Entries is the minimum age of a deleted entry. Entries of unexpired certificates are always kept.
+	Entries time.Duration
+	// Proofs is how long every checkpoint stays verifiable, which takes the leaf hashes of deleted entries.
+	Proofs time.Duration
+}
+
+// Maintain prunes and compresses the log, and archives the day's checkpoint. It does not block writers.
+func (l *Log) Maintain(ctx context.Context, r Retention, now time.Time) error {
+	l.maintaining.Lock()
+	defer l.maintaining.Unlock()
+	head, err := ParseCheckpoint([]byte(l.Checkpoint()), l.public)
+	if err != nil {
+		return err
+	}
+	p, err := ReadPruned(l.disk.dir, l.public)
+	if err != nil {
+		return err
+	}
+	end := head.Size / tiles.Width
+	l.compressed = max(l.compressed, p.Entries)
+	if r.Entries > 0 {
+		err = l.expire(ctx, p, end, r, now)
+	}
+	return errors.Join(err, l.archive(head.Note, now), l.compress(ctx, end))
+}
+
+func (l *Log) archive(checkpoint string, now time.Time) error {
+	name := filepath.Join(ArchiveDir, now.UTC().Format(time.DateOnly))
+	if _, err := os.Stat(l.disk.path(name)); err == nil {
+		return nil
+	}
+	return errors.Join(durable.MakeDirs(l.disk.path(ArchiveDir)), l.disk.replace(name, []byte(checkpoint)))
+}
+
+// archived returns the tiles that archived checkpoints need, and how many tiles were full before a time.
+func (l *Log) archived(before time.Time) (needed map[int64]bool, full int64, err error) {
+	files, err := os.ReadDir(l.disk.path(ArchiveDir))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, 0, err
+	}
+	needed = map[int64]bool{}
+	for _, f := range files {
+		data, err := ReadSmall(filepath.Join(l.disk.dir, ArchiveDir, f.Name()))
+		if err != nil {
+			return nil, 0, err
+		}
+		c, err := ParseCheckpoint(data, l.public)
+		if err != nil {
+			continue // not a checkpoint of this log
+		}
+		needed[c.Size/tiles.Width] = true
+		if day, err := time.Parse(time.DateOnly, f.Name()); err == nil && day.AddDate(0, 0, 1).Before(before) {
+			full = max(full, c.Size/tiles.Width)
+		}
+	}
+	return needed, full, nil
+}
+
+// expire records what it gives up before deleting it. A crash in between leaves files that the next call deletes.
+func (l *Log) expire(ctx context.Context, p *Pruned, end int64, r Retention, now time.Time) (stuck error) {
+	needed, old, err := l.archived(now.Add(-r.Proofs))
+	if err := errors.Join(err, l.remove(p.Last)); err != nil {
+		return err
+	}
+	p.Last = nil
+	from, expired := p.Entries, now.Add(-min(r.Entries, expiryGrace))
+	for ; p.Entries < min(end, from+maxPruned) && ctx.Err() == nil; p.Entries++ {
+		var written, expiry time.Time
+		if written, expiry, stuck = l.ages(p.Entries); stuck != nil || now.Sub(written) < r.Entries {
+			break
+		}
+		p.Kept[p.Entries] = expiry
+	}
+	dropHashes := func(n int64) {
+		if p.Lacks(n) && !needed[n] {
+			p.Last = append(p.Last, tiles.Path(0, n, tiles.Width))
+		}
+	}
+	for n, expiry := range p.Kept {
+		if expiry.Before(expired) {
+			delete(p.Kept, n)
+			p.Last = append(p.Last, tiles.BundlePath(n, tiles.Width))
+			if n < p.Hashes {
+				dropHashes(n)
+			}
+		}
+	}
+	for ; r.Proofs > 0 && p.Hashes < min(old, p.Entries) && len(p.Last) < maxPruned; p.Hashes++ {
+		dropHashes(p.Hashes)
+	}
+	if len(p.Last) == 0 && p.Entries == from {
+		return stuck
+	}
+	if err := l.writePruned(p); err != nil {
+		return err
+	}
+	return errors.Join(stuck, l.remove(p.Last))
+}
+
+func (l *Log) remove(names []string) error {
+	for _, name := range names {
+		path := l.disk.path(name)
+		for _, path := range []string{path, path + compressedSuffix} {
+			if err := durable.RemoveFile(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
+		}
+		if strings.HasSuffix(name, "/999") && strings.Contains(name, "/x") {
+			defer os.Remove(filepath.Dir(path)) // gets no more files; this fails unless it is empty
+		}
+	}
+	return nil
+}
+
+// ages returns when the last entry of a full bundle was written, and when the last of its certificates expires.
+func (l *Log) ages(n int64) (written, expiry time.Time, err error) {
+	path := l.disk.path(tiles.BundlePath(n, tiles.Width))
+	data, err := readBounded(path, MaxBundle)
+	if errors.Is(err, fs.ErrNotExist) {
+		data, err = ReadCompressed(path)
+	}
+	for i := 0; err == nil && i < tiles.Width; i++ {
+		var raw []byte
+		var e *Entry
+		raw, data, _ = tiles.CutEntry(data)
+		if e, err = DecodeEntry(raw); err != nil {
+			break
+		}
+		if cert, err := x509.ParseCertificate(e.Certificate); err == nil {
+			e.NotAfter = &cert.NotAfter
+		}
+		if e.Time.After(written) {
+			written = e.Time
+		}
+		if e.NotAfter != nil && e.NotAfter.After(expiry) {
+			expiry = *e.NotAfter
+		}
+	}
+	if err != nil {
+		err = fmt.Errorf("pruning stops at %s: %w", path, err)
+	}
+	return written, expiry, err
+}

@@ -1,0 +1,63 @@
+// Package logs keeps a server's logs from filling its disk. It applies retention, reserves space for admin actions,
+// and estimates when each disk will be full.
+package logs
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+// Config configures the retention of the audit log and the issuance log.
+type Config struct {
+	// Retention is how long entries are kept, or "forever". Entries of unexpired certificates are always kept. Default
+	// 168h.
+	Retention string `json:"retention,omitempty"`
+	// ProofRetention is how long every checkpoint stays verifiable, or "forever". Daily checkpoints always do. Default
+	// 720h.
+	ProofRetention string `json:"proofRetention,omitempty"`
+}
+
+// Parse returns the retention, which is the default if c is nil.
+func (c *Config) Parse() (issuelog.Retention, error) {
+	c = cmp.Or(c, &Config{})
+	entries, entriesErr := parse("logs.retention", cmp.Or(c.Retention, "168h"))
+	proofs, proofsErr := parse("logs.proofRetention", cmp.Or(c.ProofRetention, "720h"))
+	return issuelog.Retention{Entries: entries, Proofs: proofs}, cmp.Or(entriesErr, proofsErr)
+}
+
+func parse(field, text string) (time.Duration, error) {
+	if text == "forever" {
+		return 0, nil
+	}
+	d, err := process.Duration(field, text)
+	if err == nil && d < time.Second {
+		err = fmt.Errorf("%s: %s is too short; give a duration such as 168h, or forever", field, text)
+	}
+	return d, err
+}
+
+// markerSuffix names the file beside the audit log that turns retention on without a Config.
+const markerSuffix = ".bounded"
+
+// MarkIfNew turns retention on for a server that has neither an audit log nor a high-water mark yet. Servers that were
+// installed without retention never get the marker, so an upgrade deletes nothing.
+func MarkIfNew(auditLog, mark string) error {
+	for _, path := range []string{auditLog, mark} {
+		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+	}
+	const text = "While this file exists, the default log retention applies unless the config sets `logs`.\n"
+	if err := durable.Replace(auditLog+markerSuffix, []byte(text), 0o600); err != nil {
+		return fmt.Errorf("creating audit log %s: %w", auditLog, err)
+	}
+	return nil
+}

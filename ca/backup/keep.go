@@ -40,10 +40,15 @@ func everTainted(s *document.DomainState) map[string]*time.Time {
 	all := s.Tainted()
 	for i := range s.Past {
 		r := &s.Past[i]
-		if r.Reason != document.ReasonCompromised || r.Back {
-			continue
+		root, issuer := string(document.KindRoot), string(document.KindIssuer)
+		var keys []string
+		switch {
+		case r.Outcome == document.OutcomePreempted:
+			keys = []string{root + r.FromRoot, issuer + r.FromIssuer, root + r.ToRoot, issuer + r.ToIssuer}
+		case r.Reason == document.ReasonCompromised && !r.Back:
+			keys = []string{root + r.FromRoot, issuer + r.FromIssuer}
 		}
-		for _, key := range []string{string(document.KindRoot) + r.FromRoot, string(document.KindIssuer) + r.FromIssuer} {
+		for _, key := range keys {
 			if all[key] == nil {
 				all[key] = &r.Started
 			}

@@ -36,10 +36,20 @@ type Reason string
 // Reasons.
 const (
 	ReasonAsked       Reason = "asked"       // by an admin
+	ReasonNow         Reason = "now"         // by an admin, who wants certificates replaced without waiting for their renewal
 	ReasonPolicy      Reason = "policy"      // the issuer is at half of its life, or the root at the age that an admin set
 	ReasonCompromised Reason = "compromised" // the predecessor's key may be known to others: it is tainted
 	ReasonFiles       Reason = "files"       // plugged-in files have changed (decision D7)
 )
+
+// Urgent reports whether a rotation with this reason replaces certificates before their renewal is due.
+func (r Reason) Urgent() bool { return r == ReasonCompromised || r == ReasonNow }
+
+// OutcomePreempted is the outcome of a rotation that was replaced by one for a compromised key.
+const OutcomePreempted = "preempted"
+
+// OverrideAll is the gate of the Override that records the forced removal of a compromised root.
+const OverrideAll = "all"
 
 // Rotation is a change from one root, or one issuer, to the next, under way. There is one at a time in a trust domain.
 type Rotation struct {
@@ -92,7 +102,7 @@ type Override struct {
 type PastRotation struct {
 	Rotation
 	Ended   time.Time `json:"ended"`
-	Outcome string    `json:"outcome"` // "done", "aborted", "rolled back"
+	Outcome string    `json:"outcome"` // "done", "aborted", "rolled back", "preempted"
 }
 
 // MaxPast bounds the rotations that a document remembers of each trust domain.
@@ -138,9 +148,10 @@ func (s *DomainState) Leaving() []string {
 		return nil
 	}
 	var all []string
+	roots := s.LeavingRoots()
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
-		if a.Kind == KindIssuer && (a.ID == r.FromIssuer || r.FromRoot != "" && a.RootID() == r.FromRoot) {
+		if a.Kind == KindIssuer && (a.ID == r.FromIssuer || slices.Contains(roots, a.RootID())) {
 			all = append(all, a.ID)
 		}
 	}
@@ -148,13 +159,33 @@ func (s *DomainState) Leaving() []string {
 	return slices.Compact(all)
 }
 
-// Hurried returns the IDs of the issuers whose leaves are to be replaced before their time: those that are left behind since a key may be
-// known to others. All others wait for their renewal.
-func (s *DomainState) Hurried() []string {
-	if r := s.Rotation; r == nil || r.Reason != ReasonCompromised || r.Phase != PhaseReissue {
+// LeavingRoots returns the IDs of the roots that the current rotation removes: its predecessor, and the tainted roots of
+// any rotation that it preempted.
+func (s *DomainState) LeavingRoots() []string {
+	r := s.Rotation
+	if r == nil || r.FromRoot == "" {
 		return nil
 	}
-	return s.Leaving()
+	ids := []string{r.FromRoot}
+	for i := range s.Authorities {
+		if a := &s.Authorities[i]; a.Kind == KindRoot && a.Tainted != nil && a.ID != r.FromRoot && a.ID != r.ToRoot {
+			ids = append(ids, a.ID)
+		}
+	}
+	return ids
+}
+
+// Hurried returns the IDs of the issuers whose certificates must be replaced before their renewal is due.
+func (s *DomainState) Hurried() []string {
+	switch r := s.Rotation; {
+	case r == nil || !r.Reason.Urgent():
+		return nil
+	case r.Phase == PhaseReissue:
+		return s.Leaving()
+	case r.Phase == PhaseRetire && len(r.Overrides) > 0: // some may still be in use
+		return []string{r.FromIssuer}
+	}
+	return nil
 }
 
 // Get returns an authority by ID; nil if there is none.

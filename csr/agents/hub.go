@@ -181,6 +181,14 @@ func (h *Hub) Published() time.Time {
 	return h.news
 }
 
+// SVIDs estimates how many SVIDs the connected agents hold.
+func (h *Hub) SVIDs() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	agents, _ := h.counts()
+	return max(agents, h.kept)
+}
+
 // Ledger returns who is told what agents say of their consumers.
 func (h *Hub) Ledger() *evidence.Ledger { return h.config.Ledger }
 

@@ -27,6 +27,8 @@ type Config struct {
 	Notes     func() []board.Note    // of all replicas, the own one included, the newest known of each
 	Changed   func() <-chan struct{} // closed when they have changed; asked for before Notes
 	Floor     time.Duration          // see stages.Evidence
+	// Propagation is how long roots published in Kubernetes take to reach pods. It raises Floor, except in urgent rotations.
+	Propagation time.Duration
 	// Unpublished: see stages.Evidence; asked each second. May be nil.
 	Unpublished func() []string
 	LeafTTL     time.Duration // longest life of a leaf
@@ -168,11 +170,22 @@ func (m *Manager) drive(ctx context.Context, now time.Time) error {
 
 // evidence is what is known now. Files are added by who follows them.
 func (m *Manager) evidence() stages.Evidence {
-	e := stages.Evidence{Notes: m.config.Notes(), Floor: m.config.Floor, LeafTTL: m.config.LeafTTL}
+	e := stages.Evidence{Notes: m.config.Notes(), Floor: m.floor(document.ReasonAsked), LeafTTL: m.config.LeafTTL}
+	if r := m.config.Authority.Document().Rotating(m.config.Domain); r != nil {
+		e.Floor = m.floor(r.Reason)
+	}
 	if m.config.Unpublished != nil {
 		e.Unpublished = m.config.Unpublished()
 	}
 	return e
+}
+
+// floor returns how long a rotation waits for readers that cannot acknowledge a root.
+func (m *Manager) floor(reason document.Reason) time.Duration {
+	if reason.Urgent() {
+		return m.config.Floor
+	}
+	return max(m.config.Floor, m.config.Propagation)
 }
 
 // errMoved: the document is another than the one that was looked at.
@@ -202,6 +215,9 @@ func (m *Manager) advance(ctx context.Context, e stages.Evidence, now time.Time)
 		return false, nil
 	}
 	err := a.Drive(ctx, func(n *document.Document) error {
+		if r := n.Rotating(td); r != nil && r.ID != doc.Rotating(td).ID {
+			return errMoved
+		}
 		next, actions := stages.Next(n, td, e, now)
 		if next == n || a.LacksSuccessor(n.Rotating(td).ID, now) {
 			return replica.ErrUnchanged

@@ -67,12 +67,20 @@ func (m *Manager) outline(doc *document.Document, q Asked, now time.Time) (Plan,
 	compromised := reason == document.ReasonCompromised
 	if kind == document.KindRoot || compromised {
 		p.FromRoot = root.ID
-		p.Phases = m.rootPhases(compromised, now)
+		p.Phases = m.rootPhases(reason, now)
 		if q.Migrate != nil {
 			p.Phases = migrationPhases(p.Phases, doc.Present(c.Domain), q.Migrate)
 		}
 	} else {
 		p.Phases = m.issuerPhases(now)
+	}
+	for i := range p.Phases {
+		if x := &p.Phases[i]; x.Phase == document.PhaseReissue && reason.Urgent() {
+			x.Least, x.Does = time.Second, "agents are told to renew at once, at a pace that leaves room for new pods"
+			if compromised {
+				x.Does += "; renewal with a certificate of a tainted issuer is refused, so they must present a token"
+			}
+		}
 	}
 	return p, nil
 }
@@ -97,9 +105,8 @@ func (m *Manager) usual() time.Duration {
 	return m.config.LeafTTL
 }
 
-func (m *Manager) rootPhases(compromised bool, now time.Time) []PlannedPhase {
-	longest, floor := m.longest(now), m.config.Floor
-	window := min(m.config.LeafTTL, time.Hour)
+func (m *Manager) rootPhases(reason document.Reason, now time.Time) []PlannedPhase {
+	longest, floor := m.longest(now), m.floor(reason)
 	consumers := "each agent, and all that it serves, has acknowledged the new bundle; clients without our agent by their next call, or until their certificate ends"
 	distribute := PlannedPhase{
 		Phase: document.PhaseDistribute, Does: "the bundle holds old and new root, everywhere; the old issuer signs on",
@@ -110,11 +117,8 @@ func (m *Manager) rootPhases(compromised bool, now time.Time) []PlannedPhase {
 	}
 	reissue := PlannedPhase{
 		Phase: document.PhaseReissue, Does: "certificates of the old root's issuers are replaced as they are renewed",
-		WaitsFor: []string{"each consumer has acknowledged a certificate under the new root, or its old one has ended", "what a server that was cut off may have signed has ended"},
-		Least:    min(window/2, m.usual()/2), Most: longest,
-	}
-	if compromised {
-		reissue.Does = "agents are told to renew at once, at a pace that leaves room for new pods; renewal by a certificate of a tainted issuer is refused, so that they show a token"
+		WaitsFor: []string{"each consumer has acknowledged a certificate under the new root, or its old one has ended", "if a server is cut off, the certificates that it may have signed have expired"},
+		Least:    m.usual() / 2, Most: longest,
 	}
 	return []PlannedPhase{
 		{Phase: document.PhasePrepare, Does: "makes a new root and an issuer under it, with new keys", WaitsFor: []string{"the key store"}},
@@ -151,7 +155,12 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 	if q.Migrate != nil {
 		notes = m.migrationNotes(doc, q.Migrate.Domain)
 	}
-	if r := doc.Rotating(m.config.Domain); r != nil {
+	if reason.Urgent() && m.config.Propagation > m.config.Floor && (kind == document.KindRoot || reason == document.ReasonCompromised) {
+		add("programs that read roots from a ConfigMap or ClusterTrustBundle are not waited for, and may reject new certificates for up to %s; set rotation.readers to wait for them", m.config.Propagation)
+	}
+	if r := doc.Rotating(m.config.Domain); r != nil && reason == document.ReasonCompromised {
+		add("rotation %s, in phase %s, would be preempted, and its new keys replaced too", r.ID, r.Phase)
+	} else if r != nil {
 		add("rotation %s of the %s is under way, in phase %s: another one can start once it has ended", r.ID, r.Kind, r.Phase)
 	}
 	if reason == document.ReasonCompromised {

@@ -27,7 +27,7 @@ type Asked struct {
 
 // Start starts a rotation that somebody asks for. It can be called on any server.
 func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
-	if q.Reason != document.ReasonAsked && q.Reason != document.ReasonCompromised {
+	if q.Reason != document.ReasonAsked && !q.Reason.Urgent() {
 		return fmt.Errorf("a rotation is asked for with the reason %q or none, not %.40q", document.ReasonCompromised, q.Reason)
 	}
 	m.config.Authority.Follow(ctx) // so that the answer is about the newest document
@@ -57,6 +57,9 @@ func (m *Manager) start(ctx context.Context, change changer, q stages.Request, a
 		return err
 	}
 	detail := fmt.Sprintf("rotate start: rotation %s of the %s, reason %s", q.ID, q.Kind, q.Reason)
+	if r := c.Authority.Document().Rotating(c.Domain); r != nil {
+		detail += ", preempting rotation " + r.ID
+	}
 	if q.Migrate != nil {
 		if err := m.refuses(tried, q.Migrate.Domain); err != nil {
 			return err
@@ -89,9 +92,9 @@ func (m *Manager) refusal(q Asked) error {
 
 // Change is what an admin changes in a rotation that is under way.
 type Change struct {
-	What     string // "pause", "resume", "abort", "rollback", "override", or, of a migration, "issue"
+	What     string // "pause", "resume", "abort", "rollback", "override", "retire", or, of a migration, "issue"
 	Gate     string // of override
-	Because  string // of override
+	Because  string // of override and retire
 	Rotation string // its ID; empty: whichever is under way
 	// Of issue: see stages.Issue.
 	Share      *int
@@ -120,10 +123,12 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 			return stages.Rollback(d, td, actor, now)
 		case "override":
 			return stages.Override(d, td, document.Override{Gate: c.Gate, Because: c.Because, Actor: actor}, now)
+		case "retire":
+			return stages.Retire(d, td, actor, c.Because, now)
 		case "issue":
 			return stages.Issue(d, td, actor, c.Share, c.Namespaces, now)
 		}
-		return fmt.Errorf("change %.40q is not known: pause, resume, abort, rollback, override or issue", c.What)
+		return fmt.Errorf("change %.40q is not known: pause, resume, abort, rollback, retire, override or issue", c.What)
 	}
 	m.config.Authority.Follow(ctx) // so that the answer is about the newest document
 	doc := m.config.Authority.Document()
@@ -151,6 +156,8 @@ func (c Change) detail(was, is *document.Rotation) string {
 	switch c.What {
 	case "override":
 		return fmt.Sprintf("%s override: gate %s of rotation %s, because %q", command, c.Gate, c.Rotation, c.Because)
+	case "retire":
+		return fmt.Sprintf("rotate retire: root %s is removed in phase %s of rotation %s, because %q", was.FromRoot, was.Phase, c.Rotation, c.Because)
 	case "issue":
 		return fmt.Sprintf("%s issue: %s", command, stages.Told(is))
 	}

@@ -30,6 +30,7 @@ const (
 
 // Start begins a rotation. With a compromised key the predecessor is tainted at once; of an issuer, its root is replaced too, since
 // verifiers look for revoked leaves only, so that an issuer cannot be taken from them in another way (decision D6).
+// A compromise preempts any rotation or migration in progress.
 func Start(d *document.Document, td trust.Domain, q Request, now time.Time) error {
 	if err := q.check(); err != nil {
 		return err
@@ -43,14 +44,15 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 		return err
 	}
 	s := d.Of(td)
-	if r := s.Rotation; r != nil {
+	compromised := q.Reason == document.ReasonCompromised
+	if r := s.Rotation; r != nil && !compromised {
 		return underWay(r)
 	}
 	if !root.HasKey() && q.Reason != document.ReasonFiles {
 		return fmt.Errorf("the key of root %s lies elsewhere, so no successor can be made here: where plugged-in files bring the issuer, change those in steps; "+
 			"else a ceremony makes another root", root.ID)
 	}
-	if p := d.Prepared(td); p != nil && p.Wanted {
+	if p := d.Prepared(td); p != nil && p.Wanted && !compromised {
 		return fmt.Errorf("issuer %s was brought by an admin or a parent and waits to sign; try again once it does", p.ID)
 	}
 	var m *document.Migration
@@ -59,7 +61,8 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 			return err
 		}
 	}
-	if q.Reason == document.ReasonCompromised {
+	if compromised {
+		preempt(d, td, now)
 		if q.Kind == document.KindRoot {
 			s.Taint(document.KindRoot, root.ID, now)
 		}
@@ -86,7 +89,7 @@ func (q Request) check() error {
 		return errors.New("the rotation has no ID")
 	case q.Reason == document.ReasonFiles && q.Kind != document.KindRoot:
 		return errors.New("plugged-in files that bring another issuer under the same root need no rotation")
-	case q.Reason != document.ReasonAsked && q.Reason != document.ReasonPolicy && q.Reason != document.ReasonCompromised && q.Reason != document.ReasonFiles:
+	case q.Reason != document.ReasonAsked && q.Reason != document.ReasonPolicy && !q.Reason.Urgent() && q.Reason != document.ReasonFiles:
 		return fmt.Errorf("reason %.40q is not known", q.Reason)
 	case q.Migrate != nil && (q.Kind != document.KindRoot || q.Reason != document.ReasonAsked):
 		return errors.New("a migration to another trust domain replaces the root, and is asked for by an admin; a compromised key is a rotation of its own, before or after")
@@ -160,6 +163,14 @@ func Abort(d *document.Document, td trust.Domain, actor string, now time.Time) e
 	if err := untainted(s, r.FromRoot, r.FromIssuer); err != nil {
 		return err
 	}
+	dropSuccessor(s)
+	s.EndRotation(OutcomeAborted, now)
+	return nil
+}
+
+// dropSuccessor removes a successor that has signed nothing.
+func dropSuccessor(s *document.DomainState) {
+	r := s.Rotation
 	switch {
 	case s.Get(document.KindRoot, r.ToRoot) != nil:
 		s.DropRoot(r.ToRoot)
@@ -167,8 +178,6 @@ func Abort(d *document.Document, td trust.Domain, actor string, now time.Time) e
 		s.DropIssuer(r.ToIssuer)
 		s.Generation++ // whoever took this one's CRL for part of it
 	}
-	s.EndRotation(OutcomeAborted, now)
-	return nil
 }
 
 // Rollback makes the predecessor sign again: everybody still trusts it. What the successor has signed is replaced in turn, before its

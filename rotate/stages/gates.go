@@ -390,11 +390,21 @@ func (v *view) wait() Gate {
 	if v.r.Kind != document.KindRoot {
 		return Gate{}
 	}
+	if !v.mayBeCutOff() {
+		return Gate{Name: GateWait, Passed: true}
+	}
 	g := Gate{Name: GateWait, Until: v.r.NotBefore.Add(skew)}
 	if g.Passed = !v.now.Before(g.Until); !g.Passed {
 		g.Waiting = []string{"a server that was cut off may have signed under the old root until " + stamp(g.Until)}
 	}
 	return g
+}
+
+// mayBeCutOff reports whether some replica may have signed certificates that no note lists. A replica that vouches for
+// this phase has stopped signing under the old root and has listed every holder.
+func (v *view) mayBeCutOff() bool {
+	silent := func(l document.LogState) bool { return !v.vouches(v.note(l.Replica)) }
+	return slices.ContainsFunc(v.d.Live(), silent) || v.stragglers().Name != ""
 }
 
 // files waits for the last step of a change of plugged-in files (decision D7).
@@ -413,9 +423,11 @@ func (v *view) files() Gate {
 // roots alone, which are pinned there, so that it refuses what the successor signs. Neither is heard of here.
 func (v *view) issuers() Gate {
 	g := Gate{Name: GateIssuers}
-	for _, x := range below.Under(v.s.Below, v.r.FromRoot, v.now.Add(-skew)) {
-		g.Until = later(g.Until, x.Until.Add(skew))
-		g.Waiting = append(g.Waiting, fmt.Sprintf("server below %s has an issuer under root %s, which it pins, until %s", x.To, x.Root, stamp(x.Until)))
+	for _, root := range v.s.LeavingRoots() {
+		for _, x := range below.Under(v.s.Below, root, v.now.Add(-skew)) {
+			g.Until = later(g.Until, x.Until.Add(skew))
+			g.Waiting = append(g.Waiting, fmt.Sprintf("server below %s has an issuer under root %s, which it pins, until %s", x.To, x.Root, stamp(x.Until)))
+		}
 	}
 	if len(g.Waiting) == 0 {
 		return Gate{}

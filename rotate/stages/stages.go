@@ -222,17 +222,25 @@ func (v *view) step(next *document.Document, s *document.DomainState) Action {
 		if r.Kind == document.KindIssuer {
 			return v.end(s)
 		}
-		s.DropRoot(r.FromRoot)
-		if m := r.Migration; m != nil && !r.Back {
-			if to, err := trust.ParseDomain(m.To); err == nil { // it was checked when it came
-				s.Become(v.key, to)
-			}
-		}
-		v.begin(r, document.PhaseRetire)
-		r.Generation = s.Generation
+		v.retire(s)
 		return v.event("nobody presents a certificate under root %s any more: it leaves the bundle, with generation %d", r.FromRoot, s.Generation)
 	}
 	return v.end(s)
+}
+
+// retire removes the old roots from the bundle.
+func (v *view) retire(s *document.DomainState) {
+	r := s.Rotation
+	for _, id := range s.LeavingRoots() {
+		s.DropRoot(id)
+	}
+	if m := r.Migration; m != nil && !r.Back {
+		if to, err := trust.ParseDomain(m.To); err == nil { // it was checked when it came
+			s.Become(v.key, to)
+		}
+	}
+	v.begin(r, document.PhaseRetire)
+	r.Generation = s.Generation
 }
 
 // activate has the successor sign, and nobody else.

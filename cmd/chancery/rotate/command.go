@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
@@ -84,7 +85,7 @@ func Command(dev string) *cobra.Command {
 			"restarted, and no connection is lost. docs/rotation.md says what each gate waits for, and what to do if it waits for long.",
 	}
 	ask := func() *Asker { return NewAsker("rotate", dev) }
-	cmd.AddCommand(planCommand(ask()), startCommand(ask()), statusCommand(ask()), OverrideCommand(ask()))
+	cmd.AddCommand(planCommand(ask()), startCommand(ask()), statusCommand(ask()), OverrideCommand(ask()), retireCommand(ask()))
 	for _, c := range changes {
 		cmd.AddCommand(ChangeCommand(ask(), c.name, c.short, c.long))
 	}
@@ -93,13 +94,14 @@ func Command(dev string) *cobra.Command {
 
 // what are the flags that say what shall be rotated.
 type what struct {
-	root, issuer bool
-	reason       string
+	root, issuer, now bool
+	reason            string
 }
 
 func (w *what) add(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&w.root, "root", false, "the root, and the issuer under it")
 	cmd.Flags().BoolVar(&w.issuer, "issuer", false, "the issuer, under the same root")
+	cmd.Flags().BoolVar(&w.now, "now", false, "replace certificates at once instead of at their renewal; does not wait for readers of published ConfigMaps")
 	cmd.Flags().StringVar(&w.reason, "reason", "", "compromised: the key may be known to others, so that what is under it is taken out as fast as can be")
 }
 
@@ -114,13 +116,16 @@ func (w *what) request() (*chanceryv1.StartRotationRequest, error) {
 	case w.issuer:
 		q.Kind = "issuer"
 	}
+	if w.now && q.Reason == "" {
+		q.Reason = string(document.ReasonNow)
+	}
 	return q, nil
 }
 
 func planCommand(c *Asker) *cobra.Command {
 	var w what
 	cmd := &cobra.Command{
-		Use: "plan --root|--issuer [--reason compromised] -c FILE|--admin SOCKET", Short: "Say what a rotation would do, and how long it may take", Args: cli.NoArgs,
+		Use: "plan --root|--issuer [--now] [--reason compromised] -c FILE|--admin SOCKET", Short: "Say what a rotation would do, and how long it may take", Args: cli.NoArgs,
 		Long: "Prints the phases of a rotation, what each waits for and how long it may take with the lifetimes that there are. It changes nothing.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			q, err := w.request()
@@ -138,9 +143,9 @@ func planCommand(c *Asker) *cobra.Command {
 func startCommand(c *Asker) *cobra.Command {
 	var w what
 	cmd := &cobra.Command{
-		Use: "start --root|--issuer [--reason compromised] -c FILE|--admin SOCKET", Short: "Start a rotation", Args: cli.NoArgs,
+		Use: "start --root|--issuer [--now] [--reason compromised] -c FILE|--admin SOCKET", Short: "Start a rotation", Args: cli.NoArgs,
 		Long: "Starts a rotation and returns at once; `chancery rotate status -w` watches it. Look at `chancery rotate plan` first. There is one at a\n" +
-			"time. With --reason compromised the predecessor is tainted: nothing brings it back, and what it signed is replaced before its time.",
+			"time. With --reason compromised it preempts any other, the old key is tainted for good, and its certificates are replaced at once.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			q, err := w.request()
 			if err != nil {

@@ -63,7 +63,9 @@ func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationR
 func startOf(q *chanceryv1.StartRotationRequest) string {
 	if q.GetToDomain() == "" {
 		again := "chancery rotate start --" + q.GetKind()
-		if q.GetReason() != "" {
+		if q.GetReason() == "now" {
+			again += " --now"
+		} else if q.GetReason() != "" {
 			again += " --reason " + q.GetReason()
 		}
 		return again

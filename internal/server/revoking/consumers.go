@@ -15,9 +15,8 @@ import (
 
 // This file is about the consumers of this server: what it knows of them goes into its note, and they hear that they should leave an issuer.
 
-// reissueRate is how many SVIDs a second this server gives its agents when all of them are to be replaced: 500, with what it takes until
-// the first and from the last. It leaves room for new pods.
-const reissueRate = 600
+// reissueRate is how many SVIDs per second this server asks its agents to replace. It leaves room for new pods.
+const reissueRate = 1200
 
 // Consumers returns what is known of those who have certificates of this server.
 func (d Desk) Consumers() *evidence.Ledger { return d.ledger }
@@ -67,6 +66,6 @@ func (d *Desk) reissue(leave []string) *chanceryv1.Reissue {
 	if len(ids) == 0 {
 		return nil
 	}
-	n, _ := d.hub.Counts()
+	n := d.hub.SVIDs()
 	return &chanceryv1.Reissue{Issuers: ids, Within: durationpb.New(max(time.Second, time.Duration(n)*time.Second/reissueRate))}
 }

@@ -122,10 +122,12 @@ func asked(q *chanceryv1.StartRotationRequest) (what staged.Asked, err error) {
 	}
 	switch q.GetReason() {
 	case "":
+	case string(document.ReasonNow):
+		what.Reason = document.ReasonNow
 	case Compromised:
 		what.Reason = document.ReasonCompromised
 	default:
-		return what, status.Errorf(codes.InvalidArgument, "reason %.40q is not known; it should be empty or %s", q.GetReason(), Compromised)
+		return what, status.Errorf(codes.InvalidArgument, "reason %.40q is not known; it should be now, empty or %s", q.GetReason(), Compromised)
 	}
 	what.Migrate, err = target(q)
 	return what, err
@@ -143,7 +145,7 @@ func refusal(err error) error {
 }
 
 // Changes are what ChangeRotation knows.
-var Changes = []string{"pause", "resume", "abort", "rollback", "override", "issue"}
+var Changes = []string{"pause", "resume", "abort", "rollback", "override", "issue", "retire"}
 
 // check looks whether there is what a change names. The manager looks again, at the document that it changes.
 func (d *Desk) check(q *chanceryv1.ChangeRotationRequest) error {
@@ -157,11 +159,14 @@ func (d *Desk) check(q *chanceryv1.ChangeRotationRequest) error {
 	if id := q.GetRotation(); id != "" && id != s.Rotation.ID {
 		return status.Errorf(codes.FailedPrecondition, "rotation %.40q is not under way; %s of the %s is, in phase %s", id, s.Rotation.ID, s.Rotation.Kind, s.Rotation.Phase)
 	}
-	if q.GetChange() != "override" {
+	if q.GetChange() != "override" && q.GetChange() != "retire" {
 		return nil
 	}
 	if err := CheckBecause(q.GetBecause()); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
+	}
+	if q.GetChange() == "retire" {
+		return nil
 	}
 	return checkGate(&s, q.GetGate())
 }

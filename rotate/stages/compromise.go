@@ -1,0 +1,74 @@
+package stages
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// preempt ends the rotation in progress, if any, to make way for one with a compromised key. The active issuer keeps signing.
+//
+// The successor's keys were stored beside the stolen one, so they are not kept either. A successor that has signed nothing
+// is dropped. Otherwise both sides are tainted and stay trusted until their certificates are replaced.
+func preempt(d *document.Document, td trust.Domain, now time.Time) {
+	s := d.Of(td)
+	r := s.Rotation
+	if r == nil {
+		return
+	}
+	defer s.EndRotation(document.OutcomePreempted, now)
+	if r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute {
+		dropSuccessor(s)
+		return
+	}
+	key, _ := d.Line(td)
+	for i := range s.Authorities {
+		a := &s.Authorities[i]
+		if a.Kind == document.KindIssuer || a.ID == r.FromRoot || a.ID == r.ToRoot {
+			s.Taint(a.Kind, a.ID, now)
+		}
+		switch {
+		case a.State == document.StatePrepared: // a migration's successor signs in this state
+			s.Retire(a.Kind, a.ID, now)
+		case a.State == document.StateActive && a.Kind == document.KindRoot:
+			s.Become(key, a.DomainOf(s.Present(key)))
+		}
+	}
+	if m := r.Migration; m != nil { // certificates of the other trust domain remain ours
+		for _, name := range []string{m.From, m.To} {
+			if name != s.Present(key).String() && !slices.Contains(s.Former, name) {
+				s.Former = append(s.Former, name)
+			}
+		}
+		s.Generation++
+	}
+}
+
+// Retire removes a compromised root from the bundle without waiting for any gate. Consumers that do not have the new root
+// and a certificate under it fail until they do.
+func Retire(d *document.Document, td trust.Domain, actor, because string, now time.Time) error {
+	s, r, err := change(d, td, actor)
+	if err != nil {
+		return err
+	}
+	v := look(d, td, Evidence{}, now)
+	switch {
+	case because == "" || len(because) > maxBecause:
+		return fmt.Errorf("the reason has %d bytes; it must have 1 to %d", len(because), maxBecause)
+	case r.Reason != document.ReasonCompromised:
+		return fmt.Errorf("%s is not for a compromised key; run `chancery rotate start --root --reason compromised` first", name(r))
+	case r.Phase == document.PhaseRetire:
+		return fmt.Errorf("root %s is already removed", r.FromRoot)
+	}
+	if problems := v.successor().Waiting; len(problems) > 0 {
+		return fmt.Errorf("root %s has no replacement: %s", r.FromRoot, problems[0])
+	}
+	r.Overrides = append(r.Overrides, document.Override{Gate: document.OverrideAll, Phase: r.Phase, Because: because, Actor: actor, Time: v.stamp()})
+	r.Paused, r.PausedBy = nil, ""
+	v.activate(s)
+	v.retire(s)
+	return nil
+}

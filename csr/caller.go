@@ -17,6 +17,7 @@ type Caller struct {
 	Cluster string // name of the cluster that vouches for the caller
 
 	Namespace, ServiceAccount string
+	ServiceAccountUID         string // empty if not known
 	PodName, PodUID           string // empty if the token is not bound to a pod
 	Node                      string // empty if not known
 
@@ -79,6 +80,7 @@ const (
 	ReasonTokenReview    = "TOKEN_REVIEW_REFUSED" // the API server's TokenReview said no
 	ReasonTokenNoPod     = "TOKEN_NOT_POD_BOUND"  // a pod-bound token is needed here
 	ReasonCluster        = "CLUSTER_UNKNOWN"      // clusterid names no configured cluster
+	ReasonAccountGone    = "SERVICE_ACCOUNT_GONE" // no such ServiceAccount, or another UID
 	ReasonPodGone        = "POD_GONE"             // no such pod, or another UID
 	ReasonPodMismatch    = "POD_MISMATCH"         // the pod runs elsewhere or as another account
 	ReasonPodUnknown     = "POD_UNKNOWN"          // not seen yet; try again

@@ -216,7 +216,7 @@ func (s *Service) reserve(ctx context.Context, i *ca.Issuer, asked time.Duration
 // note tells the ledger who was given a certificate (decisions D1 and D3).
 func (s *Service) note(c caller, g grant, agent []byte, leaf evidence.Leaf) {
 	if len(agent) > 0 {
-		s.ledger.ToAgent(c.ID.String(), agent, leaf)
+		s.ledger.ToAgentInPod(c.ID.String(), agent, c.attestation.PodHash, leaf)
 		return
 	}
 	who := evidence.Client{Cluster: c.Cluster, Pod: c.attestation.PodHash, Identity: g.id.String(), Caller: c.ID.String(), Place: c.place(), Remote: c.remote, Exact: g.exact}

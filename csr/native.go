@@ -52,7 +52,7 @@ func (s *Service) sync(g grpc.ServerStream) error {
 			place += host
 		}
 		err := s.agents.Serve(agents.Caller{
-			ID: c.ID.String(), Remote: c.remote, Place: place, Ends: c.Ends, MaxAge: s.maxAge,
+			ID: c.ID.String(), Remote: c.remote, Place: place, Pod: string(c.attestation.PodHash), Ends: c.Ends, MaxAge: s.maxAge,
 			Node: &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
 		}, g)
 		if !errors.Is(err, agents.ErrBusy) {

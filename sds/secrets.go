@@ -154,6 +154,9 @@ func secretsOf(rs []*secret.Resource) []*anypb.Any {
 
 // greet notes the node's id, which comes with the first request, and reports whether this is it.
 func (sub *subscription) greet(n *corev3.Node) (first bool) {
+	if n.GetUserAgentName() == "envoy" && sub.consumer != nil {
+		sub.consumer.KeysInMemory()
+	}
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	if sub.node == "" {

@@ -1,9 +1,12 @@
 package sds
 
 import (
+	"slices"
+
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/sds/view"
@@ -15,6 +18,10 @@ type workloadService struct {
 	workload.UnimplementedSpiffeWorkloadAPIServer
 	*Server
 }
+
+// HeaderKeysInMemory is a gRPC header. A Workload API client that sets it to "true" promises not to export its private
+// keys, so rotations stop waiting for it when it exits.
+const HeaderKeysInMemory = "chancery-keys-in-memory"
 
 // FetchX509SVID streams the caller's SVIDs. A caller to whom nothing has been issued yet waits; one that had SVIDs
 // and loses the last of them gets PermissionDenied (Workload API section 4.1).
@@ -35,6 +42,9 @@ func deliver[T any](s *Server, stream grpc.ServerStreamingServer[T], api string,
 		return err
 	}
 	defer s.close(sub)
+	if sub.consumer != nil && slices.Contains(metadata.ValueFromIncomingContext(stream.Context(), HeaderKeysInMemory), "true") {
+		sub.consumer.KeysInMemory()
+	}
 	sent := ""
 	for {
 		seen, changed := source()

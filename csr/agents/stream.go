@@ -27,6 +27,7 @@ type Caller struct {
 	ID     string // as it authenticated
 	Remote string
 	Place  string // what bounds how many streams it may have: its node, pod or address
+	Pod    string // the bytes of its pod's hash; empty if unknown
 	// Ends is when the credential ends by which the stream was opened; zero if that is not known.
 	Ends time.Time
 	// MaxAge is how old the caller's connection gets; the stream ends somewhat earlier. 0 = DefaultMaxAge.
@@ -58,6 +59,7 @@ func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
 	defer cancel(nil)
 	go func() { // ends with the stream, at the latest once this function has returned
 		consumers := h.config.Ledger.Open(c.ID, c.Place, c.Remote)
+		consumers.InPod([]byte(c.Pod))
 		defer consumers.Close()
 		cancel(h.receive(s, consumers, g))
 	}()

@@ -89,6 +89,7 @@ type Stream struct {
 	ledger   *Ledger
 	identity string
 	place    string
+	pod      string // as in Client.Pod
 	name     string
 	began    int64
 	consumer uint64 // 0 before it has said anything
@@ -100,6 +101,9 @@ const ReadsKin = 1
 
 // Reads notes what the agent can read of an update, with what it says next.
 func (s *Stream) Reads(bits uint32) { s.reads = bits }
+
+// InPod records the agent's pod, given as in Client.Pod.
+func (s *Stream) InPod(pod []byte) { s.pod = string(pod) }
 
 // Open returns a stream of an agent that authenticated as an identity; place tells agents without a table apart.
 func (l *Ledger) Open(identity, place, remote string) *Stream {
@@ -130,6 +134,7 @@ func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
 		return nil
 	}
 	e.agent = true
+	e.runsIn([]byte(s.pod))
 	e.name = shorten(s.name, board.MaxName)
 	if err := l.put(e, x); err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/document/revoked"
+	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -43,7 +44,10 @@ type Config struct {
 	Own func() (issuer string, notAfter time.Time)
 	// Kin reports whether the bundle has other trust domains of the same authority: who cannot read that is behind. It does not block. May
 	// be nil.
-	Kin    func() bool
+	Kin func() bool
+	// File keeps the consumers across a clean restart, sealed by Sealer. Optional.
+	File   string
+	Sealer *keys.Sealer
 	Logger *slog.Logger // nil for none
 }
 
@@ -65,17 +69,19 @@ type Ledger struct {
 
 	mu sync.Mutex // guards all below; taken before a shard's and before the board's
 	phase
-	former  former
-	known   bool                 // former was looked for
-	told    []board.Note         // of others, as they were last looked at
-	changed <-chan struct{}      // of the board, then
-	made    time.Time            // when the sets were made last
-	ahead   time.Time            // as in the own note
-	hurries *rate.Limiter        // of writes that do not wait
-	ask     func()               // see Ask
-	asked   time.Time            // when it was called last
-	cut     time.Time            // when the store last failed to take what was announced in time
-	pointed map[uint64]time.Time // consumers that others have as behind, and since when we know it
+	former     former
+	restored   *snapshot              // without its entries; nil if there was none
+	terminated map[uint64]termination // by podKey
+	known      bool                   // former was looked for
+	told       []board.Note           // of others, as they were last looked at
+	changed    <-chan struct{}        // of the board, then
+	made       time.Time              // when the sets were made last
+	ahead      time.Time              // as in the own note
+	hurries    *rate.Limiter          // of writes that do not wait
+	ask        func()                 // see Ask
+	asked      time.Time              // when it was called last
+	cut        time.Time              // when the store last failed to take what was announced in time
+	pointed    map[uint64]time.Time   // consumers that others have as behind, and since when we know it
 }
 
 // phase is what the sets are about.
@@ -91,6 +97,7 @@ type former struct {
 	acknowledged uint64
 	behind       []board.Behind
 	lost, ahead  time.Time // as in Evidence
+	unlisted     time.Time // when the last certificate expires whose holder has no entry
 }
 
 type shard struct {
@@ -101,6 +108,7 @@ type shard struct {
 // entry is one consumer. Times are in milliseconds, ends in seconds.
 type entry struct {
 	name  string
+	pod   uint64 // podKey of the consumer's pod; 0 if unknown
 	agent bool
 	twice bool        // two processes at least say that they are it
 	said  []statement // of agents: of each stream, and the last one of those that are gone
@@ -164,13 +172,14 @@ func New(c Config) *Ledger {
 	}
 	l := &Ledger{
 		config: c, start: time.Now(), names: &rate.Sometimes{First: 10, Interval: time.Second}, hurries: rate.NewLimiter(rate.Every(20*time.Second), 3),
-		pointed: map[uint64]time.Time{},
+		pointed: map[uint64]time.Time{}, terminated: map[uint64]termination{},
 	}
 	l.life.Store(int64(c.Life))
 	for i := range l.shards {
 		l.shards[i].all = map[uint64]*entry{}
 	}
 	if c.Board != nil {
+		l.restore()
 		c.Board.Last(l.close)
 	}
 	return l
@@ -244,7 +253,10 @@ func (l *Ledger) ends(at *atomic.Int64, notAfter time.Time) {
 }
 
 // ToAgent notes what an agent with a table was given.
-func (l *Ledger) ToAgent(identity string, id []byte, x Leaf) {
+func (l *Ledger) ToAgent(identity string, id []byte, x Leaf) { l.ToAgentInPod(identity, id, nil, x) }
+
+// ToAgentInPod is ToAgent for an agent that runs in a pod, given as in Client.Pod.
+func (l *Ledger) ToAgentInPod(identity string, id, pod []byte, x Leaf) {
 	l.ends(&l.issued, x.NotAfter)
 	consumer := Agent(l.same(identity), id)
 	s := l.shard(consumer)
@@ -259,6 +271,7 @@ func (l *Ledger) ToAgent(identity string, id []byte, x Leaf) {
 		return
 	}
 	e.agent = true
+	e.runsIn(pod)
 	e.give(leaf{x.key(), uint32(x.NotAfter.Unix()), time.Now().UnixMilli()})
 	l.dirty.Store(true)
 }
@@ -305,6 +318,7 @@ func (l *Ledger) ToClient(c Client, x Leaf) {
 	}
 	e.answer(c.Shown, x, now)
 	e.before = before
+	e.runsIn(c.Pod)
 	l.dirty.Store(true)
 }
 

@@ -196,13 +196,18 @@ func (l *Ledger) take(now time.Time) bool {
 		return true
 	}
 	e := &n.Evidence
-	l.former = former{e.Goal, n.Acknowledged, e.Behind, e.Lost, e.Ahead}
+	l.former = former{e.Goal, n.Acknowledged, e.Behind, e.Lost, e.Ahead, e.Ahead}
 	switch {
+	case l.restored != nil && l.restored.Instance == n.Instance: // no other process has run since the snapshot
+		if l.former.unlisted = l.restored.Unlisted; !now.Before(l.former.unlisted) {
+			l.former.behind = nil
+		} // all of them have entries
 	case e.Ahead.IsZero(): // of a version that announced nothing
 		l.former.lost = l.start.Add(l.config.MaxLife + time.Minute)
 	case l.start.Sub(n.Seen) > l.leeway(): // it may have gone on without the store, beyond what it had announced, if it had not just stopped
 		if span := min(e.Ahead.Sub(n.Seen), l.config.MaxLife+l.leeway()); span > 0 {
 			l.former.ahead = l.start.Add(span)
+			l.former.unlisted = l.former.ahead
 		}
 	}
 	return true
@@ -319,6 +324,9 @@ func (l *Ledger) close() {
 	if !signing {
 		if e.Ahead = time.Unix(max(l.issued.Load(), now.Unix()), 0).UTC(); l.former.ahead.After(e.Ahead) {
 			e.Ahead = l.former.ahead
+		}
+		if err := l.save(now); err != nil {
+			l.config.Logger.Warn("cannot save the consumers; after the restart, rotations wait until their certificates expire", "reason", err.Error())
 		}
 	}
 	l.config.Board.Vouch(func(was *board.Evidence) { *was = e })

@@ -3,6 +3,7 @@ package evidence
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -127,6 +128,12 @@ func (e *entry) proved(after time.Time) (proved, ask bool) {
 	return proved, !proved && ask
 }
 
+// heardSince reports whether the consumer has confirmed its state at or after t.
+func (e *entry) heardSince(t time.Time) bool {
+	proved, _ := e.proved(t.Add(-time.Millisecond))
+	return proved
+}
+
 // sets are what a look at all consumers gave.
 type sets struct {
 	board.Evidence
@@ -156,6 +163,10 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 			case int64(v.last)*1000 <= a.now:
 				l.drop(s, consumer, e, &a)
 				continue
+			case l.released(e):
+				delete(s.all, consumer)
+				l.count.Add(-1)
+				continue
 			case v.behind:
 				out.Behind = append(out.Behind, board.Behind{Consumer: consumer, Until: time.Unix(int64(v.until), 0).UTC(), Here: v.here})
 				if len(sample) < 10*board.MaxSample {
@@ -170,7 +181,7 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 					}
 				}
 			}
-			if _, is := judged[consumer]; is && (v.behind || e.agent && len(e.said) > 0 || e.sure > 0) { // else nothing is known of it that the former process did not know
+			if _, is := judged[consumer]; is && (v.behind || e.heardSince(l.start)) { // else nothing is known of it that the former process did not know
 				judged[consumer] = true
 			}
 		}
@@ -187,6 +198,7 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 			}
 		}
 	}
+	maps.DeleteFunc(l.terminated, func(_ uint64, t termination) bool { return now.Sub(t.at) > terminationMemory })
 	l.bound(&out.Evidence, sample, now)
 	out.rest = len(l.pointed) - len(out.Settled)
 	return out
@@ -252,8 +264,8 @@ func (l *Ledger) bound(e *board.Evidence, sample []board.Laggard, now time.Time)
 	slices.SortFunc(e.Behind, func(a, b board.Behind) int { return cmp.Compare(a.Consumer, b.Consumer) })
 	slices.Sort(e.Settled)
 	lost := time.Unix(l.over.Load(), 0)
-	if !l.inherits() && l.former.ahead.After(lost) {
-		lost = l.former.ahead
+	if !l.inherits() && l.former.unlisted.After(lost) {
+		lost = l.former.unlisted
 	}
 	if l.former.lost.After(lost) {
 		lost = l.former.lost

@@ -118,7 +118,7 @@ func (w *wireClaims) caller() (csr.Caller, error) {
 	if k.Namespace != "" && k.Namespace != ns || k.ServiceAccount.Name != "" && k.ServiceAccount.Name != sa {
 		return c, errors.New("sub and kubernetes.io name different service accounts")
 	}
-	c.Namespace, c.ServiceAccount = ns, sa
+	c.Namespace, c.ServiceAccount, c.ServiceAccountUID = ns, sa, k.ServiceAccount.UID
 	if k.Pod != nil {
 		c.PodName, c.PodUID = k.Pod.Name, k.Pod.UID
 		if err := CheckPod(k.Pod.Name, k.Pod.UID); err != nil {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/jwt"
+	"github.com/chancery-project/chancery/internal/kube"
 )
 
 // Mode says when a token goes to the API server's TokenReview.
@@ -60,6 +61,14 @@ type Config struct {
 	// last good keys in force. Empty: the keys come from Client. Trusted: who can change it can be anybody in the
 	// cluster.
 	JWKSFile string
+
+	// Discovery fetches the keys from Issuer by OpenID Connect discovery instead. DiscoveryCAFile holds the roots that
+	// verify its server; if it is empty, the system's roots do.
+	Discovery       bool
+	DiscoveryCAFile string
+
+	// CheckAccounts refuses identities whose ServiceAccount was deleted. It has no effect without Client.
+	CheckAccounts bool
 	// Client talks to the cluster's API server; see NewClient. With it pods are watched. Nil: nothing is watched, and a
 	// token is good until it expires, whatever became of its pod. Trusted like JWKSFile.
 	Client *Client
@@ -86,12 +95,14 @@ type Cluster struct {
 	unbound   bool // tokens without a pod are accepted
 	agents    map[string]bool
 
-	tokens  *jwt.Verifier
-	client  *Client   // nil if the cluster has no API server for us
-	pods    *podWatch // nil if pods are not watched
-	reviews calls[jwt.Answer]
-	gets    calls[*pod]
-	lists   calls[podList]
+	tokens   *jwt.Verifier
+	client   *Client       // nil if the cluster has no API server for us
+	pods     *podWatch     // nil if pods are not watched
+	accounts *accountWatch // nil if ServiceAccounts are not checked
+	watches  []*kube.Watch // besides that of live pods
+	reviews  calls[jwt.Answer]
+	gets     calls[*pod]
+	lists    calls[podList]
 
 	metrics *metrics
 	log     *slog.Logger
@@ -161,6 +172,10 @@ func build(cfg Config) (*Cluster, error) {
 	if cfg.Client != nil {
 		c.pods = newPodWatch(cfg.Name, cfg.Client, c.log)
 		c.pods.keepLabels = len(c.agents) > 0
+		if cfg.CheckAccounts {
+			c.accounts = newAccountWatch(cfg.Client, c.log)
+			c.watches = append(c.watches, c.accounts.watch)
+		}
 	}
 	if c.metrics, err = newMetrics(cfg.Metrics, c); err != nil {
 		return nil, fmt.Errorf("registering metrics: %w", err)
@@ -173,6 +188,8 @@ func (c *Cluster) tokensConfig(cfg Config) jwt.Config {
 	out := jwt.Config{Issuer: cfg.Issuer, Audiences: cfg.Audiences, Logger: c.log}
 	switch {
 	case c.mode == Always:
+	case cfg.Discovery:
+		out.Poll, out.Keys = apiPoll, discovery{cfg.Issuer, cfg.DiscoveryCAFile}.keySet
 	case cfg.JWKSFile != "":
 		out.Poll = filePoll
 		out.Keys = func(context.Context) (io.ReadCloser, error) { return os.Open(cfg.JWKSFile) }
@@ -193,8 +210,14 @@ func (cfg *Config) check() error {
 		return errors.New("name should be at most 253 printable ASCII characters without spaces")
 	case cfg.TokenReview < Never || cfg.TokenReview > Always:
 		return errors.New("tokenReview should be never, fallback or always")
-	case cfg.JWKSFile == "" && cfg.Client == nil:
-		return errors.New("neither jwksFile nor kubeconfig is given; one is needed to verify tokens")
+	case cfg.Discovery && (cfg.JWKSFile != "" || cfg.TokenReview == Always):
+		return errors.New("discovery cannot be combined with jwksFile or tokenReview always")
+	case cfg.Discovery && !strings.HasPrefix(cfg.Issuer, "https://"):
+		return fmt.Errorf("discovery needs an issuer that is an https URL, not %.200q", cfg.Issuer)
+	case cfg.DiscoveryCAFile != "" && !cfg.Discovery:
+		return errors.New("discoveryCAFile needs discovery: true")
+	case cfg.JWKSFile == "" && cfg.Client == nil && !cfg.Discovery:
+		return errors.New("neither jwksFile nor kubeconfig is given, and discovery is off; one is needed to verify tokens")
 	case cfg.TokenReview != Never && cfg.Client == nil:
 		return fmt.Errorf("tokenReview %s needs kubeconfig", cfg.TokenReview)
 	case cfg.TokenReview == Always && cfg.JWKSFile != "":
@@ -213,6 +236,9 @@ func (cfg *Config) check() error {
 func (c *Cluster) Run(ctx context.Context) error {
 	if c.pods != nil {
 		go c.pods.watch.Run(ctx)
+	}
+	for _, w := range c.watches {
+		go w.Run(ctx)
 	}
 	return c.tokens.Run(ctx)
 }
@@ -244,6 +270,9 @@ func (c *Cluster) authenticate(ctx context.Context, token string) (csr.Caller, e
 		return csr.Caller{}, err
 	}
 	if err := c.checkPod(ctx, &caller, now); err != nil {
+		return csr.Caller{}, err
+	}
+	if err := c.accounts.check(ctx, caller.Namespace, caller.ServiceAccount, caller.ServiceAccountUID); err != nil {
 		return csr.Caller{}, err
 	}
 	caller.AttestedAt = now

@@ -149,7 +149,10 @@ func (c *Cluster) Alive(ctx context.Context, namespace, account, node string, ha
 	if p.namespace != namespace {
 		return deny(codes.Unauthenticated, csr.ReasonPodMismatch, "the SVID's pod is in namespace %s, not %s", p.namespace, namespace)
 	}
-	return p.check(account, node, now)
+	if err := p.check(account, node, now); err != nil {
+		return err
+	}
+	return c.accounts.check(ctx, namespace, account, "")
 }
 
 // OnNode checks that the caller is a node agent whose node runs a live pod of the namespace and account. The caller
@@ -167,14 +170,14 @@ func (c *Cluster) OnNode(ctx context.Context, caller csr.Caller, namespace, acco
 	}
 	at := place{caller.Node, namespace, account}
 	if c.pods.runs(at, now) {
-		return nil
+		return c.accounts.check(ctx, namespace, account, "")
 	}
 	l, err := c.listPods(ctx, namespace, caller.Node)
 	if err != nil {
 		return err
 	}
 	if slices.ContainsFunc(l.pods, func(p *pod) bool { return p.place() == at && p.alive(now) }) {
-		return nil
+		return c.accounts.check(ctx, namespace, account, "")
 	}
 	if !l.all {
 		return deny(codes.Unavailable, csr.ReasonPodUnknown, "node %s has too many pods of namespace %s", caller.Node, namespace)

@@ -47,7 +47,7 @@ metadata:
   name: chancery-server
 rules:
 - apiGroups: [""]
-  resources: [pods]
+  resources: [pods, serviceaccounts]
   verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

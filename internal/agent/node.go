@@ -76,6 +76,7 @@ func (n *node) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	n.restore(ctx)
 	g.Go(func() error { return n.cache.run(ctx) })
+	g.Go(func() error { n.releaseTerminated(ctx); return nil })
 	g.Go(func() error { return n.config.Table.Run(ctx) })
 	g.Go(func() error { return n.config.Client.Naming.Run(ctx) })
 	g.Go(func() error {

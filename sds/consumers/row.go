@@ -12,15 +12,17 @@ import (
 
 // row is what the file says of one consumer.
 type row struct {
-	UID      uint32      `json:"uid"`
-	PID      int32       `json:"pid"`
-	Start    uint64      `json:"start"`
-	Boot     string      `json:"boot,omitempty"` // of the machine
-	Count    int         `json:"count"`          // of processes, where several are counted together
-	API      string      `json:"api"`
-	Node     string      `json:"node,omitempty"`
-	Pod      string      `json:"pod,omitempty"` // in node mode
-	PodUID   string      `json:"podUID,omitempty"`
+	UID    uint32 `json:"uid"`
+	PID    int32  `json:"pid"`
+	Start  uint64 `json:"start"`
+	Boot   string `json:"boot,omitempty"` // of the machine
+	Count  int    `json:"count"`          // of processes, where several are counted together
+	API    string `json:"api"`
+	Node   string `json:"node,omitempty"`
+	Pod    string `json:"pod,omitempty"` // in node mode
+	PodUID string `json:"podUID,omitempty"`
+	// InMemory is set if the process does not export its keys. It names the PID namespace in which PID is valid.
+	InMemory string      `json:"inMemory,omitempty"`
 	SVIDs    []handed    `json:"svids"` // in the order in which they were handed out
 	Contexts []trusts    `json:"contexts,omitempty"`
 	Rejected []rejection `json:"rejected,omitempty"`
@@ -154,7 +156,7 @@ func (r *row) check() error {
 		return fmt.Errorf("it has %d SVIDs", len(r.SVIDs))
 	case len(r.Contexts) > maxContexts+1:
 		return fmt.Errorf("it has %d validation contexts", len(r.Contexts))
-	case len(r.API) > maxNode || len(r.Node) > maxNode || len(r.Boot) > maxNode || len(r.Pod) > maxPod || len(r.PodUID) > maxNode:
+	case len(r.API) > maxNode || len(r.Node) > maxNode || len(r.Boot) > maxNode || len(r.Pod) > maxPod || len(r.PodUID) > maxNode || len(r.InMemory) > maxNode:
 		return errors.New("one of its texts is too long")
 	case len(r.Rejected) > maxRejected+1:
 		return fmt.Errorf("it has %d rejections", len(r.Rejected))

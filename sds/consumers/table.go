@@ -464,6 +464,9 @@ func (t *Table) prune(now moment) {
 			changed = changed || len(c.Contexts)+len(c.Rejected) != n
 		} else if len(c.SVIDs) == 0 {
 			delete(t.live, p)
+		} else if c.exitedWithKeys() {
+			delete(t.live, p)
+			changed = true
 		} else {
 			apart++
 		}

@@ -204,3 +204,16 @@ func PeerOf(ctx context.Context) (p Peer, ok bool) {
 	}
 	return Peer{}, false
 }
+
+// Exited reports whether the process with this PID and Peer.Start is known to have exited. It is false in case of doubt.
+func Exited(pid int32, start uint64) bool {
+	if pid <= 0 || start>>63 != 0 {
+		return false
+	}
+	if errors.Is(unix.Kill(int(pid), 0), unix.ESRCH) {
+		return true
+	} // /proc may hide other users' processes
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	now, ok := startTime(string(stat))
+	return ok && now != start
+}

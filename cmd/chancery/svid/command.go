@@ -15,10 +15,12 @@ import (
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/sds"
 )
 
 // fetchTimeout bounds `svid fetch`.
@@ -115,11 +117,19 @@ func (f *flags) connect(ctx context.Context) (*workloadapi.Client, string, error
 	if err != nil {
 		return nil, "", err
 	}
-	client, err := workloadapi.New(ctx, workloadapi.WithAddr(addr), workloadapi.WithDialOptions(grpc.WithStreamInterceptor(f.crls.intercept)))
+	client, err := workloadapi.New(ctx, workloadapi.WithAddr(addr), workloadapi.WithDialOptions(grpc.WithChainStreamInterceptor(f.declareKeyUse, f.crls.intercept)))
 	if err != nil {
 		return nil, "", fmt.Errorf("%s: %q is no address of an agent, such as unix:///run/chancery/agent.sock: %w", from, addr, err)
 	}
 	return client, addr, nil
+}
+
+// declareKeyUse tells the agent if the key is neither printed nor written, so that no rotation waits for this process.
+func (f *flags) declareKeyUse(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	if f.format != "pem" && f.write == "" {
+		ctx = metadata.AppendToOutgoingContext(ctx, sds.HeaderKeysInMemory, "true")
+	}
+	return next(ctx, desc, conn, method, opts...)
 }
 
 // address returns where the agent is, by the flag, the environment, or what answers; and which of these said so.

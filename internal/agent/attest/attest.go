@@ -5,9 +5,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"regexp"
+	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/chancery-project/chancery/sds"
 )
@@ -88,4 +91,26 @@ func (a *Attestor) parse(cgroups string) (string, error) {
 		return "", fmt.Errorf("no pod in cgroups %.1000q; if the kubelet has a cgroupRoot, set node.cgroupRoot", cgroups)
 	}
 	return found, nil
+}
+
+// RunningPods returns the UIDs of the pods that have a process. proc is the host's /proc.
+func (a *Attestor) RunningPods(proc fs.FS) (map[string]bool, error) {
+	entries, err := fs.ReadDir(proc, ".")
+	if err != nil {
+		return nil, err
+	}
+	running := map[string]bool{}
+	for _, e := range entries {
+		if _, err := strconv.Atoi(e.Name()); err != nil {
+			continue
+		}
+		cgroups, err := fs.ReadFile(proc, e.Name()+"/cgroup")
+		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ESRCH) {
+			return nil, err
+		}
+		if uid, err := a.parse(string(cgroups)); err == nil {
+			running[uid] = true
+		}
+	}
+	return running, nil
 }

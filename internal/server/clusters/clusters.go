@@ -24,8 +24,10 @@ type Cluster struct {
 	Name  string
 	Ready func() error // nil if its requests can be answered now
 	Run   func(context.Context) error
-	seen  atomic.Bool // was ready once
-	lost  bool        // was logged as lost; of the goroutine that calls Note
+	// OnTerminated registers, before Run, a function to call for each terminated pod.
+	OnTerminated func(func(pod []byte, hostPath bool))
+	seen         atomic.Bool // was ready once
+	lost         bool        // was logged as lost; of the goroutine that calls Note
 }
 
 // Open makes the clusters. It changes nothing outside the process.
@@ -37,7 +39,7 @@ func (cs *Clusters) Open(logger *slog.Logger, reg prometheus.Registerer) ([]*Clu
 		if err != nil {
 			return nil, nil, fmt.Errorf("clusters[%d]: %w", i, err)
 		}
-		one := &Cluster{Name: c.Name, Ready: k.Ready, Run: k.Run}
+		one := &Cluster{Name: c.Name, Ready: k.Ready, Run: k.Run, OnTerminated: k.OnTerminated}
 		reg.MustRegister(one.gauge())
 		all = append(all, one)
 		byName[c.Name] = csr.ClusterConfig{Cluster: k, MaxRenewalAge: cs.renewalAges[i]}
@@ -49,6 +51,7 @@ func open(c Config, mode kube.Mode, logger *slog.Logger, reg prometheus.Register
 	cfg := kube.Config{
 		Name: c.Name, Issuer: c.Issuer, Audiences: c.Audiences, JWKSFile: c.JWKSFile, TokenReview: mode, NodeAgents: c.NodeAgents,
 		AllowUnboundTokens: c.AllowUnboundTokens, Logger: logger, Metrics: reg,
+		Discovery: c.Discovery, DiscoveryCAFile: c.DiscoveryCAFile, CheckAccounts: true,
 	}
 	if c.Kubeconfig != "" || c.InCluster {
 		client, err := kube.NewClient(c.Kubeconfig)

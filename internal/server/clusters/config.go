@@ -21,6 +21,11 @@ type Config struct {
 	// JWKSFile holds the keys that sign tokens. It is read again when it changes. With it alone, pods are not watched: a
 	// token is good until it ends. Who can write it can be anybody in this cluster.
 	JWKSFile string `json:"jwksFile,omitempty"`
+	// Discovery fetches the keys that sign tokens from the issuer by OpenID Connect discovery, and follows their rotation.
+	// Default false.
+	Discovery bool `json:"discovery,omitempty"`
+	// DiscoveryCAFile holds the roots that verify the issuer's HTTPS server. Default: the system's roots.
+	DiscoveryCAFile string `json:"discoveryCAFile,omitempty"`
 	// Kubeconfig reaches the API server, for keys, pods and TokenReview. Who can write it can be anybody in this cluster.
 	Kubeconfig string `json:"kubeconfig,omitempty"`
 	// InCluster reaches the API server by the service account of the pod that the server runs in, instead of Kubeconfig.
@@ -39,7 +44,7 @@ type Config struct {
 }
 
 // Paths are the fields that name files.
-func (c *Config) Paths() []*string { return []*string{&c.JWKSFile, &c.Kubeconfig} }
+func (c *Config) Paths() []*string { return []*string{&c.JWKSFile, &c.Kubeconfig, &c.DiscoveryCAFile} }
 
 // Clusters are configs that were checked.
 type Clusters struct {

@@ -25,7 +25,7 @@ func (d Desk) Consumers() *evidence.Ledger { return d.ledger }
 func (d *Desk) consumers() evidence.Config {
 	c := evidence.Config{
 		Board: d.config.Board, Life: ca.DefaultTTL, MaxLife: ca.DefaultMaxTTL, Logger: d.config.Logger,
-		Served: !d.config.Authority.First(), Line: d.config.Authority.Domain(),
+		Served: !d.config.Authority.First(), Line: d.config.Authority.Domain(), File: d.config.ConsumersFile, Sealer: d.config.Sealer,
 	}
 	c.Kin = func() bool {
 		b, err := d.source.Bundle()

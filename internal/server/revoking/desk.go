@@ -41,17 +41,18 @@ import (
 
 // Config is what a Desk is made of.
 type Config struct {
-	Domain    trust.Domain
-	Authority *authority.Keeper
-	Sealer    *keys.Sealer  // opens the bundle key
-	Issuance  *issuelog.Log // nil without one
-	Board     *board.Board  // where replicas tell each other
-	Log       *audit.Log
-	Clusters  []string                              // names of those that are configured
-	Own       func() string                         // serial of the server's own certificate, hex; empty if it has none
-	Leaf      func() *x509.Certificate              // the server's own certificate; nil if it has none. May be nil
-	Profile   *ca.Profile                           // of what is issued; nil: one with the default lives
-	ActorOf   func(context.Context) (string, error) // who calls, or a refusal
+	Domain        trust.Domain
+	Authority     *authority.Keeper
+	Sealer        *keys.Sealer  // opens the bundle key
+	Issuance      *issuelog.Log // nil without one
+	Board         *board.Board  // where replicas tell each other
+	Log           *audit.Log
+	ConsumersFile string                                // keeps the consumers across a clean restart; optional
+	Clusters      []string                              // names of those that are configured
+	Own           func() string                         // serial of the server's own certificate, hex; empty if it has none
+	Leaf          func() *x509.Certificate              // the server's own certificate; nil if it has none. May be nil
+	Profile       *ca.Profile                           // of what is issued; nil: one with the default lives
+	ActorOf       func(context.Context) (string, error) // who calls, or a refusal
 	// Naming says who may serve a service, for agents; nil: they are told nothing. See agents.Config.
 	Naming func(service string) (ids []string, known bool)
 	// Policies has the policies of a workload followed, for agents; nil: they are told nothing, likewise.

@@ -32,7 +32,7 @@ kind: ClusterRole
 metadata:
   name: chancery-server
 rules:
-- {apiGroups: [""], resources: [pods], verbs: [get, list, watch]}
+- {apiGroups: [""], resources: [pods, serviceaccounts], verbs: [get, list, watch]}
 - {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
 - apiGroups: [""]
   resources: [configmaps]

@@ -1,0 +1,53 @@
+package evidence
+
+import (
+	"encoding/binary"
+	"math"
+	"slices"
+	"time"
+)
+
+const (
+	// terminationMemory covers the time until a terminated agent's stream times out.
+	terminationMemory = 10 * time.Minute
+	maxTerminations   = 100_000
+	// severalPods marks an agent whose table has moved between pods. The end of one says nothing about the others.
+	severalPods = math.MaxUint64
+)
+
+type termination struct {
+	at       time.Time
+	hostPath bool
+}
+
+func podKey(hash []byte) uint64 {
+	if len(hash) < 8 {
+		return 0
+	}
+	return binary.BigEndian.Uint64(hash)
+}
+
+func (e *entry) runsIn(pod []byte) {
+	if key := podKey(pod); e.pod == 0 {
+		e.pod = key
+	} else if e.pod != key {
+		e.pod = severalPods
+	}
+}
+
+// PodTerminated releases the consumers in a pod, given as in Client.Pod. The kubelet must have confirmed that all its
+// containers exited. An agent in a pod with a hostPath volume is not released, because it may have served other pods.
+func (l *Ledger) PodTerminated(pod []byte, hostPath bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if key := podKey(pod); key != 0 && key != severalPods && len(l.terminated) < maxTerminations {
+		l.terminated[key] = termination{time.Now(), hostPath}
+		l.dirty.Store(true)
+	}
+}
+
+// released reports whether a consumer ended with its pod. The caller holds mu and the shard.
+func (l *Ledger) released(e *entry) bool {
+	t, ok := l.terminated[e.pod]
+	return ok && !(e.agent && t.hostPath) && !slices.ContainsFunc(e.said, func(x statement) bool { return x.stream != nil })
+}

@@ -1,0 +1,162 @@
+package evidence
+
+import (
+	json "encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/durable"
+)
+
+const (
+	snapshotContext = "consumers of a server, format 1"
+	maxSnapshot     = 64 << 20
+)
+
+// snapshot is the ledger of a process that has stopped signing. It is complete only if that process also wrote the
+// replica's last note. After a crash there is none, and rotations wait for every certificate that may have been signed.
+type snapshot struct {
+	Instance uint64    // of the process, as in its notes
+	Unlisted time.Time // when the last certificate expires whose holder is not in Entries
+	Entries  map[uint64]savedEntry
+}
+
+// savedEntry, savedStatement and savedLeaf are the stored forms of entry, statement and leaf.
+type savedEntry struct {
+	Name                           string
+	Agent, Twice                   bool
+	Pod, Low, Last, Serial, Before uint64
+	Answered, Proof, Sure          int64
+	Keep                           uint32
+	Given                          []savedLeaf
+	Said                           []savedStatement
+}
+
+type savedStatement struct {
+	Began, At  int64
+	Blind, Kin bool
+	Life, Ends uint32
+	Low        uint64
+	Why        string
+	Held       []savedLeaf
+}
+
+type savedLeaf struct {
+	Issuer uint64
+	Until  uint32
+	At     int64
+}
+
+func saveLeaves(all []leaf) (out []savedLeaf) {
+	for _, x := range all {
+		out = append(out, savedLeaf{x.issuer, x.until, x.at})
+	}
+	return out
+}
+
+func loadLeaves(all []savedLeaf) (out []leaf) {
+	for _, x := range all {
+		out = append(out, leaf{x.Issuer, x.Until, x.At})
+	}
+	return out
+}
+
+func (e *entry) saved(now time.Time) savedEntry {
+	s := savedEntry{
+		Name: e.name, Agent: e.agent, Twice: e.twice, Pod: e.pod, Low: e.low, Last: e.last, Serial: e.serial, Before: e.before,
+		Answered: e.answered, Proof: e.proof, Sure: e.sure, Keep: e.keep, Given: saveLeaves(e.given),
+	}
+	for _, x := range e.said {
+		if x.blind && x.stream != nil {
+			x.at = now.UnixMilli()
+		} // as when its stream closes
+		s.Said = append(s.Said, savedStatement{
+			Began: x.began, At: x.at, Blind: x.blind, Kin: x.kin, Life: x.life, Ends: x.ends, Low: x.low, Why: x.why, Held: saveLeaves(x.held),
+		})
+	}
+	return s
+}
+
+func (s *savedEntry) load() *entry {
+	e := &entry{
+		name: s.Name, agent: s.Agent, twice: s.Twice, pod: s.Pod, low: s.Low, last: s.Last, serial: s.Serial, before: s.Before,
+		answered: s.Answered, proof: s.Proof, sure: s.Sure, keep: s.Keep, given: loadLeaves(s.Given),
+	}
+	for _, x := range s.Said {
+		e.said = append(e.said, statement{
+			began: x.Began, at: x.At, blind: x.Blind, kin: x.Kin, life: x.Life, ends: x.Ends, low: x.Low, why: x.Why, held: loadLeaves(x.Held),
+		})
+	}
+	return e
+}
+
+// save writes the snapshot. The caller holds mu, and nothing is being signed.
+func (l *Ledger) save(now time.Time) error {
+	if l.config.File == "" {
+		return nil
+	}
+	s := snapshot{
+		Instance: l.config.Board.Mine().Instance, Entries: map[uint64]savedEntry{},
+		Unlisted: slices.MaxFunc([]time.Time{l.former.unlisted, l.former.lost, time.Unix(l.over.Load(), 0)}, time.Time.Compare),
+	}
+	for i := range l.shards {
+		shard := &l.shards[i]
+		shard.mu.Lock()
+		for consumer, e := range shard.all {
+			s.Entries[consumer] = e.saved(now)
+		}
+		shard.mu.Unlock()
+	}
+	data, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	return durable.Replace(l.config.File, l.config.Sealer.Seal(data, snapshotContext), 0o600)
+}
+
+// restore loads the snapshot, if there is one, before the ledger is used.
+func (l *Ledger) restore() {
+	s, err := l.takeSnapshot()
+	if err != nil {
+		l.config.Logger.Warn("cannot load the saved consumers; rotations wait until their certificates expire", "file", l.config.File, "reason", err.Error())
+	}
+	if s == nil {
+		return
+	}
+	for consumer, e := range s.Entries {
+		l.shard(consumer).all[consumer] = e.load()
+	}
+	l.count.Store(int64(len(s.Entries)))
+	s.Entries, l.restored = nil, s
+}
+
+// takeSnapshot reads the file and empties it. Otherwise, if this process signed and crashed before its first note,
+// the next one would take the snapshot to be complete.
+func (l *Ledger) takeSnapshot() (*snapshot, error) {
+	info, err := os.Stat(l.config.File)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0:
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case info.Size() > maxSnapshot:
+		return nil, fmt.Errorf("it is larger than %d bytes", maxSnapshot)
+	}
+	sealed, err := os.ReadFile(l.config.File)
+	if err := errors.Join(err, durable.Replace(l.config.File, nil, 0o600)); err != nil {
+		return nil, err
+	}
+	data, err := l.config.Sealer.Open(sealed, snapshotContext)
+	if err != nil {
+		return nil, err
+	}
+	s := new(snapshot)
+	if err := json.Unmarshal(data, s); err != nil {
+		return nil, err
+	}
+	return s, nil
+}

@@ -1,0 +1,55 @@
+package consumers
+
+import (
+	"maps"
+	"os"
+	"slices"
+	"sync"
+
+	"github.com/chancery-project/chancery/sds/socket"
+)
+
+// This file releases consumers on positive evidence that they are gone. A closed stream is not such evidence.
+
+// pidNamespace identifies this process's PID namespace. It is empty if unknown.
+var pidNamespace = sync.OnceValue(func() string {
+	name, _ := os.Readlink("/proc/self/ns/pid")
+	return name
+})
+
+// KeysInMemory records that the stream's process does not export its keys, so its SVIDs are out of use once it exits.
+func (s *Stream) KeysInMemory() {
+	s.table.mu.Lock()
+	defer s.table.mu.Unlock()
+	s.of.InMemory = pidNamespace()
+}
+
+// exitedWithKeys reports whether a process of this boot has exited and left no key behind.
+func (c *consumer) exitedWithKeys() bool {
+	return c.InMemory != "" && c.InMemory == pidNamespace() && socket.Exited(c.PID, c.Start)
+}
+
+// DisconnectedPods returns the UIDs of the pods that have a consumer without a stream.
+func (t *Table) DisconnectedPods() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var uids []string
+	for _, c := range t.rows() {
+		if c.PodUID != "" && len(c.streams) == 0 {
+			uids = append(uids, c.PodUID)
+		}
+	}
+	slices.Sort(uids)
+	return slices.Compact(uids)
+}
+
+// ReleasePod forgets the consumers of a pod that has terminated.
+func (t *Table) ReleasePod(uid string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	released := func(c *consumer) bool { return c.PodUID == uid && len(c.streams) == 0 }
+	t.gone = slices.DeleteFunc(t.gone, released)
+	maps.DeleteFunc(t.live, func(_ Process, c *consumer) bool { return released(c) })
+	t.dirty = true
+	t.tell()
+}

@@ -146,6 +146,8 @@ func (s *Server) newGRPC(creds credentials.TransportCredentials) (*grpc.Server, 
 		grpc.MaxConcurrentStreams(4096), // an Envoy opens a stream for each secret
 		// A connection without a stream costs memory and file descriptors and does nothing.
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: 5 * time.Minute}),
+		// By default gRPC disconnects clients that ping more often than every five minutes.
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 100 * time.Millisecond, PermitWithoutStream: true}),
 		// A node has many connections that are silent nearly always: small buffers.
 		grpc.ReadBufferSize(1<<10),
 		grpc.WriteBufferSize(16<<10),

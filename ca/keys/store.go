@@ -107,12 +107,25 @@ func Lent(info fs.FileInfo) bool {
 	return ok && err == nil && st.Uid == 0 && st.Gid != 0 && os.Geteuid() != 0 && slices.Contains(append(groups, os.Getegid()), int(st.Gid))
 }
 
-// maxSecret bounds the file of a passphrase or PIN.
-const maxSecret = 1024
+// maxSecret bounds the file of a secret. Cloud IAM tokens that serve as passwords have several kilobytes.
+const maxSecret = 64 << 10
 
 // ReadSecret reads a passphrase or PIN from a file that nobody else can read (Private), without the line's end. what names
 // it in errors, which never hold the secret.
 func ReadSecret(what, path string) (string, error) {
+	text, err := readPrivate(what, path)
+	if err != nil {
+		return "", err
+	}
+	secret := strings.TrimRight(text, "\r\n")
+	if secret == "" || strings.ContainsAny(secret, "\r\n") {
+		return "", fmt.Errorf("%s %s should be one line", what, path)
+	}
+	return secret, nil
+}
+
+// readPrivate reads a small file that nobody else can read.
+func readPrivate(what, path string) (string, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a pipe would be waited for
 	if err != nil {
 		return "", fmt.Errorf("reading %s: %w", what, err)
@@ -128,17 +141,13 @@ func ReadSecret(what, path string) (string, error) {
 	case !Private(info):
 		return "", fmt.Errorf("%s %s has mode %04o; it should be 0600", what, path, info.Mode().Perm())
 	case info.Size() > maxSecret:
-		return "", fmt.Errorf("%s %s has %d bytes; it should be one line", what, path, info.Size())
+		return "", fmt.Errorf("%s %s has %d bytes; it should be one line of at most %d", what, path, info.Size(), maxSecret)
 	}
 	data, err := io.ReadAll(io.LimitReader(f, maxSecret+1))
 	if err != nil {
 		return "", fmt.Errorf("reading %s: %w", what, err)
 	}
-	secret := strings.TrimRight(string(data), "\r\n")
-	if secret == "" || len(data) > maxSecret || strings.ContainsAny(secret, "\r\n") {
-		return "", fmt.Errorf("%s %s should be one line", what, path)
-	}
-	return secret, nil
+	return string(data), nil
 }
 
 // DropUnneeded deletes those keys that are not needed any more. What fails is logged: the key lies there unused.

@@ -7,6 +7,7 @@ import (
 	"crypto"
 	"errors"
 	"fmt"
+	"io"
 	"regexp"
 	"strings"
 
@@ -71,7 +72,15 @@ func (s awsService) open(ctx context.Context, ref string) (crypto.Signer, error)
 	if err != nil {
 		return nil, awsGone(err)
 	}
-	return key, nil
+	return awsSigner{key}, nil
+}
+
+// awsSigner reports a missing key as keys.ErrNotFound.
+type awsSigner struct{ crypto.Signer }
+
+func (s awsSigner) Sign(rand io.Reader, digest []byte, opts crypto.SignerOpts) ([]byte, error) {
+	signature, err := s.Signer.Sign(rand, digest, opts)
+	return signature, awsGone(err)
 }
 
 func (s awsService) destroy(ctx context.Context, ref string) error {

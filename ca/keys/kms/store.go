@@ -79,12 +79,14 @@ func (s *Store) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("making key in %s: %w", s.uri, err)
 	}
-	key, err := s.signer(ctx, ref)
-	if err != nil {
+	if err := s.awaitKey(ctx, ref, kt); err != nil {
+		// Nothing refers to the key yet, so nothing else would ever delete it.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+		defer cancel()
+		if cleanup := untilFound(ctx, func() error { return s.service.destroy(ctx, ref) }); cleanup != nil {
+			return "", fmt.Errorf("%w; delete the unused key %s yourself: %v", err, ref, cleanup)
+		}
 		return "", err
-	}
-	if got, err := ca.TypeOf(key.Public()); err != nil || got != kt {
-		return "", fmt.Errorf("making key in %s: it made %s, of type %s instead of %s", s.uri, ref, got, kt)
 	}
 	return ref, nil
 }
@@ -167,3 +169,32 @@ func (s *signer) Sign(random io.Reader, digest []byte, opts crypto.SignerOpts) (
 
 // Format keeps the insides out of whatever prints a signer.
 func (s *signer) Format(f fmt.State, _ rune) { fmt.Fprintf(f, "signer in a cloud, %T", s.Public()) }
+
+// awaitKey waits until a new key signs. AWS KMS is eventually consistent: for a while, any call may report it missing.
+func (s *Store) awaitKey(ctx context.Context, ref string, kt ca.KeyType) error {
+	return untilFound(ctx, func() error {
+		key, err := s.signer(ctx, ref)
+		if err != nil {
+			return err
+		}
+		if got, err := ca.TypeOf(key.Public()); err != nil || got != kt {
+			return fmt.Errorf("making key in %s: it made %s, of type %s instead of %s", s.uri, ref, got, kt)
+		}
+		return keys.Check(key)
+	})
+}
+
+// untilFound retries f with backoff while it returns keys.ErrNotFound.
+func untilFound(ctx context.Context, f func() error) error {
+	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 2*time.Second) {
+		err := f()
+		if !errors.Is(err, keys.ErrNotFound) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(wait):
+		}
+	}
+}

@@ -195,28 +195,20 @@ func (t target) connConfig() (*pgx.ConnConfig, error) {
 			return nil, err
 		}
 	}
-	if c.ConnectTimeout <= 0 || c.ConnectTimeout > callTimeout {
-		c.ConnectTimeout = callTimeout
+	// The timeout applies to each address. One that is silent must leave time for the others and for the statement.
+	share := callTimeout / time.Duration(len(c.Fallbacks)+2)
+	if c.ConnectTimeout <= 0 || len(c.Fallbacks) > 0 && c.ConnectTimeout > share {
+		c.ConnectTimeout = share
 	}
+	c.ConnectTimeout = min(c.ConnectTimeout, callTimeout)
 	if c.RuntimeParams["application_name"] == "" {
 		c.RuntimeParams["application_name"] = "chancery"
-	}
-	// What the database or the role sets by default must not change what our statements mean.
-	for name, value := range map[string]string{
-		"search_path": "pg_catalog", "default_transaction_isolation": "read committed",
-		"statement_timeout":                   millis(callTimeout),
-		"lock_timeout":                        millis(callTimeout),
-		"idle_in_transaction_session_timeout": millis(2 * callTimeout),
-	} {
-		c.RuntimeParams[name] = value
 	}
 	c.DefaultQueryExecMode = pgx.QueryExecModeExec // nothing is prepared, so nothing is kept
 	c.StatementCacheCapacity, c.DescriptionCacheCapacity = 0, 0
 	c.MaxProtocolMessageBodyLen = store.MaxDocument + 64<<10
 	return c, nil
 }
-
-func millis(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
 
 // poolConfig returns that of a pool as small as our work is: a statement every few seconds.
 func (t target) poolConfig() (*pgxpool.Config, error) {

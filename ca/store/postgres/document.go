@@ -14,7 +14,7 @@ import (
 func (s *Store) Load(ctx context.Context) (data []byte, version uint64, err error) {
 	err = s.call(ctx, "loading document from", func(ctx context.Context) error {
 		var v, size int64
-		err := s.pool.QueryRow(ctx, s.sql.load, asBytes).Scan(&v, &size, &data)
+		err := s.transaction(ctx, func(tx pgx.Tx) error { return tx.QueryRow(ctx, s.sql.load, asBytes).Scan(&v, &size, &data) })
 		switch {
 		case errors.Is(err, pgx.ErrNoRows):
 			return store.ErrMissing
@@ -56,8 +56,8 @@ func (s *Store) Replace(ctx context.Context, old, next uint64, data []byte) erro
 
 // change runs a statement that changes one row, or none if another was faster.
 func (s *Store) change(ctx context.Context, statement string, args ...any) error {
-	tag, err := s.pool.Exec(ctx, statement, args...)
-	if err == nil && tag.RowsAffected() != 1 {
+	n, err := s.exec(ctx, nil, statement, args...)
+	if err == nil && n != 1 {
 		err = store.ErrConflict
 	}
 	return err

@@ -10,7 +10,7 @@ func (s *Store) SetTimes(call, silent time.Duration) { s.callTimeout, s.keepAliv
 
 // Ask returns what a statement says, on one of the store's connections.
 func (s *Store) Ask(ctx context.Context, statement string) (text string, err error) {
-	err = s.pool.QueryRow(ctx, statement).Scan(&text)
+	_, err = s.exec(ctx, []any{&text}, statement)
 	return text, err
 }
 

@@ -30,13 +30,17 @@ var migrations = []string{`
 		until timestamptz NOT NULL
 	)`}
 
-// querier is a pool, or a transaction.
-type querier interface {
-	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
+// readVersion is tablesVersion in a transaction of its own.
+func (s *Store) readVersion(ctx context.Context) (v int, err error) {
+	err = s.transaction(ctx, func(tx pgx.Tx) (err error) {
+		v, err = s.tablesVersion(ctx, tx)
+		return err
+	})
+	return v, err
 }
 
 // tablesVersion returns the version of the tables; 0 if there are none.
-func (s *Store) tablesVersion(ctx context.Context, q querier) (int, error) {
+func (s *Store) tablesVersion(ctx context.Context, q pgx.Tx) (int, error) {
 	// Not by to_regclass: that may answer from a cache what it answered before somebody else made the tables.
 	const tables = `SELECT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relname = 'schema_version')`
 	var there bool
@@ -58,7 +62,7 @@ func (s *Store) tablesVersion(ctx context.Context, q querier) (int, error) {
 
 // upgrade brings existing tables up to date.
 func (s *Store) upgrade(ctx context.Context) error {
-	v, err := s.tablesVersion(ctx, s.pool)
+	v, err := s.readVersion(ctx)
 	switch {
 	case err != nil:
 		return err
@@ -72,10 +76,10 @@ func (s *Store) upgrade(ctx context.Context) error {
 
 // migrate makes the tables, or brings them up to date. Who comes second waits, and finds it done.
 func (s *Store) migrate(ctx context.Context) error {
-	if v, err := s.tablesVersion(ctx, s.pool); err != nil || v == len(migrations) {
+	if v, err := s.readVersion(ctx); err != nil || v == len(migrations) {
 		return err // nothing that needs a right to make tables
 	}
-	err := pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
+	err := s.transaction(ctx, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock($1)`, s.target.lockKey()); err != nil {
 			return fmt.Errorf("waiting for others that make them: %w", err)
 		}

@@ -69,7 +69,6 @@ func open(ctx context.Context, c Config, prepare func(*Store, context.Context) e
 			}
 			return err
 		}
-		pc.AfterConnect = keepsWhatItConfirms
 		s.pool, err = pgxpool.NewWithConfig(ctx, pc)
 	}
 	if err != nil {
@@ -84,13 +83,6 @@ func open(ctx context.Context, c Config, prepare func(*Store, context.Context) e
 
 // LogTo has Watch log that it fails, and that it works again. It is called before Watch.
 func (s *Store) LogTo(log *slog.Logger) { s.log = log }
-
-// keepsWhatItConfirms sees to it that what is confirmed is on disk, whatever the database's default: a change that a crash
-// takes back would be a step back to an older document.
-func keepsWhatItConfirms(ctx context.Context, c *pgx.Conn) error {
-	_, err := c.Exec(ctx, `SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'`)
-	return err
-}
 
 // call runs f with an end: ctx's, that of a call, or Close. Its error names the store.
 func (s *Store) call(ctx context.Context, doing string, f func(context.Context) error) error {

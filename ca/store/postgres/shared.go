@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -18,12 +17,12 @@ func (s *Store) Hold(ctx context.Context, holder string, life time.Duration) (he
 		}
 		for {
 			var taken bool
-			err := s.pool.QueryRow(ctx, s.sql.hold, holder, life.Milliseconds()).Scan(&by, &held, &taken)
-			if err != nil && !errors.Is(err, pgx.ErrNoRows) {
+			_, err := s.exec(ctx, []any{&by, &held, &taken}, s.sql.hold, holder, life.Milliseconds())
+			if err != nil {
 				return err
 			}
 			// Else it was free, and somebody else got it: who is not known yet.
-			if err == nil && (held || taken) {
+			if held || taken {
 				return nil
 			}
 		}
@@ -37,7 +36,7 @@ func (s *Store) Hold(ctx context.Context, holder string, life time.Duration) (he
 // GiveUp implements store.Lease.
 func (s *Store) GiveUp(ctx context.Context, holder string) error {
 	return s.call(ctx, "giving up the lease in", func(ctx context.Context) error {
-		_, err := s.pool.Exec(ctx, s.sql.giveUp, holder)
+		_, err := s.exec(ctx, nil, s.sql.giveUp, holder)
 		return err
 	})
 }
@@ -48,8 +47,8 @@ func (s *Store) PutNote(ctx context.Context, replica string, data []byte) error 
 		if err := store.CheckNote(replica, data); err != nil {
 			return err
 		}
-		tag, err := s.pool.Exec(ctx, s.sql.updateNote, replica, blob(data))
-		if err != nil || tag.RowsAffected() > 0 {
+		n, err := s.exec(ctx, nil, s.sql.updateNote, replica, blob(data))
+		if err != nil || n > 0 {
 			return err
 		}
 		return s.newNote(ctx, replica, blob(data))
@@ -58,7 +57,7 @@ func (s *Store) PutNote(ctx context.Context, replica string, data []byte) error 
 
 // newNote adds a note. One is added at a time, so that there are not too many.
 func (s *Store) newNote(ctx context.Context, replica string, data []byte) error {
-	return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
+	return s.transaction(ctx, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, s.sql.lockNotes); err != nil {
 			return err
 		}
@@ -78,24 +77,26 @@ func (s *Store) newNote(ctx context.Context, replica string, data []byte) error 
 func (s *Store) Notes(ctx context.Context) (all map[string][]byte, err error) {
 	err = s.call(ctx, "reading notes from", func(ctx context.Context) error {
 		all = map[string][]byte{}
-		rows, err := s.pool.Query(ctx, s.sql.list, asBytes)
-		if err != nil {
-			return err
-		}
-		defer rows.Close()
-		for rows.Next() {
-			var name string
-			var size int64
-			var data []byte
-			if err := rows.Scan(&name, &size, &data); err != nil {
+		return s.transaction(ctx, func(tx pgx.Tx) error {
+			rows, err := tx.Query(ctx, s.sql.list, asBytes)
+			if err != nil {
 				return err
 			}
-			if err := store.CheckReadNote(name, size, len(all)); err != nil {
-				return err
+			defer rows.Close()
+			for rows.Next() {
+				var name string
+				var size int64
+				var data []byte
+				if err := rows.Scan(&name, &size, &data); err != nil {
+					return err
+				}
+				if err := store.CheckReadNote(name, size, len(all)); err != nil {
+					return err
+				}
+				all[name] = data
 			}
-			all[name] = data
-		}
-		return rows.Err()
+			return rows.Err()
+		})
 	})
 	if err != nil {
 		return nil, err
@@ -106,7 +107,7 @@ func (s *Store) Notes(ctx context.Context) (all map[string][]byte, err error) {
 // DropNote implements store.Notes.
 func (s *Store) DropNote(ctx context.Context, replica string) error {
 	return s.call(ctx, "deleting a note from", func(ctx context.Context) error {
-		_, err := s.pool.Exec(ctx, s.sql.drop, replica)
+		_, err := s.exec(ctx, nil, s.sql.drop, replica)
 		return err
 	})
 }

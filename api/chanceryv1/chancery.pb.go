@@ -2137,7 +2137,7 @@ type StartRotationRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "root" or "issuer".
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// "", or "compromised".
+	// "", "compromised", or "now" to replace certificates without waiting for their renewal.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	// To migrate to another trust domain, kind "root": its name.
 	ToDomain string `protobuf:"bytes,3,opt,name=to_domain,json=toDomain,proto3" json:"to_domain,omitempty"`
@@ -2400,9 +2400,9 @@ func (*GetRotationRequest) Descriptor() ([]byte, []int) {
 
 type ChangeRotationRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "pause", "resume", "abort", "rollback", "override", or, in a migration, "issue".
+	// "pause", "resume", "abort", "rollback", "override", "retire", or, in a migration, "issue".
 	Change string `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
-	// Of override: the gate, and why.
+	// Of override: the gate. Of override and retire: why.
 	Gate    string `protobuf:"bytes,2,opt,name=gate,proto3" json:"gate,omitempty"`
 	Because string `protobuf:"bytes,3,opt,name=because,proto3" json:"because,omitempty"`
 	// The rotation that is meant; another one is not touched. Empty: whichever is under way.
@@ -3365,6 +3365,87 @@ func (*ForgetReplicaResponse) Descriptor() ([]byte, []int) {
 	return file_chancery_proto_rawDescGZIP(), []int{42}
 }
 
+type ResealStateRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResealStateRequest) Reset() {
+	*x = ResealStateRequest{}
+	mi := &file_chancery_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResealStateRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResealStateRequest) ProtoMessage() {}
+
+func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResealStateRequest.ProtoReflect.Descriptor instead.
+func (*ResealStateRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{43}
+}
+
+type ResealStateResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// References of the keys in Kubernetes Secrets that do not open with that key.
+	RemainingKeys []string `protobuf:"bytes,1,rep,name=remaining_keys,json=remainingKeys,proto3" json:"remaining_keys,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResealStateResponse) Reset() {
+	*x = ResealStateResponse{}
+	mi := &file_chancery_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResealStateResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResealStateResponse) ProtoMessage() {}
+
+func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResealStateResponse.ProtoReflect.Descriptor instead.
+func (*ResealStateResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *ResealStateResponse) GetRemainingKeys() []string {
+	if x != nil {
+		return x.RemainingKeys
+	}
+	return nil
+}
+
 type ExportStateRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -3373,7 +3454,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3385,7 +3466,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3398,7 +3479,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{43}
+	return file_chancery_proto_rawDescGZIP(), []int{45}
 }
 
 type ExportStateResponse struct {
@@ -3411,7 +3492,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3423,7 +3504,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3436,7 +3517,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{44}
+	return file_chancery_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ExportStateResponse) GetExport() []byte {
@@ -3461,7 +3542,7 @@ type Predicate struct {
 
 func (x *Predicate) Reset() {
 	*x = Predicate{}
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3473,7 +3554,7 @@ func (x *Predicate) String() string {
 func (*Predicate) ProtoMessage() {}
 
 func (x *Predicate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3486,7 +3567,7 @@ func (x *Predicate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Predicate.ProtoReflect.Descriptor instead.
 func (*Predicate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{45}
+	return file_chancery_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Predicate) GetSerial() string {
@@ -3531,7 +3612,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3543,7 +3624,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3556,7 +3637,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{46}
+	return file_chancery_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RevokeRequest) GetPredicate() *Predicate {
@@ -3609,7 +3690,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3621,7 +3702,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3634,7 +3715,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{47}
+	return file_chancery_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RevokeResponse) GetCertificates() []*RevokedCertificate {
@@ -3705,7 +3786,7 @@ type RevokedCertificate struct {
 
 func (x *RevokedCertificate) Reset() {
 	*x = RevokedCertificate{}
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3717,7 +3798,7 @@ func (x *RevokedCertificate) String() string {
 func (*RevokedCertificate) ProtoMessage() {}
 
 func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3730,7 +3811,7 @@ func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedCertificate.ProtoReflect.Descriptor instead.
 func (*RevokedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{48}
+	return file_chancery_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RevokedCertificate) GetSerial() string {
@@ -3770,7 +3851,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3782,7 +3863,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3795,7 +3876,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{49}
+	return file_chancery_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RestoreRequest) GetSpiffeId() string {
@@ -3813,7 +3894,7 @@ type RestoreResponse struct {
 
 func (x *RestoreResponse) Reset() {
 	*x = RestoreResponse{}
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3825,7 +3906,7 @@ func (x *RestoreResponse) String() string {
 func (*RestoreResponse) ProtoMessage() {}
 
 func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3838,7 +3919,7 @@ func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
 func (*RestoreResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{50}
+	return file_chancery_proto_rawDescGZIP(), []int{52}
 }
 
 type ListRevocationsRequest struct {
@@ -3849,7 +3930,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3861,7 +3942,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3874,7 +3955,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51}
+	return file_chancery_proto_rawDescGZIP(), []int{53}
 }
 
 type ListRevocationsResponse struct {
@@ -3894,7 +3975,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3906,7 +3987,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3919,7 +4000,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{52}
+	return file_chancery_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -3981,7 +4062,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3993,7 +4074,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4006,7 +4087,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{53}
+	return file_chancery_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Revocation) GetId() string {
@@ -4066,7 +4147,7 @@ type ListServedRequest struct {
 
 func (x *ListServedRequest) Reset() {
 	*x = ListServedRequest{}
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4078,7 +4159,7 @@ func (x *ListServedRequest) String() string {
 func (*ListServedRequest) ProtoMessage() {}
 
 func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4091,7 +4172,7 @@ func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedRequest.ProtoReflect.Descriptor instead.
 func (*ListServedRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{54}
+	return file_chancery_proto_rawDescGZIP(), []int{56}
 }
 
 type ListServedResponse struct {
@@ -4105,7 +4186,7 @@ type ListServedResponse struct {
 
 func (x *ListServedResponse) Reset() {
 	*x = ListServedResponse{}
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4117,7 +4198,7 @@ func (x *ListServedResponse) String() string {
 func (*ListServedResponse) ProtoMessage() {}
 
 func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4130,7 +4211,7 @@ func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedResponse.ProtoReflect.Descriptor instead.
 func (*ListServedResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{55}
+	return file_chancery_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListServedResponse) GetAgents() []*ServedByAgent {
@@ -4159,7 +4240,7 @@ type ServedByAgent struct {
 
 func (x *ServedByAgent) Reset() {
 	*x = ServedByAgent{}
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4171,7 +4252,7 @@ func (x *ServedByAgent) String() string {
 func (*ServedByAgent) ProtoMessage() {}
 
 func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4184,7 +4265,7 @@ func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedByAgent.ProtoReflect.Descriptor instead.
 func (*ServedByAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{56}
+	return file_chancery_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ServedByAgent) GetSpiffeId() string {
@@ -4218,7 +4299,7 @@ type RequestIssuerRequest struct {
 
 func (x *RequestIssuerRequest) Reset() {
 	*x = RequestIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4230,7 +4311,7 @@ func (x *RequestIssuerRequest) String() string {
 func (*RequestIssuerRequest) ProtoMessage() {}
 
 func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4243,7 +4324,7 @@ func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerRequest.ProtoReflect.Descriptor instead.
 func (*RequestIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{57}
+	return file_chancery_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RequestIssuerRequest) GetFresh() bool {
@@ -4263,7 +4344,7 @@ type RequestIssuerResponse struct {
 
 func (x *RequestIssuerResponse) Reset() {
 	*x = RequestIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4275,7 +4356,7 @@ func (x *RequestIssuerResponse) String() string {
 func (*RequestIssuerResponse) ProtoMessage() {}
 
 func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4288,7 +4369,7 @@ func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerResponse.ProtoReflect.Descriptor instead.
 func (*RequestIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{58}
+	return file_chancery_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RequestIssuerResponse) GetRequest() []byte {
@@ -4308,7 +4389,7 @@ type ImportIssuerRequest struct {
 
 func (x *ImportIssuerRequest) Reset() {
 	*x = ImportIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4320,7 +4401,7 @@ func (x *ImportIssuerRequest) String() string {
 func (*ImportIssuerRequest) ProtoMessage() {}
 
 func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4333,7 +4414,7 @@ func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerRequest.ProtoReflect.Descriptor instead.
 func (*ImportIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{59}
+	return file_chancery_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ImportIssuerRequest) GetCertificates() [][]byte {
@@ -4351,7 +4432,7 @@ type ImportIssuerResponse struct {
 
 func (x *ImportIssuerResponse) Reset() {
 	*x = ImportIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4363,7 +4444,7 @@ func (x *ImportIssuerResponse) String() string {
 func (*ImportIssuerResponse) ProtoMessage() {}
 
 func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4376,7 +4457,7 @@ func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerResponse.ProtoReflect.Descriptor instead.
 func (*ImportIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{60}
+	return file_chancery_proto_rawDescGZIP(), []int{62}
 }
 
 type GetAuthoritiesRequest struct {
@@ -4387,7 +4468,7 @@ type GetAuthoritiesRequest struct {
 
 func (x *GetAuthoritiesRequest) Reset() {
 	*x = GetAuthoritiesRequest{}
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4399,7 +4480,7 @@ func (x *GetAuthoritiesRequest) String() string {
 func (*GetAuthoritiesRequest) ProtoMessage() {}
 
 func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4412,7 +4493,7 @@ func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{61}
+	return file_chancery_proto_rawDescGZIP(), []int{63}
 }
 
 type GetAuthoritiesResponse struct {
@@ -4424,7 +4505,7 @@ type GetAuthoritiesResponse struct {
 
 func (x *GetAuthoritiesResponse) Reset() {
 	*x = GetAuthoritiesResponse{}
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4436,7 +4517,7 @@ func (x *GetAuthoritiesResponse) String() string {
 func (*GetAuthoritiesResponse) ProtoMessage() {}
 
 func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4449,7 +4530,7 @@ func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{62}
+	return file_chancery_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GetAuthoritiesResponse) GetDomains() []*DomainAuthorities {
@@ -4472,7 +4553,7 @@ type DomainAuthorities struct {
 
 func (x *DomainAuthorities) Reset() {
 	*x = DomainAuthorities{}
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4484,7 +4565,7 @@ func (x *DomainAuthorities) String() string {
 func (*DomainAuthorities) ProtoMessage() {}
 
 func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4497,7 +4578,7 @@ func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainAuthorities.ProtoReflect.Descriptor instead.
 func (*DomainAuthorities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{63}
+	return file_chancery_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DomainAuthorities) GetTrustDomain() string {
@@ -4547,7 +4628,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4559,7 +4640,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4572,7 +4653,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64}
+	return file_chancery_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Authority) GetId() string {
@@ -4625,7 +4706,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4637,7 +4718,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4650,7 +4731,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{65}
+	return file_chancery_proto_rawDescGZIP(), []int{67}
 }
 
 type GetStatusResponse struct {
@@ -4706,7 +4787,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4718,7 +4799,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4731,7 +4812,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66}
+	return file_chancery_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *GetStatusResponse) GetTime() *timestamppb.Timestamp {
@@ -4933,7 +5014,7 @@ type ListTrustRequest struct {
 
 func (x *ListTrustRequest) Reset() {
 	*x = ListTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4945,7 +5026,7 @@ func (x *ListTrustRequest) String() string {
 func (*ListTrustRequest) ProtoMessage() {}
 
 func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4958,7 +5039,7 @@ func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustRequest.ProtoReflect.Descriptor instead.
 func (*ListTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{67}
+	return file_chancery_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListTrustRequest) GetTrustDomain() string {
@@ -4980,7 +5061,7 @@ type ListTrustResponse struct {
 
 func (x *ListTrustResponse) Reset() {
 	*x = ListTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4992,7 +5073,7 @@ func (x *ListTrustResponse) String() string {
 func (*ListTrustResponse) ProtoMessage() {}
 
 func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5005,7 +5086,7 @@ func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustResponse.ProtoReflect.Descriptor instead.
 func (*ListTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68}
+	return file_chancery_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListTrustResponse) GetDomains() []*TrustedDomain {
@@ -5045,7 +5126,7 @@ type TrustedDomain struct {
 
 func (x *TrustedDomain) Reset() {
 	*x = TrustedDomain{}
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5057,7 +5138,7 @@ func (x *TrustedDomain) String() string {
 func (*TrustedDomain) ProtoMessage() {}
 
 func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5070,7 +5151,7 @@ func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedDomain.ProtoReflect.Descriptor instead.
 func (*TrustedDomain) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{69}
+	return file_chancery_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *TrustedDomain) GetTrustDomain() string {
@@ -5149,7 +5230,7 @@ type Relationship struct {
 
 func (x *Relationship) Reset() {
 	*x = Relationship{}
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5161,7 +5242,7 @@ func (x *Relationship) String() string {
 func (*Relationship) ProtoMessage() {}
 
 func (x *Relationship) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5174,7 +5255,7 @@ func (x *Relationship) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relationship.ProtoReflect.Descriptor instead.
 func (*Relationship) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{70}
+	return file_chancery_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Relationship) GetUrl() string {
@@ -5248,7 +5329,7 @@ type ImportTrustRequest struct {
 
 func (x *ImportTrustRequest) Reset() {
 	*x = ImportTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5260,7 +5341,7 @@ func (x *ImportTrustRequest) String() string {
 func (*ImportTrustRequest) ProtoMessage() {}
 
 func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5273,7 +5354,7 @@ func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustRequest.ProtoReflect.Descriptor instead.
 func (*ImportTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{71}
+	return file_chancery_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ImportTrustRequest) GetTrustDomain() string {
@@ -5313,7 +5394,7 @@ type ImportTrustResponse struct {
 
 func (x *ImportTrustResponse) Reset() {
 	*x = ImportTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5325,7 +5406,7 @@ func (x *ImportTrustResponse) String() string {
 func (*ImportTrustResponse) ProtoMessage() {}
 
 func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5338,7 +5419,7 @@ func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustResponse.ProtoReflect.Descriptor instead.
 func (*ImportTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{72}
+	return file_chancery_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ImportTrustResponse) GetChanged() bool {
@@ -5358,7 +5439,7 @@ type RefreshTrustRequest struct {
 
 func (x *RefreshTrustRequest) Reset() {
 	*x = RefreshTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5370,7 +5451,7 @@ func (x *RefreshTrustRequest) String() string {
 func (*RefreshTrustRequest) ProtoMessage() {}
 
 func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5383,7 +5464,7 @@ func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustRequest.ProtoReflect.Descriptor instead.
 func (*RefreshTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{73}
+	return file_chancery_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RefreshTrustRequest) GetTrustDomain() string {
@@ -5402,7 +5483,7 @@ type RefreshTrustResponse struct {
 
 func (x *RefreshTrustResponse) Reset() {
 	*x = RefreshTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5414,7 +5495,7 @@ func (x *RefreshTrustResponse) String() string {
 func (*RefreshTrustResponse) ProtoMessage() {}
 
 func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5427,7 +5508,7 @@ func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustResponse.ProtoReflect.Descriptor instead.
 func (*RefreshTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{74}
+	return file_chancery_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RefreshTrustResponse) GetDomains() []*TrustedDomain {
@@ -5447,7 +5528,7 @@ type ShowNamingRequest struct {
 
 func (x *ShowNamingRequest) Reset() {
 	*x = ShowNamingRequest{}
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5459,7 +5540,7 @@ func (x *ShowNamingRequest) String() string {
 func (*ShowNamingRequest) ProtoMessage() {}
 
 func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5472,7 +5553,7 @@ func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingRequest.ProtoReflect.Descriptor instead.
 func (*ShowNamingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{75}
+	return file_chancery_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ShowNamingRequest) GetService() string {
@@ -5495,7 +5576,7 @@ type ShowNamingResponse struct {
 
 func (x *ShowNamingResponse) Reset() {
 	*x = ShowNamingResponse{}
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5507,7 +5588,7 @@ func (x *ShowNamingResponse) String() string {
 func (*ShowNamingResponse) ProtoMessage() {}
 
 func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5520,7 +5601,7 @@ func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingResponse.ProtoReflect.Descriptor instead.
 func (*ShowNamingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{76}
+	return file_chancery_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ShowNamingResponse) GetServices() []*NamedService {
@@ -5557,7 +5638,7 @@ type NamedService struct {
 
 func (x *NamedService) Reset() {
 	*x = NamedService{}
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5569,7 +5650,7 @@ func (x *NamedService) String() string {
 func (*NamedService) ProtoMessage() {}
 
 func (x *NamedService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5582,7 +5663,7 @@ func (x *NamedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedService.ProtoReflect.Descriptor instead.
 func (*NamedService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77}
+	return file_chancery_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *NamedService) GetService() string {
@@ -5627,7 +5708,7 @@ type NamedIdentity struct {
 
 func (x *NamedIdentity) Reset() {
 	*x = NamedIdentity{}
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5639,7 +5720,7 @@ func (x *NamedIdentity) String() string {
 func (*NamedIdentity) ProtoMessage() {}
 
 func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5652,7 +5733,7 @@ func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedIdentity.ProtoReflect.Descriptor instead.
 func (*NamedIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{78}
+	return file_chancery_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *NamedIdentity) GetSpiffeId() string {
@@ -5694,7 +5775,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5706,7 +5787,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5719,7 +5800,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79}
+	return file_chancery_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -5751,7 +5832,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5763,7 +5844,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5776,7 +5857,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80}
+	return file_chancery_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*PolicyStatus {
@@ -5822,7 +5903,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5834,7 +5915,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5847,7 +5928,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81}
+	return file_chancery_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *PolicyStatus) GetStatus() []byte {
@@ -5886,7 +5967,7 @@ type ExportPoliciesRequest struct {
 
 func (x *ExportPoliciesRequest) Reset() {
 	*x = ExportPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5898,7 +5979,7 @@ func (x *ExportPoliciesRequest) String() string {
 func (*ExportPoliciesRequest) ProtoMessage() {}
 
 func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5911,7 +5992,7 @@ func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82}
+	return file_chancery_proto_rawDescGZIP(), []int{84}
 }
 
 type ExportPoliciesResponse struct {
@@ -5929,7 +6010,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5941,7 +6022,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5954,7 +6035,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83}
+	return file_chancery_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -6009,7 +6090,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6021,7 +6102,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6034,7 +6115,7 @@ func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Policies.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Policies) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{68, 0}
 }
 
 func (x *GetStatusResponse_Policies) GetError() string {
@@ -6122,7 +6203,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6134,7 +6215,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6147,7 +6228,7 @@ func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Federated.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Federated) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{68, 1}
 }
 
 func (x *GetStatusResponse_Federated) GetTrustDomain() string {
@@ -6191,7 +6272,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6203,7 +6284,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6216,7 +6297,7 @@ func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_BundleEndpoint.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_BundleEndpoint) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 2}
+	return file_chancery_proto_rawDescGZIP(), []int{68, 2}
 }
 
 func (x *GetStatusResponse_BundleEndpoint) GetListen() string {
@@ -6258,7 +6339,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6270,7 +6351,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6283,7 +6364,7 @@ func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Document.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Document) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 3}
+	return file_chancery_proto_rawDescGZIP(), []int{68, 3}
 }
 
 func (x *GetStatusResponse_Document) GetVersion() uint64 {
@@ -6339,7 +6420,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6351,7 +6432,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6364,7 +6445,7 @@ func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Log.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Log) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 4}
+	return file_chancery_proto_rawDescGZIP(), []int{68, 4}
 }
 
 func (x *GetStatusResponse_Log) GetId() uint32 {
@@ -6407,7 +6488,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6419,7 +6500,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6432,7 +6513,7 @@ func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Store.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Store) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 5}
+	return file_chancery_proto_rawDescGZIP(), []int{68, 5}
 }
 
 func (x *GetStatusResponse_Store) GetKind() string {
@@ -6523,7 +6604,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6535,7 +6616,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6548,7 +6629,7 @@ func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Certificate.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 6}
+	return file_chancery_proto_rawDescGZIP(), []int{68, 6}
 }
 
 func (x *GetStatusResponse_Certificate) GetKind() string {
@@ -6605,7 +6686,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6617,7 +6698,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6630,7 +6711,7 @@ func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Key.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Key) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 7}
+	return file_chancery_proto_rawDescGZIP(), []int{68, 7}
 }
 
 func (x *GetStatusResponse_Key) GetName() string {
@@ -6690,7 +6771,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6702,7 +6783,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6715,7 +6796,7 @@ func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Outcome.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Outcome) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 8}
+	return file_chancery_proto_rawDescGZIP(), []int{68, 8}
 }
 
 func (x *GetStatusResponse_Outcome) GetOutcome() string {
@@ -6761,7 +6842,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6773,7 +6854,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6786,7 +6867,7 @@ func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Disk.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Disk) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{68, 9}
 }
 
 func (x *GetStatusResponse_Disk) GetPath() string {
@@ -6838,7 +6919,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6850,7 +6931,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6863,7 +6944,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{68, 10}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -6913,7 +6994,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6925,7 +7006,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6938,7 +7019,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{68, 11}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -7014,7 +7095,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7026,7 +7107,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7039,7 +7120,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{68, 12}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -7125,7 +7206,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7137,7 +7218,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7150,7 +7231,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66, 13}
+	return file_chancery_proto_rawDescGZIP(), []int{68, 13}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -7468,6 +7549,9 @@ const file_chancery_proto_rawDesc = "" +
 	"\x14ForgetReplicaRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x17\n" +
 	"\x15ForgetReplicaResponse\"\x14\n" +
+	"\x12ResealStateRequest\"<\n" +
+	"\x13ResealStateResponse\x12%\n" +
+	"\x0eremaining_keys\x18\x01 \x03(\tR\rremainingKeys\"\x14\n" +
 	"\x12ExportStateRequest\"-\n" +
 	"\x13ExportStateResponse\x12\x16\n" +
 	"\x06export\x18\x01 \x01(\fR\x06export\"\x95\x01\n" +
@@ -7796,7 +7880,9 @@ const file_chancery_proto_rawDesc = "" +
 	"ShowNaming\x12\x1e.chancery.v1.ShowNamingRequest\x1a\x1f.chancery.v1.ShowNamingResponse\x12S\n" +
 	"\fListPolicies\x12 .chancery.v1.ListPoliciesRequest\x1a!.chancery.v1.ListPoliciesResponse\x12Y\n" +
 	"\x0eExportPolicies\x12\".chancery.v1.ExportPoliciesRequest\x1a#.chancery.v1.ExportPoliciesResponse\x12Q\n" +
-	"\x0eChangeRotation\x12\".chancery.v1.ChangeRotationRequest\x1a\x1b.chancery.v1.RotationStatusB5Z3github.com/chancery-project/chancery/api/chanceryv1b\x06proto3"
+	"\x0eChangeRotation\x12\".chancery.v1.ChangeRotationRequest\x1a\x1b.chancery.v1.RotationStatus2[\n" +
+	"\aSealing\x12P\n" +
+	"\vResealState\x12\x1f.chancery.v1.ResealStateRequest\x1a .chancery.v1.ResealStateResponseB5Z3github.com/chancery-project/chancery/api/chanceryv1b\x06proto3"
 
 var (
 	file_chancery_proto_rawDescOnce sync.Once
@@ -7810,7 +7896,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 102)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -7855,83 +7941,85 @@ var file_chancery_proto_goTypes = []any{
 	(*Replica)(nil),                          // 40: chancery.v1.Replica
 	(*ForgetReplicaRequest)(nil),             // 41: chancery.v1.ForgetReplicaRequest
 	(*ForgetReplicaResponse)(nil),            // 42: chancery.v1.ForgetReplicaResponse
-	(*ExportStateRequest)(nil),               // 43: chancery.v1.ExportStateRequest
-	(*ExportStateResponse)(nil),              // 44: chancery.v1.ExportStateResponse
-	(*Predicate)(nil),                        // 45: chancery.v1.Predicate
-	(*RevokeRequest)(nil),                    // 46: chancery.v1.RevokeRequest
-	(*RevokeResponse)(nil),                   // 47: chancery.v1.RevokeResponse
-	(*RevokedCertificate)(nil),               // 48: chancery.v1.RevokedCertificate
-	(*RestoreRequest)(nil),                   // 49: chancery.v1.RestoreRequest
-	(*RestoreResponse)(nil),                  // 50: chancery.v1.RestoreResponse
-	(*ListRevocationsRequest)(nil),           // 51: chancery.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),          // 52: chancery.v1.ListRevocationsResponse
-	(*Revocation)(nil),                       // 53: chancery.v1.Revocation
-	(*ListServedRequest)(nil),                // 54: chancery.v1.ListServedRequest
-	(*ListServedResponse)(nil),               // 55: chancery.v1.ListServedResponse
-	(*ServedByAgent)(nil),                    // 56: chancery.v1.ServedByAgent
-	(*RequestIssuerRequest)(nil),             // 57: chancery.v1.RequestIssuerRequest
-	(*RequestIssuerResponse)(nil),            // 58: chancery.v1.RequestIssuerResponse
-	(*ImportIssuerRequest)(nil),              // 59: chancery.v1.ImportIssuerRequest
-	(*ImportIssuerResponse)(nil),             // 60: chancery.v1.ImportIssuerResponse
-	(*GetAuthoritiesRequest)(nil),            // 61: chancery.v1.GetAuthoritiesRequest
-	(*GetAuthoritiesResponse)(nil),           // 62: chancery.v1.GetAuthoritiesResponse
-	(*DomainAuthorities)(nil),                // 63: chancery.v1.DomainAuthorities
-	(*Authority)(nil),                        // 64: chancery.v1.Authority
-	(*GetStatusRequest)(nil),                 // 65: chancery.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                // 66: chancery.v1.GetStatusResponse
-	(*ListTrustRequest)(nil),                 // 67: chancery.v1.ListTrustRequest
-	(*ListTrustResponse)(nil),                // 68: chancery.v1.ListTrustResponse
-	(*TrustedDomain)(nil),                    // 69: chancery.v1.TrustedDomain
-	(*Relationship)(nil),                     // 70: chancery.v1.Relationship
-	(*ImportTrustRequest)(nil),               // 71: chancery.v1.ImportTrustRequest
-	(*ImportTrustResponse)(nil),              // 72: chancery.v1.ImportTrustResponse
-	(*RefreshTrustRequest)(nil),              // 73: chancery.v1.RefreshTrustRequest
-	(*RefreshTrustResponse)(nil),             // 74: chancery.v1.RefreshTrustResponse
-	(*ShowNamingRequest)(nil),                // 75: chancery.v1.ShowNamingRequest
-	(*ShowNamingResponse)(nil),               // 76: chancery.v1.ShowNamingResponse
-	(*NamedService)(nil),                     // 77: chancery.v1.NamedService
-	(*NamedIdentity)(nil),                    // 78: chancery.v1.NamedIdentity
-	(*ListPoliciesRequest)(nil),              // 79: chancery.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),             // 80: chancery.v1.ListPoliciesResponse
-	(*PolicyStatus)(nil),                     // 81: chancery.v1.PolicyStatus
-	(*ExportPoliciesRequest)(nil),            // 82: chancery.v1.ExportPoliciesRequest
-	(*ExportPoliciesResponse)(nil),           // 83: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 84: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 85: chancery.v1.PolicyWorkload.LabelsEntry
-	(*GetStatusResponse_Policies)(nil),       // 86: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 87: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 88: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 89: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 90: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 91: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 92: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 93: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 94: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 95: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 96: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 97: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 98: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 99: chancery.v1.GetStatusResponse.Cluster
-	(*timestamppb.Timestamp)(nil),            // 100: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 101: google.protobuf.Duration
+	(*ResealStateRequest)(nil),               // 43: chancery.v1.ResealStateRequest
+	(*ResealStateResponse)(nil),              // 44: chancery.v1.ResealStateResponse
+	(*ExportStateRequest)(nil),               // 45: chancery.v1.ExportStateRequest
+	(*ExportStateResponse)(nil),              // 46: chancery.v1.ExportStateResponse
+	(*Predicate)(nil),                        // 47: chancery.v1.Predicate
+	(*RevokeRequest)(nil),                    // 48: chancery.v1.RevokeRequest
+	(*RevokeResponse)(nil),                   // 49: chancery.v1.RevokeResponse
+	(*RevokedCertificate)(nil),               // 50: chancery.v1.RevokedCertificate
+	(*RestoreRequest)(nil),                   // 51: chancery.v1.RestoreRequest
+	(*RestoreResponse)(nil),                  // 52: chancery.v1.RestoreResponse
+	(*ListRevocationsRequest)(nil),           // 53: chancery.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),          // 54: chancery.v1.ListRevocationsResponse
+	(*Revocation)(nil),                       // 55: chancery.v1.Revocation
+	(*ListServedRequest)(nil),                // 56: chancery.v1.ListServedRequest
+	(*ListServedResponse)(nil),               // 57: chancery.v1.ListServedResponse
+	(*ServedByAgent)(nil),                    // 58: chancery.v1.ServedByAgent
+	(*RequestIssuerRequest)(nil),             // 59: chancery.v1.RequestIssuerRequest
+	(*RequestIssuerResponse)(nil),            // 60: chancery.v1.RequestIssuerResponse
+	(*ImportIssuerRequest)(nil),              // 61: chancery.v1.ImportIssuerRequest
+	(*ImportIssuerResponse)(nil),             // 62: chancery.v1.ImportIssuerResponse
+	(*GetAuthoritiesRequest)(nil),            // 63: chancery.v1.GetAuthoritiesRequest
+	(*GetAuthoritiesResponse)(nil),           // 64: chancery.v1.GetAuthoritiesResponse
+	(*DomainAuthorities)(nil),                // 65: chancery.v1.DomainAuthorities
+	(*Authority)(nil),                        // 66: chancery.v1.Authority
+	(*GetStatusRequest)(nil),                 // 67: chancery.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                // 68: chancery.v1.GetStatusResponse
+	(*ListTrustRequest)(nil),                 // 69: chancery.v1.ListTrustRequest
+	(*ListTrustResponse)(nil),                // 70: chancery.v1.ListTrustResponse
+	(*TrustedDomain)(nil),                    // 71: chancery.v1.TrustedDomain
+	(*Relationship)(nil),                     // 72: chancery.v1.Relationship
+	(*ImportTrustRequest)(nil),               // 73: chancery.v1.ImportTrustRequest
+	(*ImportTrustResponse)(nil),              // 74: chancery.v1.ImportTrustResponse
+	(*RefreshTrustRequest)(nil),              // 75: chancery.v1.RefreshTrustRequest
+	(*RefreshTrustResponse)(nil),             // 76: chancery.v1.RefreshTrustResponse
+	(*ShowNamingRequest)(nil),                // 77: chancery.v1.ShowNamingRequest
+	(*ShowNamingResponse)(nil),               // 78: chancery.v1.ShowNamingResponse
+	(*NamedService)(nil),                     // 79: chancery.v1.NamedService
+	(*NamedIdentity)(nil),                    // 80: chancery.v1.NamedIdentity
+	(*ListPoliciesRequest)(nil),              // 81: chancery.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),             // 82: chancery.v1.ListPoliciesResponse
+	(*PolicyStatus)(nil),                     // 83: chancery.v1.PolicyStatus
+	(*ExportPoliciesRequest)(nil),            // 84: chancery.v1.ExportPoliciesRequest
+	(*ExportPoliciesResponse)(nil),           // 85: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 86: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 87: chancery.v1.PolicyWorkload.LabelsEntry
+	(*GetStatusResponse_Policies)(nil),       // 88: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 89: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 90: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 91: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 92: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 93: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 94: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 95: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 96: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 97: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 98: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 99: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 100: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 101: chancery.v1.GetStatusResponse.Cluster
+	(*timestamppb.Timestamp)(nil),            // 102: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 103: google.protobuf.Duration
 }
 var file_chancery_proto_depIdxs = []int32{
-	100, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	102, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	3,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	4,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
-	100, // 3: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	101, // 4: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	102, // 3: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	103, // 4: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
 	14,  // 5: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
 	13,  // 6: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 7: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
 	9,   // 8: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
 	8,   // 9: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	84,  // 10: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
-	85,  // 11: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	86,  // 10: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	87,  // 11: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
 	11,  // 12: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
 	10,  // 13: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
 	10,  // 14: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	100, // 15: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	102, // 15: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
 	22,  // 16: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
 	13,  // 17: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
 	1,   // 18: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
@@ -7941,151 +8029,153 @@ var file_chancery_proto_depIdxs = []int32{
 	12,  // 22: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
 	7,   // 23: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
 	17,  // 24: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	101, // 25: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	100, // 26: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	103, // 25: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	102, // 26: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
 	19,  // 27: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
 	22,  // 28: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
 	1,   // 29: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
 	21,  // 30: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
 	20,  // 31: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	101, // 32: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	100, // 33: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	103, // 32: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	102, // 33: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
 	23,  // 34: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
 	25,  // 35: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
 	30,  // 36: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	101, // 37: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	101, // 38: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	103, // 37: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	103, // 38: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
 	35,  // 39: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
 	35,  // 40: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	100, // 41: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	102, // 41: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
 	34,  // 42: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	100, // 43: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	100, // 44: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	100, // 45: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	100, // 46: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	102, // 43: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	102, // 44: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	102, // 45: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	102, // 46: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
 	36,  // 47: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
 	37,  // 48: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	100, // 49: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	101, // 50: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	100, // 51: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	100, // 52: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	102, // 49: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	103, // 50: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	102, // 51: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	102, // 52: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
 	40,  // 53: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	100, // 54: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	100, // 55: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	100, // 56: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	45,  // 57: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	101, // 58: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	48,  // 59: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	100, // 60: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	53,  // 61: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	45,  // 62: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	100, // 63: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	100, // 64: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	56,  // 65: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	102, // 54: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	102, // 55: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	102, // 56: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	47,  // 57: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	103, // 58: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	50,  // 59: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	102, // 60: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	55,  // 61: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	47,  // 62: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	102, // 63: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	102, // 64: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	58,  // 65: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
 	14,  // 66: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	63,  // 67: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	64,  // 68: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	100, // 69: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	100, // 70: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	100, // 71: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	89,  // 72: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	92,  // 73: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	101, // 74: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	93,  // 75: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	94,  // 76: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	96,  // 77: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	97,  // 78: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	99,  // 79: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	98,  // 80: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	91,  // 81: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	65,  // 67: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	66,  // 68: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	102, // 69: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	102, // 70: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	102, // 71: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	91,  // 72: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	94,  // 73: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	103, // 74: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	95,  // 75: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	96,  // 76: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	98,  // 77: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	99,  // 78: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	101, // 79: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	100, // 80: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	93,  // 81: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
 	35,  // 82: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	86,  // 83: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	87,  // 84: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	88,  // 85: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	95,  // 86: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	69,  // 87: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	100, // 88: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	100, // 89: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	70,  // 90: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	100, // 91: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	100, // 92: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	100, // 93: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	101, // 94: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	69,  // 95: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	77,  // 96: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	78,  // 97: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	100, // 98: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	81,  // 99: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	88,  // 83: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	89,  // 84: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	90,  // 85: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	97,  // 86: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	71,  // 87: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	102, // 88: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	102, // 89: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	72,  // 90: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	102, // 91: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	102, // 92: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	102, // 93: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	103, // 94: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	71,  // 95: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	79,  // 96: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	80,  // 97: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	102, // 98: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	83,  // 99: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
 	11,  // 100: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	100, // 101: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	70,  // 102: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	100, // 103: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	90,  // 104: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	100, // 105: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	100, // 106: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	102, // 101: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	72,  // 102: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	102, // 103: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	92,  // 104: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	102, // 105: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	102, // 106: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
 	40,  // 107: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	100, // 108: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	100, // 109: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	100, // 110: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	100, // 111: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	101, // 112: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	100, // 113: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	101, // 114: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	100, // 115: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	100, // 116: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	100, // 117: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	100, // 118: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	100, // 119: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	102, // 108: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	102, // 109: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	102, // 110: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	102, // 111: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	103, // 112: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	102, // 113: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	103, // 114: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	102, // 115: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	102, // 116: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	102, // 117: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	102, // 118: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	102, // 119: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
 	16,  // 120: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
 	6,   // 121: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
 	0,   // 122: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	61,  // 123: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	57,  // 124: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	59,  // 125: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	46,  // 126: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	49,  // 127: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	51,  // 128: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	54,  // 129: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	65,  // 130: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	63,  // 123: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	59,  // 124: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	61,  // 125: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	48,  // 126: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	51,  // 127: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	53,  // 128: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	56,  // 129: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	67,  // 130: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
 	38,  // 131: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
 	41,  // 132: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	43,  // 133: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	45,  // 133: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
 	28,  // 134: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
 	28,  // 135: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
 	31,  // 136: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	67,  // 137: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	71,  // 138: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	73,  // 139: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	75,  // 140: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	79,  // 141: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	82,  // 142: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	69,  // 137: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	73,  // 138: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	75,  // 139: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	77,  // 140: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	81,  // 141: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	84,  // 142: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
 	32,  // 143: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	18,  // 144: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	15,  // 145: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 146: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	62,  // 147: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	58,  // 148: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	60,  // 149: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	47,  // 150: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	50,  // 151: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	52,  // 152: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	55,  // 153: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	66,  // 154: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	39,  // 155: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	42,  // 156: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	44,  // 157: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	29,  // 158: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	33,  // 159: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	33,  // 160: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	68,  // 161: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	72,  // 162: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	74,  // 163: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	76,  // 164: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	80,  // 165: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	83,  // 166: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	33,  // 167: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	144, // [144:168] is the sub-list for method output_type
-	120, // [120:144] is the sub-list for method input_type
+	43,  // 144: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	18,  // 145: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	15,  // 146: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 147: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	64,  // 148: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	60,  // 149: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	62,  // 150: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	49,  // 151: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	52,  // 152: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	54,  // 153: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	57,  // 154: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	68,  // 155: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	39,  // 156: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	42,  // 157: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	46,  // 158: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	29,  // 159: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	33,  // 160: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	33,  // 161: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	70,  // 162: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	74,  // 163: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	76,  // 164: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	78,  // 165: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	82,  // 166: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	85,  // 167: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	33,  // 168: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	44,  // 169: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	145, // [145:170] is the sub-list for method output_type
+	120, // [120:145] is the sub-list for method input_type
 	120, // [120:120] is the sub-list for extension type_name
 	120, // [120:120] is the sub-list for extension extendee
 	0,   // [0:120] is the sub-list for field type_name
@@ -8102,16 +8192,16 @@ func file_chancery_proto_init() {
 	}
 	file_chancery_proto_msgTypes[28].OneofWrappers = []any{}
 	file_chancery_proto_msgTypes[32].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[95].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[97].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   100,
+			NumMessages:   102,
 			NumExtensions: 0,
-			NumServices:   2,
+			NumServices:   3,
 		},
 		GoTypes:           file_chancery_proto_goTypes,
 		DependencyIndexes: file_chancery_proto_depIdxs,

@@ -1126,3 +1126,111 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 	Streams:  []grpc.StreamDesc{},
 	Metadata: "chancery.proto",
 }
+
+const (
+	Sealing_ResealState_FullMethodName = "/chancery.v1.Sealing/ResealState"
+)
+
+// SealingClient is the client API for Sealing service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Sealing is served on the admin socket. It is separate from Admin so that implementations of that service keep compiling.
+type SealingClient interface {
+	// ResealState seals the state again with the first key of the sealing key file.
+	ResealState(ctx context.Context, in *ResealStateRequest, opts ...grpc.CallOption) (*ResealStateResponse, error)
+}
+
+type sealingClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewSealingClient(cc grpc.ClientConnInterface) SealingClient {
+	return &sealingClient{cc}
+}
+
+func (c *sealingClient) ResealState(ctx context.Context, in *ResealStateRequest, opts ...grpc.CallOption) (*ResealStateResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ResealStateResponse)
+	err := c.cc.Invoke(ctx, Sealing_ResealState_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// SealingServer is the server API for Sealing service.
+// All implementations must embed UnimplementedSealingServer
+// for forward compatibility.
+//
+// Sealing is served on the admin socket. It is separate from Admin so that implementations of that service keep compiling.
+type SealingServer interface {
+	// ResealState seals the state again with the first key of the sealing key file.
+	ResealState(context.Context, *ResealStateRequest) (*ResealStateResponse, error)
+	mustEmbedUnimplementedSealingServer()
+}
+
+// UnimplementedSealingServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedSealingServer struct{}
+
+func (UnimplementedSealingServer) ResealState(context.Context, *ResealStateRequest) (*ResealStateResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ResealState not implemented")
+}
+func (UnimplementedSealingServer) mustEmbedUnimplementedSealingServer() {}
+func (UnimplementedSealingServer) testEmbeddedByValue()                 {}
+
+// UnsafeSealingServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to SealingServer will
+// result in compilation errors.
+type UnsafeSealingServer interface {
+	mustEmbedUnimplementedSealingServer()
+}
+
+func RegisterSealingServer(s grpc.ServiceRegistrar, srv SealingServer) {
+	// If the following call panics, it indicates UnimplementedSealingServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Sealing_ServiceDesc, srv)
+}
+
+func _Sealing_ResealState_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ResealStateRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SealingServer).ResealState(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Sealing_ResealState_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SealingServer).ResealState(ctx, req.(*ResealStateRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Sealing_ServiceDesc is the grpc.ServiceDesc for Sealing service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Sealing_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "chancery.v1.Sealing",
+	HandlerType: (*SealingServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "ResealState",
+			Handler:    _Sealing_ResealState_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "chancery.proto",
+}

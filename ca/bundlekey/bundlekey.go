@@ -56,3 +56,9 @@ func Open(b *document.BundleKey, td trust.Domain, s *keys.Sealer) (*trust.Bundle
 	}
 	return trust.NewBundleSigner(key), nil
 }
+
+// Resealed returns a copy of the key that is sealed with the primary sealing key.
+func Resealed(b document.BundleKey, td trust.Domain, s *keys.Sealer) (_ *document.BundleKey, err error) {
+	b.Key, err = s.Reseal(b.Key, context(td, b.Public))
+	return &b, err
+}

@@ -182,7 +182,7 @@ var Catalogue = []Entry{
 	{"place.volatile", warns, "It lies in memory (tmpfs) and is gone after a restart of the machine.",
 		"Name a place on a disk."},
 	{"disk.low", both, "Once it is full nothing is signed. Warning below 1 GiB (or a tenth, if that is less) or 5 % of inodes; critical below 100 MiB (or a fiftieth) or 1 %.",
-		"Make room; ship the audit log off the machine, move it away and send SIGHUP."},
+		"Free some space, or set or lower `logs.retention`."},
 	{"clock.behind", warns, "Something here was written at a time that is still to come: the clock was set back, or is wrong. Certificates may begin or end at the wrong time.",
 		"Check the clock (`timedatectl`, NTP)."},
 

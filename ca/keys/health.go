@@ -93,7 +93,11 @@ func (h *Health) Verdicts() []Verdict {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var out []Verdict
+	current := h.config.Keys()
 	for _, name := range slices.Sorted(maps.Keys(h.keys)) {
+		if !slices.ContainsFunc(current, func(k Watched) bool { return k.Name == name }) {
+			continue
+		} // deleted since the last round
 		v := h.keys[name]
 		out = append(out, Verdict{name, v.checked, v.took, v.running, v.err})
 	}

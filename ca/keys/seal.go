@@ -18,6 +18,8 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/chancery-project/chancery/ca/durable"
 )
@@ -26,9 +28,10 @@ const keyBytes = 32
 
 // Sealer encrypts and authenticates with keys derived from one sealing key. It is safe for concurrent use.
 type Sealer struct {
-	aead cipher.AEAD
-	mac  []byte
-	file string // for messages; may be empty
+	aead   cipher.AEAD
+	mac    []byte
+	others []*Sealer // only open and verify
+	file   string    // for messages; may be empty
 }
 
 // CreateSealer makes a new sealing key in a file with mode 0600 that must not exist yet. A crash leaves the whole key
@@ -48,27 +51,35 @@ func NewSealingKey() string {
 	return base64.StdEncoding.EncodeToString(key)
 }
 
-// LoadSealer reads the sealing key from a file: 32 bytes in base64, readable by its owner only.
+// LoadSealer reads the sealing key from a file: 32 bytes in base64, readable by its owner only. See ParseSealer.
 func LoadSealer(path string) (*Sealer, error) {
-	text, err := ReadSecret("sealing key", path)
+	text, err := readPrivate("sealing key", path)
 	if err != nil {
 		return nil, err
 	}
 	return ParseSealer(text, path)
 }
 
-// ParseSealer reads a sealing key in base64. path names its origin in messages.
+// ParseSealer reads sealing keys in base64, one per line. The first seals, and all of them open, so that the key can be
+// rotated. path names their origin in messages.
 func ParseSealer(text, path string) (*Sealer, error) {
-	key, err := base64.StdEncoding.DecodeString(text)
-	if err != nil || len(key) != keyBytes {
-		return nil, fmt.Errorf("sealing key %s should be %d bytes in base64", path, keyBytes)
+	var all []*Sealer
+	for line := range strings.FieldsSeq(strings.TrimPrefix(text, "\ufeff")) {
+		key, err := base64.StdEncoding.DecodeString(line)
+		if err != nil || len(key) != keyBytes {
+			return nil, fmt.Errorf("sealing key %s should be %d bytes in base64, one line for each key; key %d is not", path, keyBytes, len(all)+1)
+		}
+		s, err := newSealer(key)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, s)
 	}
-	s, err := newSealer(key)
-	if err != nil {
-		return nil, err
+	if len(all) == 0 {
+		return nil, fmt.Errorf("sealing key %s is empty; it should be one line of %d bytes in base64", path, keyBytes)
 	}
-	s.file = path
-	return s, nil
+	all[0].file, all[0].others = path, all[1:]
+	return all[0], nil
 }
 
 // String names the key by its file, and says nothing else of it.
@@ -107,6 +118,9 @@ func (s *Sealer) Seal(secret []byte, context string) []byte {
 // Open decrypts what Seal gave for the same context.
 func (s *Sealer) Open(sealed []byte, context string) ([]byte, error) {
 	secret, err := s.aead.Open(nil, nil, sealed, []byte(context))
+	for i := 0; err != nil && i < len(s.others); i++ {
+		secret, err = s.others[i].Open(sealed, context)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("unsealing %s: wrong sealing key, or the sealed bytes were changed or moved", context)
 	}
@@ -121,4 +135,21 @@ func (s *Sealer) MAC(data []byte) []byte {
 }
 
 // CheckMAC reports whether mac is data's, in constant time.
-func (s *Sealer) CheckMAC(data, mac []byte) bool { return hmac.Equal(s.MAC(data), mac) }
+func (s *Sealer) CheckMAC(data, mac []byte) bool {
+	return hmac.Equal(s.MAC(data), mac) || slices.ContainsFunc(s.others, func(o *Sealer) bool { return o.CheckMAC(data, mac) })
+}
+
+// Primary returns a Sealer that accepts only the key with which s seals.
+func (s *Sealer) Primary() *Sealer { return &Sealer{aead: s.aead, mac: s.mac, file: s.file} }
+
+// Reseal seals a secret again with the primary key. An empty one stays empty.
+func (s *Sealer) Reseal(sealed []byte, context string) ([]byte, error) {
+	if len(sealed) == 0 {
+		return nil, nil
+	}
+	secret, err := s.Open(sealed, context)
+	if err != nil {
+		return nil, err
+	}
+	return s.Seal(secret, context), nil
+}

@@ -23,6 +23,7 @@ type SQLite struct {
 	db   *sql.DB
 	path string
 	lock *os.File
+	file os.FileInfo // of the database, as opened
 
 	mu      sync.Mutex    // guards both
 	changed chan struct{} // closed at the next change
@@ -70,7 +71,10 @@ func openSQLite(ctx context.Context, path, mode string) (*SQLite, error) {
 	db.SetMaxOpenConns(1)
 	s := &SQLite{db: db, path: path, lock: lock, changed: make(chan struct{}), closed: make(chan struct{})}
 	const schema = `CREATE TABLE IF NOT EXISTS document (id INTEGER PRIMARY KEY CHECK (id = 1), version INTEGER NOT NULL, data BLOB NOT NULL);` + noteSchema
-	if _, err := db.ExecContext(ctx, schema); err != nil {
+	if _, err = db.ExecContext(ctx, schema); err == nil {
+		s.file, err = os.Stat(path)
+	}
+	if err != nil {
 		s.Close()
 		return nil, fmt.Errorf("opening state %s: %w", path, err)
 	}
@@ -104,7 +108,9 @@ func (s *SQLite) Load(ctx context.Context) (data []byte, version uint64, err err
 	var size int64
 	err = s.db.QueryRowContext(ctx, `SELECT iif(length(data) <= ?, data, NULL), length(data), version FROM document WHERE id = 1`, MaxDocument).
 		Scan(&data, &size, &version)
-	if errors.Is(err, sql.ErrNoRows) {
+	if lost := s.checkFile(); lost != nil {
+		err = lost
+	} else if errors.Is(err, sql.ErrNoRows) {
 		err = ErrMissing
 	} else if err == nil && size > MaxDocument {
 		err = fmt.Errorf("it has %d bytes; at most %d are read", size, MaxDocument)
@@ -144,6 +150,9 @@ func blob(data []byte) []byte {
 func (s *SQLite) change(ctx context.Context, doing, statement string, args ...any) error {
 	var res sql.Result
 	err := durable.Do(durable.Step{Kind: durable.Commit, Path: s.path}, func(int) (err error) {
+		if err := s.checkFile(); err != nil {
+			return err
+		}
 		res, err = s.db.ExecContext(ctx, statement, args...)
 		return err
 	})
@@ -167,5 +176,14 @@ func (s *SQLite) Close() (err error) {
 		close(s.closed)
 		err = errors.Join(s.db.Close(), s.lock.Close())
 	})
+	return err
+}
+
+// checkFile returns an error if the open database is no longer on disk. SQLite itself would carry on until it is closed.
+func (s *SQLite) checkFile() error {
+	now, err := os.Stat(s.path)
+	if errors.Is(err, os.ErrNotExist) || err == nil && !os.SameFile(s.file, now) {
+		return errors.New("the file was deleted or replaced; run `chancery state export` before you stop this server (docs/recovery.md)")
+	}
 	return err
 }

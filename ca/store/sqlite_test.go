@@ -131,3 +131,22 @@ func TestLeaseWritesNothing(t *testing.T) {
 		t.Errorf("the database was written: %v became %v", before, after)
 	}
 }
+
+func TestLostFileIsNoticed(t *testing.T) {
+	for name, lose := range map[string]func(string) error{
+		"deleted":  os.Remove,
+		"replaced": func(path string) error { return errors.Join(os.Remove(path), os.WriteFile(path, nil, 0o600)) },
+	} {
+		path := filepath.Join(t.TempDir(), "state.db")
+		s := create(t, path)
+		if err := errors.Join(s.Create(t.Context(), 1, []byte("one")), lose(path)); err != nil {
+			t.Fatal(err)
+		}
+		_, _, loadErr := s.Load(t.Context())
+		for _, err := range []error{loadErr, s.Replace(t.Context(), 1, 2, []byte("two"))} {
+			if err == nil || !strings.Contains(err.Error(), "deleted or replaced") {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+	}
+}

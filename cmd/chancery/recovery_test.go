@@ -60,6 +60,7 @@ func allBlocks(t *testing.T) map[string][]string {
 var recoveries = map[string]func(t *testing.T, blocks []string){
 	"keep": keepTest, "store-lost": storeLostTest, "store-lost-running": storeLostRunningTest, "rolled-back": rolledBackTest, "server-lost": serverLostTest,
 	"servers-lost": serversLostTest, "log-lost": logLostTest, "key-lost-offline-root": keyLostTest, "new-root": newRootTest, "move": moveTest, "look": lookTest,
+	"machine-lost": machineLostTest, "sqlite-lost": sqliteLostTest, "reseal": resealTest,
 }
 
 // TestRecovery runs the commands of docs/recovery.md and docs/state.md, each where it is meant for, and looks what they lead to.
@@ -113,7 +114,7 @@ func newSite(t *testing.T, state string) *site {
 		t.Fatal(err)
 	}
 	config := between(t, string(data), "trustDomain: ", "```")
-	config = strings.NewReplacer("https://k8s.example", jwttest.Issuer, "[chancery]", "["+jwttest.Audience+"]").Replace(config)
+	config = strings.NewReplacer("discovery: true", "jwksFile: jwks.json", "https://k8s.example", jwttest.Issuer, "[chancery]", "["+jwttest.Audience+"]").Replace(config)
 	if state != "" {
 		config = regexp.MustCompile(`(?m)^state: .*$`).ReplaceAllString(config, "state: "+state)
 	}
@@ -347,7 +348,11 @@ func keepTest(t *testing.T, blocks []string) {
 	if info, err := os.Stat(s.path("backup.json")); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("%v, %v", info, err)
 	}
-	if out, err := s.try(blocks[0]); err == nil || !strings.Contains(out, "backup.json exists already; name another file") {
+	s.until("a later backup works too", func() bool { _, err := s.try(blocks[0]); return err == nil }, func() string { return s.sh("ls") })
+	if out := s.sh(blocks[1]); !strings.Contains(out, "Nothing was changed") {
+		t.Errorf("beside the running server: %s", out)
+	}
+	if out, err := s.try("chancery state export -c server.yaml -o backup.json"); err == nil || !strings.Contains(out, "backup.json exists already; name another file") {
 		t.Errorf("over the last one: %v %s", err, out)
 	}
 	// On another machine, with config and sealing key.
@@ -370,18 +375,19 @@ func storeLostTest(t *testing.T, blocks []string) {
 	version := s.status().CA.Document.Version
 	server.kill()
 	s.sh("rm -r store && mkdir store && rm roots.pem")
+	admin := strings.TrimSpace(s.sh("id -un"))
 	if out := s.refuses(); !strings.Contains(out, "there is no document") {
 		t.Errorf("without a store: %s", out)
 	}
 
 	out := s.sh(blocks[0])
-	if !strings.Contains(out, "1 revocations") || !strings.Contains(out, "Revocations made after the export are not in it") || !strings.Contains(out, "Restored as version 4294967296, by Alice Admin (unix:") {
+	if !strings.Contains(out, "1 revocations") || !strings.Contains(out, "Revocations made after the export are not in it") || !strings.Contains(out, "Restored as version 4294967296, by "+admin+" (unix:") {
 		t.Error(out)
 	}
 	s.serve()
 	s.sh("cmp roots.pem trusted.pem")
 	st := s.status()
-	if st.CA.Document.Version <= version || !strings.HasPrefix(st.CA.Store.ImportedBy, "Alice Admin (unix:") {
+	if st.CA.Document.Version <= version || !strings.HasPrefix(st.CA.Store.ImportedBy, admin+" (unix:") {
 		t.Errorf("%+v", st)
 	}
 	list := s.sh("chancery revoke list -c server.yaml")
@@ -605,6 +611,9 @@ func newRootTest(t *testing.T, blocks []string) {
 	server.stop()
 
 	s.sh(blocks[0])
+	if s.sh("cat secret/state.key") == s.sh("cat old/state.key") {
+		t.Error("the new CA has the old sealing key")
+	}
 	s.serve()
 	s.refusesRoots()
 	s.sh("cp both.pem trusted.pem && rm agent.sock.bundle") // a new authority has another bundle key
@@ -682,4 +691,66 @@ func shortRoot(t *testing.T, life time.Duration) (root string, sign func(csr str
 		}
 		return encode(der)
 	}, end
+}
+
+func machineLostTest(t *testing.T, blocks []string) {
+	s, empty := initialized(t, ""), newSite(t, "")
+	server := s.serve()
+	s.sh(allBlocks(t)["keep"][0] + "cp backup.json secret/state.key trusted.pem " + empty.dir)
+	server.kill()
+	empty.sh("rmdir store secret\n" + blocks[0])
+	empty.serve()
+	empty.trusts()
+}
+
+func sqliteLostTest(t *testing.T, blocks []string) {
+	s := initialized(t, "")
+	server := s.serve()
+	s.sh("chancery revoke " + revoked + "late -c server.yaml --wait 0s && rm -r store")
+	findings := func() string { return fmt.Sprint(s.status().Findings) }
+	s.until("status reports the loss", func() bool { return strings.Contains(findings(), "store.down") }, findings)
+	s.sh(allBlocks(t)["store-lost-running"][0])
+	server.stop()
+	s.sh(blocks[0])
+	s.serve()
+	s.sh("chancery revoke list -c server.yaml | grep " + revoked + "late")
+	s.trusts()
+}
+
+func resealTest(t *testing.T, blocks []string) {
+	_, _, state := database(t)
+	s := initialized(t, state("ca-1"))
+	other := s.second(state("ca-2"))
+	first, second := s.serve(), other.serve()
+	s.trusts()
+	old := s.sh("cat secret/state.key")
+	tooEarly := func(step int, want string) {
+		if step != 1 {
+			return
+		}
+		if out, err := s.try(blocks[2]); err == nil || !strings.Contains(out, want) {
+			t.Fatalf("want %q, got %v: %s", want, err, out)
+		}
+	}
+	for step, block := range blocks {
+		s.sh(block)
+		s.sh("cp secret/state.key " + other.dir + "/secret/")
+		tooEarly(step, "restart it first")
+		first.stop()
+		first = s.serve()
+		tooEarly(step, "replica ca-2 does not seal")
+		second.stop()
+		second = other.serve()
+	}
+	if now := s.sh("cat secret/state.key"); now == old || len(now) != len(old) {
+		t.Error("the file must hold only the new key")
+	}
+	s.agent()
+	s.sh("chancery rotate start --issuer --now -c server.yaml && chancery state export -c server.yaml -o backup.json")
+	status := func() string { return s.sh("chancery rotate status -c server.yaml -o json") }
+	s.until("the resealed root key signs an issuer", func() bool { return strings.Contains(status(), "toIssuer") }, status)
+	s.write("secret/state.key", old)
+	if _, err := s.try("chancery state import -c server.yaml backup.json --dry-run"); err == nil {
+		t.Error("the old key still opens the state")
+	}
 }

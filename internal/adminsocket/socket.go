@@ -43,6 +43,9 @@ func Listen(path string) (net.Listener, error) {
 func Serve(ctx context.Context, l net.Listener, admin chanceryv1.AdminServer) error {
 	g := grpc.NewServer(grpc.Creds(socket.Credentials{}), grpc.MaxRecvMsgSize(maxRequest))
 	chanceryv1.RegisterAdminServer(g, admin)
+	if sealing, ok := admin.(chanceryv1.SealingServer); ok {
+		chanceryv1.RegisterSealingServer(g, sealing)
+	}
 	stop := context.AfterFunc(ctx, g.Stop)
 	defer stop()
 	if err := g.Serve(l); err != nil {
@@ -77,14 +80,19 @@ func Probe(ctx context.Context, path string) error {
 
 // With calls f with a connection to a running server, and explains what went wrong.
 func With(ctx context.Context, path string, patience time.Duration, f func(context.Context, chanceryv1.AdminClient) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	return WithConn(ctx, path, patience, func(ctx context.Context, conn *grpc.ClientConn) error { return f(ctx, chanceryv1.NewAdminClient(conn)) })
+}
+
+// WithConn is With for any service on the socket.
+func WithConn(ctx context.Context, path string, timeout time.Duration, f func(context.Context, *grpc.ClientConn) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	conn, err := grpc.NewClient("unix:"+path, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)))
 	if err != nil {
 		return fmt.Errorf("connecting to admin socket %s: %w", path, err)
 	}
 	defer conn.Close()
-	return explain(path, f(ctx, chanceryv1.NewAdminClient(conn)))
+	return explain(path, f(ctx, conn))
 }
 
 // explain says in words what a call to the server on a socket gave: that it refused, in its own words.

@@ -22,12 +22,10 @@ const adminTimeout = 30 * time.Second
 // EitherWay does what changes or shows the state: through the server that runs here, or directly while none does (decision
 // D14). On a shared store the server is asked first: others may run on it, and it takes no lock that would tell.
 func (s *Settings) EitherWay(ctx context.Context, direct func() error, ask func(context.Context, chanceryv1.AdminClient) error) error {
-	if s.place.Shared() {
-		if err := adminsocket.Probe(ctx, s.AdminSocket()); errors.Is(err, adminsocket.ErrDown) {
-			return direct()
+	if err := adminsocket.Probe(ctx, s.AdminSocket()); errors.Is(err, adminsocket.ErrDown) || err != nil && !s.place.Shared() {
+		if err := direct(); !errors.Is(err, store.ErrLocked) {
+			return err
 		}
-	} else if err := direct(); !errors.Is(err, store.ErrLocked) {
-		return err
 	}
 	return adminsocket.With(ctx, s.AdminSocket(), adminTimeout, ask)
 }

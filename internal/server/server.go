@@ -470,7 +470,7 @@ func (s *Server) Run(told context.Context, started func()) error {
 
 // service answers admins.
 func (s *Server) service() answering.Service {
-	return answering.Service{Desk: *s.desk, Rotations: s.rotating, Federation: s.federation, Naming: s.naming, Policies: s.policies, Authority: s.authority, Log: s.log, Report: s.report, Replicas: s.replicas, Export: s.exporter().Export}
+	return answering.Service{Desk: *s.desk, Rotations: s.rotating, Federation: s.federation, Naming: s.naming, Policies: s.policies, Authority: s.authority, Log: s.log, Report: s.report, Replicas: s.replicas, Export: s.exporter().Export, Reseal: s.reseal}
 }
 
 func (s *Server) exporter() answering.Exporter {

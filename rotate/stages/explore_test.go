@@ -57,7 +57,7 @@ func (w *world) key(s *state, buf []byte) []byte {
 	}
 	for i := range s.srv {
 		v := &s.srv[i]
-		k.bool(v.up, v.paused, v.doc == s.doc, s.board[i] == s.notes[i], s.dead(i), v.doc.Version >= k.base)
+		k.bool(v.up, v.paused, v.doc == s.doc, s.board[i] == s.notes[i], s.dead(i), v.doc.Version >= k.base, v.saved)
 		k.minute(v.lost, 0)
 		if s.dead(i) {
 			k.time(*s.doc.Logs[i].DeclaredDead, 3)
@@ -86,7 +86,7 @@ func (w *world) key(s *state, buf []byte) []byte {
 	}
 	for x := range s.con {
 		if c := &s.con[x]; w.consumer[x] {
-			k.bool(c.blind)
+			k.bool(c.blind, c.deleted, c.terminated)
 			k.byte(c.trust, byte(c.gen), byte(c.leaf), c.life, byte(c.known))
 			k.minute(c.until, 0)
 			k.minute(c.unknown, 0)
@@ -220,7 +220,7 @@ type edge struct{ from, to int32 }
 
 // fault reports whether a step is a fault, or an admin's order: none of these is needed to come to an end, but for an end of a pause.
 func (w *world) fault(label string) bool {
-	for _, f := range []string{"dies", "sleeps", "loses its table"} {
+	for _, f := range []string{"dies", "sleeps", "loses its table", "stops", "is deleted", "terminates"} {
 		if strings.HasSuffix(label, f) {
 			return true
 		}

@@ -135,6 +135,8 @@ func mutants() []mutant {
 		{"a consumer that nobody knows counts as acknowledged (D1)", notes(func(_ *document.Document, n *board.Note, _, _ bool, _ time.Time) {
 			n.Evidence.Lost = time.Time{}
 		}), dies},
+		{"a force-deleted pod counts as terminated (D1)", rules{trustsDeletion: true}, world{start: root(), consumer: onlyC, faults: 1, kinds: "delete"}},
+		{"a clean restart forgets its consumers (D1)", rules{emptySnapshot: true}, world{start: root(), consumer: onlyC, faults: 1, kinds: "stop"}},
 		{"a server settles by what it learnt in a phase before (D2)", rules{settles: true}, client},
 		{"a consumer stops to count before its certificate ends (D1)", notes(func(_ *document.Document, n *board.Note, _, _ bool, now time.Time) {
 			n.Evidence.Behind = slices.DeleteFunc(n.Evidence.Behind, func(b board.Behind) bool { return b.Until.Before(now.Add(90 * time.Second)) })

@@ -49,6 +49,8 @@ type rules struct {
 	settles bool
 	// kinless has servers take the word of an agent for both domains of a migration that reads one only: likewise.
 	kinless bool
+	// trustsDeletion releases a consumer whose pod was only deleted; emptySnapshot restarts cleanly without the entries.
+	trustsDeletion, emptySnapshot bool
 }
 
 // world is what can happen in it.
@@ -83,20 +85,22 @@ type entry struct {
 
 type server struct {
 	up, paused bool
+	saved      bool // it stopped cleanly, and its entries are in a snapshot
 	doc        *document.Document
 	entries    [people][2]entry // by incarnation
 	lost       int16            // until when what a process of before signed may be valid
 }
 
 type consumer struct {
-	trust   uint8 // issuers that it accepts, by the roots, and CRLs, that it has
-	gen     int16 // of that
-	leaf    int8  // issuer
-	until   int16 // of the leaf
-	life    uint8 // incarnation of the agent's table
-	unknown int16 // until when it does not know what it served before
-	known   int16 // the generation of its agent, which has not forgotten it; 0: it has
-	blind   bool  // its agent reads no kin
+	trust               uint8 // issuers that it accepts, by the roots, and CRLs, that it has
+	gen                 int16 // of that
+	leaf                int8  // issuer
+	until               int16 // of the leaf
+	life                uint8 // incarnation of the agent's table
+	unknown             int16 // until when it does not know what it served before
+	known               int16 // the generation of its agent, which has not forgotten it; 0: it has
+	blind               bool  // its agent reads no kin
+	deleted, terminated bool  // its pod; one that is only deleted keeps using its leaf
 }
 
 // state is a state of the world. It is copied by value; what it points to is never changed.
@@ -509,7 +513,7 @@ func (w *world) follow(before, n *state) {
 // mortal reports whether it matters what b announces, and what it knows of times: it may be declared dead, or is.
 func (w *world) mortal(s *state) bool {
 	b := &s.srv[1]
-	return s.faults > 0 && (strings.Contains(w.kinds, "die") || strings.Contains(w.kinds, "sleep")) || !b.up || b.paused || s.dead(1)
+	return s.faults > 0 && (strings.Contains(w.kinds, "die") || strings.Contains(w.kinds, "sleep") || strings.Contains(w.kinds, "stop")) || !b.up || b.paused || s.dead(1)
 }
 
 // begin starts a rotation: "root", "issuer", or either with "compromised"; or "migrate" and a share, or a namespace.
@@ -619,6 +623,17 @@ func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool))
 	if runs && !s.dead(i) && w.can(s, "sleep") {
 		do(name+" sleeps", func(n *state) bool { n.faults--; n.srv[i].paused = true; return true })
 	}
+	if runs && !s.dead(i) && w.can(s, "stop") {
+		do(name+" stops", func(n *state) bool {
+			n.faults--
+			w.writeNote(n, i)
+			w.shown(n)
+			if n.srv[i].up, n.srv[i].saved = false, true; w.rules.emptySnapshot {
+				clear(n.srv[i].entries[:])
+			}
+			return true
+		})
+	}
 	if v.paused {
 		do(name+" wakes", func(n *state) bool { n.srv[i].paused = false; return true })
 	}
@@ -653,10 +668,13 @@ func (s *state) register(i int) bool {
 	return err == nil
 }
 
-// restart is a process anew: it knows what its note announced, and nothing else.
+// restart is a process anew: it knows its snapshot, or else only what its note announced.
 func (s *state) restart(i int) bool {
+	before := s.srv[i]
 	s.srv[i] = server{up: true, doc: s.doc}
-	if n := s.notes[i]; n != nil {
+	if before.saved {
+		s.srv[i].entries, s.srv[i].lost = before.entries, before.lost
+	} else if n := s.notes[i]; n != nil {
 		s.srv[i].lost = int16(n.Evidence.Ahead.Sub(epoch) / time.Minute)
 	}
 	if s.dead(i) {
@@ -667,6 +685,9 @@ func (s *state) restart(i int) bool {
 
 func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool)) {
 	name := consumerNames[x]
+	if w.podSteps(s, x, do); s.con[x].deleted {
+		return
+	}
 	for i := range s.srv {
 		v := &s.srv[i]
 		if w.home[x] != 0 && w.home[x]&(1<<i) == 0 {
@@ -706,6 +727,22 @@ func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool
 			c.life, c.known, c.unknown = 1, 0, c.until
 			return true
 		})
+	}
+}
+
+// podSteps delete a consumer's pod, terminate it, and let each server see that.
+func (w *world) podSteps(s *state, x int, do func(string, func(*state) bool)) {
+	name, c := consumerNames[x], &s.con[x]
+	if !c.deleted && w.can(s, "delete") {
+		do(name+" is deleted", func(n *state) bool { n.faults--; n.con[x].deleted = true; return true })
+	}
+	if c.deleted && !c.terminated {
+		do(name+" terminates", func(n *state) bool { n.con[x].terminated, n.con[x].until = true, 0; return true })
+	}
+	for i := range s.srv {
+		if v := &s.srv[i]; v.up && v.entries[x][c.life].known && (c.terminated || c.deleted && w.rules.trustsDeletion) {
+			do(serverNames[i]+" releases "+name, func(n *state) bool { n.srv[i].entries[x] = [2]entry{}; return true })
+		}
 	}
 }
 

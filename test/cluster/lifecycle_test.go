@@ -54,6 +54,10 @@ func testLifecycle(n *node) {
 	}
 	n.sh("kubectl -n chancery-agents exec daemonset/chancery-agent -c agent -- /chancery doctor -c /etc/chancery/config/agent.yaml")
 
+	n.step("rotate with pod churn")
+	testChurn(n)
+	roots = n.sh(showRoots)
+
 	n.step("delete the CA")
 	n.sh(n.documented(guide, "Uninstall"))
 	n.sh(n.documented(guide, "Delete the CA"))
@@ -61,4 +65,19 @@ func testLifecycle(n *node) {
 	if n.sh(showRoots) == roots {
 		n.Error("the deleted CA is back")
 	}
+}
+
+// testChurn rotates the root with default lifetimes while pods take their keys and are deleted. It times out if a gate waits for one.
+func testChurn(n *node) {
+	n.Log(n.sh(`churn() {
+			kubectl run churn --image $IMAGE --restart Never --override-type strategic --overrides '{"spec": {
+				"volumes": [{"name": "s", "csi": {"driver": "csi.chancery.dev", "readOnly": true}}],
+				"containers": [{"name": "churn", "volumeMounts": [{"name": "s", "mountPath": "/run/chancery"}]}]}}' -- svid watch -o pem
+			until kubectl logs churn 2>&1 | grep -c 'PRIVATE KEY'; do sleep 1; done
+			kubectl delete pod churn
+		} >/dev/null
+		churn
+		admin rotate start --root --now
+		until admin rotate status -o json | jq -e '.past[0].outcome == "done"' >/dev/null; do churn; done
+		admin rotate status`))
 }

@@ -242,3 +242,15 @@ func NewRequested(line trust.Domain, id string, key Key, s *keys.Sealer) (_ *Req
 	}
 	return r, err
 }
+
+// Reseal seals the authority's key, if it has one, with the primary sealing key.
+func (a *Authority) Reseal(line trust.Domain, s *keys.Sealer) (err error) {
+	a.Key, err = s.Reseal(a.Key, a.sealContext(line))
+	return err
+}
+
+// Resealed returns a copy whose key, if it has one, is sealed with the primary sealing key.
+func (r Requested) Resealed(line trust.Domain, s *keys.Sealer) (_ *Requested, err error) {
+	r.Key, err = s.Reseal(r.Key, r.sealContext(line))
+	return &r, err
+}

@@ -1,6 +1,7 @@
 package revoke
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -106,6 +107,10 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 	switch {
 	case v.Count == 0 && v.Predicate.Serial != "":
 		fmt.Fprintln(out, "No log here has a certificate with this serial that has not ended. It goes onto every CRL that there is all the same.")
+	case v.DryRun && v.Count > 0 && v.Predicate.Serial == "" && v.Predicate.SPIFFEID == "":
+		fmt.Fprintf(out, "WARNING: workloads that use these certificates fail new connections for several seconds, until they have renewed.\n"+
+			"To avoid that, replace the certificates first: run `chancery rotate start --issuer --now` and `chancery rotate status -w`,\n"+
+			"then revoke with --issued-before %s.\n", cmp.Or(v.Predicate.IssuedBefore, new(time.Now())).UTC().Format(time.RFC3339))
 	case v.Predicate.SPIFFEID != "" && !v.DryRun:
 		fmt.Fprintf(out, "%s gets no new certificate until `chancery restore %s`.\n", v.Predicate, v.Predicate)
 	}
@@ -133,7 +138,7 @@ func (a audienceJSON) print(out io.Writer) {
 		}
 	}
 	fmt.Fprintln(out, "Connections that stand go on until their next handshake. Consumers that look at no CRL, such as Envoy's SPIFFE validator (SDS\n"+
-		"name ALL), accept what is revoked until it ends.")
+		"name ALL), accept what is revoked until it ends, unless a whole identity is revoked and they use the policy filters.")
 }
 
 // incomplete is the error with exit code 2, if something was left out.

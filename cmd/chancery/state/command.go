@@ -31,7 +31,7 @@ import (
 // Command returns `chancery state`.
 func Command() *cobra.Command {
 	cmd := &cobra.Command{Use: "state", Short: "Export and restore the state of a server", Args: cli.Group, RunE: cli.Help}
-	cmd.AddCommand(exportCommand(), importCommand())
+	cmd.AddCommand(exportCommand(), importCommand(), resealCommand())
 	return cmd
 }
 

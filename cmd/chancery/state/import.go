@@ -91,7 +91,7 @@ type restoring struct {
 	export   *backup.Export
 	from     *document.Document // of the export
 	sealer   *keys.Sealer
-	store    store.Store        // nil in a dry run without a store
+	store    store.Store        // nil in a dry run
 	holder   string             // of the lease
 	data     []byte             // what the store has; nil for nothing
 	version  uint64             // likewise
@@ -177,19 +177,8 @@ func (r *restoring) read(path string) (err error) {
 
 // look opens the store, reads what it has, and refuses it while servers work on it.
 func (r *restoring) look(ctx context.Context) (err error) {
-	place, quiet := r.settings.Place(), slog.New(slog.DiscardHandler)
-	if r.store, err = place.Open(ctx, quiet); errors.Is(err, store.ErrMissing) {
-		if r.store = nil; r.ask.dryRun {
-			return nil
-		}
-		r.store, err = place.Create(ctx, quiet)
-	}
-	if errors.Is(err, store.ErrLocked) {
-		return fmt.Errorf("%w, which is a server or another command; stop it first", err)
-	} else if err != nil {
-		return err
-	}
-	r.data, r.version, err = r.store.Load(ctx)
+	place := r.settings.Place()
+	r.data, r.version, err = r.load(ctx)
 	if errors.Is(err, store.ErrMissing) {
 		r.data = nil
 		return nil
@@ -206,6 +195,25 @@ func (r *restoring) look(ctx context.Context) (err error) {
 	return r.checkStopped(ctx)
 }
 
+// load reads the stored document. A dry run takes no lock, so it works beside a running server.
+func (r *restoring) load(ctx context.Context) (data []byte, version uint64, err error) {
+	place, quiet := r.settings.Place(), slog.New(slog.DiscardHandler)
+	if r.ask.dryRun {
+		return place.Read(ctx)
+	}
+	st, err := place.Open(ctx, quiet)
+	if errors.Is(err, store.ErrMissing) {
+		st, err = place.Create(ctx, quiet)
+	}
+	if errors.Is(err, store.ErrLocked) {
+		return nil, 0, fmt.Errorf("%w, which is a server or another command; stop it first", err)
+	} else if err != nil {
+		return nil, 0, err
+	}
+	r.store = st
+	return st.Load(ctx)
+}
+
 // importName leads the name under which an import has the lease.
 const importName = "state-import-"
 
@@ -216,7 +224,7 @@ const leaseTime = 30 * time.Second
 // compare-and-swap; but a server would go on for some seconds by what is being replaced.
 func (r *restoring) checkStopped(ctx context.Context) error {
 	place := r.settings.Place()
-	if !place.Shared() { // its lock says so
+	if r.ask.dryRun || !place.Shared() { // SQLite has a lock
 		return nil
 	}
 	if err := r.askServer(ctx); err != nil {
@@ -224,9 +232,6 @@ func (r *restoring) checkStopped(ctx context.Context) error {
 	}
 	if err := r.readBoard(ctx); err != nil {
 		return err
-	}
-	if r.ask.dryRun {
-		return nil
 	}
 	b := make([]byte, 6)
 	rand.Read(b)

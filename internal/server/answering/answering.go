@@ -27,6 +27,7 @@ import (
 
 // Service answers admin calls.
 type Service struct {
+	chanceryv1.UnimplementedSealingServer
 	revoking.Desk // answers what is about revocation and agents
 	Rotations     *rotating.Desk
 	Naming        *naming.Desk   // nil without
@@ -37,6 +38,7 @@ type Service struct {
 	Report        *report.Reporter
 	Replicas      *replicas.Desk
 	Export        func(context.Context) ([]byte, error) // see Exporter
+	Reseal        func(context.Context) (remaining []string, err error)
 }
 
 // GetAuthorities returns the document's authorities without keys. Who asked goes into the audit log first.
@@ -174,4 +176,20 @@ func (s Service) ImportIssuer(ctx context.Context, r *chanceryv1.ImportIssuerReq
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
 	return &chanceryv1.ImportIssuerResponse{}, nil
+}
+
+// ResealState implements chancery.v1.Sealing.
+func (s Service) ResealState(ctx context.Context, _ *chanceryv1.ResealStateRequest) (*chanceryv1.ResealStateResponse, error) {
+	actor, err := adminsocket.ActorOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "state reseal"}); err != nil {
+		return nil, status.Error(codes.Unavailable, err.Error())
+	}
+	remaining, err := s.Reseal(ctx)
+	if err != nil {
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	}
+	return &chanceryv1.ResealStateResponse{RemainingKeys: remaining}, nil
 }

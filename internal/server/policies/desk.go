@@ -44,6 +44,7 @@ type Env struct {
 
 // Desk keeps policies up to date and answers what became of them. Nil where the config has none.
 type Desk struct {
+	denied   []policy.Value // see denyRevoked
 	env      Env
 	place    *Place
 	attacher *attach.Attacher
@@ -89,6 +90,7 @@ func (p *Place) Open(env Env) (*Desk, error) {
 		sources = append(sources, sourceOf(c.name))
 	}
 	d.attacher = attach.New(d.meshNow(), sources...)
+	d.denyRevoked()
 	d.intake = intake.New(d.attacher, d.fetcher)
 	d.parse = istio.Options{DefaultNamespace: p.config.DefaultNamespace, RootNamespace: d.mesh.root}
 	d.good = intake.Good{File: env.GoodFile, Logger: env.Logger}

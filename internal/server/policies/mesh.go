@@ -139,6 +139,7 @@ func (d *Desk) followMesh(ctx context.Context) error {
 		if d.meshFile != nil {
 			look(ctx, d.meshFile)
 		}
+		d.denyRevoked()
 		if next := d.meshNow(); !reflect.DeepEqual(next, told) {
 			d.attacher.SetMesh(next)
 			told = next

@@ -1,0 +1,38 @@
+package board
+
+import (
+	"context"
+	"fmt"
+)
+
+// Reseal prepares the notes for the removal of all sealing keys but the primary one. It rewrites the notes of replicas
+// that are not in live, and fails if a live replica still uses another key.
+func (b *Board) Reseal(ctx context.Context, live []string) error {
+	if err := b.Write(ctx); err != nil {
+		return err
+	}
+	all, err := b.config.Store.Notes(ctx)
+	if err != nil {
+		return err
+	}
+	sealer, td := b.config.Sealer, b.config.Domain
+	for _, name := range live {
+		if _, err := decode(all[name], sealer.Primary(), td, name); err != nil {
+			return fmt.Errorf("replica %s does not seal with this server's first key; restart it with the same key file, or forget it if it is gone", name)
+		}
+		delete(all, name)
+	}
+	for name, raw := range all {
+		n, err := decode(raw, sealer, td, name)
+		if err != nil {
+			continue
+		} // no key opens it, so removing one loses nothing
+		if raw, err = n.encode(sealer, td); err != nil {
+			return err
+		}
+		if err := b.put(ctx, name, raw); err != nil {
+			return err
+		}
+	}
+	return nil
+}

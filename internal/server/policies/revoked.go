@@ -1,0 +1,39 @@
+package policies
+
+import (
+	"slices"
+
+	"github.com/chancery-project/chancery/ca/document/revoked"
+	"github.com/chancery-project/chancery/policy"
+)
+
+const sourceRevocations = "revocations"
+
+// revokedRef names the built-in policy. No Kubernetes object can have this namespace.
+var revokedRef = policy.Ref{Kind: "AuthorizationPolicy", Namespace: "chancery.dev", Name: "revoked-identities"}
+
+// denyRevoked keeps a mesh-wide DENY policy for the revoked identities, because Envoy's SPIFFE validator ignores CRLs (D23).
+func (d *Desk) denyRevoked() {
+	doc := d.env.Document()
+	state := doc.Of(d.env.Domain)
+	if state == nil {
+		return
+	}
+	var principals []policy.Value
+	for _, r := range state.Revocations {
+		if r.SPIFFEID != "" && r.Restored == nil { // trust domain aliases are expanded later
+			principals = append(principals, policy.StringValue(doc.Present(d.env.Domain).String()+revoked.Path(r.SPIFFEID)))
+		}
+	}
+	if slices.Equal(principals, d.denied) {
+		return
+	}
+	if d.denied = principals; len(principals) == 0 {
+		d.attacher.Drop(sourceRevocations, revokedRef)
+		return
+	}
+	rule := policy.Rule{From: []policy.Clause{{{Field: policy.FieldPrincipal, Values: principals}}}}
+	d.attacher.Put(sourceRevocations, policy.Object{
+		Ref: revokedRef, Source: sourceRevocations, Authorization: &policy.Authorization{Ref: revokedRef, Action: policy.Deny, Rules: []policy.Rule{rule}},
+	})
+}

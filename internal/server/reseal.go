@@ -1,0 +1,93 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/bundlekey"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// reseal seals the state again with the first key of the sealing key file. It returns the references of the keys that
+// still need another line of that file: keys in Kubernetes Secrets are immutable, and only a rotation replaces them.
+func (s *Server) reseal(ctx context.Context) (remaining []string, err error) {
+	onDisk, err := keys.LoadSealer(s.settings.State.SealingKey)
+	if err != nil {
+		return nil, err
+	}
+	if !onDisk.Primary().CheckMAC(nil, s.sealer.MAC(nil)) {
+		return nil, fmt.Errorf("the first key in %s has changed since this server started; restart it first", s.settings.State.SealingKey)
+	}
+	var live []string
+	for _, l := range s.authority.Document().Live() {
+		live = append(live, l.Replica)
+	}
+	if err := s.board.Reseal(ctx, live); err != nil {
+		return nil, err
+	}
+	if err := s.authority.Change(ctx, func(d *document.Document) error { return resealDocument(d, s.sealer) }); err != nil {
+		return nil, err
+	}
+	if err := s.awaitReplicas(ctx, live); err != nil {
+		return nil, err
+	}
+	return s.staleKeys(ctx)
+}
+
+// awaitReplicas waits until the named replicas have adopted the current document, which rewrites their state.mark.
+func (s *Server) awaitReplicas(ctx context.Context, names []string) error {
+	version := s.authority.Document().Version
+	for tick := time.Tick(100 * time.Millisecond); len(names) > 0; {
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("replicas %v have not adopted the resealed state; keep the old key and try again", names)
+		case <-tick:
+		}
+		for _, n := range s.board.All() {
+			names = slices.DeleteFunc(names, func(name string) bool { return name == n.Replica && n.Acknowledged >= version })
+		}
+	}
+	return nil
+}
+
+// staleKeys returns the keys in Kubernetes Secrets that do not open with the first sealing key alone.
+func (s *Server) staleKeys(ctx context.Context) (refs []string, err error) {
+	if s.settings.Keys.Secrets == nil {
+		return nil, nil
+	}
+	store, err := s.settings.keys.Open(ctx, s.sealer.Primary(), s.logger)
+	if err != nil {
+		return nil, err
+	}
+	defer store.Close()
+	for _, ref := range slices.Sorted(maps.Keys(s.authority.Document().KeyRefs())) {
+		if _, err := store.Open(ctx, ref); err != nil {
+			refs = append(refs, ref)
+		}
+	}
+	return refs, nil
+}
+
+func resealDocument(d *document.Document, sealer *keys.Sealer) error {
+	for name, state := range d.Domains {
+		line, err := trust.ParseDomain(name)
+		for i := 0; err == nil && i < len(state.Authorities); i++ {
+			err = state.Authorities[i].Reseal(line, sealer)
+		}
+		if err == nil && state.Requested != nil {
+			state.Requested, err = state.Requested.Resealed(line, sealer)
+		}
+		if err == nil && state.BundleKey != nil {
+			state.BundleKey, err = bundlekey.Resealed(*state.BundleKey, line, sealer)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,101 @@
+package stages
+
+import (
+	"errors"
+	"math/bits"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
+)
+
+// driveUntil advances a rotation whose replicas all vouch, without letting time pass. It stops at a phase, or at the end.
+func driveUntil(t *testing.T, d *document.Document, phase document.Phase, successor func(*document.Document, Make)) {
+	t.Helper()
+	for range 10 {
+		if r := domain(d).Rotation; r == nil || r.Phase == phase {
+			return
+		}
+		e := Evidence{LeafTTL: 24 * time.Hour}
+		for _, name := range serverNames {
+			e.Notes = append(e.Notes, board.Note{Replica: name, Acknowledged: d.Version, Evidence: board.Evidence{Goal: domain(d).Goal()}})
+		}
+		d.Version++
+		next, actions := Next(d, td, e, epoch)
+		if *d = *next; len(actions) > 0 && actions[0].Make != nil {
+			successor(d, *actions[0].Make)
+		}
+	}
+	t.Fatalf("stuck in phase %s", domain(d).Rotation.Phase)
+}
+
+func addThird(d *document.Document, _ Make) {
+	s := domain(d)
+	s.Authorities = append(s.Authorities, authority(document.KindRoot, "R3", "", document.StatePrepared), authority(document.KindIssuer, "I3", "R3", document.StatePrepared))
+	s.Rotation.ToRoot, s.Rotation.ToIssuer = "R3", "I3"
+	s.Generation++
+}
+
+func TestCompromisePreemptsAnything(t *testing.T) {
+	for _, first := range []string{"root", "issuer", "root compromised", "migrate 100"} {
+		for _, phase := range []document.Phase{"prepare", "distribute", "issue", "activate", "reissue", "retire"} {
+			s := new(world).first()
+			if err := s.begin(first); err != nil {
+				t.Fatal(err)
+			}
+			if driveUntil(t, s.doc, phase, add); s.dom().Rotation == nil {
+				continue
+			} // it has no such phase
+			t.Run(first+"/"+string(phase), func(t *testing.T) {
+				inUse, wantDomain := accepts(s.doc), certified(must(s.doc.Active(td, document.KindIssuer)))
+				if phase == document.PhasePrepare || phase == document.PhaseDistribute {
+					inUse = 1
+				}
+				if err := errors.Join(Pause(s.doc, td, "admin", epoch), s.begin("root compromised")); err != nil {
+					t.Fatal(err)
+				}
+				driveUntil(t, s.doc, document.PhaseReissue, addThird)
+				if accepts(s.doc) != inUse || len(s.dom().Hurried()) != bits.OnesCount8(inUse) {
+					t.Errorf("issuers %b are in use, but %b are trusted and %v replaced", inUse, accepts(s.doc), s.dom().Hurried())
+				}
+				driveUntil(t, s.doc, "", nil)
+				if d := s.dom(); len(d.Authorities) != 2 || d.Authorities[0].ID != "R3" || d.Past[1].Outcome != document.OutcomePreempted || d.Present(td).String() != wantDomain {
+					t.Errorf("at the end: %+v", d)
+				}
+			})
+		}
+	}
+}
+
+func TestRetire(t *testing.T) {
+	for _, start := range []string{"root", "root compromised"} {
+		for phase, possible := range map[document.Phase]bool{"prepare": false, "distribute": true, "activate": true, "reissue": true, "retire": false} {
+			s := new(world).first()
+			if err := s.begin(start); err != nil {
+				t.Fatal(err)
+			}
+			driveUntil(t, s.doc, phase, add)
+			err := Retire(s.doc, td, "admin", "in use by the thief", epoch)
+			if (err == nil) != (possible && start != "root") {
+				t.Errorf("%s, %s: %v", start, phase, err)
+			}
+			if err == nil && (accepts(s.doc) != 2 || signer(s.doc, 0) != 1 || !slices.Equal(s.dom().Hurried(), []string{"I1"})) {
+				t.Errorf("%s: %+v", phase, s.dom())
+			}
+		}
+	}
+}
+
+func TestWaitHoldsForASilentReplica(t *testing.T) {
+	s := new(world).first()
+	if err := s.begin("root compromised"); err != nil {
+		t.Fatal(err)
+	}
+	driveUntil(t, s.doc, document.PhaseReissue, add)
+	e := Evidence{Notes: []board.Note{{Replica: "a", Acknowledged: s.doc.Version, Evidence: board.Evidence{Goal: s.dom().Goal()}}}}
+	if g := look(s.doc, td, e, epoch).wait(); g.Passed || g.Until.Sub(epoch) < time.Hour {
+		t.Errorf("%+v", g)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	codes "google.golang.org/grpc/codes"
@@ -25,6 +26,8 @@ type accountWatch struct {
 	watch  *kube.Watch
 	gets   calls[string]
 
+	forbidden atomic.Bool // the last list was refused
+
 	mu   sync.RWMutex
 	uids map[accountName]string
 }
@@ -40,6 +43,7 @@ func newAccountWatch(client *Client, log *slog.Logger) *accountWatch {
 		},
 		Put: func(o runtime.Object) { w.update(o, false) }, Drop: func(o runtime.Object) { w.update(o, true) },
 		Replace: func(all []runtime.Object) {
+			w.forbidden.Store(false)
 			w.mu.Lock()
 			clear(w.uids) // until they are back, check asks the API server
 			w.mu.Unlock()
@@ -51,6 +55,7 @@ func newAccountWatch(client *Client, log *slog.Logger) *accountWatch {
 			if !apierrors.IsForbidden(err) {
 				return err
 			}
+			w.forbidden.Store(true)
 			return fmt.Errorf("%w; tokens of deleted ServiceAccounts are accepted until the server may get, list and watch serviceaccounts", err)
 		},
 	}
@@ -78,7 +83,7 @@ func (w *accountWatch) check(ctx context.Context, namespace, name, uid string) e
 	w.mu.RLock()
 	have := w.uids[accountName{namespace, name}]
 	w.mu.RUnlock()
-	if lag, _ := w.watch.Lag(time.Now()); matches(have) && lag < maxBroken || apierrors.IsForbidden(w.watch.Err()) {
+	if matches(have) || w.forbidden.Load() {
 		return nil
 	}
 	have, err := w.gets.shared(ctx, namespace+"/"+name, func(ctx context.Context) (string, error) {

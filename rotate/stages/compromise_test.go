@@ -95,7 +95,7 @@ func TestWaitHoldsForASilentReplica(t *testing.T) {
 	}
 	driveUntil(t, s.doc, document.PhaseReissue, add)
 	e := Evidence{Notes: []board.Note{{Replica: "a", Acknowledged: s.doc.Version, Evidence: board.Evidence{Goal: s.dom().Goal()}}}}
-	if g := look(s.doc, td, e, epoch).wait(); g.Passed || g.Until.Sub(epoch) < time.Hour {
+	if g := look(s.doc, td, e, at(1)).wait(); g.Passed || g.Until.Sub(epoch) < time.Hour {
 		t.Errorf("%+v", g)
 	}
 }

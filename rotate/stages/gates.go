@@ -396,6 +396,9 @@ func (v *view) wait() Gate {
 	g := Gate{Name: GateWait, Until: v.r.NotBefore.Add(skew)}
 	if g.Passed = !v.now.Before(g.Until); !g.Passed {
 		g.Waiting = []string{"a server that was cut off may have signed under the old root until " + stamp(g.Until)}
+		if v.now.Sub(v.r.Since) < settled && v.stragglers().Name == "" { // healthy replicas report within seconds
+			g.Until, g.Waiting = time.Time{}, []string{"not every server has reported yet"}
+		}
 	}
 	return g
 }

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -112,7 +113,9 @@ func TestD1EvidenceOfRealEnvoys(t *testing.T) {
 		}
 		return fmt.Errorf("it has %+v", a.consumers(t).Rows)
 	})
-	bad.Kill()
+	if err := bad.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
 
 	before := a.consumers(t)
 	a.Kill()
@@ -124,7 +127,7 @@ func TestD1EvidenceOfRealEnvoys(t *testing.T) {
 	}
 	a.Start(t)
 	addr = WaitAddrs(t, a.Process, filepath.Join(a.dir, "addrs"))["metrics"]
-	a.waitEvidence(t, addr, 3, false) // the one that has gone holds its SVID still, for all that is known
+	a.waitEvidence(t, addr, 3, false) // the silent one holds its SVID still, for all that is known
 	a.WaitFor(t, 30*time.Second, "has the Envoys back in their rows", func() error {
 		after := a.consumers(t)
 		if after.Agent != before.Agent || len(after.Rows) != 3 {
@@ -148,6 +151,8 @@ func TestD1EvidenceOfRealEnvoys(t *testing.T) {
 	if _, err := Request(client.Listen, true); err != nil {
 		t.Errorf("with the agent back: %v", err)
 	}
+	bad.Kill()
+	a.waitEvidence(t, addr, 2, true) // its key is gone with it
 }
 
 // streams returns how many SDS streams an agent has.

@@ -314,6 +314,9 @@ func (k *Kube) rights(t *testing.T, all []*unstructured.Unstructured) {
 	gone := pod
 	gone.Name, gone.UID = "gone", "8d0c1f3a-6a4e-4a86-9b1e-0d3a9e1f2c55"
 	wantRefusal(t, conn, "a pod that is not there", Ask{Token: k.SignToken(t, k.Claims(gone, audience))}, codes.Unauthenticated, "POD_GONE")
+	earlier := pod
+	earlier.ServiceAccountUID = gone.UID
+	wantRefusal(t, conn, "a deleted account", Ask{Token: k.SignToken(t, k.Claims(earlier, audience))}, codes.Unauthenticated, "SERVICE_ACCOUNT_GONE")
 	wantRefusal(t, conn, "an account that runs nowhere", Ask{
 		Token: k.BoundToken(t, ztunnel, time.Hour, audience), Identity: fmt.Sprintf("spiffe://%s/ns/%s/sa/nobody", trustDomain, ns),
 	}, codes.Unauthenticated, "POD_NOT_ON_NODE")
@@ -327,6 +330,9 @@ func (k *Kube) rights(t *testing.T, all []*unstructured.Unstructured) {
 	p.healthy(t)
 	grants := grantsOf(t, all, "Role", "chancery-server")
 	maps.Copy(grants, grantsOf(t, all, "ClusterRole", "chancery-server"))
+	maps.DeleteFunc(grants, func(g grant, _ bool) bool { // only for API servers without streaming lists
+		return g.resource == "serviceaccounts" && g.verb == "list"
+	})
 	k.uses(t, "chancery", grants)
 	if err := server.Stop(t, 20*time.Second); err != nil {
 		t.Errorf("the server ended with %v", err)

@@ -9,9 +9,6 @@ import (
 
 const sourceRevocations = "revocations"
 
-// revokedRef names the built-in policy. No Kubernetes object can have this namespace.
-var revokedRef = policy.Ref{Kind: "AuthorizationPolicy", Namespace: "chancery.dev", Name: "revoked-identities"}
-
 // denyRevoked keeps a mesh-wide DENY policy for the revoked identities, because Envoy's SPIFFE validator ignores CRLs (D23).
 func (d *Desk) denyRevoked() {
 	doc := d.env.Document()
@@ -28,6 +25,8 @@ func (d *Desk) denyRevoked() {
 	if slices.Equal(principals, d.denied) {
 		return
 	}
+	// No Kubernetes object can have this name.
+	revokedRef := policy.Ref{Kind: "AuthorizationPolicy", Namespace: d.mesh.root, Name: "chancery:revoked-identities"}
 	if d.denied = principals; len(principals) == 0 {
 		d.attacher.Drop(sourceRevocations, revokedRef)
 		return

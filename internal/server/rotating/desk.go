@@ -187,6 +187,9 @@ func checkGate(s *staged.Status, gate string) error {
 	var open, known []string
 	for _, g := range s.Gates {
 		if stages.Risk(s.Rotation.Phase, g.Name) == "" {
+			if g.Name == gate && g.Passed {
+				return status.Errorf(codes.FailedPrecondition, "gate %s has already passed", gate)
+			}
 			if g.Name == gate {
 				return status.Errorf(codes.FailedPrecondition, "gate %s of phase %s cannot be overridden: %s", gate, s.Rotation.Phase, strings.Join(g.Waiting, "; "))
 			}

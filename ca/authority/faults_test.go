@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/durable/durabletest"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // whole is the full-state checker: the document is one of those that were written, whole; it continues the one before; a server
@@ -181,8 +182,8 @@ func TestChangeFaultsAtEachStep(t *testing.T) {
 
 // TestRenewalWithKeyFilesAfterACrash: whatever the moment of a crash, each key that the document names is in its store.
 func TestRenewalWithKeyFilesAfterACrash(t *testing.T) {
-	if testing.Short() {
-		t.Skip("each key costs a fifth of a second: not under -short")
+	if !process.Full() {
+		t.Skip("each key costs a fifth of a second; runs in make test-full")
 	}
 	pass := filepath.Join(t.TempDir(), "passphrase")
 	if err := os.WriteFile(pass, []byte("correct horse battery staple\n"), 0o600); err != nil {

@@ -138,7 +138,7 @@ func TestPassphraseFile(t *testing.T) {
 		"readable by others": {passphrase, 0o640, "should be 0600"},
 		"empty":              {"\n", 0o600, "should be one line"},
 		"two lines":          {passphrase + passphrase, 0o600, "should be one line"},
-		"huge":               {strings.Repeat("a", 2000), 0o600, "2000 bytes"},
+		"huge":               {strings.Repeat("a", 70000), 0o600, "70000 bytes"},
 		"short":              {"secret", 0o600, "at least 16"},
 	} {
 		write(t, c.PassphraseFile, tc.text, tc.mode)
@@ -186,7 +186,7 @@ func BenchmarkSign(b *testing.B) {
 func TestBoundsOfKeyFiles(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "secret")
-	write(t, path, strings.Repeat("x", 1025), 0o600)
+	write(t, path, strings.Repeat("x", 65537), 0o600)
 	pipe := filepath.Join(dir, "pipe") // that nobody writes to: opening it would wait for that
 	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
 		t.Fatal(err)
@@ -195,7 +195,7 @@ func TestBoundsOfKeyFiles(t *testing.T) {
 		"passphrase":  func(p string) error { _, err := keys.ReadSecret("passphrase", p); return err },
 		"sealing key": func(p string) error { _, err := keys.LoadSealer(p); return err },
 	} {
-		if err := read(path); err == nil || !strings.Contains(err.Error(), what) || !strings.Contains(err.Error(), "1025 bytes") {
+		if err := read(path); err == nil || !strings.Contains(err.Error(), what) || !strings.Contains(err.Error(), "65537 bytes") {
 			t.Errorf("%s: %v", what, err)
 		}
 		for _, odd := range []string{"/dev/null", pipe} {

@@ -32,7 +32,8 @@ func TestVerifyAlgorithms(t *testing.T) {
 		}
 		got.Ends = time.Time{}
 		want := csr.Caller{
-			Namespace: "foo", ServiceAccount: "web", PodName: "web-0", PodUID: "uid-0", Node: "node-1",
+			ServiceAccountUID: "sa-uid",
+			Namespace:         "foo", ServiceAccount: "web", PodName: "web-0", PodUID: "uid-0", Node: "node-1",
 			CredentialID: "JTI=6c3b4d7e-0000-4000-8000-000000000001",
 		}
 		if got != want {

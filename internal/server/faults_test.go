@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/durable/durabletest"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -47,7 +48,7 @@ func TestInitFaultsAtEachStep(t *testing.T) {
 		t.Errorf("only %d steps were seen", total)
 	}
 	stride := 1
-	if testing.Short() {
+	if !process.Full() {
 		stride = 9
 	}
 	for n := 0; n < total; n += stride {

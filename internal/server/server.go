@@ -114,7 +114,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	s.desk = revoking.Open(revoking.Config{
 		Domain: settings.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, Board: s.board, Log: s.log, Clusters: slices.Collect(maps.Keys(byName)),
 		ActorOf: adminsocket.ActorOf, Naming: s.naming.Source(), Policies: s.policies.Follow(), Own: s.ownSerial, Leaf: s.ownLeaf, Profile: settings.profile, Logger: logger, Metrics: s.registry,
-		ConsumersFile: filepath.Join(settings.State.Dir, "consumers.sealed"),
+		ConsumersFile: filepath.Join(settings.State.Dir, "consumers.sealed"), ReissueRate: settings.Rotation.ReissueRate,
 	})
 	for _, c := range s.clusters {
 		c.OnTerminated(s.desk.Consumers().PodTerminated)

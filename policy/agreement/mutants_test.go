@@ -40,7 +40,9 @@ type mutant struct {
 
 // TestMutantsOfTheCompiler: for each way to be wrong there is a pair that shows it.
 func TestMutantsOfTheCompiler(t *testing.T) {
-	process.SkipShort(t) // half a minute of processor time
+	if !process.Full() {
+		t.Skip("takes half a minute of processor time; runs in make test-full")
+	}
 	caught, all := 0, mutants()
 	names := map[string]bool{}
 	for _, m := range all {

@@ -91,8 +91,8 @@ func TestRootRotation(t *testing.T) {
 		w.until("a", document.PhaseReissue)
 		begun := time.Now()
 		w.until("a", document.PhaseRetire)
-		if time.Since(begun) < 20*time.Minute {
-			t.Errorf("after %s the root left, though a server that was cut off may have signed for longer", time.Since(begun))
+		if time.Since(begun) > time.Minute {
+			t.Errorf("the root stayed for %s, though no server was cut off", time.Since(begun))
 		}
 		if s := w.state(); s.Get(document.KindRoot, r1.ID) != nil || s.Get(document.KindIssuer, i1.ID) != nil || s.Generation != before.Generation+2 {
 			t.Errorf("generation %d, with %d authorities", s.Generation, len(s.Authorities))

@@ -25,8 +25,8 @@ var histories = []struct{ name, text string }{
 		e syncs a; e reports a; f syncs b; f reports b; minute; c renews b; b writes -> distribute waits consumers says consumer 0000000000000005;
 		minute; c renews b; e renews a; e reports a; f renews b; f reports b; b writes; drive -> activate waits replicas;
 		b follows; drive -> reissue waits consumers, wait says replica b has not said yet who is behind;
-		e renews a; e reports a; f renews b; f reports b; b follows; minute; c renews b; b writes -> reissue waits consumers, wait;
-		minute; c renews b; b writes -> reissue waits wait says a server that was cut off may have signed; minute; drive -> retire waits replicas, consumers;
+		e renews a; e reports a; f renews b; f reports b; b follows; minute; c renews b; b writes -> reissue waits consumers;
+		minute; c renews b; b writes -> reissue; minute; drive -> retire waits replicas, consumers;
 		b follows; e renews a; e reports a; f renews b; f reports b; c renews b; minute; c renews b; b writes; drive -> done`},
 	{"a gate waits for a replica that is alive and silent (D4)", `
 		start root; drive; 9 minutes; drive -> distribute waits replicas, consumers says replica b works by version 10`},
@@ -60,12 +60,12 @@ var histories = []struct{ name, text string }{
 		start root; drive; b follows; e syncs a; abort -> aborted; refused abort: no rotation is under way; e syncs a; minute; e renews a`},
 	{"abort is refused once the successor signs, and names rollback", `
 		start root; drive; b follows; 4 minutes; b writes; drive -> activate; refused abort: chancery rotate rollback;
-		rollback -> activate (back) waits replicas; b follows; drive -> reissue (back) waits consumers, wait; b follows -> reissue (back) waits wait;
+		rollback -> activate (back) waits replicas; b follows; drive -> reissue (back) waits consumers, wait; b follows -> reissue (back);
 		3 minutes; drive -> retire (back); b follows; drive -> rolled back`},
 	{"rollback replaces what the successor signed", `
 		start root; drive; b follows; 4 minutes; b writes; drive -> activate; b follows; e renews a; rollback -> activate (back); b follows;
-		drive -> reissue (back); b follows -> reissue (back) waits consumers, wait says consumer 0000000000000001; refused abort: rollback;
-		e renews a; e reports a -> reissue (back) waits wait; 3 minutes; drive -> retire (back)`},
+		drive -> reissue (back); b follows -> reissue (back) waits consumers says consumer 0000000000000001; refused abort: rollback;
+		e renews a; e reports a -> reissue (back); 3 minutes; drive -> retire (back)`},
 	{"a rollback can be rolled back, and not from retire", `
 		start root; drive; b follows; 4 minutes; b writes; drive; rollback -> activate (back); rollback -> activate waits replicas;
 		b follows; drive -> reissue; b follows; 3 minutes; drive -> retire; refused rollback: Start another rotation`},
@@ -91,13 +91,13 @@ var histories = []struct{ name, text string }{
 		e renews a; e reports a; refused abort: ${chancery trust migrate rollback; b follows; issue 50 -> issue waits share says 50 % of all identities, and those of the namespace e get new;
 		refused issue 49: never shrinks; refused issue 101: a share of 101; refused issue a/b: the migration's namespace; issue 100; drive -> activate waits replicas;
 		refused issue f: all identities get certificates of new already; b follows; drive -> reissue waits consumers, wait; f renews b; f reports b; b follows; minute; b writes; c renews b; minute; b writes; c renews b;
-		b writes -> reissue waits wait; minute; drive -> retire; refused rollback: Start another`},
+		b writes -> reissue; drive -> retire; refused rollback: Start another`},
 	{"a migration is aborted before the new domain is issued", `
 		start migrate 100; drive; b follows; e syncs a; abort -> aborted; e syncs a; minute; e renews a`},
 	{"a rollback replaces what the new domain had, and cannot be taken back to a part", `
 		start migrate e; drive; b follows; 4 minutes; b writes; drive -> issue waits share; b follows; e renews a; e reports a; rollback -> activate (back) waits replicas;
 		refused rollback: was rolled back while only a part; refused issue 100: was rolled back: new is issued to nobody any more; b follows; drive -> reissue (back);
-		b follows -> reissue (back) waits consumers, wait says consumer 0000000000000001; e renews a; e reports a; 3 minutes; drive -> retire (back); b follows; drive -> rolled back`},
+		b follows -> reissue (back) waits consumers says consumer 0000000000000001; e renews a; e reports a; 3 minutes; drive -> retire (back); b follows; drive -> rolled back`},
 	{"a rollback of all can be taken back", `
 		start migrate 100; drive; b follows; 4 minutes; b writes; drive -> issue; drive -> activate; rollback -> activate (back); rollback -> activate`},
 	{"a migration holds while it is paused", `

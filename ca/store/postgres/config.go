@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"net/url"
 	"path/filepath"
@@ -204,6 +205,7 @@ func (t target) connConfig() (*pgx.ConnConfig, error) {
 	if c.RuntimeParams["application_name"] == "" {
 		c.RuntimeParams["application_name"] = "chancery"
 	}
+	maps.Copy(c.RuntimeParams, overrides)
 	c.DefaultQueryExecMode = pgx.QueryExecModeExec // nothing is prepared, so nothing is kept
 	c.StatementCacheCapacity, c.DescriptionCacheCapacity = 0, 0
 	c.MaxProtocolMessageBodyLen = store.MaxDocument + 64<<10

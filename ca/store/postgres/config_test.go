@@ -56,7 +56,7 @@ func TestConfigDecides(t *testing.T) {
 		if c.ValidateConnect == nil {
 			t.Errorf("%s: a standby would do", url)
 		}
-		if c.ConnectTimeout <= 0 || c.ConnectTimeout > callTimeout || len(c.RuntimeParams) != 1 {
+		if c.ConnectTimeout <= 0 || c.ConnectTimeout > callTimeout || c.RuntimeParams["search_path"] != "pg_catalog" {
 			t.Errorf("%s: %+v", url, c)
 		}
 	}

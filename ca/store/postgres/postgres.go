@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -37,7 +38,8 @@ type Store struct {
 	pool   *pgxpool.Pool
 	log    *slog.Logger
 
-	sql statements
+	sql    statements
+	pooled atomic.Bool // see detectPooler
 
 	callTimeout, keepAlive time.Duration // tests have less of both
 
@@ -63,7 +65,7 @@ func open(ctx context.Context, c Config, prepare func(*Store, context.Context) e
 	pc, err := t.poolConfig()
 	if err == nil {
 		pc.BeforeConnect = func(_ context.Context, cc *pgx.ConnConfig) error {
-			now, err := t.connConfig()
+			now, err := s.connConfig()
 			if err == nil {
 				*cc = *now
 			}
@@ -101,7 +103,9 @@ func (s *Store) call(ctx context.Context, doing string, f func(context.Context) 
 	if s.isClosed() {
 		err = store.ErrClosed
 	} else if err == nil {
-		err = f(limited)
+		if err = f(limited); s.detectPooler(err) {
+			err = f(limited)
+		}
 	}
 	switch {
 	case err == nil:

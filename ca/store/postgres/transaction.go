@@ -3,19 +3,45 @@ package postgres
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
 	pgx "github.com/jackc/pgx/v5"
 )
 
 const begin = "BEGIN ISOLATION LEVEL READ COMMITTED"
 
-// settings override the defaults of the database and the role. They are set in each transaction, because poolers reject
-// them as startup parameters and do not keep session state. Without synchronous commit, a crash could roll the document back.
-var settings = fmt.Sprintf(`SELECT pg_catalog.set_config('search_path', 'pg_catalog', true),
-	pg_catalog.set_config('statement_timeout', '%[1]d', true), pg_catalog.set_config('lock_timeout', '%[1]d', true),
-	pg_catalog.set_config('idle_in_transaction_session_timeout', '%[2]d', true),
-	CASE WHEN pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.=) 'off' THEN pg_catalog.set_config('synchronous_commit', 'on', true) END`,
-	callTimeout.Milliseconds(), 2*callTimeout.Milliseconds())
+// overrides replace the defaults of the database and the role. They are sent as startup parameters, unless a pooler rejects those.
+var overrides = map[string]string{
+	"search_path": "pg_catalog", "default_transaction_isolation": "read committed",
+	"statement_timeout": callTimeout.String(), "lock_timeout": callTimeout.String(), "idle_in_transaction_session_timeout": (2 * callTimeout).String(),
+}
+
+// settings repeats the overrides in each transaction, because poolers do not keep session state. It also turns synchronous
+// commit on, without which a crash could roll the document back.
+var settings = func() string {
+	sql := `SELECT CASE WHEN pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.=) 'off'
+		THEN pg_catalog.set_config('synchronous_commit', 'on', true) END`
+	for _, name := range slices.Sorted(maps.Keys(overrides)) {
+		sql += fmt.Sprintf(", pg_catalog.set_config('%s', '%s', true)", name, overrides[name])
+	}
+	return sql
+}()
+
+// connConfig returns the configuration of a new connection.
+func (s *Store) connConfig() (*pgx.ConnConfig, error) {
+	c, err := s.target.connConfig()
+	if err == nil && s.pooled.Load() {
+		maps.DeleteFunc(c.RuntimeParams, func(name, _ string) bool { return overrides[name] != "" })
+	}
+	return c, err
+}
+
+// detectPooler reports whether err is the first rejection of the startup parameters. Later connections omit them.
+func (s *Store) detectPooler(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "unsupported startup parameter") && !s.pooled.Swap(true)
+}
 
 // transaction runs f in a transaction with our settings.
 func (s *Store) transaction(ctx context.Context, f func(pgx.Tx) error) error {

@@ -107,7 +107,7 @@ func (s *Store) listen(ctx context.Context, changed func()) error {
 
 // dial makes a connection outside of the pool.
 func (s *Store) dial(ctx context.Context) (conn *pgx.Conn, err error) {
-	c, err := s.target.connConfig()
+	c, err := s.connConfig()
 	if err != nil {
 		return nil, err
 	}

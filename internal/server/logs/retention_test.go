@@ -53,9 +53,10 @@ func (m *Manager) issueBatch(n, batch int) time.Time {
 		records[0].NotAfter = new(now.Add(365 * day))
 	}
 	must(0, errors.Join(m.env.Issuance.Write(records), m.env.Issuance.Sequence()))
-	for _, r := range records {
-		must(0, m.env.Audit.Append(r))
+	for _, r := range records[:len(records)-1] {
+		must(0, m.env.Audit.Note(r))
 	}
+	must(0, m.env.Audit.Append(records[len(records)-1])) // waits for the others
 	return now
 }
 

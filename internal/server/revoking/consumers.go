@@ -1,6 +1,7 @@
 package revoking
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"time"
@@ -15,8 +16,8 @@ import (
 
 // This file is about the consumers of this server: what it knows of them goes into its note, and they hear that they should leave an issuer.
 
-// reissueRate is how many SVIDs per second this server asks its agents to replace. It leaves room for new pods.
-const reissueRate = 1200
+// defaultReissueRate is how many SVIDs per second this server asks its agents to replace. It leaves room for new pods.
+const defaultReissueRate = 1200
 
 // Consumers returns what is known of those who have certificates of this server.
 func (d Desk) Consumers() *evidence.Ledger { return d.ledger }
@@ -66,6 +67,6 @@ func (d *Desk) reissue(leave []string) *chanceryv1.Reissue {
 	if len(ids) == 0 {
 		return nil
 	}
-	n := d.hub.SVIDs()
-	return &chanceryv1.Reissue{Issuers: ids, Within: durationpb.New(max(time.Second, time.Duration(n)*time.Second/reissueRate))}
+	n, rate := d.hub.SVIDs(), time.Duration(cmp.Or(d.config.ReissueRate, defaultReissueRate))
+	return &chanceryv1.Reissue{Issuers: ids, Within: durationpb.New(max(time.Second, time.Duration(n)*time.Second/rate))}
 }

@@ -47,6 +47,7 @@ type Config struct {
 	Issuance      *issuelog.Log // nil without one
 	Board         *board.Board  // where replicas tell each other
 	Log           *audit.Log
+	ReissueRate   int                                   // SVIDs per second; 0 for the default
 	ConsumersFile string                                // keeps the consumers across a clean restart; optional
 	Clusters      []string                              // names of those that are configured
 	Own           func() string                         // serial of the server's own certificate, hex; empty if it has none

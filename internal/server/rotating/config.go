@@ -18,6 +18,9 @@ type Config struct {
 	// 2 x kubelet's sync period + the time after which the client reads its file again). At most 168h. Default 0s: there are none, or,
 	// with a bundleEndpoint, five times its refreshHint, which is the least then.
 	Readers string `json:"readers,omitempty"`
+	// ReissueRate is how many SVIDs per second this server asks its agents to replace after a compromise or with --now.
+	// Default 1200.
+	ReissueRate int `json:"reissueRate,omitempty"`
 }
 
 // AtLeast returns the config with Readers of so long at least (decision D3): as long as a bundle endpoint's readers take. What does not
@@ -43,6 +46,9 @@ func Parse(c Config, leaf, root time.Duration, elsewhere bool) (t Times, err err
 	}
 	if t.Readers, err = process.Duration("rotation.readers", c.Readers); err != nil {
 		return t, err
+	}
+	if c.ReissueRate < 0 {
+		return t, fmt.Errorf("rotation.reissueRate: %d is negative", c.ReissueRate)
 	}
 	if t.Readers > maxReaders {
 		return t, fmt.Errorf("rotation.readers: %s is above %s; each rotation of a root waits that long", t.Readers, maxReaders)

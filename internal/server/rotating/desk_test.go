@@ -64,7 +64,7 @@ func TestBadRequestsAreRefused(t *testing.T) {
 	for _, c := range []struct{ kind, reason, want string }{
 		{"", "", `"" cannot be rotated; it should be root or issuer`},
 		{"leaf", "", `"leaf" cannot be rotated`},
-		{"root", "policy", `reason "policy" is not known; it should be empty or compromised`},
+		{"root", "policy", `reason "policy" is not known; it should be now, empty or compromised`},
 	} {
 		_, err := asked(&chanceryv1.StartRotationRequest{Kind: c.kind, Reason: c.reason})
 		if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), c.want) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/policy/istio"
 	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 func (b *bench) read(kind string) uint64 {
@@ -65,7 +66,7 @@ func TestHowFarWasRead(t *testing.T) {
 		created = want
 		b.wait(c.name+" is read", func() bool { return b.read(istio.KindAuthorization) >= want })
 	}
-	if !testing.Short() { // bookmarks come each minute
+	if process.Full() { // bookmarks come each minute
 		began := time.Now()
 		b.wait("what is idle moves on", func() bool { return b.read(istio.KindPeer) >= created })
 		t.Logf("of what is idle it is known after %s that it was read up to %d, from %d", time.Since(began).Round(time.Second), b.read(istio.KindPeer), idle)

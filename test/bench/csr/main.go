@@ -18,6 +18,7 @@
 //	csr ratio=N failed=N
 //	csr pairs min=N median=N max=N
 //	audit lines=N
+//	at-rest audit=NB issuance=NB                        (per certificate, compressed)
 //	memory server rss=NMB private=NMB when=idle         (then when=after-load, then memory agent)
 //
 //	go run ./test/bench/csr                 # builds cmd/chancery, or takes CHANCERY_BIN
@@ -26,7 +27,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"flag"
@@ -34,7 +34,6 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"syscall"
 	"time"
@@ -149,8 +148,8 @@ func run(ctx context.Context, args []string, stdout io.Writer) error {
 	}
 	return errors.Join(
 		report(stdout, c.name(), load, floor, server),
-		reportAudit(stdout, dir, server.succeeded),
 		reportMemory(ctx, stdout, binary, dir, server, idle),
+		reportLogs(ctx, stdout, dir, server),
 	)
 }
 
@@ -189,29 +188,6 @@ func reportRatio(w io.Writer, name string, a, b *target, failed uint64) {
 	// Cut, not rounded: 0.996 must not read as 1.00.
 	fmt.Fprintf(w, "%s ratio=%.2f failed=%d\n", name, float64(int(median*100))/100, failed)
 	fmt.Fprintf(w, "%s pairs min=%.3f median=%.3f max=%.3f\n", name, pairs[0], median, pairs[len(pairs)-1])
-}
-
-// reportAudit holds the server to its audit log: each certificate has a line at least, written before it was signed.
-func reportAudit(w io.Writer, dir string, certificates int) error {
-	file, err := os.Open(filepath.Join(dir, "audit.jsonl"))
-	if err != nil {
-		return fmt.Errorf("counting audit log: %w", err)
-	}
-	defer file.Close()
-	lines := 0
-	for buf := make([]byte, 1<<20); err == nil; {
-		var n int
-		n, err = file.Read(buf)
-		lines += bytes.Count(buf[:n], []byte{'\n'})
-	}
-	if err != io.EOF {
-		return fmt.Errorf("counting audit log: %w", err)
-	}
-	fmt.Fprintf(w, "audit lines=%d\n", lines)
-	if lines < certificates {
-		return fmt.Errorf("counting audit log: %d lines for %d certificates, want one each at least", lines, certificates)
-	}
-	return nil
 }
 
 func reportTarget(w io.Writer, name string, t *target) {

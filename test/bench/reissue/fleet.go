@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -46,6 +47,7 @@ type counts struct {
 	Held     int    // have had a first SVID
 	Replaced int    // have had a second one,
 	Twice    int    // and a third one
+	Safe     int    // no longer trust their first root
 	Failed   int    // tries for one that failed
 	Last     int64  // when an SVID was replaced last, in nanoseconds
 	Why      string // the last of these failed
@@ -77,7 +79,7 @@ func startFleet(ctx context.Context, c config, dir, server string, tokens *parts
 		}
 		var child *parts.Process
 		if err == nil {
-			child, err = parts.Start(ctx, own, self, fleetArgument, own)
+			child, err = parts.Start(ctx, own, "nice", "-n", "19", self, fleetArgument, own)
 		}
 		if err != nil {
 			f.stop()
@@ -116,6 +118,7 @@ func (f *fleet) read() (sum counts, err error) {
 			return sum, fmt.Errorf("reading what agents have: %w", err)
 		}
 		sum.Held, sum.Replaced, sum.Twice = sum.Held+one.Held, sum.Replaced+one.Replaced, sum.Twice+one.Twice
+		sum.Safe += one.Safe
 		sum.Failed, sum.Last = sum.Failed+one.Failed, max(sum.Last, one.Last)
 		if one.Why != "" {
 			sum.Why = one.Why
@@ -238,9 +241,13 @@ func (p *player) agent(ctx context.Context, i int) error {
 
 // watch counts the SVIDs of an agent.
 func (p *player) watch(ctx context.Context, k *agent.Keeper) {
-	last, svids := "", 0
+	last, svids, safe := "", 0, false
 	for { // what changes may be roots or CRLs alone
 		id, changed := k.Current()
+		if !safe && id != nil && !slices.ContainsFunc(id.Bundle.Roots(), p.roots[0].Equal) {
+			safe = true
+			p.count(func(n *counts) { n.Safe++ })
+		}
 		if id != nil && id.Serial() != last {
 			last = id.Serial()
 			svids++

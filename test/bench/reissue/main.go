@@ -7,13 +7,14 @@
 // less its socket: keeper, client with its stream, pinned bundle key, table of consumers; some thousand share a process. New pods ask
 // over connections of their own. Time counts from the moment at which the rotation was last seen in the phase before reissue.
 //
-// All share the machine's processors, which fleets elsewhere do not, so their processor time is printed apart. The floor is the same
+// All share the machine's processors, which fleets elsewhere do not, so agents run at low priority and their time is printed apart. The floor is the same
 // number of certificates from the same server, as fast as it goes, over connections that are kept.
 //
 // Output:
 //
 //	fleet agents=N nodes=N start=Ns                                  until all have an SVID and a stream
-//	reissue agents=N seconds=N rate=N/s target=500/s twice=N failed=N
+//	reissue agents=N seconds=N rate=N/s target=1000/s twice=N failed=N
+//	distrusted seconds=N target=60                                   from the command until no agent trusts the old root
 //	new-pods when=reissue rate=20/s n=N p50=Nms p99=Nms max=Nms failed=N target=100ms   (then when=quiet, without a target)
 //	cpu who=server seconds=N svid=Nus                                (then who=agents, who=new-pods; between the same moments)
 //	floor rate=N/s n=N
@@ -40,9 +41,9 @@ import (
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
-// Targets of DESIGN.md, on two processors.
+// Targets, on two processors.
 const (
-	targetRate = 500 // a second,
+	targetRate = 1000 // a second,
 	targetWait = 100 * time.Millisecond
 )
 
@@ -51,6 +52,7 @@ type config struct {
 	agents, nodes int
 	processes     int // that play the agents
 	pods          int // new ones, a second
+	rate          int
 	quiet         time.Duration
 	limit         time.Duration // for each wait
 	dir           string
@@ -77,6 +79,7 @@ func parseFlags(args []string) (config, error) {
 	flags.IntVar(&c.agents, "agents", 10_000, "agents, with one identity each")
 	flags.IntVar(&c.nodes, "nodes", 100, "nodes that they are on")
 	flags.IntVar(&c.processes, "processes", 2, "processes that play the agents")
+	flags.IntVar(&c.rate, "rate", 0, "rotation.reissueRate; 0 for the default")
 	flags.IntVar(&c.pods, "pods", 20, "new pods a second")
 	flags.DurationVar(&c.quiet, "quiet", 10*time.Second, "how long new pods are measured afterwards")
 	flags.DurationVar(&c.limit, "limit", 5*time.Minute, "for the fleet to start, and for each SVID to be replaced")
@@ -107,7 +110,7 @@ func run(ctx context.Context, args []string, stdout io.Writer) error {
 	if err != nil {
 		return err
 	}
-	s, err := startServer(ctx, dir)
+	s, err := startServer(ctx, dir, c.rate)
 	if err != nil {
 		return err
 	}
@@ -162,10 +165,12 @@ type measured struct {
 	waits   latencies
 	used    [3]time.Duration // by server, agents, new pods
 	elapsed time.Duration
+	exposed time.Duration // from the command until no agent trusts the old root
 }
 
 // rotate has the root rotated as one that is compromised, and waits until each SVID is replaced.
 func (m *measured) rotate(ctx context.Context) error {
+	began := time.Now()
 	command := exec.CommandContext(ctx, m.server.binary, "rotate", "start", "--root", "--reason", "compromised", "-c", m.server.config)
 	if out, err := command.CombinedOutput(); err != nil {
 		return fmt.Errorf("starting the rotation: %w: %s", err, out)
@@ -196,7 +201,10 @@ func (m *measured) rotate(ctx context.Context) error {
 	for i := range m.used {
 		m.used[i] = after[i] - before[i]
 	}
-	time.Sleep(2 * time.Second) // for one that is replaced twice
+	if err := m.fleet.await(ctx, m.config.limit, func(n counts) bool { return n.Safe == m.config.agents }); err != nil {
+		return fmt.Errorf("waiting for the old root to be removed: %w", err)
+	}
+	m.exposed = time.Since(began)
 	if m.end, err = m.fleet.read(); err != nil {
 		return err
 	}
@@ -225,6 +233,7 @@ func (m *measured) rate() float64 { return float64(m.config.agents) / m.elapsed.
 func (m *measured) report(w io.Writer) {
 	fmt.Fprintf(w, "reissue agents=%d seconds=%.1f rate=%.0f/s target=%d/s twice=%d failed=%d\n", m.config.agents, m.elapsed.Seconds(), m.rate(),
 		targetRate, m.end.Twice, m.end.Failed-m.begin.Failed)
+	fmt.Fprintf(w, "distrusted seconds=%.0f target=60\n", m.exposed.Seconds())
 	m.waits.print(w, "reissue", m.config.pods, fmt.Sprintf(" target=%dms", targetWait.Milliseconds()))
 	for i, who := range []string{"server", "agents", "new-pods"} {
 		fmt.Fprintf(w, "cpu who=%s seconds=%.1f svid=%.0fus\n", who, m.used[i].Seconds(), float64(m.used[i].Microseconds())/float64(m.config.agents))

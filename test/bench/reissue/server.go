@@ -29,13 +29,14 @@ type server struct {
 	admin          chanceryv1.AdminClient
 }
 
-func startServer(ctx context.Context, dir string) (*server, error) {
+func startServer(ctx context.Context, dir string, rate int) (*server, error) {
 	binary, err := parts.Binary(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
 	s := &server{binary: binary, config: filepath.Join(dir, "server.yaml")}
 	text := fmt.Sprintf(parts.ServerConfig, "sqlite: state.db", filepath.Join(dir, "jwks.json"))
+	text += fmt.Sprintf("rotation: {reissueRate: %d}\n", rate)
 	if err := os.WriteFile(s.config, []byte(text), 0o600); err != nil {
 		return nil, fmt.Errorf("writing server config: %w", err)
 	}

@@ -303,7 +303,7 @@ func TestKeepsWhatItKnows(t *testing.T) {
 		all := strings.Join(b.reader.Trouble(0), "\n")
 		return all, all == ""
 	})
-	if n := strings.Count(b.log.String(), "level=WARN"); n > 10 || !strings.Contains(b.log.String(), "can be followed again") {
+	if n := strings.Count(b.log.String(), "level=WARN"); n > 10 || !strings.Contains(b.log.String(), "watch recovered") {
 		t.Errorf("%d warnings:\n%s", n, b.log)
 	}
 }

@@ -82,7 +82,7 @@ func TestAPIServerAway(t *testing.T) {
 	w.published()
 	s.APIServer().Kill()
 	w.set(2, one, two)
-	w.troubled("following")
+	w.troubled("watching")
 	if len(w.publisher.Unpublished()) == 0 {
 		t.Error("a rotation would go on")
 	}

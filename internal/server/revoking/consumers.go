@@ -17,7 +17,7 @@ import (
 // This file is about the consumers of this server: what it knows of them goes into its note, and they hear that they should leave an issuer.
 
 // defaultReissueRate is how many SVIDs per second this server asks its agents to replace. It leaves room for new pods.
-const defaultReissueRate = 1200
+const defaultReissueRate = 600
 
 // Consumers returns what is known of those who have certificates of this server.
 func (d Desk) Consumers() *evidence.Ledger { return d.ledger }

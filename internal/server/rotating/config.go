@@ -19,7 +19,7 @@ type Config struct {
 	// with a bundleEndpoint, five times its refreshHint, which is the least then.
 	Readers string `json:"readers,omitempty"`
 	// ReissueRate is how many SVIDs per second this server asks its agents to replace after a compromise or with --now.
-	// Default 1200.
+	// Default 600.
 	ReissueRate int `json:"reissueRate,omitempty"`
 }
 

@@ -12,7 +12,6 @@ import (
 	"log/slog"
 	mrand "math/rand/v2"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/chancery-project/chancery/trust"
@@ -63,7 +62,8 @@ type Keeper struct {
 	revoked chan struct{}      // full once the SVID in use is found to be revoked
 	hurry   chan time.Duration // what Renew asked for and Run has not taken up
 
-	failing atomic.Bool // the last attempt failed
+	retry   chan time.Duration // likewise for Retry
+	failing bool               // the last attempt failed, and no server said when to try again; used only by Run
 
 	mu       sync.Mutex // guards all below; they change together
 	current  *trust.Identity
@@ -76,7 +76,7 @@ type Keeper struct {
 
 // NewKeeper returns a keeper that holds nothing yet; Run fetches.
 func NewKeeper(c KeeperConfig) *Keeper {
-	return &Keeper{config: c, changed: make(chan struct{}), revoked: make(chan struct{}, 1), hurry: make(chan time.Duration, 1)}
+	return &Keeper{config: c, changed: make(chan struct{}), revoked: make(chan struct{}, 1), hurry: make(chan time.Duration, 1), retry: make(chan time.Duration, 1)}
 }
 
 // Renew has Run renew at a moment within a time from now, unless it does so sooner by itself: because what may issue has changed,
@@ -89,10 +89,12 @@ func (k *Keeper) Renew(within time.Duration) {
 	}
 }
 
-// Retry is like Renew, but has no effect unless the last attempt failed.
+// Retry is like Renew, but has no effect unless the last attempt, or the one in progress, fails.
+// It does not shorten a delay that a server asked for.
 func (k *Keeper) Retry(within time.Duration) {
-	if k.failing.Load() {
-		k.Renew(within)
+	select {
+	case k.retry <- within:
+	default:
 	}
 }
 
@@ -133,12 +135,13 @@ func (k *Keeper) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		k.failing.Store(err != nil)
+		k.failing = false
 		if k.config.Observe != nil {
 			k.config.Observe(err)
 		}
 		if err != nil {
 			wait := tries.Pause(err, k.left())
+			k.failing = !tries.asked
 			k.logFailure(err, wait)
 			if k.sleepUntil(ctx, time.Now().Add(wait)) {
 				tries, together = Tries{}, true // things are not as they were
@@ -283,6 +286,10 @@ func (k *Keeper) sleepUntil(ctx context.Context, at time.Time) (urged bool) {
 		case <-k.revoked:
 			within = revokedSpread
 		case within = <-k.hurry:
+		case d := <-k.retry:
+			if k.failing {
+				within = d
+			}
 		case <-timer.C:
 		}
 		timer.Stop()

@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -301,4 +302,24 @@ func TestRenewalsSpread(t *testing.T) {
 			t.Errorf("in life %d %.2f times as many renew at a time as on average, more than 2", i+1, ratio)
 		}
 	}
+}
+
+func TestRetryDuringASuccessfulAttempt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		working := startKeeper(t, newAuthority(t, time.Hour), nil).config
+		var attempts atomic.Int32
+		var k *Keeper
+		k = NewKeeper(KeeperConfig{ID: working.ID, Logger: working.Logger, Issue: func(ctx context.Context, key crypto.Signer) (Issued, error) {
+			if attempts.Add(1) == 1 {
+				return Issued{}, errors.New("unreachable")
+			}
+			k.Retry(time.Second)
+			return working.Issue(ctx, key)
+		}})
+		go k.Run(t.Context())
+		time.Sleep(time.Minute)
+		if n := attempts.Load(); n != 2 {
+			t.Errorf("%d attempts, want 2", n)
+		}
+	})
 }

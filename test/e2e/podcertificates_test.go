@@ -184,7 +184,7 @@ func TestD3PodCertificates(t *testing.T) {
 		Clusters: []clusterYAML{k.Cluster(k.KubeconfigFor(t, "chancery", "chancery", rules...))},
 		Signing:  map[string]any{"podCertificates": map[string]any{"signerName": workloadSigner, "lifetime": "1h"}},
 		Publishing: map[string]any{
-			"clusterTrustBundle": map[string]any{"signerName": workloadSigner, "canaryLead": "6s"}, "kubeletSync": "1s", "reread": "1s",
+			"clusterTrustBundle": map[string]any{"signerName": workloadSigner, "canaryLead": "12s"}, "kubeletSync": "1s", "reread": "1s",
 			"configMaps": map[string]any{"istio": true, "namespaceSelector": "kubernetes.io/metadata.name notin (kube-system)"},
 		},
 	})
@@ -232,7 +232,7 @@ func TestD3PodCertificates(t *testing.T) {
 	// A rotation of the root: canary, then live, then those who read get their time, and only then may something be signed under it.
 	MustRun(t, "rotate", "start", "--root", "-c", s.Config)
 	s.WaitFor(t, 60*time.Second, "the canary has the new root", func() error {
-		if len(k.trusted(t, "canary")) != 2 {
+		if len(k.trusted(t, "canary")) != 2 || rotationOf(t, s).Phase != "distribute" { // it can be published in prepare
 			return errors.New("not yet")
 		}
 		return nil

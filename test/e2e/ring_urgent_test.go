@@ -17,8 +17,19 @@ func TestUrgentRotations(t *testing.T) {
 	first := r.steal()
 	id := r.migrates(otherDomain, "--share", "0", "--namespace", r.nodes[1].pod.Namespace)
 	r.reaches(id, document.PhaseIssue, limit)
-	// A workload that starts now has an SVID of the new trust domain.
-	_, late := r.member(r.nodes[1].pod.Namespace, "late")
+	// New workloads get the new trust domain as soon as their server has adopted the phase.
+	var late *Agent
+	started := 0
+	Eventually(t, time.Minute, "a new workload is in the new trust domain", func() error {
+		wait(t.Context(), 2*time.Second)
+		started++
+		_, late = r.member(r.nodes[1].pod.Namespace, fmt.Sprint("late-", started))
+		late.WaitLog(t, time.Minute, "identity renewed")
+		if out, _, err := Run(t, "", "svid", "fetch", "--socket", late.Socket); !strings.HasPrefix(out, "spiffe://"+otherDomain) {
+			return fmt.Errorf("%v: %s", err, out)
+		}
+		return nil
+	})
 	hasDomain := func(domain string) {
 		Eventually(t, limit, "an SVID of "+domain, func() error {
 			if out, _, err := Run(t, "", "svid", "fetch", "--socket", late.Socket); !strings.Contains(out, "spiffe://"+domain+"/ns/") {

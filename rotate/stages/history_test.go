@@ -46,7 +46,7 @@ var histories = []struct{ name, text string }{
 		2 minutes; drive -> activate`},
 	{"a replica that comes back must acknowledge, too (D4)", `
 		start root; drive; b dies; b declared dead; 4 minutes; b restarts -> distribute waits replicas, consumers;
-		drive -> distribute; b writes; drive -> activate waits replicas`},
+		drive -> distribute; b writes -> distribute waits consumers says does not know everybody; 4 minutes; b writes; drive -> activate waits replicas`},
 	{"what a process of before signed blocks its next one (D2)", `
 		start root; drive; b dies; b restarts; b writes -> distribute waits consumers says replica b does not know everybody whom it served before it started, or had no room for more: they count until 2026-12-01T00:03:00Z;
 		4 minutes; b writes; drive -> activate`},

@@ -638,7 +638,7 @@ func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool))
 		do(name+" wakes", func(n *state) bool { n.srv[i].paused = false; return true })
 	}
 	if !v.up {
-		do(name+" restarts", func(n *state) bool { return n.restart(i) })
+		do(name+" restarts", func(n *state) bool { return w.restart(n, i) })
 	}
 	if !runs && !s.dead(i) {
 		do(name+" declared dead", func(n *state) bool { return n.forget(i) })
@@ -669,13 +669,17 @@ func (s *state) register(i int) bool {
 }
 
 // restart is a process anew: it knows its snapshot, or else only what its note announced.
-func (s *state) restart(i int) bool {
+func (w *world) restart(s *state, i int) bool {
 	before := s.srv[i]
 	s.srv[i] = server{up: true, doc: s.doc}
 	if before.saved {
 		s.srv[i].entries, s.srv[i].lost = before.entries, before.lost
 	} else if n := s.notes[i]; n != nil {
 		s.srv[i].lost = int16(n.Evidence.Ahead.Sub(epoch) / time.Minute)
+		// As in evidence.Ledger: after a stale note, the process may have signed until now.
+		if s.srv[i].lost < s.now+w.leaf() {
+			s.srv[i].lost = s.now + w.leaf() + 1
+		}
 	}
 	if s.dead(i) {
 		return s.register(i)

@@ -62,6 +62,7 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 		}
 	}
 	if compromised {
+		root, issuer = new(*root), new(*issuer) // preempt moves the entries that they point to
 		preempt(d, td, now)
 		if q.Kind == document.KindRoot {
 			s.Taint(document.KindRoot, root.ID, now)

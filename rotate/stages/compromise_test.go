@@ -99,3 +99,18 @@ func TestWaitHoldsForASilentReplica(t *testing.T) {
 		t.Errorf("%+v", g)
 	}
 }
+
+func TestPreemptionTaintsAnIssuerStoredAfterTheSuccessor(t *testing.T) {
+	s := new(world).first()
+	if err := s.begin("root"); err != nil {
+		t.Fatal(err)
+	}
+	driveUntil(t, s.doc, document.PhaseDistribute, add)
+	slices.Reverse(s.dom().Authorities) // an issuer that is renewed during a rotation comes last
+	if err := s.begin("root compromised"); err != nil {
+		t.Fatal(err)
+	}
+	if r := s.dom().Rotation; r.FromRoot != "R1" || r.FromIssuer != "I1" || len(s.dom().Tainted()) != 2 {
+		t.Errorf("from root %q and issuer %q; tainted: %v", r.FromRoot, r.FromIssuer, s.dom().Tainted())
+	}
+}

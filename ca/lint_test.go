@@ -141,7 +141,10 @@ func violate(t *testing.T, i *Issuer, p *Profile, r *Request, v broken) *lint.Su
 }
 
 // dropURI turns the URI SAN into a DNS name of the same length.
-func dropURI(der []byte) []byte { return replace(der, []byte{0x86, 0x00}, []byte{0x82, 0x00}) }
+func dropURI(der []byte) []byte {
+	const header = "\x04\x04\x30\x02" // of the extension's value; without it, random key bytes can match
+	return replace(der, []byte(header+"\x86\x00"), []byte(header+"\x82\x00"))
+}
 
 // clearCritical turns an extension's critical flag to FALSE. DER would leave it out; crypto/x509 reads it all the same.
 func clearCritical(der, oid []byte) []byte {

@@ -4,6 +4,9 @@ go 1.27.0
 
 toolchain go1.27.3
 
+// Old roots may have negative serial numbers, which OpenSSL and Envoy accept.
+godebug x509negativeserial=1
+
 require (
 	cloud.google.com/go/kms v1.36.0
 	filippo.io/age v1.3.2

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/tbs"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -188,7 +189,7 @@ func signing(t *tbs.Template, r *CARequest) (err error) {
 	t.CA, t.PathLen, t.URI = true, r.PathLen, r.Domain.URI()
 	t.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
 	if r.Existing != nil {
-		t.Subject, t.SKI = r.Existing.RawSubject, r.Existing.SubjectKeyId
+		t.Subject, t.SKI = r.Existing.RawSubject, pki.KeyID(r.Existing)
 		return r.crossable()
 	}
 	t.Subject, err = signingName(r, t.SKI)
@@ -214,7 +215,7 @@ func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 // crossable says why an existing authority cannot be certified by another one.
 func (r *CARequest) crossable() error {
 	c := r.Existing
-	if err := checkSigningCertificate(c); err != nil {
+	if err := pki.CheckCA(c, c.NotBefore); err != nil {
 		return fmt.Errorf("certificate %q: %w", c.Subject, err)
 	}
 	for _, u := range c.URIs {
@@ -227,7 +228,7 @@ func (r *CARequest) crossable() error {
 			return fmt.Errorf("certificate %q has name constraints, which a cross-certificate would lift", c.Subject)
 		}
 	}
-	if c.MaxPathLen >= 0 && (r.PathLen < 0 || r.PathLen > c.MaxPathLen) {
+	if c.BasicConstraintsValid && c.MaxPathLen >= 0 && (r.PathLen < 0 || r.PathLen > c.MaxPathLen) {
 		return fmt.Errorf("certificate %q has path length %d, which a cross-certificate should not widen", c.Subject, c.MaxPathLen)
 	}
 	return nil

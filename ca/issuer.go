@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/lint"
 	"github.com/chancery-project/chancery/ca/tbs"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -87,58 +88,26 @@ func NewIssuer(c IssuerConfig) (*Issuer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := checkSigningCertificate(cert); err != nil {
-		return nil, fmt.Errorf("issuing certificate %q: %w", cert.Subject, err)
-	}
-	path, err := verifySigningChain(c.Chain, c.Bundle, time.Now())
+	path, err := pki.Verify(c.Chain, c.Bundle.All(), pki.Names{TrustDomain: c.Domain.String()}, time.Now())
 	if err != nil {
-		return nil, fmt.Errorf("issuing certificate %q: %w", cert.Subject, err)
+		return nil, err
 	}
 	if of := c.Bundle.Of(c.Domain); of == nil || !slices.ContainsFunc(of.Roots(), path[len(path)-1].Equal) { // nobody would take its leaves (decision D10)
 		return nil, fmt.Errorf("issuing certificate %q: its root %q is not one of trust domain %s", cert.Subject, path[len(path)-1].Subject, c.Domain)
 	}
 	i := &Issuer{
-		domain: c.Domain, name: cert.RawSubject, ski: cert.SubjectKeyId, key: c.Key, algorithm: alg, cert: cert, bundle: c.Bundle,
-		chain: path[:len(path)-1], notBefore: cert.NotBefore, notAfter: cert.NotAfter, pathLen: -1, logID: c.LogID, log: c.Log,
+		domain: c.Domain, name: cert.RawSubject, ski: pki.KeyID(cert), key: c.Key, algorithm: alg, cert: cert, bundle: c.Bundle,
+		chain: path[:len(path)-1], notBefore: cert.NotBefore, notAfter: path[0].NotAfter, pathLen: -1, logID: c.LogID, log: c.Log,
 	}
 	for above, x := range path {
 		if x.NotAfter.Before(i.notAfter) {
 			i.notAfter = x.NotAfter
 		}
-		if x.MaxPathLen >= 0 && (i.pathLen < 0 || x.MaxPathLen-above < i.pathLen) {
+		if x.BasicConstraintsValid && x.MaxPathLen >= 0 && (i.pathLen < 0 || x.MaxPathLen-above < i.pathLen) {
 			i.pathLen = x.MaxPathLen - above
 		}
 	}
 	return i, nil
-}
-
-func checkSigningCertificate(cert *x509.Certificate) error {
-	switch {
-	case !cert.BasicConstraintsValid || !cert.IsCA:
-		return errors.New("it is not a CA certificate (basicConstraints cA is not true)")
-	case cert.KeyUsage&x509.KeyUsageCertSign == 0:
-		return errors.New("its key usage lacks keyCertSign")
-	case len(cert.RawSubject) <= 2:
-		return errors.New("its subject is empty; verifiers could not find it")
-	case len(cert.SubjectKeyId) == 0:
-		return errors.New("it has no subject key identifier")
-	}
-	return nil
-}
-
-// verifySigningChain returns the path from the issuing certificate to a root of the bundle.
-func verifySigningChain(chain []*x509.Certificate, b *trust.Bundle, now time.Time) ([]*x509.Certificate, error) {
-	path, err := b.PathTo(chain, now)
-	if err != nil {
-		return nil, fmt.Errorf("it does not verify against the roots: %w", err)
-	}
-	// PathTo took the issuing certificate for the leaf; under it there is one more.
-	for below, c := range path {
-		if c.MaxPathLen >= 0 && below > c.MaxPathLen { // -1 if there is no limit
-			return nil, fmt.Errorf("%q allows %d signing certificates below it (path length), and there are %d: nothing it issues would verify", c.Subject, c.MaxPathLen, below)
-		}
-	}
-	return path, nil
 }
 
 // Domain returns the trust domain whose identities the issuer signs.

@@ -91,8 +91,19 @@ func GenerateKey(t KeyType) (crypto.Signer, error) {
 
 // algorithmOf returns how an issuing key signs.
 func algorithmOf(pub crypto.PublicKey) (tbs.Algorithm, error) {
-	if _, err := TypeOf(pub); err != nil {
+	if _, err := TypeOf(pub); err != nil && !adoptable(pub) {
 		return tbs.Algorithm{}, fmt.Errorf("issuing key: %w", err)
 	}
 	return tbs.AlgorithmOf(pub)
+}
+
+// adoptable reports whether an existing CA may sign with a key that Chancery would not certify itself.
+func adoptable(pub crypto.PublicKey) bool {
+	switch k := pub.(type) {
+	case *ecdsa.PublicKey:
+		return k.Curve == elliptic.P521()
+	case *rsa.PublicKey:
+		return k.N.BitLen() >= minRSABits && k.N.BitLen() <= maxRSABits
+	}
+	return false
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -49,8 +50,9 @@ type Profile struct {
 	keyTypes                     []KeyType
 	paths                        [][]string
 	keyEncipherment              bool
-	names                        bool // DNS names and IPs may be asked for: only the server's own profile
-	ca                           bool // signing certificates: only the root and issuer profiles
+	names                        bool      // DNS names and IPs may be asked for: only the server's own profile
+	ca                           bool      // signing certificates: only the root and issuer profiles
+	required                     pki.Names // see Requiring
 }
 
 // NewProfile checks a profile; name goes into errors and the audit log.
@@ -275,4 +277,11 @@ type CARequest struct {
 	NotBefore time.Time         // zero: the profile's backdate before now
 	NotAfter  time.Time         // not cut, but refused if the issuer's chain ends before; zero: the profile's lifetime, cut
 	Existing  *x509.Certificate // of an authority that gets a cross-certificate: its subject and key, whose ID is kept
+}
+
+// Requiring returns a copy of p for which SelfCheck also requires the issuer's name constraints to permit these names.
+func (p *Profile) Requiring(dns []string, ips []netip.Addr) *Profile {
+	next := *p
+	next.required = pki.Names{DNS: dns, IPs: ips}
+	return &next
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/tbs"
 	"github.com/chancery-project/chancery/ca/zlint"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -20,6 +21,11 @@ import (
 // its key types, and lints it with our lints and zlint's. An issuer that fails is not put to use.
 func (i *Issuer) SelfCheck(profiles ...*Profile) error {
 	for _, p := range profiles {
+		if len(p.required.DNS)+len(p.required.IPs) > 0 {
+			if _, err := pki.Verify(append([]*x509.Certificate{i.cert}, i.chain...), i.bundle.All(), p.required, time.Now()); err != nil {
+				return fmt.Errorf("names of the %s certificate: %w", p.name, err)
+			}
+		}
 		for _, kt := range p.keyTypes {
 			if err := i.selfCheck(p, kt); err != nil {
 				return fmt.Errorf("profile %s with a %s key under issuer %s: %w", p.name, kt, i.SKI(), err)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sds/secret"
 	"github.com/chancery-project/chancery/sds/view"
@@ -168,9 +169,13 @@ func svidOf(name, version string, id *trust.Identity) consumers.SVID {
 // a working identity is not replaced by one that the proxy's own roots do not vouch for (invariant 7). Once that one is about to
 // end, or its root has left the bundle, or it was revoked, the new one is sent in any case: it is all that peers take.
 func (s *Server) waits(sub *subscription, v *View, d due) bool {
-	root, now := d.id.Chain[len(d.id.Chain)-1].AuthorityKeyId, time.Now()
+	var roots []*x509.Certificate
+	if own := v.Own(); own != nil {
+		roots = own.All()
+	}
+	root, now := pki.ParentID(d.id.Chain[len(d.id.Chain)-1], roots), time.Now()
 	lacks := false
-	sameRoot := len(d.chain) > 0 && bytes.Equal(d.chain[len(d.chain)-1].AuthorityKeyId, root) // an ordinary renewal
+	sameRoot := len(d.chain) > 0 && bytes.Equal(pki.ParentID(d.chain[len(d.chain)-1], roots), root) // an ordinary renewal
 	if !sameRoot && view.HasRoot(v.Own(), root) {
 		for _, o := range s.siblings(sub) {
 			lacks = lacks || o.lacks(v, root)

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/pki"
 )
 
 // Bundle is the set of root certificates that vouch for one trust domain and, where they are known, the CRLs of its
@@ -34,10 +36,10 @@ func NewBundle(d Domain, generation uint64, roots []*x509.Certificate) (*Bundle,
 	slices.SortFunc(sorted, func(a, b *x509.Certificate) int { return bytes.Compare(a.Raw, b.Raw) })
 	pool, byKey := x509.NewCertPool(), map[string]*x509.CertPool{}
 	for i, c := range sorted {
-		if !c.BasicConstraintsValid || !c.IsCA {
+		if !pki.IsCA(c) {
 			return nil, fmt.Errorf("bundle of %s: certificate %q is not a CA certificate", d, c.Subject)
 		}
-		if c.KeyUsage != 0 && c.KeyUsage&x509.KeyUsageCertSign == 0 {
+		if !pki.Allows(c, x509.KeyUsageCertSign) {
 			return nil, fmt.Errorf("bundle of %s: certificate %q may not sign certificates (no keyCertSign)", d, c.Subject)
 		}
 		if i > 0 && c.Equal(sorted[i-1]) {

@@ -12,6 +12,8 @@ import (
 	"math/big"
 	"slices"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/pki"
 )
 
 // Bounds of a set of CRLs.
@@ -163,11 +165,14 @@ func checkForm(l *x509.RevocationList) error {
 func checkSigner(l *x509.RevocationList, b *Bundle, known []*x509.Certificate, now time.Time) error {
 	err := fmt.Errorf("its issuer, with key %x, is not among the certificates that came with it", l.AuthorityKeyId)
 	for i, c := range known {
-		if !bytes.Equal(c.RawSubject, l.RawIssuer) || !bytes.Equal(c.SubjectKeyId, l.AuthorityKeyId) {
+		if !bytes.Equal(c.RawSubject, l.RawIssuer) || !bytes.Equal(pki.KeyID(c), l.AuthorityKeyId) {
 			continue
 		}
 		if err = l.CheckSignatureFrom(c); err != nil {
 			continue
+		}
+		if slices.ContainsFunc(b.All(), func(r *x509.Certificate) bool { return pki.SameCA(r, c) }) {
+			return nil
 		}
 		at := now
 		if at.After(c.NotAfter) {

@@ -1,12 +1,15 @@
 package trust
 
 import (
-	"bytes"
 	"crypto"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/pki"
 )
 
 // Bounds of what is read from a PEM file or a message.
@@ -15,57 +18,43 @@ const (
 	MaxCertificates = 100     // of one file, chain or bundle
 )
 
-// ParseCertificates reads one or more PEM certificates. Text outside of blocks is a comment; any other block, be it a key
-// or a certificate that is damaged, is an error: a bundle half of which is ignored is a bundle nobody checked. Errors say
-// which block is wrong.
+// ParseCertificates reads one or more certificates from PEM, DER, or base64 of either. Text outside PEM blocks is
+// ignored. A damaged block, or one of another type, is an error that names the block.
 func ParseCertificates(data []byte) ([]*x509.Certificate, error) {
 	if len(data) > MaxPEMBytes {
 		return nil, fmt.Errorf("PEM is %d bytes; at most %d are read", len(data), MaxPEMBytes)
 	}
-	var certs []*x509.Certificate
-	for n := 1; ; n++ {
-		block, rest := pem.Decode(data)
-		if block == nil {
-			if n == 1 {
-				return nil, errors.New("no PEM block found; expected -----BEGIN CERTIFICATE-----")
-			}
-			if bytes.Contains(rest, []byte("-----BEGIN")) {
-				return nil, fmt.Errorf("PEM block %d does not decode; is the file cut off?", n)
-			}
-			return certs, nil
-		}
-		if read := data[:len(data)-len(rest)]; bytes.Count(read, []byte("-----BEGIN")) > 1 { // the decoder skips what it cannot read
-			return nil, fmt.Errorf("PEM block %d does not decode; is it damaged?", n)
-		}
-		if block.Type != "CERTIFICATE" {
-			return nil, fmt.Errorf("PEM block %d is a %q; expected a CERTIFICATE", n, block.Type)
-		}
-		cert, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return nil, fmt.Errorf("PEM block %d: %w", n, err)
-		}
-		if certs = append(certs, cert); len(certs) > MaxCertificates {
-			return nil, fmt.Errorf("more than %d certificates", MaxCertificates)
-		}
-		data = rest
+	blocks, err := pki.Decode(data)
+	if err != nil {
+		return nil, err
 	}
+	if len(blocks) > MaxCertificates {
+		return nil, fmt.Errorf("more than %d certificates", MaxCertificates)
+	}
+	certs := make([]*x509.Certificate, len(blocks))
+	for i, block := range blocks {
+		if block.Type != "CERTIFICATE" {
+			return nil, fmt.Errorf("PEM block %d is a %q; expected a CERTIFICATE%s", i+1, block.Type, pki.ConversionHint(block.Type))
+		}
+		if certs[i], err = x509.ParseCertificate(block.Bytes); err != nil {
+			return nil, fmt.Errorf("PEM block %d: %w", i+1, err)
+		}
+	}
+	return certs, nil
 }
 
-// ParseKey reads the private key that the data begins with, in PEM: PKCS#8, SEC 1 (EC) or PKCS#1 (RSA). Errors never
-// hold key bytes.
+// ParseKey reads the first private key in data: PKCS#8, SEC 1 or PKCS#1, in any encoding that ParseCertificates
+// accepts. Errors never contain key bytes.
 func ParseKey(data []byte) (crypto.Signer, error) {
 	if len(data) > MaxPEMBytes {
 		return nil, fmt.Errorf("PEM is %d bytes; at most %d are read", len(data), MaxPEMBytes)
 	}
-	block, rest := pem.Decode(data)
-	for block != nil && block.Type == "EC PARAMETERS" { // openssl ecparam -genkey writes one before the key
-		block, rest = pem.Decode(rest)
+	blocks, err := pki.Decode(data)
+	if err != nil {
+		return nil, fmt.Errorf("%w; expected a private key", err)
 	}
-	if block == nil {
-		return nil, errors.New("no PEM block found; expected a private key")
-	}
+	block := blocks[max(0, slices.IndexFunc(blocks, func(b *pem.Block) bool { return strings.HasSuffix(b.Type, "PRIVATE KEY") }))]
 	var key any
-	var err error
 	switch block.Type {
 	case "PRIVATE KEY":
 		key, err = x509.ParsePKCS8PrivateKey(block.Bytes)
@@ -76,7 +65,7 @@ func ParseKey(data []byte) (crypto.Signer, error) {
 	case "ENCRYPTED PRIVATE KEY":
 		return nil, errors.New("the key is encrypted; only unencrypted PEM keys are read here")
 	default:
-		return nil, fmt.Errorf("PEM block is a %q; expected PRIVATE KEY, EC PRIVATE KEY or RSA PRIVATE KEY", block.Type)
+		return nil, fmt.Errorf("PEM block is a %q; expected PRIVATE KEY, EC PRIVATE KEY or RSA PRIVATE KEY%s", block.Type, pki.ConversionHint(block.Type))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("PEM block %q does not parse as a private key", block.Type)

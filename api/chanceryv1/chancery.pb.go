@@ -4781,8 +4781,10 @@ type GetStatusResponse struct {
 	// A duration, or "forever".
 	LogRetention        string `protobuf:"bytes,61,opt,name=log_retention,json=logRetention,proto3" json:"log_retention,omitempty"`
 	LogMaintenanceError string `protobuf:"bytes,62,opt,name=log_maintenance_error,json=logMaintenanceError,proto3" json:"log_maintenance_error,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// Why the current plugged-in issuer files were rejected; empty if they were not.
+	IssuerFilesError string `protobuf:"bytes,63,opt,name=issuer_files_error,json=issuerFilesError,proto3" json:"issuer_files_error,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GetStatusResponse) Reset() {
@@ -5000,6 +5002,13 @@ func (x *GetStatusResponse) GetLogRetention() string {
 func (x *GetStatusResponse) GetLogMaintenanceError() string {
 	if x != nil {
 		return x.LogMaintenanceError
+	}
+	return ""
+}
+
+func (x *GetStatusResponse) GetIssuerFilesError() string {
+	if x != nil {
+		return x.IssuerFilesError
 	}
 	return ""
 }
@@ -7636,7 +7645,7 @@ const file_chancery_proto_rawDesc = "" +
 	"generation\x12 \n" +
 	"\vcertificate\x18\x05 \x01(\fR\vcertificate\x124\n" +
 	"\atainted\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\atainted\"\x12\n" +
-	"\x10GetStatusRequest\"\xad!\n" +
+	"\x10GetStatusRequest\"\xdb!\n" +
 	"\x11GetStatusResponse\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x124\n" +
 	"\astarted\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\astarted\x12!\n" +
@@ -7667,7 +7676,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\x0fbundle_endpoint\x18) \x01(\v2-.chancery.v1.GetStatusResponse.BundleEndpointR\x0ebundleEndpoint\x129\n" +
 	"\x05disks\x18< \x03(\v2#.chancery.v1.GetStatusResponse.DiskR\x05disks\x12#\n" +
 	"\rlog_retention\x18= \x01(\tR\flogRetention\x122\n" +
-	"\x15log_maintenance_error\x18> \x01(\tR\x13logMaintenanceError\x1a\xa5\x02\n" +
+	"\x15log_maintenance_error\x18> \x01(\tR\x13logMaintenanceError\x12,\n" +
+	"\x12issuer_files_error\x18? \x01(\tR\x10issuerFilesError\x1a\xa5\x02\n" +
 	"\bPolicies\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x16\n" +
 	"\x06unread\x18\x02 \x01(\bR\x06unread\x12\x18\n" +

@@ -9,7 +9,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -28,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -76,6 +76,7 @@ type Keeper struct {
 	without       atomic.Pointer[error]       // why there is no issuer
 	failed        atomic.Pointer[error]       // of the last try to look after the issuer; nil if it did not fail
 	newest        atomic.Pointer[files.Set]   // plugged-in files that passed all checks
+	filesErr      atomic.Pointer[error]       // why the plugged-in files were last rejected
 
 	warned  time.Time // when mindIssuer warned last; of Run's goroutine
 	running time.Time // since when Run looks; likewise
@@ -119,7 +120,9 @@ func Init(ctx context.Context, c Config, actor string) (*Document, error) {
 	case c.Plugged != nil && len(c.Roots) > 0:
 		err = errors.New("a plugged-in issuer brings its roots along; none can be given beside it")
 	case c.Plugged != nil:
-		err = first.Adopt(doc, c.Plugged.Dir, c.Plugged.Layout)
+		if err = c.Plugged.Check(c.Domain, c.Profiles); err == nil {
+			err = first.Adopt(doc, c.Plugged.Dir, c.Plugged.Layout)
+		}
 	case len(c.Roots) > 0:
 		err = first.AdoptRoots(doc, c.Roots)
 	default:
@@ -282,7 +285,7 @@ func (a *Keeper) letGo(doc *Document) {
 		}
 	}
 	if set := a.newest.Load(); set != nil {
-		keep[hex.EncodeToString(set.Chain[0].SubjectKeyId)] = true
+		keep[pki.ID(set.Chain[0])] = true
 	}
 	a.held.LetGo(func(id string) bool { return keep[id] })
 }
@@ -315,7 +318,8 @@ func (a *Keeper) Run(ctx context.Context) error {
 	if set := a.newest.Load(); set != nil {
 		w := files.Watcher{
 			Dir: a.config.Plugged.Dir, Layout: a.config.Plugged.Layout, Last: set, Logger: a.config.Logger,
-			Apply: func(s *files.Set) error { return a.TakeFiles(ctx, s) },
+			Apply:  func(s *files.Set) error { return a.TakeFiles(ctx, s) },
+			Report: func(err error) { a.filesErr.Store(&err) },
 		}
 		wg.Go(func() { w.Run(ctx) })
 	}

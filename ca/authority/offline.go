@@ -3,7 +3,6 @@ package authority
 import (
 	"context"
 	"crypto/x509"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent"
+	"github.com/chancery-project/chancery/internal/pki"
 )
 
 // This file is for a root that is kept elsewhere: the roots come with Init, the issuer by Request and Import.
@@ -159,7 +159,8 @@ func (a *Keeper) prepareImport(ctx context.Context, change changer, actor string
 		return "", err
 	}
 	cert := chain[0]
-	detail := fmt.Sprintf("authority import: issuer %x until %s", cert.SubjectKeyId, cert.NotAfter.UTC().Format(time.RFC3339))
+	a.warnWeak(append(between, cert)...)
+	detail := fmt.Sprintf("authority import: issuer %x until %s", pki.KeyID(cert), cert.NotAfter.UTC().Format(time.RFC3339))
 	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: detail}); err != nil {
 		return "", err
 	}
@@ -171,8 +172,9 @@ func (a *Keeper) prepareImport(ctx context.Context, change changer, actor string
 			return errors.New("a rotation was started at the same time; import the issuer after its end")
 		}
 		next.State(c.Domain).Requested = nil
+		next.State(c.Domain).RenewRoots(chain, time.Now())
 		if _, err := next.Active(c.Domain, KindIssuer); err == nil {
-			id = hex.EncodeToString(cert.SubjectKeyId)
+			id = pki.ID(cert)
 			if err := next.Prepare(c.Domain, requested.key, c.Sealer, cert, between...); err != nil {
 				return err
 			}
@@ -199,7 +201,7 @@ type requested struct {
 
 // checkImport checks a chain against the open request, and returns that and the certificates between the issuer and its root.
 func (a *Keeper) checkImport(ctx context.Context, chain []*x509.Certificate) (requested, []*x509.Certificate, error) {
-	c, doc := a.config, a.Document()
+	c, doc := a.config, a.Document().Clone()
 	if err := a.offlineOnly(); err != nil {
 		return requested{}, nil, err
 	}
@@ -214,6 +216,7 @@ func (a *Keeper) checkImport(ctx context.Context, chain []*x509.Certificate) (re
 	if r.key, err = r.open.Open(ctx, c.Domain, c.Sealer, c.Keys); err != nil {
 		return r, nil, fmt.Errorf("importing issuer: %w", err)
 	}
+	doc.State(c.Domain).RenewRoots(chain, time.Now())
 	bundle, err := doc.Bundle(c.Domain)
 	if err != nil {
 		return r, nil, err

@@ -2,17 +2,22 @@ package authority
 
 import (
 	"context"
-	"encoding/hex"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority/begin"
 	"github.com/chancery-project/chancery/ca/authority/held"
 	"github.com/chancery-project/chancery/ca/authority/swap"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // This file is about an issuer that is plugged in from files (decision D7). Each replica has files of its own, which may change at
@@ -75,6 +80,7 @@ func (a *Keeper) holdSet(set *files.Set) error {
 	if err := a.held.Check(issuer); err != nil {
 		return err
 	}
+	a.warnWeak(slices.Concat(set.Chain, set.Roots)...)
 	a.seen.Store(&seen)
 	a.newest.Store(set) // before, so that it is not let go
 	a.held.Keep(held.Issuer{Issuer: issuer, Key: set.Key})
@@ -109,7 +115,7 @@ func (a *Keeper) lacksKey(x *Authority) error {
 	}
 	err := fmt.Errorf("the authority document names issuer %s, and the files in %s lack its key", x.ID, a.config.Plugged.Dir)
 	if set := a.newest.Load(); set != nil {
-		return fmt.Errorf("%w: they have issuer %x", err, set.Chain[0].SubjectKeyId)
+		return fmt.Errorf("%w: they have issuer %x", err, pki.KeyID(set.Chain[0]))
 	}
 	return err
 }
@@ -118,7 +124,13 @@ func (a *Keeper) lacksKey(x *Authority) error {
 // it and its CRL is out. Where there is one server only, that is its admin's wish, and it is used whatever comes.
 func (a *Keeper) mindPlugged(ctx context.Context, doc *Document, now time.Time) error {
 	c, set := a.config, a.newest.Load()
-	cert, id := set.Chain[0], hex.EncodeToString(set.Chain[0].SubjectKeyId)
+	if a.syncFiles(doc.Clone(), set, now) == nil {
+		if err := a.storeFiles(ctx, set, now); err != nil {
+			return err
+		}
+		doc = a.Document()
+	}
+	cert, id := set.Chain[0], pki.ID(set.Chain[0])
 	using, err := doc.Active(c.Domain, KindIssuer)
 	if err != nil {
 		return err
@@ -128,7 +140,7 @@ func (a *Keeper) mindPlugged(ctx context.Context, doc *Document, now time.Time) 
 		return err
 	}
 	alone := len(doc.Live()) <= 1
-	if current.Equal(cert) || a.rotates(doc, set) {
+	if current.Equal(cert) && using.ID == id || pki.Renews(current, cert, now) || a.rotates(doc, set) {
 		return nil
 	}
 	if r := a.stateOf(doc).Rotation; r != nil && swap.RootID(set) == r.FromRoot && r.Phase != document.PhasePrepare && r.Phase != document.PhaseDistribute {
@@ -165,6 +177,69 @@ func (a *Keeper) preparePlugged(ctx context.Context, set *files.Set) error {
 				return replica.ErrUnchanged
 			}
 		}
-		return next.Prepare(c.Domain, Key{}, c.Sealer, cert)
+		return next.Prepare(c.Domain, Key{}, c.Sealer, cert, set.Chain[1:]...)
 	})
+}
+
+// syncFiles applies the changes in plugged-in files that need no rotation: renewed roots and middle CAs, and removed
+// roots under which no certificate can be valid. It returns replica.ErrUnchanged if there are none.
+func (a *Keeper) syncFiles(doc *Document, set *files.Set, now time.Time) error {
+	state := doc.State(a.config.Domain)
+	changed := state.RenewRoots(set.Roots, now)
+	changed = state.UpdateChains(set.Chain, now) || changed
+	for _, x := range slices.Clone(state.Authorities) {
+		cert, err := x.X509()
+		if err != nil || x.Kind != KindRoot || x.HasKey() || state.Rotation != nil || set.RootsImplied {
+			continue
+		}
+		switch listed := slices.ContainsFunc(set.Roots, func(r *x509.Certificate) bool { return pki.SameCA(r, cert) }); {
+		case !listed && !state.RootUsedSince(x.ID, now.Add(-held.MaxTTL(a.config.Profiles))):
+			state.DropRoot(x.ID)
+			changed = true
+		case x.State == StateRetiring && x.ID == swap.RootID(set): // an adopted spare root comes into use
+			changed = state.Activate(KindRoot, x.ID, now) || changed
+		}
+	}
+	if !changed {
+		return replica.ErrUnchanged
+	}
+	return nil
+}
+
+func (a *Keeper) storeFiles(ctx context.Context, set *files.Set, now time.Time) error {
+	detail := "updating roots and chains from the issuer files, which have"
+	for _, r := range set.Roots {
+		detail += fmt.Sprintf(" root %s until %s", pki.ID(r), r.NotAfter.UTC().Format(time.RFC3339))
+	}
+	if err := a.config.Log.Append(audit.Record{Event: audit.Admin, Actor: "files", Detail: detail}); err != nil {
+		return err
+	}
+	return a.Drive(ctx, func(next *Document) error { return a.syncFiles(next, set, now) })
+}
+
+func (a *Keeper) warnWeak(certs ...*x509.Certificate) {
+	for _, warning := range pki.Warnings(certs...) {
+		a.config.Logger.Warn("weak CA certificate", "reason", warning)
+	}
+}
+
+// FilesError returns why the current plugged-in files were rejected, or nil. The last good issuer stays in use.
+func (a *Keeper) FilesError() error {
+	if err := a.filesErr.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// Check reads the files and checks that their issuer can sign working certificates for each profile.
+func (p Plugged) Check(td trust.Domain, profiles []*ca.Profile) error {
+	set, err := files.Read(p.Dir, p.Layout)
+	if err != nil {
+		return err
+	}
+	issuer, err := begin.Config{Domain: td}.IssuerOf(set, 1, ca.MinLogID)
+	if err != nil {
+		return err
+	}
+	return issuer.SelfCheck(profiles...)
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -134,7 +135,7 @@ func (p *Plan) addExisting(e *ExistingConfig) error {
 	if e.Key == "" {
 		return nil
 	}
-	if err := root.CheckSignatureFrom(root); err != nil {
+	if !pki.SelfSigned(root) {
 		return fmt.Errorf("certificate %s: the last one, %q, should be a self-signed root", e.Certificate, root.Subject)
 	}
 	key, err := p.readKey(e.Key)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/tbs"
+	"github.com/chancery-project/chancery/internal/pki"
 )
 
 // Print says in words what every certificate and CRL will hold, byte for byte what Sign signs.
@@ -32,7 +33,7 @@ func (p *Plan) Print(w io.Writer) error {
 		line(&b, "subject", cert.Subject.String())
 		line(&b, "valid", span(cert.NotBefore, cert.NotAfter))
 		line(&b, "key", keyText(cert))
-		line(&b, "key ID", hex.EncodeToString(cert.SubjectKeyId))
+		line(&b, "key ID", pki.ID(cert))
 		if e.Key == "" {
 			line(&b, "signs", "nothing here: its key is not given")
 		} else {
@@ -101,7 +102,7 @@ func (p *Plan) printCertificate(b *strings.Builder, s *step) {
 	}
 	line(b, "CA", fmt.Sprintf("%v, %s", c.IsCA, pathLen))
 	line(b, "key usage", usages(c.KeyUsage))
-	line(b, "key ID", hex.EncodeToString(c.SubjectKeyId))
+	line(b, "key ID", pki.ID(c))
 	line(b, "issuer key", hex.EncodeToString(c.AuthorityKeyId))
 	line(b, "extensions", extensions(c))
 }

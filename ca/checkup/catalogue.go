@@ -53,6 +53,8 @@ var Catalogue = []Entry{
 		"Put back the files, or the state, that belong together."},
 	{"issuer-files.unusable", both, "The plugged-in issuer cannot be used as it lies there: a server does not start; one that runs goes on with the former one (warning).",
 		"Follow the reason (a root is replaced in three steps: docs/config.md); have the tool that writes the files write them again, or put the former ones back."},
+	{"chain.weak", warns, "A CA certificate works with OpenSSL and Envoy, but stricter verifiers may reject it.",
+		"Correct it when you next replace that certificate (docs/existing-ca.md)."},
 	{"root.ended", warns, "Verifiers pass over it; it does no harm and no good.",
 		"Nothing has to be done. An own one leaves with the next `chancery rotate start --root`; take one of plugged-in files out of them."},
 	{"root.too-short", criticals, "From now on issuers and certificates are cut short by their root's end.",

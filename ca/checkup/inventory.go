@@ -3,12 +3,12 @@ package checkup
 import (
 	"bytes"
 	"crypto/x509"
-	"encoding/hex"
 	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -44,7 +44,7 @@ func Take(d *authority.Document, td trust.Domain, chain, roots []*x509.Certifica
 		}
 	}
 	stateOf := func(c *x509.Certificate) string {
-		if s, ok := states[hex.EncodeToString(c.SubjectKeyId)]; ok {
+		if s, ok := states[pki.ID(c)]; ok {
 			return s
 		}
 		return string(authority.StateActive)

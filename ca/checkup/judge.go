@@ -34,6 +34,9 @@ const (
 func Judge(s *State) []Finding {
 	var all []Finding
 	all = append(all, s.judgeServer()...)
+	if s.IssuerFiles != "" {
+		all = append(all, Found("issuer-files.unusable", Warning, "issuer files", "were rejected, and the last good issuer stays in use: %s", s.IssuerFiles))
+	}
 	for i := range s.Certs {
 		all = append(all, s.judgeCertificate(&s.Certs[i])...)
 		all = append(all, s.judgeTaint(&s.Certs[i])...)

@@ -7,8 +7,9 @@ package checkup
 
 import (
 	"crypto/x509"
-	"encoding/hex"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/pki"
 )
 
 // State is what is known of a CA at a moment. Its JSON is that of `chancery status -o json`; docs/operations.md promises its
@@ -22,7 +23,8 @@ type State struct {
 	WasReady    bool          `json:"wasReady"`           // since the start
 	Document    *Document     `json:"document,omitempty"`
 	Store       *Store        `json:"store,omitempty"`
-	RenewedBy   string        `json:"issuerRenewedBy"` // RenewedByServer, RenewedByImport, RenewedByFiles or RenewedByParent
+	RenewedBy   string        `json:"issuerRenewedBy"`            // RenewedByServer, RenewedByImport, RenewedByFiles or RenewedByParent
+	IssuerFiles string        `json:"issuerFilesError,omitempty"` // why the plugged-in files were rejected
 	MaxTTL      float64       `json:"leafMaxSeconds"`
 	Certs       []Certificate `json:"certificates"`
 	Keys        []Key         `json:"keys"`
@@ -140,7 +142,7 @@ func NewCertificate(kind, state string, inUse bool, c *x509.Certificate, now tim
 		subject = c.URIs[0].String()
 	}
 	return Certificate{
-		Kind: kind, ID: hex.EncodeToString(c.SubjectKeyId), State: state, InUse: inUse, Subject: subject, NotBefore: c.NotBefore.UTC(), NotAfter: c.NotAfter.UTC(),
+		Kind: kind, ID: pki.ID(c), State: state, InUse: inUse, Subject: subject, NotBefore: c.NotBefore.UTC(), NotAfter: c.NotAfter.UTC(),
 		SecondsLeft: int64(left.Seconds()), ShareLeft: share, DER: c.Raw,
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document/strict"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -127,12 +128,12 @@ func (d *Document) add(td trust.Domain, kind AuthorityKind, as AuthorityState, k
 		state.Generation++
 	}
 	a := Authority{
-		ID: hex.EncodeToString(cert.SubjectKeyId), Kind: kind, State: as, Generation: state.Generation, KeyRef: key.Ref,
+		ID: pki.ID(cert), Kind: kind, State: as, Generation: state.Generation, KeyRef: key.Ref,
 		Certificate: string(trust.EncodeCertificates(cert)), Chain: string(trust.EncodeCertificates(chain...)),
 		Created: time.Now().UTC().Truncate(time.Second),
 	}
 	if kind == KindIssuer {
-		a.Root = RootOf(append([]*x509.Certificate{cert}, chain...))
+		a.Root = state.rootAbove(append([]*x509.Certificate{cert}, chain...))
 		if root := state.Get(KindRoot, a.Root); root != nil { // it vouches for whom its root does
 			a.Domain = root.Domain
 		}
@@ -161,11 +162,18 @@ func (d *Document) lacks(td trust.Domain) error {
 	return fmt.Errorf("the authority document has nothing for trust domain %s; it has %v", td, d.domainNames())
 }
 
-// Active returns the active authority of a kind.
+// Active returns the active authority of a kind. Of several active roots, it returns the active issuer's.
 func (d *Document) Active(td trust.Domain, kind AuthorityKind) (*Authority, error) {
 	state := d.Of(td)
 	if state == nil {
 		return nil, d.lacks(td)
+	}
+	if kind == KindRoot {
+		if issuer, err := d.Active(td, KindIssuer); err == nil {
+			if root := state.Get(KindRoot, issuer.Root); root != nil && root.State == StateActive {
+				return root, nil
+			}
+		}
 	}
 	for i := range state.Authorities {
 		if a := &state.Authorities[i]; a.Kind == kind && a.State == StateActive {

@@ -1,25 +1,24 @@
-// Package files owns the plugged-in issuer: certificates and key that an admin, cert-manager or another tool puts into
-// a folder, in the layout of Istio's cacerts Secret or of a kubernetes.io/tls Secret.
+// Package files reads a plugged-in issuer from a directory laid out like Istio's cacerts Secret or a kubernetes.io/tls
+// Secret.
 //
-// Files are read as a set and judged by content, on a ticker: a mounted Secret changes by swapping a symbolic link,
-// which file notifications miss more often than not. What does not pass every check is never used, and the last good
-// set stays. It refuses sets that are incomplete, that do not fit together, or whose certificates have ended.
+// The directory is polled, because a mounted Secret changes by a symlink swap that file notifications often miss.
 package files
 
 import (
-	"bytes"
 	"context"
 	"crypto"
 	"crypto/sha256"
 	"crypto/x509"
+	"errors"
 	"fmt"
-	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -41,94 +40,78 @@ const pollEvery = 5 * time.Second
 
 // Set is what a folder held at one moment.
 type Set struct {
-	Key    crypto.Signer
-	Chain  []*x509.Certificate // the issuing certificate first; no root
-	Roots  []*x509.Certificate
-	digest [sha256.Size]byte
+	Key   crypto.Signer
+	Chain []*x509.Certificate // the issuing certificate first; no root
+	Roots []*x509.Certificate
+	// Ignored holds the certificates in the root file that are not CAs.
+	Ignored []*x509.Certificate
+	// RootsImplied is set if the root file is missing or empty, so that Roots came from the other files.
+	RootsImplied bool
+	digest       [sha256.Size]byte
 }
 
-// Read reads a folder. Errors name the file and what should be in it.
+// Read reads a directory. The chain file may be missing or empty, and so may the root file if another file has the
+// root. Certificates may be in any order. Errors name the file.
 func Read(dir string, l Layout) (*Set, error) {
-	root, err := os.OpenRoot(dir)
-	if err != nil {
-		return nil, fmt.Errorf("opening issuer folder: %w", err)
+	if _, err := os.Stat(dir); err != nil {
+		return nil, fmt.Errorf("opening issuer directory: %w", err)
 	}
-	defer root.Close()
-	names := []string{l.cert, l.key, l.chain, l.roots}
-	content := map[string][]byte{}
-	sum := sha256.New()
-	for _, name := range names {
+	s, sum := new(Set), sha256.New()
+	certs := map[string][]*x509.Certificate{}
+	for _, name := range []string{l.cert, l.key, l.chain, l.roots} {
 		if name == "" {
 			continue
 		}
-		data, err := readBounded(root, name)
-		if err != nil {
-			return nil, fmt.Errorf("reading issuer: %s: %w", filepath.Join(dir, name), err)
+		path := filepath.Join(dir, name)
+		data, err := pki.ReadFile(path)
+		optional := name == l.chain || name == l.roots
+		switch {
+		case optional && (errors.Is(err, fs.ErrNotExist) || err == nil && pki.IsBlank(data)):
+			s.RootsImplied = name == l.roots
+			continue
+		case err != nil:
+			return nil, fmt.Errorf("reading issuer: %w", err)
+		case name == l.key:
+			s.Key, err = trust.ParseKey(data)
+		default:
+			certs[name], err = trust.ParseCertificates(data)
 		}
-		content[name] = data
-		fmt.Fprintf(sum, "%s %d\n", name, len(data))
-		sum.Write(data)
-	}
-	s, err := l.parse(content, dir)
-	if err != nil {
-		return nil, err
+		if err != nil {
+			return nil, fmt.Errorf("reading issuer: %s: %w", path, err)
+		}
+		fmt.Fprintf(sum, "%s %d\n%s", name, len(data), data)
 	}
 	sum.Sum(s.digest[:0])
+	i := slices.IndexFunc(certs[l.cert], func(c *x509.Certificate) bool { return trust.SameKey(c.PublicKey, s.Key.Public()) })
+	if i < 0 {
+		return nil, fmt.Errorf("reading issuer: the key in %s does not belong to a certificate in %s", filepath.Join(dir, l.key), filepath.Join(dir, l.cert))
+	}
+	s.arrange(slices.Concat(certs[l.cert][i:], certs[l.cert][:i], certs[l.chain]), certs[l.roots], time.Now())
+	if len(s.Roots) == 0 {
+		return nil, fmt.Errorf("reading issuer: %s is missing or has no CA certificate; it must hold the root", filepath.Join(dir, l.roots))
+	}
 	return s, nil
 }
 
-func readBounded(root *os.Root, name string) ([]byte, error) {
-	f, err := root.Open(name)
-	if err != nil {
-		return nil, err
+// arrange keeps one certificate for each root, and reduces the chain to the path to one of them.
+func (s *Set) arrange(chain, roots []*x509.Certificate, now time.Time) {
+	if s.RootsImplied {
+		roots = slices.DeleteFunc(slices.Clone(chain), func(c *x509.Certificate) bool { return !pki.SelfSigned(c) })
 	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, trust.MaxPEMBytes+1))
-	if err != nil {
-		return nil, err
-	}
-	if len(data) > trust.MaxPEMBytes {
-		return nil, fmt.Errorf("larger than %d bytes", trust.MaxPEMBytes)
-	}
-	return data, nil
-}
-
-func (l Layout) parse(content map[string][]byte, dir string) (*Set, error) {
-	at := func(name string) string { return filepath.Join(dir, name) }
-	certs, err := trust.ParseCertificates(content[l.cert])
-	if err != nil {
-		return nil, fmt.Errorf("reading issuer: %s: %w", at(l.cert), err)
-	}
-	key, err := trust.ParseKey(content[l.key])
-	if err != nil {
-		return nil, fmt.Errorf("reading issuer: %s: %w", at(l.key), err)
-	}
-	roots, err := trust.ParseCertificates(content[l.roots])
-	if err != nil {
-		return nil, fmt.Errorf("reading issuer: %s: %w", at(l.roots), err)
-	}
-	if l.chain != "" && len(bytes.TrimSpace(content[l.chain])) > 0 { // empty where the root itself issues
-		more, err := trust.ParseCertificates(content[l.chain])
-		if err != nil {
-			return nil, fmt.Errorf("reading issuer: %s: %w", at(l.chain), err)
-		}
-		certs = append(certs, more...)
-	}
-	if !trust.SameKey(certs[0].PublicKey, key.Public()) {
-		return nil, fmt.Errorf("reading issuer: the key in %s does not belong to the first certificate in %s", at(l.key), at(l.cert))
-	}
-	return &Set{Key: key, Chain: withoutRepeats(certs, roots), Roots: withoutRepeats(roots, nil)}, nil
-}
-
-// withoutRepeats drops repeated certificates, and those of except, but never the first.
-func withoutRepeats(certs, except []*x509.Certificate) []*x509.Certificate {
-	out := certs[:1:1]
-	for _, c := range certs[1:] {
-		if !slices.ContainsFunc(slices.Concat(out, except), c.Equal) {
-			out = append(out, c)
+	for _, r := range roots {
+		switch i := slices.IndexFunc(s.Roots, func(o *x509.Certificate) bool { return pki.SameCA(r, o) }); {
+		case !pki.IsCA(r) || !pki.Allows(r, x509.KeyUsageCertSign):
+			s.Ignored = append(s.Ignored, r)
+		case i < 0:
+			s.Roots = append(s.Roots, r)
+		case pki.Renews(r, s.Roots[i], now) || now.Before(s.Roots[i].NotBefore):
+			s.Roots[i] = r
 		}
 	}
-	return out
+	s.Chain = chain
+	if path, err := pki.Verify(chain, s.Roots, pki.Names{}, now); err == nil { // otherwise ca.NewIssuer reports it
+		s.Chain = path[:max(1, len(path)-1)]
+	}
 }
 
 // Watcher reads a folder again and again and hands over each new set.
@@ -138,6 +121,7 @@ type Watcher struct {
 	Last   *Set             // what is in use
 	Apply  func(*Set) error // takes a set into use, or says why not
 	Logger *slog.Logger
+	Report func(error) // receives the result of each check; optional
 }
 
 // Run watches until ctx ends. A set that cannot be read or applied is tried again each time, and reported when the reason
@@ -153,6 +137,9 @@ func (w *Watcher) Run(ctx context.Context) error {
 		case <-ticker.C:
 		}
 		err := w.check()
+		if w.Report != nil {
+			w.Report(err)
+		}
 		switch {
 		case err == nil:
 			reported = ""
@@ -168,7 +155,7 @@ func (w *Watcher) check() error {
 	if err != nil {
 		return err
 	}
-	if s.digest == w.Last.digest {
+	if s.digest == w.Last.digest && slices.EqualFunc(s.Roots, w.Last.Roots, (*x509.Certificate).Equal) {
 		return nil
 	}
 	if err := w.Apply(s); err != nil {

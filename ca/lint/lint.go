@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/tbs"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -181,11 +182,11 @@ var Lints = []Lint{
 		}
 		e := s.Existing
 		switch {
-		case !bytes.Equal(s.Subject, e.RawSubject) || !bytes.Equal(s.SKI, e.SubjectKeyId):
+		case !bytes.Equal(s.Subject, e.RawSubject) || !bytes.Equal(s.SKI, pki.KeyID(e)):
 			return errors.New("subject and subject key identifier should be those of the existing certificate")
 		case !bytes.Equal(s.SPKI, e.RawSubjectPublicKeyInfo):
 			return errors.New("the key should be that of the existing certificate")
-		case bytes.Equal(s.Subject, s.Issuer) || bytes.Equal(e.SubjectKeyId, s.IssuerSKI):
+		case bytes.Equal(s.Subject, s.Issuer) || bytes.Equal(pki.KeyID(e), s.IssuerSKI):
 			return errors.New("an authority should not certify itself again")
 		}
 		return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/internal/pki"
 )
 
 const (
@@ -159,11 +160,11 @@ func (m *Manager) one(ctx context.Context, r *round, s *authority.CRLSigner) err
 
 // stored returns the CRL that is kept of an issuer whose key is gone, and how many of the entries it lacks.
 func stored(s *authority.CRLSigner, entries []entry, now time.Time) (_ signed, lacks int, ok bool) {
-	if s.CRL == nil || s.Chain[0].KeyUsage&x509.KeyUsageCRLSign == 0 {
+	if s.CRL == nil || !pki.Allows(s.Chain[0], x509.KeyUsageCRLSign) {
 		return signed{}, 0, false
 	}
 	crl, err := x509.ParseRevocationList(s.CRL)
-	if err != nil || !bytes.Equal(crl.RawIssuer, s.Chain[0].RawSubject) || !bytes.Equal(crl.AuthorityKeyId, s.Chain[0].SubjectKeyId) || crl.CheckSignatureFrom(s.Chain[0]) != nil ||
+	if err != nil || !bytes.Equal(crl.RawIssuer, s.Chain[0].RawSubject) || !bytes.Equal(crl.AuthorityKeyId, pki.KeyID(s.Chain[0])) || crl.CheckSignatureFrom(s.Chain[0]) != nil ||
 		now.After(crl.NextUpdate) || crl.Number == nil || !crl.Number.IsUint64() {
 		return signed{}, 0, false
 	}

@@ -70,6 +70,8 @@ func AlgorithmOf(pub crypto.PublicKey) (Algorithm, error) {
 			id.Algorithm, hash = asn1.ObjectIdentifier{1, 2, 840, 10045, 4, 3, 2}, crypto.SHA256
 		case elliptic.P384():
 			id.Algorithm, hash = asn1.ObjectIdentifier{1, 2, 840, 10045, 4, 3, 3}, crypto.SHA384
+		case elliptic.P521():
+			id.Algorithm, hash = asn1.ObjectIdentifier{1, 2, 840, 10045, 4, 3, 4}, crypto.SHA512
 		}
 	case ed25519.PublicKey:
 		id.Algorithm = asn1.ObjectIdentifier{1, 3, 101, 112}

@@ -23,7 +23,8 @@ var rfcLints = sync.OnceValues(func() (lint.Registry, error) {
 		IncludeSources: lint.SourceList{lint.RFC5280, lint.RFC5480, lint.RFC5891, lint.RFC8813},
 		// RFC 5280 wants the host of a URI to be a fully qualified domain name or an address (section 4.2.1.6). A trust domain stands there, which SPIFFE-ID
 		// (section 2.1) lets be any name, such as "prod"; and nobody looks it up. Package ca/lint holds it to that standard.
-		ExcludeNames: []string{"e_ext_san_uri_host_not_fqdn_or_ip"},
+		// The issuer name must repeat the subject of an existing CA, however that is encoded.
+		ExcludeNames: []string{"e_ext_san_uri_host_not_fqdn_or_ip", "e_issuer_dn_country_not_printable_string"},
 	})
 })
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -52,7 +53,7 @@ func svidExpiries(keepers func() []*Keeper) prometheus.Collector {
 					out[id.ID.String()] = id.NotAfter()
 				}
 				for _, r := range id.Bundle.All() {
-					out[fmt.Sprintf("root %x", r.SubjectKeyId)] = r.NotAfter
+					out[fmt.Sprintf("root %x", pki.KeyID(r))] = r.NotAfter
 				}
 			}
 			return out

@@ -9,12 +9,16 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"slices"
+	"time"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/issuance"
 	"github.com/chancery-project/chancery/trust"
@@ -79,7 +83,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	}
 	doc, err := authority.Init(ctx, authority.Config{
 		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: slog.New(slog.DiscardHandler), Replica: s.place.Replica(), Mark: s.place.Mark(),
-		Plugged: s.Issuer.plugged(), IssuanceLog: listed, Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root, IssuerTTL: s.lifetimes.Issuer, Roots: roots,
+		Plugged: s.Issuer.plugged(), IssuanceLog: listed, Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root, IssuerTTL: s.lifetimes.Issuer, Roots: roots, Profiles: s.Profiles(),
 	}, process.UserName(uint32(os.Getuid())))
 	if err != nil {
 		return err
@@ -88,6 +92,14 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 		return err
 	}
 	fmt.Fprintf(out, "Made the authorities of trust domain %s in %s.\n", s.domain, s.place)
+	for _, warning := range pki.Warnings(doc.Of(s.domain).ExternalCertificates()...) {
+		fmt.Fprintf(out, "Warning: %s.\n", warning)
+	}
+	for _, r := range s.givenRoots(roots) {
+		if err := pki.CheckCA(r, time.Now()); err != nil {
+			fmt.Fprintf(out, "Warning: root %q is ignored: %v.\n", r.Subject, err)
+		}
+	}
 	fmt.Fprintf(out, "Agents need the roots in %s (serverRoots).\n", s.rootsFile())
 	if s.Issuer == nil {
 		fmt.Fprintln(out, s.keys.Describe(fmt.Sprintf("Private keys lie in %s, sealed with %s.", s.place, s.State.SealingKey)))
@@ -152,4 +164,14 @@ func (s *Settings) WriteRoots(doc *authority.Document) error {
 		return fmt.Errorf("%w; `chancery authority show -c %s -o pem` prints them", err, s.file)
 	}
 	return nil
+}
+
+// givenRoots returns the roots of the plugged-in files, or else those of the command line.
+func (s *Settings) givenRoots(flag []*x509.Certificate) []*x509.Certificate {
+	if p := s.Issuer.plugged(); p != nil {
+		if set, err := files.Read(p.Dir, p.Layout); err == nil {
+			return slices.Concat(set.Roots, set.Ignored)
+		}
+	}
+	return flag
 }

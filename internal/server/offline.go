@@ -7,7 +7,6 @@ import (
 	"os"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -78,7 +77,7 @@ func (s *Settings) withAuthority(ctx context.Context, f func(c authority.Config,
 	}
 	return f(authority.Config{
 		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: logger, Replica: s.place.Replica(), Mark: s.place.Mark(), Plugged: s.Issuer.plugged(), IssuanceLog: listed,
-		Profiles: []*ca.Profile{s.profile, ca.ServerProfile()}, Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root, IssuerTTL: s.lifetimes.Issuer,
+		Profiles: s.Profiles(), Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root, IssuerTTL: s.lifetimes.Issuer,
 	}, process.UserName(uint32(os.Getuid())))
 }
 

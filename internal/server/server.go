@@ -248,7 +248,7 @@ func (s *Server) openState(ctx context.Context) (err error) {
 	}
 	s.authority, err = authority.Open(ctx, authority.Config{
 		Domain: c.domain, Store: s.store, Sealer: s.sealer, Log: s.log, Logger: s.logger, Replica: c.place.Replica(), Mark: c.place.Mark(), Plugged: c.Issuer.plugged(), Keys: s.keys, KeyType: c.keys.Type(),
-		RootTTL: c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: []*ca.Profile{c.profile, ca.ServerProfile()}, Parented: c.parent != nil,
+		RootTTL: c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: c.Profiles(), Parented: c.parent != nil,
 	})
 	if err != nil {
 		return err

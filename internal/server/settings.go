@@ -256,3 +256,8 @@ func (c *IssuerConfig) plugged() *authority.Plugged {
 	}
 	return &authority.Plugged{Dir: c.TLS, Layout: files.TLS}
 }
+
+// Profiles returns the kinds of certificate that an issuer must be able to sign for this server.
+func (s *Settings) Profiles() []*ca.Profile {
+	return []*ca.Profile{s.profile, ca.ServerProfile().Requiring(s.dns, s.ips)}
+}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
 
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/sds/secret"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -107,9 +108,9 @@ func StillWorks(chain []*x509.Certificate, b *trust.Bundle, now time.Time) bool 
 		return false
 	}
 	margin := leaf.NotAfter.Sub(leaf.NotBefore) / lastPart
-	return now.Before(leaf.NotAfter.Add(-margin)) && hasRoot(b.Of(id.Domain()).Roots(), chain[len(chain)-1].AuthorityKeyId) && b.CRLs().Check(leaf) == nil
+	return now.Before(leaf.NotAfter.Add(-margin)) && hasRoot(b.Of(id.Domain()).Roots(), pki.ParentID(chain[len(chain)-1], b.All())) && b.CRLs().Check(leaf) == nil
 }
 
 func hasRoot(roots []*x509.Certificate, id []byte) bool {
-	return slices.ContainsFunc(roots, func(r *x509.Certificate) bool { return bytes.Equal(r.SubjectKeyId, id) })
+	return slices.ContainsFunc(roots, func(r *x509.Certificate) bool { return bytes.Equal(pki.KeyID(r), id) })
 }

@@ -7,6 +7,7 @@ import (
 	"context"
 	"crypto/x509"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
@@ -16,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -52,8 +54,7 @@ func (c Config) Create(ctx context.Context, doc *document.Document, actor string
 	return doc.Add(c.Domain, document.KindIssuer, issuer, c.Sealer, made.Issuer)
 }
 
-// Adopt writes a plugged-in issuer and its roots into the document, without keys. A root that has ended is refused here
-// only: one that ends later, beside the one in use, must not keep a server from starting, since no root may be taken out.
+// Adopt writes a plugged-in issuer and its unexpired roots into the document, without keys.
 func (c Config) Adopt(doc *document.Document, dir string, layout files.Layout) error {
 	set, err := files.Read(dir, layout)
 	if err != nil {
@@ -64,19 +65,25 @@ func (c Config) Adopt(doc *document.Document, dir string, layout files.Layout) e
 	}
 	for _, r := range set.Roots {
 		if time.Now().After(r.NotAfter) {
-			return fmt.Errorf("root certificate %q in %s ended at %s", r.Subject, dir, r.NotAfter.UTC().Format(time.RFC3339))
+			continue
 		}
 		if err := doc.Add(c.Domain, document.KindRoot, document.Key{}, c.Sealer, r); err != nil {
 			return err
 		}
 	}
-	return doc.Add(c.Domain, document.KindIssuer, document.Key{}, c.Sealer, set.Chain[0])
+	return doc.Add(c.Domain, document.KindIssuer, document.Key{}, c.Sealer, set.Chain[0], set.Chain[1:]...)
 }
 
 // AdoptRoots writes the roots of a CA that is kept elsewhere into the document. They enter as one generation.
 func (c Config) AdoptRoots(doc *document.Document, roots []*x509.Certificate) error {
-	for _, r := range roots {
-		if err := parent.CheckRoot(r, time.Now()); err != nil {
+	now := time.Now()
+	usable := slices.ContainsFunc(roots, func(r *x509.Certificate) bool { return parent.CheckRoot(r, now) == nil })
+	for i, r := range roots {
+		renewed := slices.ContainsFunc(roots, func(o *x509.Certificate) bool { return pki.Renews(o, r, now) })
+		if usable && now.After(r.NotAfter) || renewed || slices.ContainsFunc(roots[:i], r.Equal) {
+			continue
+		}
+		if err := parent.CheckRoot(r, now); err != nil {
 			return fmt.Errorf("root %q: %w", r.Subject, err)
 		}
 		if err := doc.Add(c.Domain, document.KindRoot, document.Key{}, c.Sealer, r); err != nil {

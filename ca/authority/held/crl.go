@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/pki"
 )
 
 // This file opens issuers for their CRLs.
@@ -68,7 +69,7 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 
 func signsAlready(all []CRLSigner, cert *x509.Certificate) bool {
 	for _, s := range all {
-		if bytes.Equal(s.Chain[0].RawSubject, cert.RawSubject) && bytes.Equal(s.Chain[0].SubjectKeyId, cert.SubjectKeyId) {
+		if bytes.Equal(s.Chain[0].RawSubject, cert.RawSubject) && bytes.Equal(pki.KeyID(s.Chain[0]), pki.KeyID(cert)) {
 			return true
 		}
 	}
@@ -77,7 +78,7 @@ func signsAlready(all []CRLSigner, cert *x509.Certificate) bool {
 
 // crlIssuer opens an issuer once. After an error, retry says whether it may work another time.
 func (h *Issuers) crlIssuer(ctx context.Context, doc *document.Document, x *document.Authority, cert *x509.Certificate) (_ *ca.Issuer, retry bool, _ error) {
-	if cert.KeyUsage&x509.KeyUsageCRLSign == 0 {
+	if !pki.Allows(cert, x509.KeyUsageCRLSign) {
 		return nil, false, errors.New("its certificate's key usage lacks cRLSign, so no verifier takes a CRL of it")
 	}
 	if have, ok := h.Get(x.ID); ok && bytes.Equal(have.Certificate().RawSubject, cert.RawSubject) { // one key may have been certified under two names

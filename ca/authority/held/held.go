@@ -11,6 +11,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -84,8 +85,12 @@ func (h *Issuers) Len() int {
 
 // Is reports whether an issuer is what a document has as x, with the same roots.
 func (h *Issuers) Is(i *ca.Issuer, doc *document.Document, x *document.Authority) bool {
-	cert, err := x.X509()
-	if err != nil || !i.Certificate().Equal(cert) {
+	chain, err := x.Certificates()
+	if err != nil || !i.Certificate().Equal(chain[0]) {
+		return false
+	}
+	unlisted := func(c *x509.Certificate) bool { return !slices.ContainsFunc(chain, c.Equal) }
+	if len(chain) > 1 && slices.ContainsFunc(i.Chain(), unlisted) {
 		return false
 	}
 	bundle, err := doc.Bundle(h.config.Domain)
@@ -114,7 +119,10 @@ func (h *Issuers) Open(ctx context.Context, d *document.Document, x *document.Au
 			return have, nil
 		}
 		if !x.HasKey() && trust.SameKey(chain[0].PublicKey, have.Key.Public()) { // the roots have changed, or the certificate of the key
-			key, chain = have.Key, append(chain[:1:1], have.Chain()[min(1, len(have.Chain())):]...)
+			key = have.Key
+			if len(chain) == 1 { // older versions stored no chain
+				chain = append(chain, have.Chain()...)
+			}
 		}
 	}
 	if key == nil {

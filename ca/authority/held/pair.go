@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -116,7 +117,7 @@ func (p *Pair) Expiries() map[string]time.Time {
 	}
 	add := func(kind string, certs []*x509.Certificate) {
 		for _, x := range certs {
-			out[fmt.Sprintf("%s %x", kind, x.SubjectKeyId)] = x.NotAfter
+			out[fmt.Sprintf("%s %x", kind, pki.KeyID(x))] = x.NotAfter
 		}
 	}
 	add("issuer", p.First.Chain())

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/parent"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -73,14 +74,14 @@ func (h History) After(before, after *files.Set, now time.Time) History {
 }
 
 // ID is that of a certificate in the document.
-func ID(c *x509.Certificate) string { return hex.EncodeToString(c.SubjectKeyId) }
+func ID(c *x509.Certificate) string { return pki.ID(c) }
 
 // RootID returns the ID of the root that a set's issuer is under.
 func RootID(set *files.Set) string {
 	if slices.ContainsFunc(set.Roots, set.Chain[0].Equal) {
 		return ID(set.Chain[0]) // a root that issues itself
 	}
-	return document.RootOf(set.Chain)
+	return hex.EncodeToString(pki.ParentID(set.Chain[len(set.Chain)-1], set.Roots))
 }
 
 // judge is one set held against one document.
@@ -105,16 +106,19 @@ func Judge(doc *document.Document, td trust.Domain, set *files.Set, seen History
 		j.r = nil
 	}
 	for _, r := range set.Roots {
-		if !slices.ContainsFunc(have.Roots(), r.Equal) {
+		if !hasCA(have.Roots(), r) && now.Before(r.NotAfter) {
 			j.added = append(j.added, r)
 		}
 	}
 	for _, r := range have.Roots() {
-		if !slices.ContainsFunc(set.Roots, r.Equal) {
+		if !hasCA(set.Roots, r) && j.needs(r) {
 			j.missing = append(j.missing, r)
 		}
 	}
 	hints := j.dropOver()
+	if set.RootsImplied && len(have.Roots()) > len(set.Roots) { // it may be in the middle of being written
+		return Step{}, fmt.Errorf("the root file in %s is missing or empty; it must list the roots to keep", dir)
+	}
 	step := Step{}
 	switch {
 	case len(j.added) > 0:
@@ -169,7 +173,7 @@ func (j *judge) add(have *trust.Bundle, now time.Time) (Step, error) {
 	switch {
 	case j.state.Rotation != nil:
 		return Step{}, fmt.Errorf("the root file in %s brings root %s, and rotation %s is under way, in phase %s: add it once that has ended", j.dir, ID(root), j.state.Rotation.ID, j.state.Rotation.Phase)
-	case len(j.missing) > 0 || len(j.added) > 1 || !slices.ContainsFunc(have.Roots(), func(r *x509.Certificate) bool { return ID(r) == RootID(j.set) }):
+	case len(j.missing) > 0 || len(j.added) > 1 || len(pki.Paths(j.set.Chain, have.Roots())) == 0:
 		return Step{}, j.refuse()
 	case slices.ContainsFunc(have.Roots(), func(r *x509.Certificate) bool { return ID(r) == ID(root) }):
 		return Step{}, fmt.Errorf("the root %q that %s brings has the key of one that is there: a root that replaces another needs a key of its own", root.Subject, j.dir)
@@ -236,4 +240,19 @@ func (j *judge) same() (Step, error) {
 		}
 	}
 	return Step{}, nil
+}
+
+func hasCA(certs []*x509.Certificate, c *x509.Certificate) bool {
+	return slices.ContainsFunc(certs, func(o *x509.Certificate) bool { return pki.SameCA(o, c) })
+}
+
+// needs reports whether a root is part of the rotation or is above the active issuer. Others may be removed freely.
+func (j *judge) needs(root *x509.Certificate) bool {
+	id := ID(root)
+	if r := j.state.Rotation; r != nil && (id == r.FromRoot || id == r.ToRoot) {
+		return true
+	}
+	return slices.ContainsFunc(j.state.Authorities, func(a document.Authority) bool {
+		return a.Kind == document.KindIssuer && a.State == document.StateActive && (a.RootID() == id || j.state.Get(document.KindRoot, a.RootID()) == nil)
+	})
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -171,11 +172,7 @@ func (a *Authority) RootID() string {
 // RootOf returns the ID of the root above a chain, as its last certificate names it. One that names nobody and is its own issuer is the
 // root itself.
 func RootOf(chain []*x509.Certificate) string {
-	last := chain[len(chain)-1]
-	if len(last.AuthorityKeyId) == 0 && bytes.Equal(last.RawSubject, last.RawIssuer) {
-		return hex.EncodeToString(last.SubjectKeyId)
-	}
-	return hex.EncodeToString(last.AuthorityKeyId)
+	return hex.EncodeToString(pki.ParentID(chain[len(chain)-1], nil))
 }
 
 // KeepCRL keeps a CRL of the authority's, and reports whether there was not as good a one.

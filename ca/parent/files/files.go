@@ -9,6 +9,7 @@ import (
 	"context"
 	"crypto/x509"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
@@ -57,5 +58,5 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 	if err != nil {
 		return nil, fmt.Errorf("folder %s: %w", c.Dir, err)
 	}
-	return append([]*x509.Certificate{cert}, signer.Chain()...), nil
+	return slices.Concat([]*x509.Certificate{cert}, signer.Chain(), set.Roots), nil // a root may have been renewed
 }

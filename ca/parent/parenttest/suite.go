@@ -101,10 +101,10 @@ func list(t *testing.T, w *World, inUse time.Time) []trouble {
 		{name: "not a CA", outcome: "refused", want: "not a CA certificate", sign: changed(func(c *x509.Certificate) {
 			c.IsCA, c.MaxPathLen, c.MaxPathLenZero, c.SubjectKeyId = false, 0, false, []byte("12345678901234567890")
 		})},
-		{name: "no cRLSign", outcome: "refused", want: "lacks cRLSign", sign: changed(func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageCertSign })},
+		{name: "no keyCertSign", outcome: "refused", want: "lacks keyCertSign", sign: changed(func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageCRLSign })},
 		{name: "unknown root", outcome: "refused", want: "does not lead to a root", sign: issues(stranger, long, nil)},
 		{name: "no room in the path", outcome: "refused", want: "path length of 0", sign: issues(narrow, long, nil)},
-		{name: "ended", outcome: "refused", want: "it ended at", sign: changed(func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Second) })},
+		{name: "ended", outcome: "refused", want: "it expired at", sign: changed(func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Second) })},
 		{name: "far in the future", outcome: "refused", want: "in the future", sign: changed(func(c *x509.Certificate) { c.NotBefore = time.Now().Add(time.Hour) })},
 		{name: "too short", outcome: "refused", want: "nothing would be gained", sign: changed(func(c *x509.Certificate) { c.NotAfter = time.Now().Add(time.Minute) })},
 		{name: "no longer than the one in use", outcome: "refused", want: "nothing would be gained", sign: changed(func(c *x509.Certificate) { c.NotAfter = inUse })},

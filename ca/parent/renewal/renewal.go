@@ -305,6 +305,11 @@ func (r *Renewer) worthTaking(chain []*x509.Certificate, now time.Time) error {
 	if err != nil {
 		return err
 	}
+	if doc := r.config.Authority.Document().Clone(); doc.State(bundle.Domain()).RenewRoots(chain, now) {
+		if bundle, err = doc.Bundle(bundle.Domain()); err != nil {
+			return err
+		}
+	}
 	first, err := firstToEnd(bundle, chain, now)
 	if err != nil {
 		return nil

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/trust"
@@ -126,7 +127,7 @@ func (e *exam) checkRoots(context.Context) {
 	}
 	for _, x := range certs {
 		if !slices.ContainsFunc(e.state.Certs, func(c checkup.Certificate) bool { return trusted(c) && string(x.Raw) == string(c.DER) }) {
-			e.found("roots-file.differs", checkup.Warning, path, "holds root %x, which is not trusted here", x.SubjectKeyId)
+			e.found("roots-file.differs", checkup.Warning, path, "holds root %x, which is not trusted here", pki.KeyID(x))
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
@@ -19,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/server/keystore"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -125,8 +127,8 @@ func (e *exam) chain(doc *authority.Document, td trust.Domain) (chain, roots []*
 			return chain, roots // its life is judged; whether it fits cannot be seen beside that
 		}
 	}
-	if _, err := bundle.PathTo(chain, e.now); err != nil {
-		e.found("chain.broken", checkup.Critical, fmt.Sprintf("issuer %x", chain[0].SubjectKeyId), "does not verify: %v", err)
+	if _, err := pki.Verify(chain, roots, pki.Names{}, e.now); err != nil {
+		e.found("chain.broken", checkup.Critical, fmt.Sprintf("issuer %x", pki.KeyID(chain[0])), "does not verify: %v", err)
 	}
 	return chain, roots
 }
@@ -152,6 +154,9 @@ func (e *exam) readPlugged(s checkup.Severity) (dir string, set *files.Set) {
 		dir, layout = e.settings.Issuer.TLS, files.TLS
 	}
 	set, err := files.Read(dir, layout)
+	if err == nil && e.now.Before(set.Chain[0].NotAfter) { // expiry has its own finding
+		err = authority.Plugged{Dir: dir, Layout: layout}.Check(e.settings.Domain(), e.settings.Profiles())
+	}
 	switch {
 	case errors.Is(err, fs.ErrPermission):
 		e.unchecked("issuer files "+dir, err)
@@ -165,7 +170,8 @@ func (e *exam) readPlugged(s checkup.Severity) (dir string, set *files.Set) {
 
 // checkPlugged looks whether a server that runs uses the files as they lie there: it goes on with the former ones when it cannot.
 func (e *exam) checkPlugged(context.Context) {
-	if e.settings.Issuer == nil || !e.running() {
+	e.checkWeak()
+	if e.settings.Issuer == nil || !e.running() || e.state.IssuerFiles != "" {
 		return
 	}
 	dir, set := e.readPlugged(checkup.Warning)
@@ -175,13 +181,29 @@ func (e *exam) checkPlugged(context.Context) {
 	trusted := func(x *x509.Certificate) bool {
 		return slices.ContainsFunc(e.state.Certs, func(c checkup.Certificate) bool { return c.Kind == checkup.KindRoot && bytes.Equal(c.DER, x.Raw) })
 	}
-	if slices.ContainsFunc(set.Roots, func(x *x509.Certificate) bool { return !trusted(x) }) {
+	if slices.ContainsFunc(set.Roots, func(x *x509.Certificate) bool { return !trusted(x) && e.now.Before(x.NotAfter) }) {
 		e.found("issuer-files.unusable", checkup.Warning, "issuer files "+dir, "bring roots that the server does not trust; its log says why")
 		return
 	}
 	uses := func(c checkup.Certificate) bool { return c.InUse && bytes.Equal(c.DER, set.Chain[0].Raw) }
 	if t := changed(dir); !slices.ContainsFunc(e.state.Certs, uses) && t != nil && e.now.Sub(*t) > pluggedLag {
-		e.found("issuer-files.unusable", checkup.Warning, "issuer files "+dir, "hold issuer %x, which the server does not use; its log says why", set.Chain[0].SubjectKeyId)
+		e.found("issuer-files.unusable", checkup.Warning, "issuer files "+dir, "hold issuer %x, which the server does not use; its log says why", pki.KeyID(set.Chain[0]))
+	}
+}
+
+// checkWeak reports weaknesses of the CA certificates in use.
+func (e *exam) checkWeak() {
+	if e.state == nil {
+		return
+	}
+	for _, c := range e.state.Certs {
+		cert, err := x509.ParseCertificate(c.DER)
+		if err != nil || !c.InUse || c.Kind == checkup.KindServer {
+			continue
+		}
+		if weak := pki.Weaknesses(cert); len(weak) > 0 {
+			e.found("chain.weak", checkup.Warning, c.Kind+" "+c.ID, "is weak: %s", strings.Join(weak, "; "))
+		}
 	}
 }
 

@@ -1,10 +1,8 @@
 package inspect
 
 import (
-	"bytes"
 	"crypto/x509"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -13,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -38,6 +37,7 @@ type block struct {
 	NextUpdate  *time.Time `json:"nextUpdate,omitempty"`
 	Revoked     []entry    `json:"revoked,omitempty"`
 	Findings    []string   `json:"findings,omitempty"`
+	Warnings    []string   `json:"warnings,omitempty"`
 }
 
 // entry is one certificate that a CRL revokes.
@@ -47,22 +47,31 @@ type entry struct {
 	Reason int       `json:"reason,omitempty"` // CRLReason of RFC 5280 section 5.3.1
 }
 
-// decode reads all PEM blocks.
+// decode describes each object in a file. If the file has a root, it also checks the chain of each CA.
 func decode(data []byte) ([]block, error) {
-	var all []block
-	for rest := data; ; {
-		var b *pem.Block
-		if b, rest = pem.Decode(rest); b == nil {
-			break
-		}
-		all = append(all, inspectBlock(b))
+	blocks, err := pki.Decode(data)
+	if err != nil {
+		return nil, err
 	}
-	begun := bytes.Count(data, []byte("-----BEGIN "))
-	switch {
-	case len(all) == 0 && begun == 0:
-		return nil, errors.New("there is no PEM block; expected -----BEGIN CERTIFICATE-----, a CSR or a CRL")
-	case len(all) < begun:
-		return nil, fmt.Errorf("%d of %d PEM blocks do not decode; is the file cut off?", begun-len(all), begun)
+	all := make([]block, len(blocks))
+	var cas, roots []*x509.Certificate
+	var described []*block
+	for i, b := range blocks {
+		all[i] = inspectBlock(b)
+		if c, err := x509.ParseCertificate(b.Bytes); err == nil && all[i].CA {
+			cas, described = append(cas, c), append(described, &all[i])
+			if pki.SelfSigned(c) {
+				roots = append(roots, c)
+			}
+		}
+	}
+	for i, c := range cas {
+		if len(roots) == 0 || len(described[i].Findings) > 0 {
+			continue
+		}
+		if _, err := pki.Verify(append([]*x509.Certificate{c}, cas...), roots, pki.Names{}, time.Now()); err != nil {
+			described[i].find("%v", err)
+		}
 	}
 	return all, nil
 }
@@ -96,14 +105,14 @@ func inspectBlock(b *pem.Block) block {
 func inspectCertificate(c *x509.Certificate, now time.Time) block {
 	b := block{
 		Type: "certificate", Subject: c.Subject.String(), Issuer: c.Issuer.String(), Serial: fmt.Sprintf("%x", c.SerialNumber.Bytes()),
-		NotBefore: new(c.NotBefore.UTC()), NotAfter: new(c.NotAfter.UTC()), Key: keyName(c.PublicKey), CA: c.IsCA, Usages: usages(c),
+		NotBefore: new(c.NotBefore.UTC()), NotAfter: new(c.NotAfter.UTC()), Key: keyName(c.PublicKey), CA: pki.IsCA(c), Usages: usages(c),
 		SubjectKey: fmt.Sprintf("%x", c.SubjectKeyId), IssuerKey: fmt.Sprintf("%x", c.AuthorityKeyId),
 	}
 	b.setNames(c.URIs, c.DNSNames, c.IPAddresses, c.EmailAddresses)
-	if !c.IsCA {
-		if _, err := trust.LeafID(c); err != nil {
-			b.find("%v", err)
-		}
+	if b.CA {
+		b.Warnings = pki.Weaknesses(c)
+	} else if _, err := trust.LeafID(c); err != nil {
+		b.find("%v", err)
 	}
 	if now.After(c.NotAfter) {
 		b.find("it has ended")
@@ -248,5 +257,8 @@ func (b block) print(out io.Writer) {
 	}
 	for _, f := range b.Findings {
 		line("finding", f)
+	}
+	for _, w := range b.Warnings {
+		line("warning", w)
 	}
 }

@@ -4,13 +4,12 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
-	"io"
-	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/trust"
@@ -91,6 +90,7 @@ func importCommand(file *string) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			chain = pki.LowestFirst(chain)
 			s, err := server.Load(*file)
 			if err != nil {
 				return err
@@ -99,7 +99,10 @@ func importCommand(file *string) *cobra.Command {
 				return fmt.Errorf("importing %s: %w", args[0], err)
 			}
 			out, cert := cmd.OutOrStdout(), chain[0]
-			fmt.Fprintf(out, "Issuer %x is active, until %s.\n", cert.SubjectKeyId, cert.NotAfter.UTC().Format(time.RFC3339))
+			fmt.Fprintf(out, "Issuer %x is active, until %s.\n", pki.KeyID(cert), cert.NotAfter.UTC().Format(time.RFC3339))
+			for _, warning := range pki.Warnings(chain...) {
+				fmt.Fprintf(out, "Warning: %s.\n", warning)
+			}
 			if s.HasParent() {
 				return nil
 			}
@@ -112,14 +115,9 @@ func importCommand(file *string) *cobra.Command {
 
 // readCertificates reads a PEM file of certificates.
 func readCertificates(path string) ([]*x509.Certificate, error) {
-	f, err := os.Open(path)
+	data, err := pki.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("reading certificates: %w", err)
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, trust.MaxPEMBytes+1))
-	if err != nil {
-		return nil, fmt.Errorf("reading certificates from %s: %w", path, err)
 	}
 	certs, err := trust.ParseCertificates(data)
 	if err != nil {

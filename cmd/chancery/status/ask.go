@@ -119,6 +119,7 @@ func stateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 			Older: int(p.GetOlder()), OlderNames: p.GetOlderNames(),
 		}
 	}
+	s.IssuerFiles = r.GetIssuerFilesError()
 	s.Kubernetes = checkup.Kubernetes{Signing: r.GetSigningError(), Publishing: r.GetPublishingError(), Naming: r.GetNamingError(), Unread: r.GetNamingUnread()}
 	return s, nil
 }

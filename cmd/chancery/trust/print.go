@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
 	base "github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -82,7 +83,7 @@ func rootsOf(certs []*x509.Certificate) []rootJSON {
 	all := []rootJSON{}
 	for _, c := range certs {
 		sum := sha256.Sum256(c.Raw)
-		all = append(all, rootJSON{hex.EncodeToString(c.SubjectKeyId), c.Subject.String(), c.NotBefore.UTC(), c.NotAfter.UTC(), hex.EncodeToString(sum[:])})
+		all = append(all, rootJSON{pki.ID(c), c.Subject.String(), c.NotBefore.UTC(), c.NotAfter.UTC(), hex.EncodeToString(sum[:])})
 	}
 	return all
 }

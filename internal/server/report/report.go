@@ -6,7 +6,6 @@ package report
 
 import (
 	"crypto/x509"
-	"encoding/hex"
 	"fmt"
 	"maps"
 	"os"
@@ -113,6 +112,7 @@ func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 		resp.Rotation = c.Rotation()
 	}
 	resp.SigningError, resp.PublishingError = c.Signing(), c.Publishing()
+	resp.IssuerFilesError = text(c.Authority.FilesError())
 	resp.NamingError, resp.NamingUnread = c.Naming()
 	if c.Policies != nil {
 		resp.Policies = c.Policies()
@@ -174,12 +174,7 @@ func chainOf(i *ca.Issuer) []*x509.Certificate {
 	if chain := i.Chain(); len(chain) > 0 {
 		return chain
 	}
-	for _, r := range i.Bundle().Roots() {
-		if hex.EncodeToString(r.SubjectKeyId) == i.SKI() {
-			return []*x509.Certificate{r}
-		}
-	}
-	return nil
+	return []*x509.Certificate{i.Certificate()}
 }
 
 func (r *Reporter) logs(resp *chanceryv1.GetStatusResponse) {

@@ -121,10 +121,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	}
 	s.naming.OnChange(s.desk.Agents().NamingChanged)
 	s.policies.Reported(s.desk.Agents().Policies)
-	s.publisher, err = settings.publishing.Open(publishing.Env{
-		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(settings.domain) }, Drives: s.authority.Drives, Logger: logger, Metrics: s.registry,
-	})
-	if err != nil {
+	if err := s.openPublishing(); err != nil {
 		return nil, settings.wrong(err)
 	}
 	s.openRotation()

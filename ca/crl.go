@@ -22,6 +22,7 @@ type CRLRequest struct {
 	NextUpdate time.Time
 	Revoked    []x509.RevocationListEntry // serial, time and reason are used; none makes an empty CRL
 	// UserCertsOnly says so in the CRL (critical, RFC 5280 section 5.2.5): for an issuer below which there are leaves only.
+	// rustls refuses to load such a CRL.
 	UserCertsOnly bool
 	Requester     audit.Requester
 }

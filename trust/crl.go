@@ -144,7 +144,7 @@ func checkForm(l *x509.RevocationList) error {
 		case e.Id.Equal(oidAuthorityKeyID), e.Id.Equal(oidCRLNumber):
 		case e.Id.Equal(oidIDP):
 			if !bytes.Equal(e.Value, userCertsOnly) {
-				return errors.New("its issuing distribution point says more than onlyContainsUserCerts, which proxies do not take (decision D22)")
+				return errors.New("its issuing distribution point limits its scope; proxies need a full CRL")
 			}
 		case e.Critical:
 			return fmt.Errorf("it has the critical extension %s, which is not understood; a full CRL is expected", e.Id)

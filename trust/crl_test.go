@@ -165,7 +165,7 @@ func TestD22NewCRLsRefuses(t *testing.T) {
 		{"unknown issuer", [][]byte{ca.root.issuer(t, "new", signsBoth).crl(t, nil)}, "is not among the certificates that came with it"},
 		{"signed by a namesake", [][]byte{(&testCA{newKey(t), ca.issuer.cert}).signed(t)}, "verification"},
 		{"two of one issuer", [][]byte{good, ca.issuer.crl(t, numbered(6))}, "two CRLs of the issuer"},
-		{"distribution point", [][]byte{extended(pkix.Extension{Id: oidIDP, Critical: true, Value: []byte{0x30, 0x0a, 0xa0, 0x08, 0xa0, 0x06, 0x86, 0x04, 'a', ':', '/', '/'}})}, "decision D22"},
+		{"distribution point", [][]byte{extended(pkix.Extension{Id: oidIDP, Critical: true, Value: []byte{0x30, 0x0a, 0xa0, 0x08, 0xa0, 0x06, 0x86, 0x04, 'a', ':', '/', '/'}})}, "limits its scope"},
 		{"delta CRL", [][]byte{extended(pkix.Extension{Id: asn1.ObjectIdentifier{2, 5, 29, 27}, Critical: true, Value: []byte{2, 1, 1}})}, "critical extension 2.5.29.27"},
 		{"indirect entry", [][]byte{ca.issuer.crl(t, func(l *x509.RevocationList) {
 			l.RevokedCertificateEntries = []x509.RevocationListEntry{{SerialNumber: big.NewInt(255), RevocationTime: time.Now(),

@@ -185,7 +185,7 @@ func stored(s *authority.CRLSigner, entries []entry, now time.Time) (_ signed, l
 func (m *Manager) sign(ctx context.Context, s *authority.CRLSigner) (signed, error) {
 	r := ca.CRLRequest{
 		Number: new(big.Int).SetUint64(m.at.Number), ThisUpdate: m.at.Time.Add(-crlBackdate), NextUpdate: m.at.Until,
-		UserCertsOnly: true, Requester: audit.Requester{Method: "revocation"},
+		UserCertsOnly: m.at.legacy, Requester: audit.Requester{Method: "revocation"},
 	}
 	if end := s.Issuer.NotAfter(); r.NextUpdate.After(end) {
 		r.NextUpdate = end

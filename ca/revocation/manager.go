@@ -83,6 +83,7 @@ type Manager struct {
 	differs      time.Time              // since when the CRLs do not list what they should; zero: they do
 	waiting      bool                   // for others to tell
 	corrected    time.Time              // when a number was taken since the last one was of the future
+	took         time.Time              // when this replica last took a CRL number
 	acknowledged uint64                 // version of the document
 	blocked      error                  // why it cannot be acknowledged,
 	blockedTold  bool                   // and whether the log says so

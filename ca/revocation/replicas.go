@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -35,6 +36,9 @@ const (
 	maxSkew = 10 * time.Minute
 	// correctEvery is how often at most a number is taken since the last one is of a time that is ahead by more than that.
 	correctEvery = 10 * time.Minute
+	// upgradeEvery limits how often a number is taken only to replace CRLs of the legacy form. During a rolling upgrade
+	// an older replica answers each such number with one of its own.
+	upgradeEvery = 5 * time.Minute
 )
 
 // listing is what the CRLs of one number list.
@@ -43,6 +47,9 @@ type listing struct {
 	entries  []entry // by serial
 	sum      string
 	overflow int // revoked certificates that do not fit
+	// legacy is set if an older release took the number. Its CRLs have an issuing distribution point without a name,
+	// which rustls refuses. The form is part of sum, so that all replicas sign the same content under one number.
+	legacy bool
 }
 
 // entry is a certificate as a CRL lists it.
@@ -208,8 +215,10 @@ func (m *Manager) listingOf(doc *authority.Document, c document.CRL) *listing {
 		list = list[:MaxEntries]
 	}
 	slices.SortFunc(list, func(a, b Certificate) int { return cmp.Compare(a.Serial, b.Serial) })
-	h := sha256.New()
-	fmt.Fprintln(h, "chancery CRL content 1")
+	current, legacy := sha256.New(), sha256.New()
+	fmt.Fprintln(current, "chancery CRL content 2")
+	fmt.Fprintln(legacy, "chancery CRL content 1")
+	h := io.MultiWriter(current, legacy)
 	for _, x := range list {
 		r := &m.predicates.All[x.Revocation]
 		e := entry{x.Serial, x.Issuer, r.Reason, r.Time.UTC().Truncate(time.Second)}
@@ -219,7 +228,10 @@ func (m *Manager) listingOf(doc *authority.Document, c document.CRL) *listing {
 		l.entries = append(l.entries, e)
 		fmt.Fprintln(h, e.serial, e.issuer, e.reason, e.time.Unix())
 	}
-	l.sum = hex.EncodeToString(h.Sum(nil))
+	l.sum = hex.EncodeToString(current.Sum(nil))
+	if hex.EncodeToString(legacy.Sum(nil)) == c.Content {
+		l.sum, l.legacy = c.Content, true
+	}
 	return l
 }
 
@@ -241,13 +253,17 @@ func (m *Manager) reach(ctx context.Context, now time.Time, life time.Duration) 
 			return fmt.Errorf("CRLs with number %d are of %s: the clock of the replica that took it is ahead, or that of this one behind. Those before stand", last.Number,
 				last.Time.Format(time.RFC3339))
 		}
-		if !ahead && m.isReached(doc, last) && !due(last, now, life) {
+		current := func() bool {
+			return !ahead && m.isReached(doc, last) && !due(last, now, life) &&
+				(!m.at.legacy || now.Sub(m.took) < upgradeEvery)
+		}
+		if current() {
 			return nil
 		}
 		if err := m.mayTake(ctx, doc, last, now); err != nil || m.waiting {
 			return err
 		}
-		if !ahead && m.isReached(doc, last) && !due(last, now, life) { // by what was read meanwhile
+		if current() { // by what was read meanwhile
 			return nil
 		}
 		next := document.CRL{Time: now.UTC().Truncate(time.Second)}
@@ -256,9 +272,12 @@ func (m *Manager) reach(ctx context.Context, now time.Time, life time.Duration) 
 		}
 		next.Until = next.Time.Add(life)
 		next.Content = m.listingOf(doc, next).sum
-		if err := m.config.Authority.TakeCRL(ctx, doc, next); err != nil && !errors.Is(err, authority.ErrMoved) {
+		if err := m.config.Authority.TakeCRL(ctx, doc, next); errors.Is(err, authority.ErrMoved) {
+			continue
+		} else if err != nil {
 			return fmt.Errorf("taking a number for CRLs: %w", err)
-		} else if err == nil && ahead {
+		}
+		if m.took = now; ahead {
 			m.corrected = now
 			m.config.Logger.Error("the last number of CRLs was taken with a clock that is ahead, and another one is taken", "number", last.Number, "time", last.Time)
 		}

@@ -347,7 +347,7 @@ func TestD22OneCRLOfEachIssuer(t *testing.T) {
 			idp = fmt.Sprintf("%x critical=%v", e.Value, e.Critical)
 		}
 	}
-	if idp != "30038101ff critical=true" { // onlyContainsUserCerts, and no distributionPoint
+	if idp != "" { // rustls refuses one without a name, and Envoy ignores a CRL with one that has a name
 		t.Errorf("issuing distribution point %q", idp)
 	}
 	if now := time.Now(); crl.ThisUpdate.After(now.Add(-time.Minute)) || crl.NextUpdate.Before(now.Add(6*24*time.Hour)) || crl.NextUpdate.After(first.NotAfter()) {

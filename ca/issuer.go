@@ -319,7 +319,7 @@ func (i *Issuer) template(p *Profile, r *Request, kt KeyType, now time.Time) (*t
 		err = signing(t, r.CA)
 	}
 	if r.Attestation != nil && err == nil {
-		t.Attestation, err = r.Attestation.marshal()
+		t.Description, err = r.Attestation.marshal()
 	}
 	return t, err
 }
@@ -328,15 +328,18 @@ func (i *Issuer) template(p *Profile, r *Request, kt KeyType, now time.Time) (*t
 // exact for signing certificates whose dates were.
 func (i *Issuer) validity(p *Profile, r *Request, now time.Time) (notBefore, notAfter time.Time, err error) {
 	notBefore = now.Add(-p.backdate).Truncate(time.Second)
-	if notBefore.Before(i.notBefore) && r.CA == nil {
-		notBefore = i.notBefore
-	}
 	notAfter = now.Add(p.Lifetime(r.TTL)).Truncate(time.Second)
 	if r.CA != nil && !r.CA.NotAfter.IsZero() {
 		return r.CA.within(i, notBefore)
 	}
 	if notAfter.After(i.notAfter) {
 		notAfter = i.notAfter
+	}
+	if r.CA == nil {
+		notBefore = now.Add(-min(p.backdate, notAfter.Sub(now)/backdateDivisor)).Truncate(time.Second)
+		if notBefore.Before(i.notBefore) {
+			notBefore = i.notBefore
+		}
 	}
 	if notAfter.Sub(now) < time.Second {
 		err = fmt.Errorf("%w: the issuer's chain ends at %s", ErrNotReady, i.notAfter.UTC().Format(time.RFC3339))

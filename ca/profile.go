@@ -33,6 +33,7 @@ type ProfileConfig struct {
 	// MaxTTL is the longest lifetime; longer requests are clamped to it (decision D20). Default 24h, at most 2160h.
 	MaxTTL string `json:"maxTTL,omitempty"`
 	// Backdate is how far NotBefore lies before signing, for clocks that run behind. Default 1m, at most 1h.
+	// A leaf is backdated by at most a tenth of its lifetime.
 	Backdate string `json:"backdate,omitempty"`
 	// KeyTypes lists the accepted types of the subject's key: p256, p384, ed25519, rsa. Default all.
 	KeyTypes []string `json:"keyTypes,omitempty"`
@@ -129,8 +130,18 @@ func (p *Profile) DefaultTTL() time.Duration { return p.defaultTTL }
 // MaxTTL returns the longest lifetime that the profile gives.
 func (p *Profile) MaxTTL() time.Duration { return p.maxTTL }
 
-// Backdate returns how far NotBefore lies before signing.
+// Backdate returns how far NotBefore lies before signing, at most.
 func (p *Profile) Backdate() time.Duration { return p.backdate }
+
+// backdateDivisor caps a leaf's backdate at a tenth of its lifetime. Clients such as ztunnel renew midway between
+// NotBefore and NotAfter; with a fixed backdate they would renew a short-lived certificate in a loop.
+const backdateDivisor = 10
+
+// LeafLifetime estimates a leaf's lifetime from its signing, given its validity period and the default backdate.
+func LeafLifetime(notBefore, notAfter time.Time) time.Duration {
+	validity := notAfter.Sub(notBefore)
+	return validity - min(DefaultBackdate, validity/(backdateDivisor+1))
+}
 
 // Lifetime returns the lifetime for a requested one: the default for none, the maximum for too much (decision D20), and
 // MinTTL for what would be over before it arrives.

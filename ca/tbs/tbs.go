@@ -37,8 +37,13 @@ var (
 	OIDExtKeyUsage = asn1.ObjectIdentifier{2, 5, 29, 37}
 	OIDCRLNumber   = asn1.ObjectIdentifier{2, 5, 29, 20}
 
-	// OIDAttestation marks the extension of ca.Attestation. Chancery has no number of its own from IANA, so it lies under
-	// the arc for UUIDs, which nobody administers, with an arc short enough for every parser ("CHNC" in ASCII).
+	// OIDDirectoryAttributes is subjectDirectoryAttributes (RFC 5280 section 4.2.1.8).
+	OIDDirectoryAttributes = asn1.ObjectIdentifier{2, 5, 29, 9}
+	// OIDDescription is the description attribute of X.520.
+	OIDDescription = asn1.ObjectIdentifier{2, 5, 4, 13}
+
+	// OIDAttestation marks the extension in which earlier releases wrote ca.Attestation. It is still read. It is no
+	// longer issued, because Rust's x509-cert 0.2 cannot parse its third arc.
 	OIDAttestation = asn1.ObjectIdentifier{2, 25, 0x43484E43, 1}
 
 	// Of extended key usages.
@@ -129,7 +134,8 @@ type Template struct {
 	URI                 string
 	DNS                 []string
 	IPs                 []netip.Addr
-	Attestation         []byte // DER, nil for none
+	Attestation         []byte // DER for the extension OIDAttestation; nil for none
+	Description         string // for subjectDirectoryAttributes; empty for none
 }
 
 // Marshal writes the to-be-signed bytes.
@@ -167,6 +173,21 @@ func (t *Template) addExtensions(b *cryptobyte.Builder) {
 	if t.Attestation != nil {
 		addExtension(b, OIDAttestation, false, func(b *cryptobyte.Builder) { b.AddBytes(t.Attestation) })
 	}
+	if t.Description != "" {
+		addExtension(b, OIDDirectoryAttributes, false, t.addDescription)
+	}
+}
+
+// addDescription writes a sequence of one attribute with one value.
+func (t *Template) addDescription(b *cryptobyte.Builder) {
+	b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
+		b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
+			b.AddASN1ObjectIdentifier(OIDDescription)
+			b.AddASN1(cbasn1.SET, func(b *cryptobyte.Builder) {
+				b.AddASN1(cbasn1.UTF8String, func(b *cryptobyte.Builder) { b.AddBytes([]byte(t.Description)) })
+			})
+		})
+	})
 }
 
 // leafExtensions are the two that all leaves have alike.

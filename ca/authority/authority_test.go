@@ -363,7 +363,7 @@ func TestRootThatIssuesItself(t *testing.T) {
 	}
 }
 
-// No root may be taken out yet, so one that ends beside the one in use must not keep a server from starting.
+// An expired root beside the one in use is not adopted, and does not keep a server from starting.
 func TestRootThatEndedBesideTheOneInUse(t *testing.T) {
 	c := setup(t, t.TempDir())
 	dir := t.TempDir()
@@ -381,8 +381,14 @@ func TestRootThatEndedBesideTheOneInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	plugged(t, dir, made, made.Root, ended)
-	if _, err := Init(t.Context(), c, "test"); err == nil || !strings.Contains(err.Error(), "ended at") || !strings.Contains(err.Error(), dir) {
-		t.Errorf("adopting a root that has ended gave %v", err)
+	fresh := setup(t, t.TempDir())
+	fresh.Plugged = c.Plugged
+	adopted, err := Init(t.Context(), fresh, "test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if b, err := adopted.Bundle(c.Domain); err != nil || len(b.Roots()) != 1 || !b.HasRoot(made.Root) {
+		t.Errorf("only the valid root should be adopted: %v, %v", b, err)
 	}
 	doc := document.New() // as it was made while the root lived
 	for _, add := range []struct {

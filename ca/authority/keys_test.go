@@ -394,7 +394,7 @@ func TestRootsThatInitRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, roots := range map[string][]*x509.Certificate{
-		"not signed by itself": {issuer}, "occurs twice": {cert, cert},
+		"not signed by itself": {issuer},
 	} {
 		c.Roots = roots
 		if _, err := Init(t.Context(), c, "test"); err == nil || !strings.Contains(err.Error(), want) {
@@ -403,8 +403,13 @@ func TestRootsThatInitRefuses(t *testing.T) {
 	}
 	ended := *cert
 	ended.NotAfter = time.Now().Add(-time.Second)
-	if err := parent.CheckRoot(&ended, time.Now()); err == nil || !strings.Contains(err.Error(), "it ended at") {
+	if err := parent.CheckRoot(&ended, time.Now()); err == nil || !strings.Contains(err.Error(), "it expired at") {
 		t.Errorf("got %v", err)
+	}
+	twice := setup(t, t.TempDir())
+	twice.Roots = []*x509.Certificate{cert, cert}
+	if doc, err := Init(t.Context(), twice, "test"); err != nil || len(doc.Of(c.Domain).Authorities) != 1 {
+		t.Errorf("a repeated root should be adopted once: %v", err)
 	}
 	c.Roots, c.Plugged = []*x509.Certificate{cert}, &Plugged{}
 	if _, err := Init(t.Context(), c, "test"); err == nil || !strings.Contains(err.Error(), "brings its roots along") {

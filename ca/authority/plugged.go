@@ -192,7 +192,8 @@ func (a *Keeper) syncFiles(doc *Document, set *files.Set, now time.Time) error {
 		if err != nil || x.Kind != KindRoot || x.HasKey() || state.Rotation != nil || set.RootsImplied {
 			continue
 		}
-		switch listed := slices.ContainsFunc(set.Roots, func(r *x509.Certificate) bool { return pki.SameCA(r, cert) }); {
+		listed := slices.ContainsFunc(set.Roots, func(r *x509.Certificate) bool { return pki.SameCA(r, cert) })
+		switch {
 		case !listed && !state.RootUsedSince(x.ID, now.Add(-held.MaxTTL(a.config.Profiles))):
 			state.DropRoot(x.ID)
 			changed = true
@@ -225,10 +226,11 @@ func (a *Keeper) warnWeak(certs ...*x509.Certificate) {
 
 // FilesError returns why the current plugged-in files were rejected, or nil. The last good issuer stays in use.
 func (a *Keeper) FilesError() error {
-	if err := a.filesErr.Load(); err != nil {
+	if err := a.filesErr.Load(); err != nil && *err != nil {
 		return *err
 	}
-	return nil
+	_, _, err := a.Swap(time.Now()) // a start tolerates a wrong root file if the issuer is the active one
+	return err
 }
 
 // Check reads the files and checks that their issuer can sign working certificates for each profile.

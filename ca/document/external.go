@@ -3,9 +3,11 @@ package document
 import (
 	"crypto/x509"
 	"encoding/hex"
+	"fmt"
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -44,8 +46,9 @@ func (s *DomainState) ExternalCertificates() (all []*x509.Certificate) {
 }
 
 // RenewRoots replaces each external root for which certs has a renewal with the same subject and key, and reports
-// whether anything changed. It needs no rotation, because both certificates verify the same chains.
+// whether anything changed. It needs no rotation, because it skips the renewals that CheckRenewal rejects.
 func (s *DomainState) RenewRoots(certs []*x509.Certificate, now time.Time) (changed bool) {
+	certs = slices.DeleteFunc(slices.Clone(certs), func(c *x509.Certificate) bool { return s.CheckRenewal(c, now) != nil })
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
 		cert, err := a.X509()
@@ -57,15 +60,56 @@ func (s *DomainState) RenewRoots(certs []*x509.Certificate, now time.Time) (chan
 				cert, a.Certificate, changed = next, string(trust.EncodeCertificates(next)), true
 			}
 		}
-		if a.Kind == KindRoot && a.ID != pki.ID(cert) { // older versions stored no ID for a root without a key identifier
+		// Older versions stored no ID for a root without a key identifier.
+		if a.Kind == KindRoot && a.ID != pki.ID(cert) {
 			s.renameRoot(a, pki.ID(cert))
 			changed = true
 		}
 	}
 	if changed {
+		s.dropRepeatedRoots()
 		s.Generation++
 	}
 	return changed
+}
+
+// CheckRenewal returns an error if next renews a root, but certificates issued so far would not verify against it.
+func (s *DomainState) CheckRenewal(next *x509.Certificate, now time.Time) error {
+	for _, old := range s.roots() {
+		if !pki.Renews(next, old, now) {
+			continue
+		}
+		for i := range s.Authorities {
+			a := &s.Authorities[i]
+			chain, err := a.Certificates()
+			if err != nil || a.Kind != KindIssuer || now.After(s.LastSigned(a).Add(ca.LeafTTLLimit)) {
+				continue
+			}
+			if _, err := pki.Verify(chain, []*x509.Certificate{old}, pki.Names{}, now); err != nil {
+				continue // under another root, or already expired
+			}
+			if _, err := pki.Verify(chain, []*x509.Certificate{next}, pki.Names{}, now); err != nil {
+				return err
+			}
+			if pki.SameCA(chain[0], next) && len(next.SubjectKeyId) > 0 && pki.ID(next) != pki.ID(old) {
+				return fmt.Errorf("its key identifier is %s, but its certificates name %s", pki.ID(next), pki.ID(old))
+			}
+		}
+	}
+	return nil
+}
+
+// dropRepeatedRoots keeps one entry of each root. Older versions adopted a root and its renewal as two.
+func (s *DomainState) dropRepeatedRoots() {
+	seen := map[string]bool{}
+	s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool {
+		if a.Kind != KindRoot {
+			return false
+		}
+		repeated := seen[a.Certificate]
+		seen[a.Certificate] = true
+		return repeated
+	})
 }
 
 func (s *DomainState) renameRoot(root *Authority, id string) {
@@ -100,8 +144,8 @@ func (s *DomainState) UpdateChains(certs []*x509.Certificate, now time.Time) (ch
 		}
 		chain, root := string(trust.EncodeCertificates(path[1:max(1, len(path)-1)]...)), pki.ID(path[len(path)-1])
 		if root != a.Root && s.Get(KindRoot, a.Root) != nil {
-			continue
-		} // only a rotation moves to another root
+			continue // only a rotation moves to another root
+		}
 		changed = changed || a.Chain != chain || a.Root != root
 		a.Chain, a.Root = chain, root
 	}

@@ -5,10 +5,12 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/sha256"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,6 +18,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/pki"
@@ -58,6 +61,7 @@ func Read(dir string, l Layout) (*Set, error) {
 	}
 	s, sum := new(Set), sha256.New()
 	certs := map[string][]*x509.Certificate{}
+	var missing error // of the root file
 	for _, name := range []string{l.cert, l.key, l.chain, l.roots} {
 		if name == "" {
 			continue
@@ -67,14 +71,16 @@ func Read(dir string, l Layout) (*Set, error) {
 		optional := name == l.chain || name == l.roots
 		switch {
 		case optional && (errors.Is(err, fs.ErrNotExist) || err == nil && pki.IsBlank(data)):
-			s.RootsImplied = name == l.roots
+			if name == l.roots {
+				s.RootsImplied, missing = true, err
+			}
 			continue
 		case err != nil:
 			return nil, fmt.Errorf("reading issuer: %w", err)
 		case name == l.key:
 			s.Key, err = trust.ParseKey(data)
 		default:
-			certs[name], err = trust.ParseCertificates(data)
+			certs[name], err = certificatesIn(data)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("reading issuer: %s: %w", path, err)
@@ -82,18 +88,44 @@ func Read(dir string, l Layout) (*Set, error) {
 		fmt.Fprintf(sum, "%s %d\n%s", name, len(data), data)
 	}
 	sum.Sum(s.digest[:0])
-	i := slices.IndexFunc(certs[l.cert], func(c *x509.Certificate) bool { return trust.SameKey(c.PublicKey, s.Key.Public()) })
+	hasKey := func(c *x509.Certificate) bool { return trust.SameKey(c.PublicKey, s.Key.Public()) }
+	i := slices.IndexFunc(certs[l.cert], hasKey)
 	if i < 0 {
-		return nil, fmt.Errorf("reading issuer: the key in %s does not belong to a certificate in %s", filepath.Join(dir, l.key), filepath.Join(dir, l.cert))
+		return nil, fmt.Errorf("reading issuer: the key in %s does not belong to a certificate in %s",
+			filepath.Join(dir, l.key), filepath.Join(dir, l.cert))
 	}
 	s.arrange(slices.Concat(certs[l.cert][i:], certs[l.cert][:i], certs[l.chain]), certs[l.roots], time.Now())
+	if len(s.Roots) == 0 && len(s.Ignored) > 0 {
+		c := s.Ignored[0]
+		return nil, fmt.Errorf("reading issuer: root %q in %s: %w", c.Subject, dir, pki.CheckCA(c, c.NotBefore))
+	}
 	if len(s.Roots) == 0 {
-		return nil, fmt.Errorf("reading issuer: %s is missing or has no CA certificate; it must hold the root", filepath.Join(dir, l.roots))
+		why := cmp.Or(missing, fmt.Errorf("%s is empty", filepath.Join(dir, l.roots)))
+		return nil, fmt.Errorf("reading issuer: %w; that file must hold the root", why)
 	}
 	return s, nil
 }
 
-// arrange keeps one certificate for each root, and reduces the chain to the path to one of them.
+// certificatesIn reads the certificates of a file that may also hold their key or CRLs.
+func certificatesIn(data []byte) ([]*x509.Certificate, error) {
+	blocks, err := pki.Decode(data)
+	if err != nil {
+		return nil, err
+	}
+	var kept []byte
+	for _, b := range blocks {
+		if !strings.HasSuffix(b.Type, "PRIVATE KEY") && b.Type != "EC PARAMETERS" && b.Type != "X509 CRL" {
+			kept = append(kept, pem.EncodeToMemory(b)...)
+		}
+	}
+	if kept == nil {
+		kept = data // for the error that names what the file holds
+	}
+	return trust.ParseCertificates(kept)
+}
+
+// arrange keeps one certificate for each root, and reduces the chain to the path to one of them. Intermediates in the
+// root file count as part of the chain, so that leaves also verify for peers that have only the root.
 func (s *Set) arrange(chain, roots []*x509.Certificate, now time.Time) {
 	if s.RootsImplied {
 		roots = slices.DeleteFunc(slices.Clone(chain), func(c *x509.Certificate) bool { return !pki.SelfSigned(c) })
@@ -102,15 +134,23 @@ func (s *Set) arrange(chain, roots []*x509.Certificate, now time.Time) {
 		switch i := slices.IndexFunc(s.Roots, func(o *x509.Certificate) bool { return pki.SameCA(r, o) }); {
 		case !pki.IsCA(r) || !pki.Allows(r, x509.KeyUsageCertSign):
 			s.Ignored = append(s.Ignored, r)
+		case pki.Intermediate(r, roots):
+			chain = append(chain, r)
 		case i < 0:
 			s.Roots = append(s.Roots, r)
 		case pki.Renews(r, s.Roots[i], now) || now.Before(s.Roots[i].NotBefore):
 			s.Roots[i] = r
 		}
 	}
-	s.Chain = chain
-	if path, err := pki.Verify(chain, s.Roots, pki.Names{}, now); err == nil { // otherwise ca.NewIssuer reports it
+	if path, err := pki.Verify(chain, s.Roots, pki.Names{}, now); err == nil {
 		s.Chain = path[:max(1, len(path)-1)]
+		return
+	}
+	s.Chain = chain[:1:1] // ca.NewIssuer reports why there is no path
+	for _, c := range chain[1:] {
+		if !slices.ContainsFunc(slices.Concat(s.Chain, s.Roots), c.Equal) {
+			s.Chain = append(s.Chain, c)
+		}
 	}
 }
 
@@ -155,7 +195,9 @@ func (w *Watcher) check() error {
 	if err != nil {
 		return err
 	}
-	if s.digest == w.Last.digest && slices.EqualFunc(s.Roots, w.Last.Roots, (*x509.Certificate).Equal) {
+	// The same files give another set once a renewed certificate in them becomes valid.
+	now, before := slices.Concat(s.Chain, s.Roots), slices.Concat(w.Last.Chain, w.Last.Roots)
+	if s.digest == w.Last.digest && slices.EqualFunc(now, before, (*x509.Certificate).Equal) {
 		return nil
 	}
 	if err := w.Apply(s); err != nil {

@@ -163,10 +163,12 @@ func FuzzRead(f *testing.F) {
 	c := newCA(f)
 	f.Add(certPEM(c.Issuer), keyPEM(f, c.IssuerKey), certPEM(c.Issuer, c.Root), certPEM(c.Root))
 	f.Add("", "", "", "")
+	dir := f.TempDir()
 	f.Fuzz(func(t *testing.T, cert, key, chain, root string) {
-		s, err := CACerts.parse(map[string][]byte{
-			"ca-cert.pem": []byte(cert), "ca-key.pem": []byte(key), "cert-chain.pem": []byte(chain), "root-cert.pem": []byte(root),
-		}, "dir")
+		write(t, dir, map[string]string{
+			"ca-cert.pem": cert, "ca-key.pem": key, "cert-chain.pem": chain, "root-cert.pem": root,
+		})
+		s, err := Read(dir, CACerts)
 		if err == nil && (len(s.Chain) == 0 || len(s.Roots) == 0 || !trust.SameKey(s.Chain[0].PublicKey, s.Key.Public())) {
 			t.Error("an incomplete set was accepted")
 		}

@@ -59,7 +59,8 @@ func Request(td trust.Domain, key crypto.Signer) ([]byte, error) {
 // certificates between that one and the root.
 func Check(td trust.Domain, key crypto.PublicKey, chain []*x509.Certificate, b *trust.Bundle, now time.Time) ([]*x509.Certificate, error) {
 	if len(chain) > 0 && !trust.SameKey(chain[0].PublicKey, key) {
-		return nil, fmt.Errorf("issuing certificate %q is for another key than the requested one", chain[0].Subject)
+		return nil, fmt.Errorf("issuing certificate %q is for another key than the requested one; "+
+			"the first certificate should be the new issuer's", chain[0].Subject)
 	}
 	path, err := pki.Verify(chain, b.All(), pki.Names{TrustDomain: td.String()}, now)
 	if err != nil || len(path) == 1 {

@@ -148,7 +148,7 @@ func uris(texts ...string) (out []*url.URL) {
 	return out
 }
 
-// Every certificate that would break in a verifier's hands is refused, by name.
+// Every certificate that would break in a verifier's hands is refused, by name. Those that are only weak are accepted.
 func TestCheckRefuses(t *testing.T) {
 	none := func(*x509.Certificate) {}
 	for name, tc := range map[string]struct {
@@ -158,31 +158,31 @@ func TestCheckRefuses(t *testing.T) {
 		"not a CA":            {func(c *x509.Certificate) { c.IsCA, c.MaxPathLen = false, 0 }, none, "not a CA certificate"},
 		"no basicConstraints": {func(c *x509.Certificate) { c.BasicConstraintsValid = false }, none, "not a CA certificate"},
 		"no keyCertSign":      {func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageCRLSign }, none, "lacks keyCertSign"},
-		"no cRLSign":          {func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageCertSign }, none, "lacks cRLSign"},
-		"no key usage":        {func(c *x509.Certificate) { c.KeyUsage = 0 }, none, "lacks keyCertSign"},
+		"no cRLSign":          {func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageCertSign }, none, ""},
+		"no key usage":        {func(c *x509.Certificate) { c.KeyUsage = 0 }, none, ""},
 		"no subject":          {func(c *x509.Certificate) { c.Subject = pkix.Name{} }, none, "subject is empty"},
-		"ended":               {func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }, none, "it ended at"},
+		"ended":               {func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }, none, "it expired at"},
 		"not begun":           {func(c *x509.Certificate) { c.NotBefore = time.Now().Add(time.Hour) }, none, "in the future"},
-		"another domain":      {func(c *x509.Certificate) { c.URIs = uris("spiffe://other") }, none, "may have spiffe://cluster.local only"},
-		"an ID with a path":   {func(c *x509.Certificate) { c.URIs = uris("spiffe://cluster.local/ns/a/sa/b") }, none, "may have spiffe://cluster.local only"},
-		"two URIs":            {func(c *x509.Certificate) { c.URIs = uris("spiffe://cluster.local", "https://a") }, none, "has 2 URIs"},
+		"another domain":      {func(c *x509.Certificate) { c.URIs = uris("spiffe://other") }, none, ""},
+		"an ID with a path":   {func(c *x509.Certificate) { c.URIs = uris("spiffe://cluster.local/ns/a/sa/b") }, none, ""},
+		"two URIs":            {func(c *x509.Certificate) { c.URIs = uris("spiffe://cluster.local", "https://a") }, none, ""},
 		"serverAuth only":     {func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} }, none, "both serverAuth and clientAuth"},
 		"code signing above": {none, func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning} },
 			"both serverAuth and clientAuth"},
 		"no room below":       {none, func(c *x509.Certificate) { c.MaxPathLen, c.MaxPathLenZero = 0, true }, "path length of 0"},
-		"the parent ended":    {none, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }, "does not lead to a root"},
-		"the parent is no CA": {none, func(c *x509.Certificate) { c.IsCA, c.MaxPathLen = false, 0 }, "does not lead to a root"},
+		"the parent ended":    {none, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }, `between" in the chain: it expired`},
+		"the parent is no CA": {none, func(c *x509.Certificate) { c.IsCA, c.MaxPathLen = false, 0 }, `between" in the chain: it is not a CA`},
 		"permitted elsewhere": {none, func(c *x509.Certificate) {
 			c.PermittedURIDomains, c.PermittedDNSDomainsCritical = []string{"other"}, true
 		}, "permit URIs of [other] only"},
 		"excluded": {none, func(c *x509.Certificate) {
 			c.ExcludedURIDomains, c.PermittedDNSDomainsCritical = []string{"cluster.local"}, true
 		}, "exclude URIs"},
-		"a lint": {func(c *x509.Certificate) {
+		"a long serial": {func(c *x509.Certificate) {
 			c.SubjectKeyId = []byte("12345678901234567890")
 			c.AuthorityKeyId = nil
 			c.SerialNumber = new(big.Int).Lsh(big.NewInt(1), 160)
-		}, none, "zlint: "},
+		}, none, ""},
 		"all of it is in order": {func(c *x509.Certificate) { c.URIs = uris("spiffe://cluster.local") }, func(c *x509.Certificate) {
 			c.PermittedURIDomains, c.PermittedDNSDomainsCritical, c.MaxPathLen = []string{"cluster.local"}, true, 1
 			c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}

@@ -56,6 +56,15 @@ func Renews(next, old *x509.Certificate, now time.Time) bool {
 	return SameCA(next, old) && next.NotAfter.After(old.NotAfter) && Issued(next, next) && CheckCA(next, now) == nil
 }
 
+// Intermediate reports whether c is not self-signed and leads to a self-signed certificate among certs.
+func Intermediate(c *x509.Certificate, certs []*x509.Certificate) bool {
+	if SelfSigned(c) {
+		return false
+	}
+	roots := slices.DeleteFunc(slices.Clone(certs), func(r *x509.Certificate) bool { return !SelfSigned(r) })
+	return len(Paths(append([]*x509.Certificate{c}, certs...), roots)) > 0
+}
+
 // ParentID returns the key ID of the CA that signed c, preferring that of a matching root.
 func ParentID(c *x509.Certificate, roots []*x509.Certificate) []byte {
 	if slices.ContainsFunc(roots, func(r *x509.Certificate) bool { return bytes.Equal(KeyID(r), c.AuthorityKeyId) }) {
@@ -99,6 +108,9 @@ func Warnings(certs ...*x509.Certificate) (out []string) {
 	return out
 }
 
+// NotSelfSigned is the weakness of an intermediate CA that is used as a trust anchor.
+const NotSelfSigned = "it is trusted as a root but is not self-signed, which OpenSSL accepts only with -partial_chain"
+
 // Weaknesses lists what strict verifiers may object to in a CA certificate.
 func Weaknesses(c *x509.Certificate) (out []string) {
 	add := func(weak bool, what string) {
@@ -113,7 +125,11 @@ func Weaknesses(c *x509.Certificate) (out []string) {
 	add(len(c.AuthorityKeyId) == 0 && !bytes.Equal(c.RawSubject, c.RawIssuer), "it has no authority key identifier")
 	add(c.KeyUsage == 0, "it has no keyUsage extension")
 	add(!Allows(c, x509.KeyUsageCRLSign), "its key usage lacks cRLSign, so it cannot sign CRLs")
-	add(c.SerialNumber.Sign() < 0, "its serial number is negative, which Go programs reject without GODEBUG=x509negativeserial=1")
+	add(c.SerialNumber.Sign() < 0,
+		"its serial number is negative, which Go programs reject without GODEBUG=x509negativeserial=1")
+	add(c.SerialNumber.BitLen() > 160, "its serial number is longer than 20 bytes")
+	add(len(c.URIs) > 1 || len(c.URIs) == 1 && c.URIs[0].Path != "",
+		"SPIFFE allows a CA only one URI, that of its trust domain")
 	add(slices.Contains(obsolete, c.SignatureAlgorithm), "it is signed with "+c.SignatureAlgorithm.String())
 	add(isRSA && key.N.BitLen() < 2048, "its RSA key is shorter than 2048 bits, which ztunnel rejects")
 	add(len(c.PermittedURIDomains)+len(c.ExcludedURIDomains) > 0, "it has URI name constraints, which ztunnel rejects")

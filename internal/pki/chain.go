@@ -3,8 +3,7 @@ package pki
 import (
 	"bytes"
 	"cmp"
-	"crypto/ecdsa"
-	"crypto/elliptic"
+	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/asn1"
@@ -42,8 +41,35 @@ func Verify(chain, roots []*x509.Certificate, names Names, now time.Time) ([]*x5
 		}
 		first = cmp.Or(first, err)
 	}
-	return nil, cmp.Or(first, fmt.Errorf("issuing certificate %q does not lead to a root: its issuer %q, or a CA above that, "+
-		"is missing or has another key", chain[0].Subject, chain[0].Issuer))
+	if first != nil {
+		return nil, first
+	}
+	return nil, fmt.Errorf("issuing certificate %q does not lead to a root: %s",
+		chain[0].Subject, whyNoPath(chain[0], slices.Concat(roots, chain)))
+}
+
+// whyNoPath follows the signatures up from c, and describes where they stop.
+func whyNoPath(c *x509.Certificate, certs []*x509.Certificate) string {
+	for range certs {
+		if SelfSigned(c) {
+			return fmt.Sprintf("its chain ends at %q, which is not among the trusted roots", c.Subject)
+		}
+		named := func(p *x509.Certificate) bool { return canonical(p.RawSubject) == canonical(c.RawIssuer) }
+		i := slices.IndexFunc(certs, func(p *x509.Certificate) bool { return Issued(p, c) })
+		switch j := slices.IndexFunc(certs, named); {
+		case i >= 0:
+			c = certs[i]
+		case j < 0:
+			return fmt.Sprintf("the certificate of %q, which issued %q, is missing", c.Issuer, c.Subject)
+		case !bytes.Equal(certs[j].RawSubject, c.RawIssuer):
+			return fmt.Sprintf("%q encodes its issuer's name differently than %q does, which Go programs reject",
+				c.Subject, certs[j].Subject)
+		default:
+			return fmt.Sprintf("the %s signature of %q does not verify with the key of %q",
+				c.SignatureAlgorithm, c.Subject, certs[j].Subject)
+		}
+	}
+	return "its chain is a loop"
 }
 
 // maxSignatureChecks bounds path building among certificates that certify each other.
@@ -84,7 +110,8 @@ func expiry(path []*x509.Certificate) time.Time {
 
 func checkPath(path []*x509.Certificate, names Names, now time.Time) error {
 	for i, c := range path {
-		err := cmp.Or(CheckCA(c, now), checkLimits(c, i), checkURIs(c, path[:i], names.TrustDomain), checkSubjects(c, path[:i]))
+		below := path[:i]
+		err := cmp.Or(CheckCA(c, now), checkLimits(c, i), checkURIs(c, below, names.TrustDomain), checkSubjects(c, below))
 		if err == nil && i+1 < len(path) {
 			err = checkLink(c, path[i+1])
 		}
@@ -100,7 +127,8 @@ func checkPath(path []*x509.Certificate, names Names, now time.Time) error {
 
 // checkLimits checks a CA that has the given number of CAs below it.
 func checkLimits(c *x509.Certificate, below int) error {
-	both := slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth) && slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageClientAuth)
+	both := slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth) &&
+		slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageClientAuth)
 	switch {
 	case c.BasicConstraintsValid && c.MaxPathLen >= 0 && c.MaxPathLen < below:
 		return fmt.Errorf("its path length of %d leaves no room for the %d CAs below it", c.MaxPathLen, below)
@@ -128,9 +156,11 @@ func checkLink(c, parent *x509.Certificate) error {
 	case c.SignatureAlgorithm == x509.SHA1WithRSA || c.SignatureAlgorithm == x509.ECDSAWithSHA1:
 		return errors.New("it is signed with SHA-1, which Istio's agent and ztunnel accept only on a root")
 	case len(aki.Key) > 0 && len(parent.SubjectKeyId) > 0 && !bytes.Equal(aki.Key, parent.SubjectKeyId):
-		return fmt.Errorf("its authority key identifier is %x, but %q has the key identifier %x", aki.Key, parent.Subject, parent.SubjectKeyId)
+		return fmt.Errorf("its authority key identifier is %x, but %q has the key identifier %x",
+			aki.Key, parent.Subject, parent.SubjectKeyId)
 	case aki.Serial != nil && aki.Serial.Cmp(parent.SerialNumber) != 0:
-		return fmt.Errorf("its authority key identifier names serial %x, but %q has serial %x", aki.Serial, parent.Subject, parent.SerialNumber)
+		return fmt.Errorf("its authority key identifier names serial %x, but %q has serial %x",
+			aki.Serial, parent.Subject, parent.SerialNumber)
 	}
 	return nil
 }
@@ -147,16 +177,15 @@ func readExtension(c *x509.Certificate, id asn1.ObjectIdentifier, v any) error {
 	return nil
 }
 
-// verifyProbe has crypto/x509 verify a sample leaf. The CA's key is not needed: a temporary key signs the leaf, and
+// verifyProbe has crypto/x509 verify a sample leaf. The CA's key is not needed: a fixed key signs the leaf, and
 // stands in for the public key in a copy of the parsed issuing certificate, whose signed bytes are unchanged.
 func verifyProbe(path []*x509.Certificate, names Names, now time.Time) error {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return err
-	}
+	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	issuer := *path[0]
-	issuer.PublicKey, issuer.PublicKeyAlgorithm = key.Public(), x509.ECDSA
-	leaf := &x509.Certificate{NotBefore: now.Add(-time.Minute), NotAfter: now.Add(time.Minute), DNSNames: names.DNS}
+	issuer.PublicKey, issuer.PublicKeyAlgorithm = key.Public(), x509.Ed25519
+	leaf := &x509.Certificate{
+		SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Minute), NotAfter: now.Add(time.Minute), DNSNames: names.DNS,
+	}
 	if names.TrustDomain != "" {
 		leaf.URIs = []*url.URL{{Scheme: "spiffe", Host: names.TrustDomain, Path: "/workload"}}
 	}

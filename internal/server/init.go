@@ -83,7 +83,8 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	}
 	doc, err := authority.Init(ctx, authority.Config{
 		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: slog.New(slog.DiscardHandler), Replica: s.place.Replica(), Mark: s.place.Mark(),
-		Plugged: s.Issuer.plugged(), IssuanceLog: listed, Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root, IssuerTTL: s.lifetimes.Issuer, Roots: roots, Profiles: s.Profiles(),
+		Plugged: s.Issuer.plugged(), IssuanceLog: listed, Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root, IssuerTTL: s.lifetimes.Issuer, Roots: roots,
+		Profiles: s.Profiles(),
 	}, process.UserName(uint32(os.Getuid())))
 	if err != nil {
 		return err
@@ -96,8 +97,14 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 		fmt.Fprintf(out, "Warning: %s.\n", warning)
 	}
 	for _, r := range s.givenRoots(roots) {
-		if err := pki.CheckCA(r, time.Now()); err != nil {
+		at := time.Now()
+		if at.Before(r.NotBefore) { // adopted, and trusted from then on
+			at = r.NotBefore
+		}
+		if err := pki.CheckCA(r, at); err != nil {
 			fmt.Fprintf(out, "Warning: root %q is ignored: %v.\n", r.Subject, err)
+		} else if !pki.SelfSigned(r) {
+			fmt.Fprintf(out, "Warning: certificate %q: %s.\n", r.Subject, pki.NotSelfSigned)
 		}
 	}
 	fmt.Fprintf(out, "Agents need the roots in %s (serverRoots).\n", s.rootsFile())

@@ -179,7 +179,7 @@ func pluggedIn(t *testing.T, l layout, newKey func(*testing.T) crypto.Signer, de
 			mismatched[name] = keyPEM(newKey(t))
 		}
 	}
-	refused(mismatched, "does not belong to the first certificate")
+	refused(mismatched, "does not belong to a certificate")
 	refused(l.files(authority(t, "unrelated issuer", newKey(t), foreign), between, root), "unrelated issuer")
 
 	mountSecret(t, dir, l.files(first, between, root))

@@ -76,7 +76,7 @@ var layers = map[string][]string{
 }
 
 // shared are the internal packages that import no other layer.
-var shared = []string{"internal/kube", "internal/notify"}
+var shared = []string{"internal/kube", "internal/notify", "internal/pki"}
 
 func layerOf(dir string) string {
 	if slices.Contains(shared, dir) {

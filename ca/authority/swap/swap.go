@@ -101,17 +101,22 @@ func Judge(doc *document.Document, td trust.Domain, set *files.Set, seen History
 	if err != nil {
 		return Step{}, err
 	}
-	j := &judge{state: doc.Domains[td.String()], set: set, seen: seen, dir: dir}
+	j := &judge{state: doc.Of(td), set: set, seen: seen, dir: dir}
 	if j.r = j.state.Rotation; j.r != nil && j.r.Reason != document.ReasonFiles {
 		j.r = nil
 	}
 	for _, r := range set.Roots {
+		if err := j.state.CheckRenewal(r, now); err != nil {
+			return Step{}, fmt.Errorf("the renewed root %q in %s would break certificates in use: %w; renew it with the "+
+				"same extensions, or rotate to a root with a new key", r.Subject, dir, err)
+		}
 		if !hasCA(have.Roots(), r) && now.Before(r.NotAfter) {
 			j.added = append(j.added, r)
 		}
 	}
 	for _, r := range have.Roots() {
-		if !hasCA(set.Roots, r) && j.needs(r) {
+		// Older versions adopted intermediates in the root file as roots.
+		if !hasCA(set.Roots, r) && j.needs(r) && !pki.Intermediate(r, slices.Concat(set.Roots, set.Chain)) {
 			j.missing = append(j.missing, r)
 		}
 	}
@@ -253,6 +258,7 @@ func (j *judge) needs(root *x509.Certificate) bool {
 		return true
 	}
 	return slices.ContainsFunc(j.state.Authorities, func(a document.Authority) bool {
-		return a.Kind == document.KindIssuer && a.State == document.StateActive && (a.RootID() == id || j.state.Get(document.KindRoot, a.RootID()) == nil)
+		under := a.RootID() == id || j.state.Get(document.KindRoot, a.RootID()) == nil
+		return a.Kind == document.KindIssuer && a.State == document.StateActive && under
 	})
 }

@@ -66,7 +66,7 @@ func TestContract(t *testing.T) {
 			}{
 				{"gone", "no such file", func() { os.RemoveAll(dir) }},
 				{"unknown root", "does not lead to a root", func() { lay(t, dir, parenttest.NewCA(t, "above", foreignRoot, nil), foreignRoot.Cert) }},
-				{"root swapped", "does not verify against the roots", func() { lay(t, dir, w.Above, foreignRoot.Cert) }},
+				{"root swapped", "does not lead to a root", func() { lay(t, dir, w.Above, foreignRoot.Cert) }},
 				{"no room in the path", "path length", func() {
 					lay(t, dir, parenttest.NewCA(t, "narrow", w.Root, func(c *x509.Certificate) { c.MaxPathLen, c.MaxPathLenZero = 0, true }), w.Root.Cert)
 				}},

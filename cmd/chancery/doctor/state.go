@@ -201,7 +201,11 @@ func (e *exam) checkWeak() {
 		if err != nil || !c.InUse || c.Kind == checkup.KindServer {
 			continue
 		}
-		if weak := pki.Weaknesses(cert); len(weak) > 0 {
+		weak := pki.Weaknesses(cert)
+		if c.Kind == checkup.KindRoot && !pki.SelfSigned(cert) {
+			weak = append(weak, pki.NotSelfSigned)
+		}
+		if len(weak) > 0 {
 			e.found("chain.weak", checkup.Warning, c.Kind+" "+c.ID, "is weak: %s", strings.Join(weak, "; "))
 		}
 	}

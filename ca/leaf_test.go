@@ -92,7 +92,8 @@ func TestAttestationOf(t *testing.T) {
 		"no time":          {described("chancery-attestation-v1:cluster=c"), nil, true},
 		"bad pod hash":     {described("chancery-attestation-v1:pod=x&time=1"), nil, true},
 	} {
-		got, err := AttestationOf(&x509.Certificate{SerialNumber: big.NewInt(1), Extensions: []pkix.Extension{tc.extension}})
+		cert := &x509.Certificate{SerialNumber: big.NewInt(1), Extensions: []pkix.Extension{tc.extension}}
+		got, err := AttestationOf(cert)
 		if (err != nil) != tc.fails || !reflect.DeepEqual(got, tc.want) {
 			t.Errorf("%s: got %+v, %v", name, got, err)
 		}

@@ -158,6 +158,8 @@ func (s *Service) byToken(ctx context.Context, cred credentialsOf) (caller, *Den
 	c.attestation = ca.Attestation{Cluster: name, Node: who.Node, Time: who.AttestedAt}
 	if who.PodUID != "" {
 		c.attestation.PodHash = PodHash(name, who.PodUID)
+	} else {
+		c.attestation.AccountUID = who.ServiceAccountUID
 	}
 	return c, nil
 }
@@ -185,7 +187,7 @@ func (s *Service) clusterNames() []string {
 }
 
 // byCertificate accepts a current SVID of ours for a renewal of the same identity, as long as its last token is not
-// too old and its pod lives (decision D16).
+// too old and its pod, or for a VM its ServiceAccount, still exists.
 func (s *Service) byCertificate(ctx context.Context, cred credentialsOf) (caller, *Denial) {
 	pair, err := s.issuers()
 	if err != nil {
@@ -217,7 +219,7 @@ func (s *Service) byCertificate(ctx context.Context, cred credentialsOf) (caller
 	if age := time.Since(att.Time); age > limit {
 		return caller{}, unauthenticated(ReasonAttestationAge, "the last token of %s was seen %s ago; after %s a token is needed", id, age.Round(time.Second), limit)
 	}
-	if err := cluster.Cluster.Alive(ctx, namespace, account, att.Node, att.PodHash); err != nil {
+	if err := checkAlive(ctx, cluster.Cluster, namespace, account, att); err != nil {
 		return caller{}, asDenial(err)
 	}
 	return caller{remote: cred.remote, attestation: *att, shown: cred.certs[0], paths: paths, svidEnds: cred.certs[0].NotAfter, Caller: Caller{

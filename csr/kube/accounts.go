@@ -2,6 +2,7 @@ package kube
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -79,11 +80,27 @@ func (w *accountWatch) check(ctx context.Context, namespace, name, uid string) e
 	if w == nil {
 		return nil
 	}
+	if w.forbidden.Load() {
+		return nil
+	}
+	err := w.lookUp(ctx, namespace, name, uid)
+	if errors.Is(err, errAccountsForbidden) {
+		return nil
+	}
+	return err
+}
+
+var errAccountsForbidden = deny(codes.Unavailable, csr.ReasonPodUnknown,
+	"cannot look up the ServiceAccount: the server needs permission to get, list and watch serviceaccounts")
+
+// lookUp is check without the exception for missing permission. It asks the API server unless the index is current and
+// has the account.
+func (w *accountWatch) lookUp(ctx context.Context, namespace, name, uid string) error {
 	matches := func(have string) bool { return have != "" && (uid == "" || uid == have) }
 	w.mu.RLock()
 	have := w.uids[accountName{namespace, name}]
 	w.mu.RUnlock()
-	if matches(have) || w.forbidden.Load() {
+	if lag, listed := w.watch.Lag(time.Now()); listed && lag < maxBroken && matches(have) {
 		return nil
 	}
 	have, err := w.gets.shared(ctx, namespace+"/"+name, func(ctx context.Context) (string, error) {
@@ -95,10 +112,27 @@ func (w *accountWatch) check(ctx context.Context, namespace, name, uid string) e
 		return string(a.UID), err
 	})
 	switch {
-	case matches(have) || apierrors.IsForbidden(err):
+	case matches(have):
 		return nil
+	case apierrors.IsForbidden(err):
+		return errAccountsForbidden
 	case err != nil:
 		return deny(codes.Unavailable, csr.ReasonPodUnknown, "cannot look up ServiceAccount %s/%s: %v", namespace, name, err)
 	}
 	return deny(codes.Unauthenticated, csr.ReasonAccountGone, "ServiceAccount %s/%s was deleted", namespace, name)
+}
+
+var _ csr.UnboundCluster = (*Cluster)(nil)
+
+// AccountAlive implements csr.UnboundCluster. The ServiceAccount is all that ties a VM to the cluster, so a server
+// that may not read it refuses the renewal.
+func (c *Cluster) AccountAlive(ctx context.Context, namespace, account, uid string) error {
+	switch {
+	case !c.unbound:
+		return deny(codes.Unauthenticated, csr.ReasonTokenNoPod,
+			"the SVID is not bound to a pod, and cluster %s does not have allowUnboundTokens", c.name)
+	case c.accounts == nil:
+		return nil
+	}
+	return c.accounts.lookUp(ctx, namespace, account, uid)
 }

@@ -85,4 +85,6 @@ func TestLifecycleOnARealAPIServer(t *testing.T) {
 	client, err = NewClient(limited)
 	check(err)
 	check(newAccountWatch(client, c.log).check(ctx, "default", "web", "any"))
+
+	t.Run("VM", func(t *testing.T) { testVM(t, api) })
 }

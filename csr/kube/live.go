@@ -123,6 +123,9 @@ func (c *Cluster) Alive(ctx context.Context, namespace, account, node string, ha
 	if c.pods == nil {
 		return nil
 	}
+	if len(hash) == 0 {
+		return podGone("the SVID is not bound to a pod; a token is needed")
+	}
 	var h podHash
 	if copy(h[:], hash) != len(hash) || len(hash) != len(h) {
 		return podGone("the SVID's pod hash is %d bytes long; it should be %d", len(hash), len(h))

@@ -71,7 +71,7 @@ func (c *Cluster) readReview(s *authn.TokenReviewStatus) (csr.Caller, error) {
 		return ""
 	}
 	caller := csr.Caller{
-		Namespace: ns, ServiceAccount: sa,
+		Namespace: ns, ServiceAccount: sa, ServiceAccountUID: s.User.UID,
 		PodName: extra(extraPodName), PodUID: extra(extraPodUID),
 		Node: extra(extraNode), CredentialID: extra(extraCredential),
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -59,10 +60,10 @@ func (v *Verifier) readClaims(payload []byte) (*verdict, error) {
 	if err := json.Unmarshal(payload, &w); err != nil {
 		return nil, malformed("they are no JSON object of the right types")
 	}
-	if w.Issuer != v.issuer {
-		return nil, refuse(csr.ReasonTokenIssuer, "the token's issuer is %.200q; it should be %q", w.Issuer, v.issuer)
+	t := &verdict{audiences: w.Audience, unlisted: !slices.Contains(v.issuers, w.Issuer)}
+	if t.unlisted && !v.mayAsk(w.Issuer) {
+		return nil, v.wrongIssuer(w.Issuer)
 	}
-	t := &verdict{audiences: w.Audience}
 	var err error
 	if t.expires, t.notBefore, err = w.times(); err != nil {
 		return nil, malformed("%v", err)

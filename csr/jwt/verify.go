@@ -27,6 +27,10 @@ const (
 type Config struct {
 	// Issuer is the exact "iss" of the tokens, such as https://kubernetes.default.svc.
 	Issuer string
+	// Additional lists the cluster's other issuers.
+	Additional []Issuer
+	// Foreign lists the issuers of other clusters. Ask is not called for their tokens, unless they are also ours.
+	Foreign []string
 	// Audiences holds what tokens must be meant for; one of them is enough. The issuer itself is refused here: it is
 	// the audience of the API server, so every pod's default token would do.
 	Audiences []string
@@ -36,9 +40,9 @@ type Config struct {
 	// Poll is how often Run opens Keys, less up to a fifth at random so that replicas do not do it in step. Needed with
 	// Keys.
 	Poll time.Duration
-	// Ask asks the issuer about a token that no key fits. It is never called for a bad signature, nor for a token that
-	// claims another issuer, audience or time than it should. Its errors go to the caller as they are. Nil: such tokens
-	// are refused. Trusted like Keys.
+	// Ask asks the API server about a token that no key fits, or whose issuer is not listed. It is never called for a
+	// bad signature, audience or time. Its errors go to the caller as they are. Nil: such tokens are refused.
+	// Trusted like Keys.
 	Ask func(ctx context.Context, token string) (Answer, error)
 	// Logger is for what happens apart from calls. Nil: nothing is logged.
 	Logger *slog.Logger
@@ -53,7 +57,9 @@ type Answer struct {
 // Verifier verifies the tokens of one issuer. It is safe for concurrent use. Until Run runs, keys are fetched as calls
 // need them.
 type Verifier struct {
-	issuer    string
+	issuers   []string
+	foreign   []string
+	ownKeys   map[string]*keyring // of additional issuers that do not share keys
 	audiences []string
 	keys      *keyring // nil without Config.Keys
 	ask       func(context.Context, string) (Answer, error)
@@ -67,11 +73,20 @@ func New(cfg Config) (*Verifier, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	v := &Verifier{issuer: cfg.Issuer, audiences: slices.Clone(cfg.Audiences), ask: cfg.Ask, cache: newVerdicts(maxVerdicts)}
+	v := &Verifier{
+		issuers: []string{cfg.Issuer}, foreign: slices.Clone(cfg.Foreign), ownKeys: map[string]*keyring{},
+		audiences: slices.Clone(cfg.Audiences), ask: cfg.Ask, cache: newVerdicts(maxVerdicts),
+	}
 	if cfg.Keys != nil {
 		v.keys = &keyring{open: cfg.Keys, poll: cfg.Poll, log: cfg.Logger}
 		if cfg.Logger == nil {
 			v.keys.log = slog.New(slog.DiscardHandler)
+		}
+	}
+	for _, i := range cfg.Additional {
+		v.issuers = append(v.issuers, i.Name)
+		if i.Keys != nil {
+			v.ownKeys[i.Name] = &keyring{open: i.Keys, poll: cfg.Poll, log: v.keys.log.With("issuer", i.Name)}
 		}
 	}
 	return v, nil
@@ -92,7 +107,7 @@ func (cfg *Config) check() error {
 	case cfg.Keys != nil && cfg.Poll < time.Second:
 		return errors.New("poll should be 1 s or more")
 	}
-	return nil
+	return cfg.checkAdditional()
 }
 
 // Run keeps the keys up to date and the cache small. It blocks until ctx ends and returns nil then.
@@ -101,6 +116,9 @@ func (v *Verifier) Run(ctx context.Context) error {
 	wg.Go(func() { v.cache.sweep(ctx) })
 	if v.keys != nil {
 		wg.Go(func() { v.keys.run(ctx) })
+	}
+	for _, keys := range v.ownKeys {
+		wg.Go(func() { keys.run(ctx) })
 	}
 	wg.Wait()
 	return nil
@@ -114,7 +132,8 @@ func (v *Verifier) Load(ctx context.Context) error {
 	return v.keys.reload(ctx, v.keys.last.Load())
 }
 
-// Ready returns nil if keys are loaded or none are used, else why not.
+// Ready returns nil if keys are loaded or none are used, else why not. An additional issuer that is unreachable
+// affects only its own tokens.
 func (v *Verifier) Ready() error {
 	if v.keys == nil {
 		return nil
@@ -162,6 +181,7 @@ type verdict struct {
 	audiences []string
 	expires   time.Time
 	notBefore time.Time // the later of nbf and iat
+	unlisted  bool      // its issuer is not configured, so only the API server can vouch for it
 	key       *key      // nil if the issuer vouched
 	until     time.Time // when this verdict ends
 }
@@ -213,6 +233,9 @@ func (v *Verifier) verify(ctx context.Context, p *parsedToken, now time.Time) (*
 	if err != nil {
 		return nil, err
 	}
+	if t.unlisted {
+		return v.asked(ctx, p, now)
+	}
 	t.key = k
 	t.until = earlier(t.expires, now.Add(maxCached))
 	return t, nil
@@ -222,11 +245,11 @@ func (v *Verifier) findKey(ctx context.Context, p *parsedToken) (*key, error) {
 	if p.jws == nil {
 		return nil, refuse(csr.ReasonTokenKey, "no key has the token's algorithm %.40q", p.alg)
 	}
-	return v.keys.find(ctx, p.kid, p.alg)
+	return v.keysFor(p).find(ctx, p.kid, p.alg)
 }
 
 // asked asks the issuer about a token. What the token claims is only used to refuse it without asking: a token of
-// another issuer, for another audience or past its time is not sent anywhere. Who calls is what the answer says.
+// another cluster, for another audience or past its time is not sent anywhere. Who calls is what the answer says.
 func (v *Verifier) asked(ctx context.Context, p *parsedToken, now time.Time) (*verdict, error) {
 	t, err := v.readClaims(p.payload)
 	if err != nil {

@@ -26,7 +26,8 @@ const (
 	// Never verifies tokens with the cluster's keys alone.
 	Never Mode = iota
 	// Fallback asks the API server about tokens whose key ID or algorithm the cluster's keys do not have, such as
-	// those of a signer that publishes no keys. It never asks about a bad signature, audience or expiry.
+	// those of a signer that publishes no keys, and about tokens of an issuer that is not configured. It never asks
+	// about a bad signature, audience or expiry.
 	Fallback
 	// Always asks the API server about each token on each call and uses no keys and no cache.
 	Always
@@ -57,6 +58,11 @@ type Config struct {
 	// Issuer and Audiences are those of [jwt.Config].
 	Issuer    string
 	Audiences []string
+	// AdditionalIssuers are accepted besides Issuer. With Discovery each has its own keys; otherwise they share the
+	// cluster's.
+	AdditionalIssuers []string
+	// ForeignIssuers are the issuers of other clusters, whose tokens are never sent to this cluster's API server.
+	ForeignIssuers []string
 	// JWKSFile holds the cluster's public keys, a JSON Web Key Set. It is read again every 2 s; a bad one leaves the
 	// last good keys in force. Empty: the keys come from Client. Trusted: who can change it can be anybody in the
 	// cluster.
@@ -185,7 +191,14 @@ func build(cfg Config) (*Cluster, error) {
 
 // tokensConfig says where the keys come from and who is asked about a token.
 func (c *Cluster) tokensConfig(cfg Config) jwt.Config {
-	out := jwt.Config{Issuer: cfg.Issuer, Audiences: cfg.Audiences, Logger: c.log}
+	out := jwt.Config{Issuer: cfg.Issuer, Audiences: cfg.Audiences, Logger: c.log, Foreign: cfg.ForeignIssuers}
+	for _, name := range cfg.AdditionalIssuers {
+		issuer := jwt.Issuer{Name: name}
+		if cfg.Discovery {
+			issuer.Keys = discovery{name, cfg.DiscoveryCAFile}.keySet
+		}
+		out.Additional = append(out.Additional, issuer)
+	}
 	switch {
 	case c.mode == Always:
 	case cfg.Discovery:
@@ -222,6 +235,11 @@ func (cfg *Config) check() error {
 		return fmt.Errorf("tokenReview %s needs kubeconfig", cfg.TokenReview)
 	case cfg.TokenReview == Always && cfg.JWKSFile != "":
 		return errors.New("jwksFile is never used with tokenReview always; leave one of them out")
+	}
+	for _, issuer := range cfg.AdditionalIssuers {
+		if cfg.Discovery && !strings.HasPrefix(issuer, "https://") {
+			return fmt.Errorf("additionalIssuers: discovery needs an https URL, not %.200q", issuer)
+		}
 	}
 	for _, a := range cfg.NodeAgents {
 		ns, sa, _ := strings.Cut(a, "/")

@@ -73,7 +73,7 @@ func TestD18Fallback(t *testing.T) {
 			return jwttest.Sign(t, "p256", "p256", jose.ES256, jwttest.Claims(jwttest.Set("aud", "x")))
 		}, 0, csr.ReasonTokenAudience},
 		"unknown key, audience":  {sig(jwttest.Set("aud", "x")), 0, csr.ReasonTokenAudience},
-		"unknown key, issuer":    {sig(jwttest.Set("iss", "x")), 0, csr.ReasonTokenIssuer},
+		"unknown key, issuer":    {sig(jwttest.Set("iss", "x")), 1, ""},
 		"unknown key, no expiry": {sig(jwttest.Unset("exp")), 0, csr.ReasonTokenMalformed},
 		"unknown key, expired":   {func(t testing.TB) string { return sig(jwttest.Set("exp", now()-1))(t) }, 0, csr.ReasonTokenExpired},
 		"expired": {func(t testing.TB) string {

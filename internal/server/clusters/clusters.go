@@ -35,7 +35,7 @@ func (cs *Clusters) Open(logger *slog.Logger, reg prometheus.Registerer) ([]*Clu
 	var all []*Cluster
 	byName := map[string]csr.ClusterConfig{}
 	for i, c := range cs.configs {
-		k, err := open(c, cs.reviews[i], logger, reg)
+		k, err := cs.open(c, cs.reviews[i], logger, reg)
 		if err != nil {
 			return nil, nil, fmt.Errorf("clusters[%d]: %w", i, err)
 		}
@@ -47,11 +47,13 @@ func (cs *Clusters) Open(logger *slog.Logger, reg prometheus.Registerer) ([]*Clu
 	return all, byName, nil
 }
 
-func open(c Config, mode kube.Mode, logger *slog.Logger, reg prometheus.Registerer) (*kube.Cluster, error) {
+func (cs *Clusters) open(c Config, mode kube.Mode, logger *slog.Logger,
+	reg prometheus.Registerer) (*kube.Cluster, error) {
 	cfg := kube.Config{
 		Name: c.Name, Issuer: c.Issuer, Audiences: c.Audiences, JWKSFile: c.JWKSFile, TokenReview: mode, NodeAgents: c.NodeAgents,
 		AllowUnboundTokens: c.AllowUnboundTokens, Logger: logger, Metrics: reg,
 		Discovery: c.Discovery, DiscoveryCAFile: c.DiscoveryCAFile, CheckAccounts: true,
+		AdditionalIssuers: c.AdditionalIssuers, ForeignIssuers: cs.issuers(),
 	}
 	if c.Kubeconfig != "" || c.InCluster {
 		client, err := kube.NewClient(c.Kubeconfig)

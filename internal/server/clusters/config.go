@@ -15,6 +15,9 @@ type Config struct {
 	// Issuer is the exact iss of tokens, such as https://kubernetes.default.svc. Required, except with InCluster, where it
 	// defaults to the issuer of the server's own token.
 	Issuer string `json:"issuer"`
+	// AdditionalIssuers are accepted besides Issuer, such as the former issuer of an API server that changed it. With
+	// Discovery each has its own keys; otherwise they share the cluster's. Not needed with TokenReview. Default none.
+	AdditionalIssuers []string `json:"additionalIssuers,omitempty"`
 	// Audiences are the accepted aud values, one of which a token must have. At least one, and never the issuer, which
 	// is the API server's own audience.
 	Audiences []string `json:"audiences"`
@@ -31,8 +34,8 @@ type Config struct {
 	// InCluster reaches the API server by the service account of the pod that the server runs in, instead of Kubeconfig.
 	// Default false.
 	InCluster bool `json:"inCluster,omitempty"`
-	// TokenReview says when the API server is asked about a token: never (default), fallback (for unknown keys only) or
-	// always. The latter two need Kubeconfig or InCluster.
+	// TokenReview says when the API server is asked about a token: never (default), fallback (unknown keys or issuers)
+	// or always. The latter two need Kubeconfig or InCluster.
 	TokenReview string `json:"tokenReview,omitempty"`
 	// NodeAgents lists NAMESPACE/NAME of service accounts that may ask for the pods of their own node, where
 	// pods are watched. Default none.
@@ -77,6 +80,14 @@ func Parse(configs []Config) (*Clusters, error) {
 		all.reviews, all.renewalAges = append(all.reviews, mode), append(all.renewalAges, age)
 	}
 	return all, nil
+}
+
+// issuers returns the issuers that any cluster lists.
+func (cs *Clusters) issuers() (all []string) {
+	for _, c := range cs.configs {
+		all = append(append(all, c.Issuer), c.AdditionalIssuers...)
+	}
+	return all
 }
 
 // WithServer returns the cluster of a name whose API server is reached: the only such one where the name is empty. Field is whose name it is.

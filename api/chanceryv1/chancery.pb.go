@@ -1187,7 +1187,8 @@ type SyncUpdate struct {
 	Bundle *Bundle `protobuf:"bytes,2,opt,name=bundle,proto3" json:"bundle,omitempty"`
 	// One full CRL (RFC 5280 section 5, DER) of each issuer that may have live leaves, revoked or not. Of the same
 	// snapshot as the bundle. Empty if an issuer cannot sign one: a verifier that has CRLs needs one of every issuer, so
-	// it should then have none at all. In all at most 3 MiB.
+	// it should then have none at all. Where other CAs may share a root, this includes their CRLs, and is empty while
+	// nothing is revoked or a CA's CRLs are missing. In all at most 4 MiB.
 	Crls [][]byte `protobuf:"bytes,3,rep,name=crls,proto3" json:"crls,omitempty"`
 	// The last signed checkpoint (C2SP tlog-checkpoint) of each issuance log that this server knows: that of its own log first,
 	// then what other servers told it some time ago. None if it has no log.
@@ -3683,7 +3684,9 @@ type RevokeResponse struct {
 	Agents       uint32 `protobuf:"varint,6,opt,name=agents,proto3" json:"agents,omitempty"`
 	Acknowledged uint32 `protobuf:"varint,7,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
 	// What went wrong after the revocation was stored; it is tried again in the background. Empty if nothing did.
-	Delayed       string `protobuf:"bytes,8,opt,name=delayed,proto3" json:"delayed,omitempty"`
+	Delayed string `protobuf:"bytes,8,opt,name=delayed,proto3" json:"delayed,omitempty"`
+	// Side effects of the revocation, also after a dry run.
+	Warnings      []string `protobuf:"bytes,9,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3772,6 +3775,13 @@ func (x *RevokeResponse) GetDelayed() string {
 		return x.Delayed
 	}
 	return ""
+}
+
+func (x *RevokeResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 type RevokedCertificate struct {
@@ -7573,7 +7583,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\tpredicate\x18\x01 \x01(\v2\x16.chancery.v1.PredicateR\tpredicate\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12-\n" +
-	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"\xa9\x02\n" +
+	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"\xc5\x02\n" +
 	"\x0eRevokeResponse\x12C\n" +
 	"\fcertificates\x18\x01 \x03(\v2\x1f.chancery.v1.RevokedCertificateR\fcertificates\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12!\n" +
@@ -7584,7 +7594,8 @@ const file_chancery_proto_rawDesc = "" +
 	"revocation\x12\x16\n" +
 	"\x06agents\x18\x06 \x01(\rR\x06agents\x12\"\n" +
 	"\facknowledged\x18\a \x01(\rR\facknowledged\x12\x18\n" +
-	"\adelayed\x18\b \x01(\tR\adelayed\"\x96\x01\n" +
+	"\adelayed\x18\b \x01(\tR\adelayed\x12\x1a\n" +
+	"\bwarnings\x18\t \x03(\tR\bwarnings\"\x96\x01\n" +
 	"\x12RevokedCertificate\x12\x16\n" +
 	"\x06serial\x18\x01 \x01(\tR\x06serial\x12\x1b\n" +
 	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x12\x12\n" +

@@ -1,5 +1,4 @@
-// Package chanceryv1 holds the native API of Chancery: chancery.proto, issuers.proto and the code generated from it. It refuses to
-// hold anything written by hand.
+// Package chanceryv1 holds the native API of Chancery: the .proto files and the code generated from them.
 package chanceryv1
 
-//go:generate sh ../generate.sh chancery.proto issuers.proto
+//go:generate sh ../generate.sh chancery.proto issuers.proto siblings.proto

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
 	"github.com/chancery-project/chancery/internal/server/rotating"
+	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/internal/server/signing"
 	"github.com/chancery-project/chancery/internal/server/stores"
 )
@@ -54,6 +55,8 @@ type Config struct {
 	Parent *parents.Config `json:"parent,omitempty"`
 	// Issuers lists the servers below this one that may have an issuer signed by its root. Default none.
 	Issuers []parents.ServerConfig `json:"issuers,omitempty"`
+	// Siblings lists the other CAs under the same roots, whose CRLs proxies need along with this CA's. Default none.
+	Siblings []siblings.Config `json:"siblings,omitempty"`
 	// Keys says where private keys of root and issuer are made and kept. Default: sealed in the state.
 	Keys keystore.Config `json:"keys,omitzero"`
 	// Lifetimes are those of the root and issuers that the server makes. Not beside Issuer, which brings its own, or Parent,
@@ -103,6 +106,9 @@ func (c *Config) setDefaults(file string) error {
 	paths = append(paths, c.Parent.Paths()...)
 	for i := range c.Clusters {
 		paths = append(paths, c.Clusters[i].Paths()...)
+	}
+	for i := range c.Siblings {
+		paths = append(paths, c.Siblings[i].Paths()...)
 	}
 	for i := range c.Federation {
 		paths = append(paths, c.Federation[i].Paths()...)

@@ -115,6 +115,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		Domain: settings.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, Board: s.board, Log: s.log, Clusters: slices.Collect(maps.Keys(byName)),
 		ActorOf: adminsocket.ActorOf, Naming: s.naming.Source(), Policies: s.policies.Follow(), Own: s.ownSerial, Leaf: s.ownLeaf, Profile: settings.profile, Logger: logger, Metrics: s.registry,
 		ConsumersFile: filepath.Join(settings.State.Dir, "consumers.sealed"), ReissueRate: settings.Rotation.ReissueRate,
+		Siblings: settings.Siblings, SiblingsDir: settings.State.Dir,
 	})
 	for _, c := range s.clusters {
 		c.OnTerminated(s.desk.Consumers().PodTerminated)
@@ -153,7 +154,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	if err != nil {
 		return nil, settings.wrong(err)
 	}
-	s.grpc = csr.NewServer(service, s.own, below...)
+	s.grpc = csr.NewServer(service, s.own, append(below, s.desk.SiblingService())...)
 	s.report = s.newReport()
 	s.registry.MustRegister(process.Expiries{Help: "Seconds until a certificate of the authority, or the server's own, ends, by certificate.",
 		Name: "chancery_ca_certificate_expiry_seconds", Read: s.expiries})

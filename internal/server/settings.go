@@ -26,6 +26,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
 	"github.com/chancery-project/chancery/internal/server/rotating"
+	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/internal/server/signing"
 	"github.com/chancery-project/chancery/internal/server/stores"
 	"github.com/chancery-project/chancery/trust"
@@ -166,6 +167,9 @@ func (s *Settings) parse() (err error) {
 		return err
 	}
 	if s.grants, err = parents.ParseServers(s.Issuers, s.domain); err != nil {
+		return err
+	}
+	if err := siblings.Check(s.Siblings); err != nil {
 		return err
 	}
 	if err := process.CheckAddress("listen", s.Listen); err != nil {

@@ -63,7 +63,8 @@ type revokedJSON struct {
 	Count        uint64            `json:"count"`
 	Certificates []certificateJSON `json:"certificates"` // at most 1,000
 	audienceJSON
-	Delayed string `json:"delayed,omitempty"`
+	Delayed  string   `json:"delayed,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // audienceJSON says who has it.
@@ -78,6 +79,7 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 	v := revokedJSON{
 		Revocation: r.GetRevocation(), DryRun: q.GetDryRun(), Predicate: predicateOf(q.GetPredicate()), Count: r.GetCount(), Certificates: []certificateJSON{},
 		audienceJSON: audienceJSON{r.GetAgents(), r.GetAcknowledged(), orEmpty(r.GetNotEnforcing()), orEmpty(r.GetMissingLogs())}, Delayed: r.GetDelayed(),
+		Warnings: r.GetWarnings(),
 	}
 	for _, c := range r.GetCertificates() {
 		v.Certificates = append(v.Certificates, certificateJSON{c.GetSerial(), c.GetSpiffeId(), c.GetNode(), c.GetNotAfter().AsTime()})
@@ -113,6 +115,9 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 			"then revoke with --issued-before %s.\n", cmp.Or(v.Predicate.IssuedBefore, new(time.Now())).UTC().Format(time.RFC3339))
 	case v.Predicate.SPIFFEID != "" && !v.DryRun:
 		fmt.Fprintf(out, "%s gets no new certificate until `chancery restore %s`.\n", v.Predicate, v.Predicate)
+	}
+	for _, w := range v.Warnings {
+		fmt.Fprintf(out, "WARNING: %s.\n", process.Printable(w))
 	}
 	v.print(out)
 	return v.incomplete(v.Delayed)

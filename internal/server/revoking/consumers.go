@@ -49,6 +49,7 @@ func (d *Desk) consumers() evidence.Config {
 
 // acknowledge says in the own note that this replica works by a document, and what it knows of its consumers for what that document asks.
 func (d *Desk) acknowledge(ctx context.Context, doc *authority.Document) error {
+	d.awaitSiblings(ctx)
 	state, since := doc.Domains[d.config.Domain.String()], uint64(0)
 	if state.Rotation != nil {
 		since = state.Rotation.Version

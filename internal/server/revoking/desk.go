@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -36,6 +37,7 @@ import (
 	"github.com/chancery-project/chancery/csr/agents/policies"
 	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -58,21 +60,26 @@ type Config struct {
 	Naming func(service string) (ids []string, known bool)
 	// Policies has the policies of a workload followed, for agents; nil: they are told nothing, likewise.
 	Policies policies.Source
-	Logger   *slog.Logger
-	Metrics  prometheus.Registerer
+	// Siblings are the other CAs under the same roots. Their last good CRLs are kept in SiblingsDir.
+	Siblings    []siblings.Config
+	SiblingsDir string
+	Logger      *slog.Logger
+	Metrics     prometheus.Registerer
 }
 
 // Desk answers.
 type Desk struct {
 	chanceryv1.UnimplementedAdminServer
-	config  Config
-	manager *revocation.Manager
-	hub     *agents.Hub
-	ledger  *evidence.Ledger
-	strange *rate.Sometimes // says that a mark is none
-	source  *bundles.Source
-	bundles *answers.Bundles
-	told    *told
+	config   Config
+	manager  *revocation.Manager
+	hub      *agents.Hub
+	ledger   *evidence.Ledger
+	strange  *rate.Sometimes // says that a mark is none
+	source   *bundles.Source
+	bundles  *answers.Bundles
+	told     *told
+	siblings *siblings.Set
+	service  *siblings.Service
 }
 
 // told is what agents were told last.
@@ -82,6 +89,9 @@ type told struct {
 	signature  []byte // of the bundle; empty if it was sent without one
 	federation federation
 	foreign    *chanceryv1.SignedFederation // that was sent; nil if none was
+	newIssuer  time.Time                    // when the CRL of an issuer first appeared, other than at the start
+	selected   selected
+	selection  atomic.Pointer[siblings.Selection] // read without mu
 }
 
 const (
@@ -95,6 +105,8 @@ const (
 func Open(c Config) *Desk {
 	d := &Desk{config: c, strange: &rate.Sometimes{Interval: time.Minute}, told: new(told)}
 	d.source = bundles.New(bundles.Config{Domain: c.Domain, Authority: c.Authority, Sealer: c.Sealer, Log: c.Log, Logger: c.Logger})
+	d.service = new(siblings.Service)
+	d.siblings = siblings.Open(c.Siblings, siblings.Env{Dir: c.SiblingsDir, Bundle: d.source.Bundle, Logger: c.Logger})
 	d.bundles = answers.NewBundles(answers.Config{Bundle: d.source.Bundle, Signer: d.source.Signer})
 	d.ledger = evidence.New(d.consumers())
 	d.hub = agents.New(agents.Config{Checkpoints: d.Checkpoints, Mark: d.mark, Seen: d.seen, Naming: c.Naming, Policies: c.Policies, Logger: c.Logger, Ledger: d.ledger, Metrics: c.Metrics})
@@ -107,7 +119,12 @@ func Open(c Config) *Desk {
 }
 
 // Revoked returns what is revoked now.
-func (d Desk) Revoked() *revocation.Set { return d.manager.Set() }
+func (d Desk) Revoked() *revocation.Set {
+	if len(d.config.Siblings) == 0 {
+		return d.manager.Set()
+	}
+	return d.manager.Set().Including(d.selection().Revoked)
+}
 
 // Bundles returns the roots as the bundle key signs them.
 func (d Desk) Bundles() *answers.Bundles { return d.bundles }
@@ -156,7 +173,11 @@ func (d *Desk) seen(_ context.Context, m *chanceryv1.DocumentMark) {
 // Run keeps CRLs and agents up to date until ctx ends.
 func (d Desk) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return d.manager.Run(ctx) })
+	g.Go(func() error { return d.siblings.Run(ctx) })
+	g.Go(func() error {
+		d.siblings.AwaitFirst(ctx)
+		return d.manager.Run(ctx)
+	})
 	g.Go(func() error { return eachSecond(ctx, func() { d.hub.PushCheckpoints(time.Now()) }) })
 	g.Go(func() error { return d.ledger.Run(ctx) })
 	g.Go(func() error {
@@ -185,13 +206,20 @@ func eachSecond(ctx context.Context, do func()) error {
 func (d *Desk) publish(l *revocation.Lists) {
 	d.told.mu.Lock()
 	defer d.told.mu.Unlock()
-	d.told.lists = l
+	if last := d.told.lists; last != nil && slices.ContainsFunc(l.Issuers, func(der []byte) bool {
+		return !slices.ContainsFunc(last.Issuers, func(have []byte) bool { return bytes.Equal(have, der) })
+	}) {
+		d.told.newIssuer = time.Now()
+	}
+	d.told.lists, d.told.selected = l, selected{}
+	d.service.Publish(siblings.Lists{CRLs: l.CRLs, Issuers: l.Issuers})
+	d.reselect()
 	signed, _ := d.bundles.Signed(l.Bundle) // why it is not, the source says
 	d.tell(signed)
 }
 
 // signAnew sends what agents have again, once it can be signed that was not before, or is signed by another key; or there is something else
-// to say of foreign trust domains.
+// to say of foreign trust domains, or the CRLs of siblings changed.
 func (d Desk) signAnew() {
 	d.told.mu.Lock()
 	defer d.told.mu.Unlock()
@@ -199,16 +227,18 @@ func (d Desk) signAnew() {
 		return
 	}
 	signed, err := d.bundles.Signed(d.told.lists.Bundle)
-	if err == nil && (!bytes.Equal(signed.GetSignature(), d.told.signature) || d.federation() != d.told.foreign) {
+	if d.reselect() ||
+		err == nil && (!bytes.Equal(signed.GetSignature(), d.told.signature) || d.federation() != d.told.foreign) {
 		d.tell(signed)
 	}
 }
 
 // tell sends the lists to the agents. Caller holds told's lock.
 func (d Desk) tell(signed *chanceryv1.SignedBundle) {
-	l := d.told.lists
+	l, crls := d.told.lists, d.selection()
 	d.told.signature, d.told.foreign = signed.GetSignature(), d.federation()
-	m := &chanceryv1.SyncUpdate{Bundle: answers.Roots(l.Bundle), SignedBundle: signed, Crls: inOrder(l.CRLs), Issuers: inOrder(l.Issuers)}
+	m := &chanceryv1.SyncUpdate{Bundle: answers.Roots(l.Bundle), SignedBundle: signed}
+	m.Crls, m.Issuers = inOrder(crls.CRLs), inOrder(crls.Issuers)
 	m.Federation = d.told.foreign
 	m.Reissue = d.reissue(l.Leave)
 	if err := d.hub.Publish(m); err != nil { // a fault of ours
@@ -266,7 +296,7 @@ func (d Desk) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*chancer
 	if err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
-	resp := &chanceryv1.RevokeResponse{Count: result.Count, Revocation: result.Revocation}
+	resp := &chanceryv1.RevokeResponse{Count: result.Count, Revocation: result.Revocation, Warnings: d.warnings()}
 	for _, c := range result.Certificates {
 		node := c.Node
 		if node != "" {
@@ -278,6 +308,8 @@ func (d Desk) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*chancer
 	}
 	if result.Delayed != nil {
 		resp.Delayed = result.Delayed.Error()
+	} else if missing := d.selection().Missing; len(missing) > 0 && !q.GetDryRun() {
+		resp.Delayed = strings.Join(missing, "; ")
 	} else if wait := min(q.GetWait().AsDuration(), maxWait); wait > 0 && !q.GetDryRun() {
 		ctx, cancel := context.WithTimeout(ctx, wait)
 		defer cancel()
@@ -291,8 +323,9 @@ func (d Desk) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*chancer
 
 // notEnforcing says who does not enforce CRLs (decision D23).
 func (d Desk) notEnforcing() []string {
-	s := d.manager.State()
-	return slices.Concat(s.Off, s.Stale, d.hub.NotEnforcing(time.Now()))
+	s, crls := d.manager.State(), d.selection()
+	return slices.Concat(s.Off, withheld(crls.Disabled, crls.Missing), s.Stale, crls.Stale,
+		d.hub.NotEnforcing(time.Now()))
 }
 
 // Status says how revocations and agents are, without waiting for anything. Nil before the first look.
@@ -312,6 +345,11 @@ func (d Desk) Status() *chanceryv1.GetStatusResponse_Crls {
 	}
 	if len(s.Revocations) > 0 {
 		out.Stale = slices.Concat(s.Stale, s.MissingLogs)
+	}
+	crls := d.selection()
+	out.Off, out.Stale = slices.Concat(out.Off, withheld(crls.Missing)), slices.Concat(out.Stale, crls.Stale)
+	if crls.Revoking { // until then the declaration costs nothing
+		out.Off = append(out.Off, withheld(crls.Disabled)...)
 	}
 	if s.Err != nil {
 		out.Error = s.Err.Error()
@@ -408,6 +446,8 @@ func (d Desk) ListRevocations(ctx context.Context, _ *chanceryv1.ListRevocations
 	}
 	if s.Err != nil {
 		resp.Delayed = s.Err.Error()
+	} else if crls := d.selection(); crls.Revoking {
+		resp.Delayed = strings.Join(crls.Missing, "; ")
 	}
 	for i, r := range s.Revocations {
 		one := &chanceryv1.Revocation{

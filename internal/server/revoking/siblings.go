@@ -1,0 +1,107 @@
+package revoking
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/server/siblings"
+)
+
+// reselectEvery bounds how late a sibling's CRL is found to be close to expiry.
+const reselectEvery = 30 * time.Second
+
+// selected records what the current selection was made from.
+type selected struct {
+	revision, version uint64 // of the siblings and of the authority document
+	at                time.Time
+}
+
+// SiblingService returns the gRPC service from which sibling CAs fetch this CA's CRLs.
+func (d Desk) SiblingService() *grpc.ServiceDesc { return d.service.Desc() }
+
+// ProxyCRLs returns the CRLs that are safe to give to proxies. They are empty if proxies must have none. Before the
+// first CRLs are signed, known is false, and a publisher should leave in place what it published before.
+func (d Desk) ProxyCRLs() (_ siblings.Lists, known bool) {
+	if s := d.told.selection.Load(); s != nil {
+		return s.Lists, true
+	}
+	return siblings.Lists{}, false
+}
+
+// topology reads from the document which other CAs there are or may be.
+func (d Desk) topology(now time.Time) (t siblings.Topology) {
+	state := d.config.Authority.Document().Domains[d.config.Domain.String()]
+	for i := range state.Authorities {
+		a := &state.Authorities[i]
+		t.ExternalRoot = t.ExternalRoot || a.Kind == document.KindRoot && !a.HasKey()
+	}
+	for _, b := range state.Below {
+		if now.Before(b.Until) && state.Get(document.KindRoot, b.Root) != nil && !slices.Contains(t.Downstream, b.To) {
+			t.Downstream = append(t.Downstream, b.To)
+		}
+	}
+	return t
+}
+
+// reselect updates the selection if it may be outdated, and reports whether the CRLs for proxies changed. The caller
+// holds told's lock.
+func (d Desk) reselect() bool {
+	now, last := time.Now(), d.told.selected
+	next := selected{d.siblings.Revision(), d.config.Authority.Document().Version, now}
+	if next.revision == last.revision && next.version == last.version && now.Sub(last.at) < reselectEvery {
+		return false
+	}
+	l := d.told.lists
+	s := d.siblings.Select(siblings.Lists{CRLs: l.CRLs, Issuers: l.Issuers}, l.Bundle, d.topology(now), now)
+	d.told.selected = next
+	before := d.told.selection.Swap(s)
+	if s.Undeclared && len(s.CRLs) > 0 && (before == nil || len(before.CRLs) == 0) {
+		d.config.Logger.Warn(undeclared)
+	}
+	return before == nil || !s.Equal(&before.Lists)
+}
+
+const undeclared = "the root's key is kept elsewhere and no siblings are declared. While a certificate is revoked, " +
+	"Envoy has this CA's CRLs only and refuses all workloads of any other CA under the same roots. " +
+	"If there is one, such as another cluster's or istiod, declare it under siblings in the server's config"
+
+// selection never returns nil.
+func (d Desk) selection() *siblings.Selection {
+	if s := d.told.selection.Load(); s != nil {
+		return s
+	}
+	return new(siblings.Selection)
+}
+
+// withheld explains for each reason that proxies get no CRLs.
+func withheld(reasons ...[]string) (out []string) {
+	for _, why := range slices.Concat(reasons...) {
+		out = append(out, "proxies get no CRLs, so a revocation only prevents renewal: "+why)
+	}
+	return out
+}
+
+// warnings says what a revocation may do to other CAs' workloads.
+func (d Desk) warnings() []string {
+	if s := d.selection(); s.Undeclared && len(s.Disabled) == 0 && len(d.manager.State().Off) == 0 {
+		return []string{undeclared}
+	}
+	return nil
+}
+
+// awaitSiblings returns once siblings have had time to fetch the CRL of this CA's newest issuer.
+func (d Desk) awaitSiblings(ctx context.Context) {
+	d.told.mu.Lock()
+	wait := time.Until(d.told.newIssuer.Add(siblings.Lead))
+	d.told.mu.Unlock()
+	if wait > 0 && d.siblings.HasServers() {
+		select {
+		case <-ctx.Done():
+		case <-time.After(wait):
+		}
+	}
+}

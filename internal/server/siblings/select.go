@@ -1,0 +1,134 @@
+package siblings
+
+import (
+	"bytes"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Topology is what the authority document says about other CAs.
+type Topology struct {
+	ExternalRoot bool     // the key of a root is elsewhere, so it may have signed CAs that nobody declared
+	Downstream   []string // SPIFFE IDs of the servers with an unexpired issuer signed by this CA
+}
+
+// Selection is what proxies get, and why. It is immutable.
+type Selection struct {
+	Lists // empty if proxies get no CRLs
+
+	Revoking   bool     // some CRL of a shared root has an entry
+	Undeclared bool     // the root is external and no sibling is declared
+	Disabled   []string // CAs that by configuration have no CRLs here, so proxies get none
+	Missing    []string // CAs whose CRLs cannot be obtained, so proxies get none
+	Stale      []string // CAs whose CRLs may lack revocations
+
+	siblings []*trust.CRLs
+}
+
+// Revoked reports whether a sibling has revoked a certificate.
+func (s *Selection) Revoked(c *x509.Certificate) bool {
+	return slices.ContainsFunc(s.siblings, func(crls *trust.CRLs) bool { return crls.Check(c) != nil })
+}
+
+// Select returns what proxies get. Where no other CA can exist, that is own. Otherwise it is own with the CRLs of all
+// siblings, but only if that set is complete and revokes something: empty CRLs protect nobody, and would make Envoy
+// refuse the workloads of a CA that was not declared.
+func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Selection {
+	if len(s.sources) == 0 && !t.ExternalRoot && len(t.Downstream) == 0 {
+		return &Selection{Lists: own}
+	}
+	out := &Selection{Undeclared: t.ExternalRoot && len(s.sources) == 0}
+	for _, id := range t.Downstream {
+		if !slices.ContainsFunc(s.sources, func(src *source) bool { return src.Name == id }) {
+			out.Disabled = append(out.Disabled,
+				fmt.Sprintf("downstream server %s is not declared; add it to siblings under that name", id))
+		}
+	}
+	crls, err := parseAll(own.CRLs, x509.ParseRevocationList)
+	if err != nil {
+		out.Missing = append(out.Missing, fmt.Sprintf("this CA's CRLs do not parse: %v", err))
+	}
+	all := Lists{Issuers: slices.Clone(own.Issuers)}
+	for _, src := range s.sources {
+		st := src.state.Load()
+		for _, crl := range out.add(src, st, b, now) {
+			i := slices.IndexFunc(crls, func(have *x509.RevocationList) bool {
+				return bytes.Equal(have.RawIssuer, crl.RawIssuer) && bytes.Equal(have.AuthorityKeyId, crl.AuthorityKeyId)
+			})
+			if i < 0 {
+				crls = append(crls, crl)
+			} else if !includes(crls[i], crl) {
+				out.Stale = append(out.Stale, fmt.Sprintf("sibling %s shares issuer %q with another CA, and proxies use "+
+					"one CRL per issuer: its revocations are not enforced here", src.Name, crl.Issuer))
+			}
+		}
+		if st.good != nil {
+			for _, der := range st.good.Issuers {
+				all.Issuers = appendNew(all.Issuers, der)
+			}
+		}
+	}
+	for _, crl := range crls {
+		all.CRLs = append(all.CRLs, crl.Raw)
+		out.Revoking = out.Revoking || len(crl.RevokedCertificateEntries) > 0
+	}
+	if len(own.CRLs) == 0 || len(out.Disabled) > 0 || len(out.Missing) > 0 {
+		return out
+	}
+	if len(s.sources) > 0 {
+		if _, err := all.verify(b, false, now); err != nil { // agents would refuse the whole update, roots included
+			out.Missing = append(out.Missing, fmt.Sprintf("the CRLs of all CAs together are unusable: %v", err))
+			return out
+		}
+	}
+	if out.Revoking {
+		out.Lists = all
+	}
+	return out
+}
+
+// add records the state of a sibling and returns its usable CRLs.
+func (s *Selection) add(src *source, st *state, b *trust.Bundle, now time.Time) []*x509.RevocationList {
+	if src.NoCRL {
+		s.Disabled = append(s.Disabled, fmt.Sprintf("sibling %s is declared with noCRL", src.Name))
+		return nil
+	}
+	why := "they have not been loaded yet"
+	if st.err != nil {
+		why = fmt.Sprintf("updates have failed since %s: %v", stamp(st.since), st.err)
+	}
+	if st.good != nil {
+		if verified, err := st.good.verify(b, true, now); err == nil { // what it lists stays revoked, even if expired
+			s.siblings = append(s.siblings, verified)
+		}
+		crls, err := st.good.current(b, src.Server != "", now)
+		switch {
+		case err == nil && st.err != nil:
+			s.Stale = append(s.Stale, fmt.Sprintf("the last good CRLs of sibling %s are in use; %s", src.Name, why))
+			return crls
+		case err == nil:
+			return crls
+		case st.err == nil:
+			why = err.Error()
+		default:
+			why = err.Error() + "; " + why
+		}
+	}
+	s.Missing = append(s.Missing, fmt.Sprintf("sibling %s has no usable CRLs: %s", src.Name, why))
+	return nil
+}
+
+// includes reports whether a lists every serial that b does.
+func includes(a, b *x509.RevocationList) bool {
+	listed := map[string]bool{}
+	for _, e := range a.RevokedCertificateEntries {
+		listed[e.SerialNumber.String()] = true
+	}
+	return !slices.ContainsFunc(b.RevokedCertificateEntries, func(e x509.RevocationListEntry) bool {
+		return !listed[e.SerialNumber.String()]
+	})
+}

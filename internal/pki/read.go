@@ -76,7 +76,7 @@ func text(data []byte) string {
 	if decoded, _, err := transform.Bytes(unicode.BOMOverride(fallback), data); err == nil {
 		data = decoded
 	}
-	return string(data)
+	return strings.ReplaceAll(string(data), "\u00a0", " ") // no-break spaces come from web pages
 }
 
 func decodeBase64(s string) ([]byte, error) {

@@ -1,0 +1,215 @@
+package authority
+
+import (
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/hex"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/files"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/trust"
+)
+
+type cas = []*pkitest.CA
+
+// existing is a keeper with plugged-in files.
+type existing struct {
+	*Keeper
+	t *testing.T
+	c Config
+}
+
+func newExisting(t *testing.T, chain cas, roots ...*pkitest.CA) *existing {
+	e := &existing{t: t, c: setup(t, t.TempDir())}
+	e.c.Plugged = &Plugged{Dir: t.TempDir(), Layout: files.CACerts}
+	e.c.Profiles = []*ca.Profile{ca.ServerProfile()}
+	e.write(chain, roots...)
+	return e
+}
+
+func adoptExisting(t *testing.T, chain cas, roots ...*pkitest.CA) *existing {
+	e := newExisting(t, chain, roots...)
+	if _, err := Init(t.Context(), e.c, "test"); err != nil {
+		t.Fatal(err)
+	}
+	e.Keeper = driving(t, e.c)
+	return e
+}
+
+func (e *existing) write(chain cas, roots ...*pkitest.CA) {
+	for name, text := range pkitest.CACerts(chain, roots...) {
+		if err := os.WriteFile(filepath.Join(e.c.Plugged.Dir, name), []byte(text), 0o600); err != nil {
+			e.t.Fatal(err)
+		}
+	}
+}
+
+func (e *existing) change(chain cas, roots ...*pkitest.CA) error {
+	e.write(chain, roots...)
+	err := e.TakeFiles(e.t.Context(), pkitest.Must(files.Read(e.c.Plugged.Dir, files.CACerts)))
+	e.Mind(e.t.Context())
+	return err
+}
+
+// expect checks the chain that leaves get, the roots, and the root that a rotation would replace.
+func (e *existing) expect(chain cas, roots ...*pkitest.CA) {
+	e.t.Helper()
+	issuer, err := e.Issuer()
+	if err != nil {
+		e.t.Fatal(err)
+	}
+	if string(trust.EncodeCertificates(issuer.Chain()...)) != pkitest.PEM(chain...) {
+		e.t.Errorf("leaves get another chain, of %d certificates", len(issuer.Chain()))
+	}
+	b := issuer.Bundle()
+	if len(b.Roots()) != len(roots) || slices.ContainsFunc(roots, func(r *pkitest.CA) bool { return !b.HasRoot(r.Cert) }) {
+		e.t.Errorf("the bundle has other roots: %d, want %d", len(b.Roots()), len(roots))
+	}
+	if root, err := e.Document().Active(e.c.Domain, KindRoot); err != nil || root.ID != pki.ID(roots[0].Cert) {
+		e.t.Errorf("the active root is not %q: %v", roots[0].Cert.Subject, err)
+	}
+}
+
+func (e *existing) follows(chain cas, roots ...*pkitest.CA) {
+	e.t.Helper()
+	if err := e.change(chain, roots...); err != nil {
+		e.t.Fatal(err)
+	}
+}
+
+func TestRootsInAnyOrder(t *testing.T) {
+	root, spare := pkitest.New(t, "root", nil), pkitest.New(t, "spare", nil)
+	renewed, issuer := pkitest.New(t, "", nil, pkitest.Renews(root)), pkitest.New(t, "issuer", root)
+	for _, roots := range []cas{{root, renewed, spare}, {spare, renewed, root}, {spare, issuer, root, spare, renewed}} {
+		adoptExisting(t, cas{issuer}, roots...).expect(cas{issuer}, renewed, spare)
+	}
+}
+
+func TestRemovedRootStaysWhileItsLeavesAreValid(t *testing.T) {
+	root, spare := pkitest.New(t, "root", nil), pkitest.New(t, "spare", nil)
+	first, second := cas{pkitest.New(t, "first", root)}, cas{pkitest.New(t, "second", spare)}
+	e := adoptExisting(t, first, spare, root)
+	if err := e.change(second, spare); err == nil {
+		t.Error("the root of the active issuer was removed")
+	}
+	e.follows(second, spare, root)
+	e.follows(second, spare)
+	e.expect(second, spare, root)
+	if err := e.mindPlugged(t.Context(), e.Document(), time.Now().Add(ca.DefaultMaxTTL+time.Minute)); err != nil {
+		t.Fatal(err)
+	}
+	e.expect(second, spare)
+}
+
+func TestRenewalThatBreaksLeavesIsRefused(t *testing.T) {
+	root := pkitest.New(t, "root", nil)
+	otherID := pkitest.New(t, "", nil, pkitest.Renews(root), func(s *pkitest.Spec) { s.SubjectKeyId = []byte("other") })
+	issuer := cas{pkitest.New(t, "issuer", root)}
+	for _, c := range []struct{ before, after, sent cas }{
+		{issuer, cas{pkitest.New(t, "next issuer", otherID)}, issuer},
+		{cas{root}, cas{otherID}, nil},
+	} {
+		e := adoptExisting(t, c.before, root)
+		if err := e.change(c.after, otherID); err == nil || !strings.Contains(err.Error(), "key identifier") {
+			t.Errorf("got %v", err)
+		}
+		e.expect(c.sent, root)
+	}
+}
+
+func TestRenewedRootIsNotReplacedByItsPredecessor(t *testing.T) {
+	root := pkitest.New(t, "root", nil)
+	renewed := pkitest.New(t, "", nil, pkitest.Renews(root))
+	e := adoptExisting(t, cas{root}, root)
+	e.follows(cas{renewed}, renewed)
+	e.follows(cas{root}, root) // as on a replica whose files lag
+	e.expect(nil, renewed)
+}
+
+func TestStartWithAWrongRootFileIsReported(t *testing.T) {
+	root := pkitest.New(t, "root", nil)
+	chain := cas{pkitest.New(t, "issuer", root)}
+	e := adoptExisting(t, chain, root)
+	e.write(chain, root, pkitest.New(t, "a", nil), pkitest.New(t, "b", nil))
+	if err := open(t, e.c).FilesError(); err == nil || !strings.Contains(err.Error(), "more than one step") {
+		t.Errorf("got %v", err)
+	}
+}
+
+// Older versions stored no chain, took IDs from key identifiers alone, and adopted each entry of the root file.
+func TestOlderDocumentsWithPluggedInFiles(t *testing.T) {
+	root := pkitest.New(t, "root", nil, func(s *pkitest.Spec) { s.NoSKI = true })
+	renewed := pkitest.New(t, "", nil, pkitest.Renews(root), func(s *pkitest.Spec) { s.NoSKI = true })
+	middle := pkitest.New(t, "middle", root)
+	issuer, next := pkitest.New(t, "issuer", middle), pkitest.New(t, "next", middle)
+	for name, c := range map[string]struct{ roots, sent, after cas }{
+		"three tiers":               {cas{root}, cas{issuer, middle}, cas{root}},
+		"a root and its renewal":    {cas{root, renewed}, cas{issuer, middle}, cas{renewed}},
+		"the middle CA among roots": {cas{middle, root}, cas{issuer}, cas{middle, root}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newExisting(t, cas{issuer, middle}, c.roots...)
+			doc := document.New()
+			state := doc.State(e.c.Domain)
+			add := func(kind document.AuthorityKind, x *pkitest.CA, above []byte) {
+				state.Generation++
+				state.Authorities = append(state.Authorities, Authority{
+					ID: hex.EncodeToString(x.Cert.SubjectKeyId), Kind: kind, State: StateActive, Generation: state.Generation,
+					Certificate: pkitest.PEM(x), Root: hex.EncodeToString(above), Created: time.Now(),
+				})
+			}
+			for _, r := range c.roots {
+				add(KindRoot, r, nil)
+			}
+			add(KindIssuer, issuer, issuer.Cert.AuthorityKeyId)
+			if err := e.c.Store.Create(t.Context(), 1, pkitest.Must(doc.Encode(e.c.Sealer))); err != nil {
+				t.Fatal(err)
+			}
+			e.Keeper = driving(t, e.c)
+			e.Mind(t.Context())
+			e.expect(c.sent, c.after...)
+			if err := e.FilesError(); err != nil {
+				t.Error(err)
+			}
+			if err := e.syncFiles(e.Document().Clone(), e.newest.Load(), time.Now()); err != replica.ErrUnchanged {
+				t.Error("the document is updated again and again")
+			}
+			e.follows(cas{next, middle}, c.roots...)
+			if in, err := e.Issuer(); err != nil || !in.Certificate().Equal(next.Cert) {
+				t.Errorf("the next issuer is not used: %v", err)
+			}
+		})
+	}
+}
+
+func TestImportUnderSeveralRootsAndARenewedOne(t *testing.T) {
+	root, spare := pkitest.New(t, "root", nil), pkitest.New(t, "spare", nil)
+	renewed, middle := pkitest.New(t, "", nil, pkitest.Renews(root)), pkitest.New(t, "middle", root)
+	e := &existing{t: t, c: setup(t, t.TempDir())}
+	e.c.Roots = []*x509.Certificate{pkitest.New(t, "expired", nil, pkitest.Expired).Cert, spare.Cert, root.Cert}
+	if _, err := Init(t.Context(), e.c, "test"); err != nil {
+		t.Fatal(err)
+	}
+	for _, top := range (cas{root, renewed}) {
+		csr := pkitest.Must(x509.ParseCertificateRequest(pkitest.Must(Request(t.Context(), e.c, "test", false))))
+		template := pkitest.New(t, "issuer", middle).Cert
+		template.SubjectKeyId = nil
+		der := pkitest.Must(x509.CreateCertificate(rand.Reader, template, middle.Cert, csr.PublicKey, middle.Key))
+		issuer := &pkitest.CA{Cert: pkitest.Must(x509.ParseCertificate(der))}
+		if err := Import(t.Context(), e.c, "test", []*x509.Certificate{issuer.Cert, top.Cert, middle.Cert}); err != nil {
+			t.Fatal(err)
+		}
+		e.Keeper = open(t, e.c)
+		e.expect(cas{issuer, middle}, top, spare)
+	}
+}

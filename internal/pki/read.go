@@ -26,7 +26,7 @@ import (
 const MaxFileSize = 1 << 20
 
 var (
-	marker = regexp.MustCompile(`-----(BEGIN|END) ([A-Z0-9 #.]{1,60})-----`)
+	marker = regexp.MustCompile(`-----(BEGIN|END) ([^-\r\n]{1,60})-----`)
 	// escapes removes the line breaks of PEM that was copied from a JSON or YAML string.
 	escapes = strings.NewReplacer(`\n`, "", `\r`, "")
 )

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -66,6 +67,10 @@ func TestD7Judge(t *testing.T) {
 	ended := func(outcome string, from, to *ca.Created) document.PastRotation {
 		return document.PastRotation{Rotation: document.Rotation{ID: "p", Kind: document.KindRoot, FromRoot: ID(from.Root), ToRoot: ID(to.Root)}, Ended: now.Add(-time.Minute), Outcome: outcome}
 	}
+	signing := doc(list(one, three), "")
+	if err := signing.Add(td, document.KindIssuer, document.Key{}, sealer, one.Issuer); err != nil {
+		t.Fatal(err)
+	}
 	asked := doc(list(one, two), document.PhaseDistribute)
 	asked.State(td).Rotation.Reason = document.ReasonAsked
 	for name, c := range map[string]struct {
@@ -81,9 +86,11 @@ func TestD7Judge(t *testing.T) {
 		"two added":                      {doc: doc(list(one), ""), set: set(one, one, two, three), bad: "by more than one step"},
 		"another CA":                     {doc: doc(list(one), ""), set: set(two, two), bad: "(1) add the new root"},
 		"root and key at once":           {doc: doc(list(one), ""), set: set(two, one, two), bad: "by more than one step"},
-		"one swapped for another":        {doc: doc(list(one, three), ""), set: set(one, one, two), bad: "by more than one step"},
-		"a root that has ended":          {doc: doc(list(one), ""), set: set(one, one, short), bad: "it ended at"},
-		"one left out, for no rotation":  {doc: doc(list(one, three), ""), set: set(one, one), bad: "by more than one step"},
+		"a spare swapped for another":    {doc: doc(list(one, three), ""), set: set(one, one, two), want: Add},
+		"a root that has ended":          {doc: doc(list(one), ""), set: set(one, one, short)},
+		"a spare one left out":           {doc: doc(list(one, three), ""), set: set(one, one)},
+		"the one in use left out":        {doc: signing, set: set(three, three), bad: "by more than one step"},
+		"the one in use swapped":         {doc: signing, set: set(three, three, two), bad: "by more than one step"},
 		"added during another":           {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one, two, three), bad: "rotation r is under way"},
 		"left out during one by command": {doc: asked, set: set(one, one), bad: "by more than one step"},
 
@@ -139,17 +146,17 @@ func under(t *testing.T, made *ca.Created, log *audit.Log) *x509.Certificate {
 	return cert
 }
 
-// TestD7RootWithTheSameKey: certified anew, it would be told from the old one by nobody.
+// TestD7RootWithTheSameKey: under another name it is no renewal, and its ID would be that of the old one.
 func TestD7RootWithTheSameKey(t *testing.T) {
 	log := must(audit.Open(filepath.Join(t.TempDir(), "audit.jsonl")))
 	defer log.Close()
 	one := must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID, Log: log}))
-	again := must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID, Log: log, RootKey: one.RootKey}))
+	again := pkitest.New(t, "again", nil, func(s *pkitest.Spec) { s.Key, s.SubjectKeyId = one.RootKey, one.Root.SubjectKeyId })
 	d := document.New()
 	if err := d.Add(td, document.KindRoot, document.Key{}, nil, one.Root); err != nil {
 		t.Fatal(err)
 	}
-	_, err := Judge(d, td, &files.Set{Chain: []*x509.Certificate{one.Issuer}, Roots: []*x509.Certificate{one.Root, again.Root}}, History{}, "/files", time.Now())
+	_, err := Judge(d, td, &files.Set{Chain: []*x509.Certificate{one.Issuer}, Roots: []*x509.Certificate{one.Root, again.Cert}}, History{}, "/files", time.Now())
 	if err == nil || !strings.Contains(err.Error(), "needs a key of its own") {
 		t.Errorf("got %v", err)
 	}

@@ -206,11 +206,11 @@ func TestInspectNeverPrintsKeys(t *testing.T) {
 func TestInspectGarbage(t *testing.T) {
 	good := certificate(t, &x509.Certificate{DNSNames: []string{"a"}})
 	for in, want := range map[string]string{
-		"":                                       "there is no PEM block",
-		"hello":                                  "there is no PEM block",
-		string(good[:len(good)/2]):               "1 of 1 PEM blocks do not decode",
-		string(good) + string(good[:40]):         "1 of 2 PEM blocks do not decode",
-		"-----BEGIN X-----\n!!\n-----END X-----": "1 of 1 PEM blocks do not decode",
+		"":                                       "no PEM block",
+		"hello":                                  "no PEM block",
+		string(good[:len(good)/2]):               "PEM block 1 does not decode; is the file cut off",
+		string(good) + string(good[:40]):         "PEM block 2 does not decode; is the file cut off",
+		"-----BEGIN X-----\n!!\n-----END X-----": "PEM block 1 does not decode; is it damaged",
 	} {
 		if _, err := decode([]byte(in)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.40q: got %v, want %q", in, err, want)

@@ -23,8 +23,9 @@ func Command() *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use: "inspect FILE|-", Short: "Say in words what PEM certificates, CSRs and CRLs hold", Args: cli.OneArg,
-		Long: "Reads PEM from a file or standard input and prints each certificate, CSR and CRL: identity, validity, keys, usages, and\n" +
-			"what would stop a SPIFFE validator from accepting it. Private keys in the input are named, never printed.",
+		Long: "Reads PEM, DER or base64 from a file or standard input and prints each certificate, CSR and CRL: identity,\n" +
+			"validity, keys, usages, and what would stop a SPIFFE validator from accepting it. If the input has a root, the\n" +
+			"chain of each CA is checked too. Private keys in the input are named, never printed.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err

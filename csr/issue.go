@@ -55,6 +55,10 @@ type Config struct {
 	// DrainDelay is how long a server that is to stop serves on as before, while it says that it is not ready: so long balancers
 	// may take to notice. 0 = not at all.
 	DrainDelay time.Duration
+	// Outgoing returns the server's certificate under a root that is being replaced, or nil if there is none. Optional.
+	Outgoing func() *trust.Identity
+	// MinTLSVersion is a version constant of crypto/tls. 0 means TLS 1.3.
+	MinTLSVersion uint16
 }
 
 // Service answers certificate requests. Its methods are safe for concurrent use.
@@ -82,6 +86,8 @@ type Service struct {
 	checkpoints func() []string
 	maxAge      time.Duration // of connections
 	drainDelay  time.Duration
+	outgoing    func() *trust.Identity
+	minTLS      uint16
 }
 
 // NewService returns a service.
@@ -110,13 +116,15 @@ func NewService(c Config) (*Service, error) {
 	if c.MaxConnectionAge <= 0 {
 		c.MaxConnectionAge = agents.DefaultMaxAge
 	}
-	return &Service{
-		maxAge: c.MaxConnectionAge, drainDelay: c.DrainDelay,
+	s := &Service{
+		maxAge: c.MaxConnectionAge, drainDelay: c.DrainDelay, outgoing: c.Outgoing, minTLS: c.MinTLSVersion,
 		revocations: c.Revocations, agents: c.Agents, ledger: c.Agents.Ledger(), checkpoints: c.Checkpoints, bundles: c.Bundles, tainted: c.Tainted,
 		present: c.Present, issuers: c.Issuers, aliases: c.Aliases, profile: c.Profile, clusters: c.Clusters, admission: admission.New(c.Admission),
 		log: c.Log, sampler: c.Sampler, logger: c.Logger, metrics: c.Metrics,
 		denials: rate.NewLimiter(1, 1000), faults: rate.NewLimiter(1, 1000), anonymous: rate.NewLimiter(rate.Every(time.Minute), 100),
-	}, nil
+	}
+	s.ledger.WatchPods(s.running)
+	return s, nil
 }
 
 // alone makes what signs of one issuer.
@@ -196,7 +204,7 @@ func (s *Service) issue(ctx context.Context, call *lines.Call, c caller, a ask) 
 	}
 	s.sampler.Offer(cert)
 	s.agents.Issued(a.api, id.String(), cert.NotAfter)
-	s.note(c, g, a.agent, g.by.Leaf(cert))
+	s.note(ctx, c, g, a.agent, g.by.Leaf(cert))
 	return g.by, cert, id, nil
 }
 
@@ -214,12 +222,15 @@ func (s *Service) reserve(ctx context.Context, i *ca.Issuer, asked time.Duration
 }
 
 // note tells the ledger who was given a certificate (decisions D1 and D3).
-func (s *Service) note(c caller, g grant, agent []byte, leaf evidence.Leaf) {
+func (s *Service) note(ctx context.Context, c caller, g grant, agent []byte, leaf evidence.Leaf) {
 	if len(agent) > 0 {
 		s.ledger.ToAgentInPod(c.ID.String(), agent, c.attestation.PodHash, leaf)
 		return
 	}
-	who := evidence.Client{Cluster: c.Cluster, Pod: c.attestation.PodHash, Identity: g.id.String(), Caller: c.ID.String(), Place: c.place(), Remote: c.remote, Exact: g.exact}
+	if closeIfRetired(ctx, g.by.Issuer().Bundle()) {
+		leaf.Generation = 0 // stays behind until it has called on a new connection
+	}
+	who := c.client(g.id.String(), g.exact)
 	if c.shown != nil {
 		who.Shown = hex.EncodeToString(c.shown.SerialNumber.Bytes())
 	}
@@ -247,6 +258,7 @@ func refusal(err error) *Denial {
 // anybody can cause refusals, their number in the log is bounded: the rest is summarized. Faults of ours have a
 // bound of their own, so that strangers cannot hide them.
 func (s *Service) denied(c caller, asked string, d *Denial) {
+	s.recordRefusal(c, asked, d)
 	bound, level := s.denials, slog.LevelInfo
 	if d.Code == codes.Internal || d.Code == codes.Unavailable {
 		bound, level = s.faults, slog.LevelError

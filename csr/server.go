@@ -11,7 +11,6 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
@@ -44,7 +43,7 @@ const (
 	window = 64 << 10
 )
 
-// Server serves a Service over gRPC with TLS 1.3.
+// Server serves a Service over gRPC with TLS.
 type Server struct {
 	grpc   *grpc.Server
 	health *health.Server
@@ -58,7 +57,7 @@ type Server struct {
 // Health says NOT_SERVING until SetReady.
 func NewServer(s *Service, own func() *trust.Identity, more ...*grpc.ServiceDesc) *Server {
 	g := grpc.NewServer(
-		grpc.Creds(handshakes.Bound(credentials.NewTLS(trust.ServerTLS(own)), handshakes.Config{Refused: s.metrics.handshakes.Inc})),
+		grpc.Creds(handshakes.Bound(s.credentials(own), handshakes.Config{Refused: s.metrics.handshakes.Inc})),
 		grpc.MaxRecvMsgSize(maxMessage),
 		grpc.MaxHeaderListSize(maxHeaders),
 		grpc.MaxConcurrentStreams(maxStreams),

@@ -49,6 +49,9 @@ type Laggard struct {
 	Why      string // at most MaxWhy bytes
 }
 
+// NeedsAction starts the Why of a consumer that will not catch up by itself, so that its Until keeps moving.
+const NeedsAction = "needs action: "
+
 // Bounds of what a note says of consumers.
 const (
 	MaxBehind = 20_000

@@ -118,6 +118,19 @@ type Goal struct {
 	Leave []string
 	// Shown: nobody is waited for, for weeks perhaps. Who has not reached it is shown to people, and need not be news.
 	Shown bool
+
+	// The fields below follow from the phase, like Shown. Equal ignores them, and they are not stored.
+
+	// Live is set in root rotations, where a live client that has not renewed counts beyond its certificate's expiry.
+	Live bool
+	// Urgent is set while a stolen root is still trusted. Live clients are then remembered for the last phase, but
+	// are not waited for beyond their expiry.
+	Urgent bool
+	// From is the trust domain that a migration leaves, from the phase issue on.
+	From string
+	// PinnedOnly narrows the goal to clients that ask for From by name: they must hold the new name before the old
+	// one is refused.
+	PinnedOnly bool
 }
 
 // Equal reports whether two goals ask for the same.
@@ -129,16 +142,24 @@ func (g Goal) Equal(o Goal) bool {
 func (g Goal) IsZero() bool { return g.Generation == 0 && len(g.Leave) == 0 }
 
 // Goal returns what consumers are waited for.
-func (s *DomainState) Goal() Goal {
-	switch r := s.Rotation; {
-	case r == nil:
-		return Goal{}
-	case r.Phase == PhaseDistribute || r.Phase == PhaseRetire:
-		return Goal{Generation: r.Generation}
-	case r.Phase == PhaseIssue || r.Phase == PhaseReissue:
-		return Goal{Leave: s.Leaving(), Shown: r.Phase == PhaseIssue}
+func (s *DomainState) Goal() (g Goal) {
+	r := s.Rotation
+	if r == nil {
+		return g
 	}
-	return Goal{}
+	switch r.Phase {
+	case PhaseDistribute, PhaseRetire:
+		g.Generation = r.Generation
+	case PhaseIssue, PhaseReissue:
+		g.Leave = s.Leaving()
+	}
+	if m := r.Migration; m != nil && r.Phase != PhasePrepare && r.Phase != PhaseDistribute {
+		g.From, g.PinnedOnly = m.From, r.Phase == PhaseIssue && m.Share >= 100
+	}
+	g.Shown = r.Phase == PhaseIssue && !g.PinnedOnly
+	g.Live = r.Kind == KindRoot && !g.Shown
+	g.Urgent = r.Reason == ReasonCompromised && r.Phase != PhaseRetire
+	return g
 }
 
 // Leaving returns the IDs of the issuers that a rotation's predecessor is, or vouches for, in order. Nil while there is no rotation.

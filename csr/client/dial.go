@@ -34,6 +34,9 @@ func (c *Client) dial(a servers.Address, own *trust.Identity, untrusted *atomic.
 		return nil, err
 	}
 	config := trust.ClientTLS(trust.SystemID(c.config.Domain, "server"), bundle.Of, func() *trust.Identity { return own })
+	if c.config.Anchor.Pinned() {
+		config.NextProtos = []string{"h2", chanceryv1.ALPNFollowsBundle}
+	}
 	config.VerifyConnection = func(cs tls.ConnectionState) error {
 		err := servers.Verify(cs.PeerCertificates, bundle)
 		if servers.MayBeTrusted(err, cs.PeerCertificates, bundle) {

@@ -66,22 +66,24 @@ type Ledger struct {
 	// entering counts those who do not know yet to which of these they belong.
 	entering atomic.Int64
 	names    *rate.Sometimes
+	failures failures
 
 	mu sync.Mutex // guards all below; taken before a shard's and before the board's
 	phase
 	former     former
-	restored   *snapshot              // without its entries; nil if there was none
-	terminated map[uint64]termination // by podKey
-	known      bool                   // former was looked for
-	told       []board.Note           // of others, as they were last looked at
-	changed    <-chan struct{}        // of the board, then
-	made       time.Time              // when the sets were made last
-	ahead      time.Time              // as in the own note
-	hurries    *rate.Limiter          // of writes that do not wait
-	ask        func()                 // see Ask
-	asked      time.Time              // when it was called last
-	cut        time.Time              // when the store last failed to take what was announced in time
-	pointed    map[uint64]time.Time   // consumers that others have as behind, and since when we know it
+	restored   *snapshot                          // without its entries; nil if there was none
+	terminated map[uint64]termination             // by podKey
+	known      bool                               // former was looked for
+	told       []board.Note                       // of others, as they were last looked at
+	changed    <-chan struct{}                    // of the board, then
+	made       time.Time                          // when the sets were made last
+	ahead      time.Time                          // as in the own note
+	hurries    *rate.Limiter                      // of writes that do not wait
+	ask        func()                             // see Ask
+	asked      time.Time                          // when it was called last
+	running    func(Client) (running, known bool) // see WatchPods
+	cut        time.Time                          // when the store last failed to take what was announced in time
+	pointed    map[uint64]time.Time               // consumers that others have as behind, and since when we know it
 }
 
 // phase is what the sets are about.
@@ -115,14 +117,15 @@ type entry struct {
 	given []leaf      // agents: not covered by what they said; clients: all that may be in use, the last one last
 
 	// Of clients.
-	low      uint64 // the lowest generation that it may be at,
-	last     uint64 // and that of the last answer,
-	answered int64  // which was sent then;
-	proof    int64  // a call after that shows that it has arrived,
-	serial   uint64 // or one that comes with this certificate
-	sure     int64  // when the last answer was sent that is known to have arrived; 0: none is
-	before   uint64 // the consumer whose certificate this one's renews, where each has a name of its own
-	keep     uint32 // known until then at least
+	client   *Client // as of its last call
+	low      uint64  // the lowest generation that it may be at,
+	last     uint64  // and that of the last answer,
+	answered int64   // which was sent then;
+	proof    int64   // a call after that shows that it has arrived,
+	serial   uint64  // or one that comes with this certificate
+	sure     int64   // when the last answer was sent that is known to have arrived; 0: none is
+	before   uint64  // the consumer whose certificate this one's renews, where each has a name of its own
+	keep     uint32  // known until then at least
 }
 
 // leaf is a certificate that was given.
@@ -149,6 +152,8 @@ type Client struct {
 	// Exact: the identity was asked for by this very name. Who does may have another in another trust domain of the line, and a new
 	// certificate of one does not replace what it has of the other.
 	Exact bool
+	// Renews is set for a client that calls from Remote, and is expected to renew for as long as it runs.
+	Renews bool
 
 	Caller, Place, Remote string // for people
 }
@@ -174,6 +179,7 @@ func New(c Config) *Ledger {
 		config: c, start: time.Now(), names: &rate.Sometimes{First: 10, Interval: time.Second}, hurries: rate.NewLimiter(rate.Every(20*time.Second), 3),
 		pointed: map[uint64]time.Time{}, terminated: map[uint64]termination{},
 	}
+	l.failures.byHost, l.failures.byName = map[string]failure{}, map[uint64]failure{}
 	l.life.Store(int64(c.Life))
 	for i := range l.shards {
 		l.shards[i].all = map[uint64]*entry{}
@@ -318,6 +324,10 @@ func (l *Ledger) ToClient(c Client, x Leaf) {
 	}
 	e.answer(c.Shown, x, now)
 	e.before = before
+	if c.Renews {
+		e.client = &c
+		l.failures.recovered(&c)
+	}
 	e.runsIn(c.Pod)
 	l.dirty.Store(true)
 }

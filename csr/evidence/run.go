@@ -176,6 +176,8 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 		l.phase = phase{true, goal, since}
 		l.pointed, l.changed = map[uint64]time.Time{}, nil
 	}
+	l.goal = goal // Equal ignores some fields
+	l.failures.wanted.Store(goal.Live)
 	l.point(now)
 	e := l.look(now)
 	b.Own(func(n *board.Note) { n.Acknowledged, n.Evidence = version, e.Evidence })

@@ -18,10 +18,18 @@ type aim struct {
 	leave      []uint64
 	kin        bool  // the bundle has other trust domains of the same authority
 	now        int64 // milliseconds
+
+	from       string // see document.Goal
+	pinnedOnly bool
+	waits      bool // a gate depends on the goal
 }
 
 func (l *Ledger) aimOf(g document.Goal, now time.Time) aim {
-	a := aim{generation: g.Generation, kin: !g.IsZero() && l.config.Kin != nil && l.config.Kin(), now: now.UnixMilli()}
+	a := aim{now: now.UnixMilli(), from: g.From, pinnedOnly: g.PinnedOnly, waits: !g.IsZero() && !g.Shown}
+	if g.PinnedOnly {
+		return a
+	}
+	a.generation, a.kin = g.Generation, !g.IsZero() && l.config.Kin != nil && l.config.Kin()
 	for _, id := range g.Leave {
 		a.leave = append(a.leave, Leaf{Issuer: id}.key())
 	}
@@ -154,11 +162,13 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 			judged[b.Consumer] = false
 		}
 	}
+	pins := newPinned(&a, l.failures.expire(now))
 	for i := range l.shards {
 		s := &l.shards[i]
 		s.mu.Lock()
 		for consumer, e := range s.all {
 			v := e.judge(&a, false)
+			l.prolong(e, &a, &v)
 			switch {
 			case int64(v.last)*1000 <= a.now:
 				l.drop(s, consumer, e, &a)
@@ -169,8 +179,9 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 				continue
 			case v.behind:
 				out.Behind = append(out.Behind, board.Behind{Consumer: consumer, Until: time.Unix(int64(v.until), 0).UTC(), Here: v.here})
-				if len(sample) < 10*board.MaxSample {
-					sample = append(sample, board.Laggard{Consumer: consumer, Name: e.name, Why: shorten(e.judge(&a, true).why, board.MaxWhy)})
+				if v.why != "" || len(sample) < 10*board.MaxSample {
+					why := cmp.Or(v.why, e.judge(&a, true).why)
+					sample = append(sample, board.Laggard{Consumer: consumer, Name: e.name, Why: shorten(why, board.MaxWhy)})
 				}
 				out.ask = out.ask || e.mayClear(&a)
 			default:
@@ -181,12 +192,14 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 					}
 				}
 			}
+			pins.add(e, v.last)
 			if _, is := judged[consumer]; is && (v.behind || e.heardSince(l.start)) { // else nothing is known of it that the former process did not know
 				judged[consumer] = true
 			}
 		}
 		s.mu.Unlock()
 	}
+	sample = append(sample, pins.report(&out, l.pointed, judged)...)
 	if inherits {
 		for _, b := range l.former.behind {
 			if !judged[b.Consumer] && now.Before(b.Until) {
@@ -233,7 +246,7 @@ func (l *Ledger) drop(s *shard, consumer uint64, e *entry, a *aim) {
 
 // others adds what is no consumer with an entry: answers under way, and the server's own certificate. Caller holds mu.
 func (l *Ledger) others(out *sets, sample *[]board.Laggard, now time.Time) {
-	if l.goal.IsZero() {
+	if l.goal.IsZero() || l.goal.PinnedOnly {
 		return
 	}
 	add := func(name, what, why string, until time.Time) {
@@ -289,8 +302,11 @@ func (l *Ledger) bound(e *board.Evidence, sample []board.Laggard, now time.Time)
 	e.Sample = slices.CompactFunc(sample, func(a, b board.Laggard) bool { return a.Consumer == b.Consumer })
 }
 
-// plain orders words: an agent's or a proxy's own come before ours.
+// plain ranks reasons: first those that need action, then what an agent or a proxy reported, then the rest.
 func plain(why string) int {
+	if strings.HasPrefix(why, board.NeedsAction) {
+		return -1
+	}
 	for _, ours := range []string{"has not called", "has said nothing", "it was given", "its consumers have"} {
 		if strings.HasPrefix(why, ours) {
 			return 1

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"slices"
 	"time"
@@ -23,6 +24,8 @@ type snapshot struct {
 	Instance uint64    // of the process, as in its notes
 	Unlisted time.Time // when the last certificate expires whose holder is not in Entries
 	Entries  map[uint64]savedEntry
+	Failed   map[string]failure `json:",omitempty"`
+	Refused  map[uint64]failure `json:",omitempty"`
 }
 
 // savedEntry, savedStatement and savedLeaf are the stored forms of entry, statement and leaf.
@@ -34,6 +37,7 @@ type savedEntry struct {
 	Keep                           uint32
 	Given                          []savedLeaf
 	Said                           []savedStatement
+	Client                         *Client `json:",omitempty"`
 }
 
 type savedStatement struct {
@@ -68,7 +72,7 @@ func loadLeaves(all []savedLeaf) (out []leaf) {
 func (e *entry) saved(now time.Time) savedEntry {
 	s := savedEntry{
 		Name: e.name, Agent: e.agent, Twice: e.twice, Pod: e.pod, Low: e.low, Last: e.last, Serial: e.serial, Before: e.before,
-		Answered: e.answered, Proof: e.proof, Sure: e.sure, Keep: e.keep, Given: saveLeaves(e.given),
+		Answered: e.answered, Proof: e.proof, Sure: e.sure, Keep: e.keep, Given: saveLeaves(e.given), Client: e.client,
 	}
 	for _, x := range e.said {
 		if x.blind && x.stream != nil {
@@ -84,7 +88,7 @@ func (e *entry) saved(now time.Time) savedEntry {
 func (s *savedEntry) load() *entry {
 	e := &entry{
 		name: s.Name, agent: s.Agent, twice: s.Twice, pod: s.Pod, low: s.Low, last: s.Last, serial: s.Serial, before: s.Before,
-		answered: s.Answered, proof: s.Proof, sure: s.Sure, keep: s.Keep, given: loadLeaves(s.Given),
+		answered: s.Answered, proof: s.Proof, sure: s.Sure, keep: s.Keep, given: loadLeaves(s.Given), client: s.Client,
 	}
 	for _, x := range s.Said {
 		e.said = append(e.said, statement{
@@ -111,7 +115,10 @@ func (l *Ledger) save(now time.Time) error {
 		}
 		shard.mu.Unlock()
 	}
+	l.failures.mu.Lock()
+	s.Failed, s.Refused = l.failures.byHost, l.failures.byName
 	data, err := json.Marshal(s)
+	l.failures.mu.Unlock()
 	if err != nil {
 		return err
 	}
@@ -131,7 +138,9 @@ func (l *Ledger) restore() {
 		l.shard(consumer).all[consumer] = e.load()
 	}
 	l.count.Store(int64(len(s.Entries)))
-	s.Entries, l.restored = nil, s
+	maps.Copy(l.failures.byHost, s.Failed)
+	maps.Copy(l.failures.byName, s.Refused)
+	s.Entries, s.Failed, s.Refused, l.restored = nil, nil, nil, s
 }
 
 // takeSnapshot reads the file and empties it. Otherwise, if this process signed and crashed before its first note,

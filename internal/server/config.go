@@ -33,6 +33,8 @@ type Config struct {
 	// ServerNames are the DNS names and IPs in the server's certificate, for clients that check host names, such as
 	// Istio's agents. Default: the host of Listen, and localhost.
 	ServerNames []string `json:"serverNames,omitempty"`
+	// MinTLSVersion is the lowest TLS version accepted on Listen: "1.3" (default), or "1.2" for Istio's FIPS builds.
+	MinTLSVersion TLSVersion `json:"minTLSVersion,omitempty"`
 	// Metrics is the HTTP address of /metrics, /healthz and /readyz, host:port. It is not authenticated. Default
 	// 127.0.0.1:9443. On a loopback address /readyz also says what is missing, and Go's profiles are served, under /debug/pprof/.
 	Metrics string `json:"metrics,omitempty"`

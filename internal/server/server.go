@@ -3,8 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"crypto"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -86,6 +84,8 @@ type Server struct {
 	listener   net.Listener // set by Listen
 	metrics    net.Listener // set by Listen
 	admin      net.Listener // set by Listen
+
+	outgoingCert outgoingCertificate
 }
 
 // Open puts a server together. What it cannot work without is an error here, before anything listens; what is wrong in
@@ -137,6 +137,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		Log: s.log, Sampler: s.sampler, Logger: logger, Metrics: s.requests,
 		Revocations: s.desk.Revoked, Agents: s.desk.Agents(), Checkpoints: s.desk.Checkpoints, Bundles: s.desk.Bundles(), Tainted: s.desk.Tainted,
 		MaxConnectionAge: settings.connections.MaxAge, DrainDelay: settings.connections.DrainDelay,
+		Outgoing: s.outgoing, MinTLSVersion: settings.minTLS,
 	})
 	if err != nil {
 		return nil, err
@@ -301,53 +302,6 @@ func (s *Server) Bundle() (*trust.Bundle, error) {
 		return nil, err
 	}
 	return issuer.Bundle(), nil
-}
-
-// issueOwn issues the server's own certificate from its own issuer, by the same two steps as all others.
-func (s *Server) issueOwn(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
-	issuer, err := s.authority.Issuer()
-	if err != nil {
-		return rotate.Issued{}, err
-	}
-	token, err := issuer.Prepare(ca.ServerProfile(), ca.Request{
-		ID: trust.SystemID(issuer.Domain(), "server"), PublicKey: key.Public(), DNSNames: s.settings.dns, IPs: s.settings.ips,
-		Requester: audit.Requester{Method: "server certificate"},
-	})
-	if err != nil {
-		return rotate.Issued{}, err
-	}
-	cert, err := issuer.Issue(ctx, token)
-	if err != nil {
-		return rotate.Issued{}, err
-	}
-	leaf, err := x509.ParseCertificate(cert.DER)
-	if err != nil {
-		return rotate.Issued{}, err
-	}
-	return rotate.Issued{Chain: append([]*x509.Certificate{leaf}, issuer.Chain()...), Bundle: issuer.Bundle()}, nil
-}
-
-func (s *Server) own() *trust.Identity {
-	id, _ := s.keeper.Current()
-	return id
-}
-
-// ownLeaf is asked for before there is a keeper, too.
-func (s *Server) ownLeaf() *x509.Certificate {
-	if s.keeper == nil {
-		return nil
-	}
-	if own := s.own(); own != nil {
-		return own.Leaf()
-	}
-	return nil
-}
-
-func (s *Server) ownSerial() string {
-	if own := s.own(); own != nil {
-		return own.Serial()
-	}
-	return ""
 }
 
 // expiries returns the end of each certificate that the server's work depends on.

@@ -46,6 +46,7 @@ type Settings struct {
 	grants      map[trust.ID]issuers.Grant
 	admission   queue.Config
 	connections connections.Times
+	minTLS      uint16
 	dns         []string // with ips, what the server's certificate names
 	ips         []netip.Addr
 	clusters    *clusters.Clusters
@@ -146,6 +147,9 @@ func (s *Settings) parse() (err error) {
 		return err
 	}
 	if s.connections, err = connections.Parse(s.Connections); err != nil {
+		return err
+	}
+	if s.minTLS, err = s.MinTLSVersion.parse(); err != nil {
 		return err
 	}
 	if s.clusters, err = clusters.Parse(s.Clusters); err != nil {

@@ -66,12 +66,13 @@ func (m *Manager) mayMigrate(doc *document.Document, t *stages.Target) error {
 
 // migrationPhases are those of a rotation of the root, as a migration has them.
 func migrationPhases(all []PlannedPhase, from trust.Domain, t *stages.Target) []PlannedPhase {
+	const pinned = "each client that asks for identities by name, such as ztunnel, has asked for the new names"
 	issue := PlannedPhase{
 		Phase: document.PhaseIssue, Does: fmt.Sprintf("certificates of %s go to those whom you name, of %s to all others; everybody accepts both", t.Domain, from),
-		WaitsFor: []string{"your word, `chancery trust migrate issue`, that all identities get the new domain"},
+		WaitsFor: []string{"your word, `chancery trust migrate issue`, that all identities get the new domain", pinned},
 	}
 	if t.Share >= stages.All {
-		issue.Does, issue.WaitsFor = "it is over at once, since all identities get the new domain: `start --share N` or `--namespace NS` begins with some", nil
+		issue.Does, issue.WaitsFor = "all identities get the new domain at once: `start --share N` or `--namespace NS` begins with some", []string{pinned}
 	}
 	all = slices.Clone(all)
 	for i := range all {
@@ -98,6 +99,9 @@ func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes
 	from := doc.Present(m.config.Domain)
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
 	add("before anybody is issued %s: whatever names spiffe://%s/... exactly (SAN matchers of Envoys, principals of policies, go-spiffe programs) should name spiffe://%s/... beside it", to, from, to)
+	add("ztunnel accepts peers of its own trust domain only, and asks for identities by name. With ztunnel, start with `--share 0`, "+
+		"switch all workloads to %s at once (Istio's meshConfig.trustDomain), then run `issue --share 100`. The migration waits until "+
+		"each ztunnel holds the new names; it keeps asking for the old ones afterwards, and those refusals are harmless", to)
 	add("the domain does not move in tokens, Kubernetes' service accounts or DNS names: namespaces and accounts stay what they are")
 	for _, u := range m.federates(doc, from) {
 		add("%s federates: %s", u.Who, u.Detail)

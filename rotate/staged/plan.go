@@ -173,7 +173,12 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 	}
 	if kind == document.KindRoot || reason == document.ReasonCompromised {
 		add("the new root's key is a new one, kept apart from the old (%s); the old root's key is deleted when it retires", m.config.Authority.KeyPlace())
-		add("copies of roots.pem that somebody was given (serverRoots of new agents, CA_ROOT_CA of Istio's) should be replaced from the phase distribute on, and before retire; agents that run need nothing")
+		deadline := "before retire, until when the server stays verifiable under the old root"
+		if reason == document.ReasonCompromised {
+			deadline = "before activate, when the server stops using the old root"
+		}
+		add("replace copies of roots.pem (serverRoots of new agents, CA_ROOT_CA of Istio's agents and ztunnel) once the phase is distribute, and %s; "+
+			"a client that cannot renew holds the rotation, by name. Running agents need no change", deadline)
 	}
 	if root, err := doc.Active(m.config.Domain, document.KindRoot); err == nil && (kind == document.KindRoot || reason == document.ReasonCompromised) {
 		for _, x := range below.Under(doc.Of(m.config.Domain).Below, root.ID, now) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
@@ -59,6 +60,9 @@ func (v *view) gates() []Gate {
 		all = []Gate{v.successor(), v.replicas(), v.consumers(), v.readers(), v.stragglers(), v.issuers()}
 	case document.PhaseIssue:
 		all = []Gate{v.successor(), v.share()}
+		if v.goal.PinnedOnly {
+			all = append(all, v.consumers())
+		}
 	case document.PhaseActivate:
 		all = []Gate{v.successor(), v.replicas()}
 	case document.PhaseReissue:
@@ -194,12 +198,15 @@ func (v *view) consumers() Gate {
 	g.Have = g.Want - n
 	words := v.words(behind)
 	g.Waiting, g.more = append(g.Waiting, words...), len(behind)-len(words)
+	if slices.ContainsFunc(words, needsAction) {
+		g.Until = time.Time{}
+	}
 	g.Passed = !silent && n == 0 && len(v.d.Live()) > 0
 	for _, n := range v.voices() { // those whom nobody can name count as well (decision D2)
 		if until := n.Evidence.Lost.Add(skew); !n.Evidence.Lost.IsZero() && v.now.Before(until) {
 			g.Passed = false
 			g.Waiting = append(g.Waiting, fmt.Sprintf("replica %s does not know everybody whom it served before it started, or had no room for more: they count until %s", n.Replica, stamp(n.Evidence.Lost)))
-			if !silent {
+			if !silent && !slices.ContainsFunc(words, needsAction) {
 				g.Until = later(g.Until, until)
 			}
 		}
@@ -274,14 +281,7 @@ func (v *view) words(behind map[uint64]board.Behind) []string {
 		}
 	}
 	order := func(a, b board.Behind) int {
-		x, y := why[a.Consumer] == "", why[b.Consumer] == ""
-		switch {
-		case x != y && y:
-			return -1
-		case x != y:
-			return 1
-		}
-		return cmp.Or(a.Until.Compare(b.Until), cmp.Compare(a.Consumer, b.Consumer))
+		return cmp.Or(cmp.Compare(rank(why[a.Consumer]), rank(why[b.Consumer])), a.Until.Compare(b.Until), cmp.Compare(a.Consumer, b.Consumer))
 	}
 	var first []board.Behind // in order
 	for _, b := range behind {
@@ -297,9 +297,25 @@ func (v *view) words(behind map[uint64]board.Behind) []string {
 		if name == "" {
 			name = fmt.Sprintf("consumer %016x", b.Consumer)
 		}
-		out = append(out, fmt.Sprintf("%s (counts until %s)", name, stamp(b.Until)))
+		if !needsAction(name) {
+			name = fmt.Sprintf("%s (counts until %s)", name, stamp(b.Until))
+		}
+		out = append(out, name)
 	}
 	return out
+}
+
+func needsAction(reason string) bool { return strings.Contains(reason, ": "+board.NeedsAction) }
+
+// rank orders consumers for display: those that need action, then those with a reason, then the rest.
+func rank(reason string) int {
+	switch {
+	case needsAction(reason):
+		return 0
+	case reason != "":
+		return 1
+	}
+	return 2
 }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
@@ -440,7 +456,7 @@ func (v *view) issuers() Gate {
 
 // Risk says what an admin risks who overrides a gate in a phase; empty where that cannot be.
 func Risk(p document.Phase, gate string) string {
-	retire := "some keep trusting the old root; nothing fails"
+	retire := "some keep trusting the old root; clients that cannot renew stay locked out, and are no longer reported"
 	return map[document.Phase]map[string]string{
 		document.PhaseDistribute: {
 			GateReplicas:   "servers that are behind hand out roots without the new one, and whoever has only those refuses the new certificates",
@@ -448,6 +464,9 @@ func Risk(p document.Phase, gate string) string {
 			GateReaders:    "readers of roots that are behind refuse certificates under the new root",
 			GateStragglers: "those that only a dead server knew may refuse certificates under the new root, or issuer",
 			GateIssuers:    "what servers below serve refuses certificates under the new root, until they trust it",
+		},
+		document.PhaseIssue: {
+			GateConsumers: "clients that ask for the old trust domain by name, such as ztunnel, cannot renew and lose all traffic",
 		},
 		document.PhaseActivate: {GateReplicas: "servers that are behind go on to sign under the old root, or issuer; their certificates are refused once that is retired"},
 		document.PhaseReissue: {

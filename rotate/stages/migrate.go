@@ -143,6 +143,9 @@ func Issue(d *document.Document, td trust.Domain, actor string, share *int, name
 	if next.Share == m.Share && len(next.Namespaces) == len(m.Namespaces) {
 		return fmt.Errorf("%s issues to %s already", name(r), shareOf(m))
 	}
+	if r.Phase == document.PhaseIssue && next.Share == All && m.Share < All {
+		r.Version = d.Version // the goal changes, so earlier evidence does not apply
+	}
 	r.Migration = next
 	return nil
 }

@@ -271,6 +271,9 @@ func hash(x, life int) uint64 { return uint64(2*x + life + 1) }
 
 // behind returns until when a consumer counts as not having reached a goal; -1 if it has.
 func (e *entry) behind(g document.Goal, kin bool) int16 {
+	if g.PinnedOnly { // no consumer of the model asks by name
+		return -1
+	}
 	if g.Generation != 0 && (uint64(e.gen) < g.Generation || kin && e.blind) {
 		return e.until
 	}

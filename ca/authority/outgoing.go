@@ -1,0 +1,40 @@
+package authority
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
+)
+
+// OutgoingRoot returns the ID of the root that a rotation has stopped issuing under but has not retired yet, or "".
+// A root whose keys may be stolen is not returned, nor is the new root that a rollback removes.
+func (a *Keeper) OutgoingRoot() string {
+	r := a.stateOf(a.Document()).Rotation
+	if r == nil || r.Kind != KindRoot || r.Back || r.Reason == document.ReasonCompromised ||
+		r.Phase != document.PhaseActivate && r.Phase != document.PhaseReissue {
+		return ""
+	}
+	return r.FromRoot
+}
+
+// OutgoingIssuer returns the last issuer under OutgoingRoot. It is for the server's own certificate only: the
+// rotation does not wait for what it signs.
+func (a *Keeper) OutgoingIssuer(ctx context.Context) (*ca.Issuer, error) {
+	if err := a.MaySign(); err != nil {
+		return nil, err
+	}
+	doc := a.Document()
+	state := a.stateOf(doc)
+	if state.Rotation == nil || a.OutgoingRoot() == "" {
+		return nil, errors.New("no root is being replaced")
+	}
+	x := state.Get(KindIssuer, state.Rotation.FromIssuer)
+	if x == nil || x.Tainted != nil || x.Ended(time.Now()) {
+		return nil, errors.New("the issuer under the old root has expired or is tainted")
+	}
+	issuer, err := a.held.Open(ctx, doc, x)
+	return issuer.Issuer, err
+}

@@ -1,0 +1,171 @@
+package evidence
+
+import (
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/board"
+)
+
+// This file keeps a root rotation from passing over clients that it has locked out. A client without an agent normally
+// stops counting when its certificate expires. If it is alive and has not renewed, the expiry is an outage instead.
+
+const (
+	// retryWindow is how long a failed attempt shows that a client is alive. ztunnel retries at least every 3 minutes.
+	retryWindow = 5 * time.Minute
+	// holdAhead is how far ahead a live client is listed as behind. It outlasts two missed status records.
+	holdAhead = 4 * board.Beat
+	// maxFailures bounds each map of failures, which unauthenticated callers can add to.
+	maxFailures = 10_000
+)
+
+// failures holds the recent attempts that got no certificate. Its lock is taken last.
+type failures struct {
+	wanted atomic.Bool // a root rotation is in progress
+
+	mu     sync.Mutex
+	byHost map[string]failure
+	byName map[uint64]failure // requests for a trust domain that is not issued, by Client.nameKey
+}
+
+// failure is also a stored form, in snapshot.
+type failure struct {
+	At        time.Time
+	Reason    string
+	Recovered map[string]bool `json:",omitempty"` // identities that the host has been issued since
+	Client    *Client         `json:",omitempty"` // in byName
+}
+
+// WatchPods sets the function that reports whether a client's pod, and a pod of the identity that it asked for, are
+// running. Known is false where pods are not watched. The function must not block.
+func (l *Ledger) WatchPods(running func(Client) (running, known bool)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.running = running
+}
+
+// Failed records a failed TLS handshake or a refused request. The caller need not be authenticated: a failure only
+// prolongs the wait for clients that were issued a certificate at that address and are due to renew it.
+func (l *Ledger) Failed(remote, reason string) {
+	record(l, l.failures.byHost, host(remote), failure{Reason: shorten(reason, board.MaxWhy/2)})
+}
+
+// RefusedDomain records that a client asked by name for an identity in a trust domain that is not issued now.
+func (l *Ledger) RefusedDomain(c Client) {
+	record(l, l.failures.byName, c.nameKey(), failure{Client: &c})
+}
+
+func record[K comparable](l *Ledger, all map[K]failure, key K, f failure) {
+	if !l.failures.wanted.Load() {
+		return
+	}
+	l.failures.mu.Lock()
+	defer l.failures.mu.Unlock()
+	if _, known := all[key]; known || len(all) < maxFailures {
+		f.At = time.Now()
+		all[key] = f
+		l.dirty.Store(true)
+	}
+}
+
+// recovered records that the failures at a client's address no longer concern it.
+func (fs *failures) recovered(c *Client) {
+	if !fs.wanted.Load() {
+		return
+	}
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if f, ok := fs.byHost[host(c.Remote)]; ok {
+		if f.Recovered == nil {
+			f.Recovered = map[string]bool{}
+			fs.byHost[host(c.Remote)] = f
+		}
+		f.Recovered[c.Identity] = true
+	}
+}
+
+// of returns why a client has failed since it was due to renew, or "".
+func (fs *failures) of(e *entry) string {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if f := fs.byHost[host(e.client.Remote)]; f.At.UnixMilli() >= e.proof && !f.Recovered[e.client.Identity] {
+		return f.Reason
+	}
+	return ""
+}
+
+// expire forgets old failures, and returns the clients that are still being refused a trust domain.
+func (fs *failures) expire(now time.Time) (refused []*Client) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	maps.DeleteFunc(fs.byHost, func(_ string, f failure) bool { return now.Sub(f.At) > retryWindow })
+	maps.DeleteFunc(fs.byName, func(_ uint64, f failure) bool { return now.Sub(f.At) > retryWindow })
+	for _, f := range fs.byName {
+		refused = append(refused, f.Client)
+	}
+	return refused
+}
+
+func host(remote string) string {
+	if h, _, err := net.SplitHostPort(remote); err == nil {
+		return h
+	}
+	return remote
+}
+
+// heldUntil moves in steps, so that the status record does not change each second.
+func (a *aim) heldUntil() uint32 {
+	return uint32(time.UnixMilli(a.now).Truncate(board.Beat).Add(holdAhead).Unix())
+}
+
+// stuck reports whether a client must renew again to reach the goal.
+func (a *aim) stuck(e *entry) bool {
+	switch {
+	case e.client == nil || len(e.given) == 0:
+		return false
+	case e.client.pins(a.from): // it never gets a successor under this name; see pinned
+		return a.pinnedOnly
+	case a.generation > 0:
+		return e.low < a.generation
+	}
+	return slices.Contains(a.leave, e.given[len(e.given)-1].issuer)
+}
+
+// prolong extends the verdict on a client that is alive and has not renewed. The caller holds mu and the shard.
+func (l *Ledger) prolong(e *entry, a *aim, v *verdict) {
+	if !l.goal.Live || !a.stuck(e) {
+		return
+	}
+	running, known := false, false
+	if l.running != nil {
+		running, known = l.running(*e.client)
+	}
+	failed := l.failures.of(e)
+	if !running && (known || failed == "") {
+		return
+	}
+	expiry := v.last
+	v.last = max(v.last, a.heldUntil())
+	if a.pinnedOnly || l.goal.Urgent {
+		return
+	}
+	v.behind, v.until = true, v.last
+	switch {
+	case failed != "":
+		v.why = board.NeedsAction + fmt.Sprintf("it cannot renew (%s); its certificate's expiry is %s", failed, stamp(expiry))
+	case int64(expiry)*1000 <= a.now:
+		v.why = board.NeedsAction + fmt.Sprintf("its pod is running, but its certificate expired at %s; check that it "+
+			"can reach the server and has the current roots (CA_ROOT_CA)", stamp(expiry))
+	}
+}
+
+// pins reports whether a client asks for an identity of the trust domain by name.
+func (c *Client) pins(domain string) bool {
+	return c.Exact && domain != "" && strings.HasPrefix(c.Identity, "spiffe://"+domain+"/")
+}

@@ -1,0 +1,52 @@
+package csr
+
+import (
+	"google.golang.org/grpc/codes"
+
+	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// This file tells the ledger which clients are alive but get no certificate, so that rotations wait for them.
+
+// PodIndex is implemented by a Cluster that may watch pods.
+type PodIndex interface {
+	// Running reports whether the pod with the given PodHash is running, on a node that also runs a pod of the service
+	// account. Known is false if pods are not watched. It does not block.
+	Running(hash []byte, namespace, account string) (running, known bool)
+}
+
+// running reports whether a client still needs the identity that it was issued. A revoked one is not waited for.
+func (s *Service) running(c evidence.Client) (running, known bool) {
+	id, err := trust.ParseID(c.Identity)
+	if err != nil || s.revocations().Identity(c.Identity) || s.revocations().Identity(c.Caller) {
+		return false, true
+	}
+	pods, watched := s.clusters[c.Cluster].Cluster.(PodIndex)
+	namespace, account, ok := id.Workload()
+	if !watched || !ok {
+		return false, false
+	}
+	return pods.Running(c.Pod, namespace, account)
+}
+
+// client describes a caller to the ledger.
+func (c caller) client(identity string, exact bool) evidence.Client {
+	return evidence.Client{
+		Cluster: c.Cluster, Pod: c.attestation.PodHash, Identity: identity, Exact: exact, Renews: true,
+		Caller: c.ID.String(), Place: c.place(), Remote: c.remote,
+	}
+}
+
+// recordRefusal skips transient refusals, and those of workloads that are meant to get no certificate.
+func (s *Service) recordRefusal(c caller, asked string, d *Denial) {
+	switch d.Reason {
+	case ReasonDomain:
+		s.ledger.RefusedDomain(c.client(asked, true))
+	case ReasonRevoked, ReasonSVIDRevoked, ReasonPodGone, ReasonAccountGone, ReasonNotOnNode, ReasonNoCredential:
+	default:
+		if d.Code == codes.Unauthenticated || d.Code == codes.PermissionDenied || d.Code == codes.InvalidArgument {
+			s.ledger.Failed(c.remote, "a request from its address was refused with "+d.Reason)
+		}
+	}
+}

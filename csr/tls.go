@@ -1,0 +1,99 @@
+package csr
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/peer"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// closeDelay lets the answers on a connection arrive before it is closed.
+const closeDelay = time.Second
+
+// credentials returns the listener's TLS. During a root rotation, clients get the certificate under the old root,
+// because they may verify the server with a copy of the roots. Agents that follow the bundle say so, and get own.
+func (s *Service) credentials(own func() *trust.Identity) credentials.TransportCredentials {
+	config := trust.ServerTLS(own)
+	config.MinVersion = cmp.Or(s.minTLS, config.MinVersion)
+	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+		var id *trust.Identity
+		if s.outgoing != nil && !slices.Contains(hello.SupportedProtos, chanceryv1.ALPNFollowsBundle) {
+			id = s.outgoing()
+		}
+		if id = cmp.Or(id, own()); id == nil {
+			return nil, errors.New("no server certificate yet")
+		}
+		if addr, ok := hello.Conn.LocalAddr().(connAddr); ok {
+			addr.conn.presented = id
+		}
+		return id.TLSCertificate(), nil
+	}
+	return observed{credentials.NewTLS(config), s.ledger.Failed}
+}
+
+// observed are credentials that track the certificate of each connection, and report clients that reject it.
+type observed struct {
+	credentials.TransportCredentials
+	failed func(remote, reason string)
+}
+
+func (o observed) Clone() credentials.TransportCredentials {
+	return observed{o.TransportCredentials.Clone(), o.failed}
+}
+
+func (o observed) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	c, info, err := o.TransportCredentials.ServerHandshake(&conn{Conn: raw})
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" { // a TLS alert
+		o.failed(raw.RemoteAddr().String(), fmt.Sprintf(
+			"a client at its address rejects the server with %q; replace its copy of the roots, CA_ROOT_CA", op.Err))
+	}
+	return c, info, err
+}
+
+type conn struct {
+	net.Conn
+	presented *trust.Identity // set during the handshake
+	closing   sync.Once
+}
+
+// connAddr carries a connection to the handlers, to which gRPC passes only its addresses.
+type connAddr struct {
+	net.Addr
+	conn *conn
+}
+
+func (c *conn) LocalAddr() net.Addr { return connAddr{c.Conn.LocalAddr(), c} }
+
+// closeIfRetired reports whether a call's connection was authenticated under a root that has left the bundle, and if so
+// closes it shortly. Such a call does not show that the client can still verify the server; its next one will.
+func closeIfRetired(ctx context.Context, b *trust.Bundle) bool {
+	p, ok := peer.FromContext(ctx)
+	if !ok {
+		return false
+	}
+	addr, ok := p.LocalAddr.(connAddr)
+	if !ok || addr.conn.presented == nil || addr.conn.presented.Bundle.Generation() >= b.Generation() {
+		return false
+	}
+	id := addr.conn.presented
+	root := pki.ParentID(id.Chain[len(id.Chain)-1], id.Bundle.All())
+	if slices.ContainsFunc(b.All(), func(r *x509.Certificate) bool { return bytes.Equal(pki.KeyID(r), root) }) {
+		return false
+	}
+	addr.conn.closing.Do(func() { time.AfterFunc(closeDelay, func() { addr.conn.Close() }) })
+	return true
+}

@@ -127,6 +127,16 @@ func TestRenewalThatBreaksLeavesIsRefused(t *testing.T) {
 	}
 }
 
+func TestRenewedMiddleCAIsUsed(t *testing.T) {
+	root := pkitest.New(t, "root", nil)
+	middle := pkitest.New(t, "middle", root)
+	issuer := pkitest.New(t, "issuer", middle, func(s *pkitest.Spec) { s.NotAfter = time.Now().AddDate(0, 1, 0) })
+	renewed := pkitest.New(t, "", root, pkitest.Renews(middle))
+	e := adoptExisting(t, cas{issuer, middle}, root)
+	e.follows(cas{issuer, renewed}, root)
+	e.expect(cas{issuer, renewed}, root)
+}
+
 func TestRenewedRootIsNotReplacedByItsPredecessor(t *testing.T) {
 	root := pkitest.New(t, "root", nil)
 	renewed := pkitest.New(t, "", nil, pkitest.Renews(root))

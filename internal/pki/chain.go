@@ -9,6 +9,7 @@ import (
 	"encoding/asn1"
 	"errors"
 	"fmt"
+	"math"
 	"math/big"
 	"net/netip"
 	"net/url"
@@ -100,12 +101,18 @@ func Paths(chain, roots []*x509.Certificate) (paths [][]*x509.Certificate) {
 		}
 	}
 	extend(chain[:1])
-	slices.SortStableFunc(paths, func(a, b []*x509.Certificate) int { return expiry(b).Compare(expiry(a)) })
+	slices.SortStableFunc(paths, func(a, b []*x509.Certificate) int { return slices.Compare(expiries(b), expiries(a)) })
 	return paths
 }
 
-func expiry(path []*x509.Certificate) time.Time {
-	return slices.MinFunc(path, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
+// expiries returns the expiry times in a path, earliest first. The later ones break ties, so that a renewed middle CA
+// is preferred even if the issuer expires before it.
+func expiries(path []*x509.Certificate) (times []int64) {
+	for _, c := range path {
+		times = append(times, c.NotAfter.Unix())
+	}
+	slices.Sort(times)
+	return append(times, math.MaxInt64) // of otherwise equal paths, the shorter comes first
 }
 
 func checkPath(path []*x509.Certificate, names Names, now time.Time) error {

@@ -59,7 +59,8 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 	for name, content := range map[string]map[string]string{
 		"everything in one file": {"ca-cert.pem": all, "ca-key.pem": all},
 		"chain from the root":    with(plain(), "cert-chain.pem", pkitest.PEM(root, middle, issuer)),
-		"chain in the root file": with(with(plain(), "cert-chain.pem", "\n"), "root-cert.pem", pkitest.PEM(issuer, middle, root)),
+		"chain in the root file": with(with(plain(), "cert-chain.pem", "\n"),
+			"root-cert.pem", pkitest.PEM(issuer, middle, root)),
 		"root in the chain file": with(with(plain(), "cert-chain.pem", pkitest.PEM(middle, root)), "root-cert.pem", ""),
 	} {
 		dir := t.TempDir()

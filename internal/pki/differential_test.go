@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
@@ -219,7 +218,7 @@ func (s *sample) plugIn(t *testing.T, log *audit.Log) {
 	write(t, s.dir, map[string]string{
 		"leaf.pem": leafPEM, "leaf.key": pkitest.KeyPEM(key), "presented.pem": leafPEM + pkitest.PEM(presented...),
 	})
-	_, s.golang = leaf.Verify(x509.VerifyOptions{Roots: pool(s.roots), Intermediates: pool(presented), CurrentTime: time.Now()})
+	_, s.golang = leaf.Verify(x509.VerifyOptions{Roots: pool(s.roots), Intermediates: pool(presented)})
 }
 
 // standIn returns a flawless root with the name, key and key ID of c, so that our issuer signs the leaves that a

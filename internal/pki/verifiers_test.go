@@ -83,7 +83,8 @@ func envoyConfig(t *testing.T, front, sockets string, samples []*sample) string 
 		connect(fmt.Sprintf("/%d/server", i), "common_tls_context: {"+verifies+"}", leaf)
 	}
 	return fmt.Sprintf(`{static_resources: {clusters: [%s], listeners: [%s
-  {address: {socket_address: {address: %s, port_value: %s}}, filter_chains: [{%s}]}]}}`, &clusters, &listeners, host, port,
+  {address: {socket_address: {address: %s, port_value: %s}}, filter_chains: [{%s}]}]}}`,
+		&clusters, &listeners, host, port,
 		httpFilter(routes.String()+"{match: {path: /ready}, direct_response: {status: 200}}"))
 }
 

@@ -54,7 +54,8 @@ func threeTiers(t *testing.T) *adopted {
 	m.reports("name constraints permit URIs of [.corp.test] only", true)
 	m.settles(root)
 
-	root, middle = pkitest.New(t, "", nil, bare, pkitest.Renews(root)), pkitest.New(t, "", root, bare, pkitest.Renews(middle))
+	root = pkitest.New(t, "", nil, bare, pkitest.Renews(root))
+	middle = pkitest.New(t, "", root, bare, pkitest.Renews(middle))
 	m.plug([]*pkitest.CA{issuer, middle}, root)
 	m.settles(root)
 	m.reports("issuer-files.unusable", false)
@@ -113,7 +114,8 @@ func adopt(t *testing.T, chain []*pkitest.CA, roots ...*pkitest.CA) *adopted {
 	}
 	m.inbound = StartServerEnvoy(t, EnvoyConfig{Name: "inbound", SDSSocket: m.agents[0].Socket, Upstream: StartEcho(t)})
 	m.inbound.WaitReady(t, topologyWait)
-	outbound := StartClientEnvoy(t, EnvoyConfig{Name: "outbound", SDSSocket: m.agents[1].Socket, Upstream: m.inbound.Listen})
+	outbound := StartClientEnvoy(t,
+		EnvoyConfig{Name: "outbound", SDSSocket: m.agents[1].Socket, Upstream: m.inbound.Listen})
 	outbound.WaitReady(t, topologyWait)
 	m.load = StartLoad(t, LoadConfig{Addr: outbound.Listen, Rate: 10})
 	return m
@@ -231,7 +233,8 @@ func (m *adopted) waitsFor(gates ...string) {
 				waiting = append(waiting, g.Name)
 			}
 		}
-		if done := len(status.Past) == 1 && status.Past[0].Outcome == "done"; done != (gates == nil) || !slices.Equal(waiting, gates) {
+		done := len(status.Past) == 1 && status.Past[0].Outcome == "done"
+		if done != (gates == nil) || !slices.Equal(waiting, gates) {
 			return errors.New(out)
 		}
 		return nil

@@ -127,19 +127,18 @@ func (a *aim) heldUntil() uint32 {
 // stuck reports whether a client must renew again to reach the goal.
 func (a *aim) stuck(e *entry) bool {
 	switch {
-	case e.client == nil || len(e.given) == 0:
-		return false
 	case e.client.pins(a.from): // it never gets a successor under this name; see pinned
-		return a.pinnedOnly
+		return false
 	case a.generation > 0:
 		return e.low < a.generation
 	}
 	return slices.Contains(a.leave, e.given[len(e.given)-1].issuer)
 }
 
-// prolong extends the verdict on a client that is alive and has not renewed. The caller holds mu and the shard.
+// prolong keeps a live client in the ledger, also for later phases, and keeps it behind if it has yet to reach the goal.
+// The caller holds mu and the shard.
 func (l *Ledger) prolong(e *entry, a *aim, v *verdict) {
-	if !l.goal.Live || !a.stuck(e) {
+	if !l.goal.Live || e.client == nil || len(e.given) == 0 {
 		return
 	}
 	running, known := false, false
@@ -152,7 +151,7 @@ func (l *Ledger) prolong(e *entry, a *aim, v *verdict) {
 	}
 	expiry := v.last
 	v.last = max(v.last, a.heldUntil())
-	if a.pinnedOnly || l.goal.Urgent {
+	if !a.stuck(e) || l.goal.Urgent {
 		return
 	}
 	v.behind, v.until = true, v.last

@@ -90,6 +90,20 @@ func TestWhenRunningPodsAreNotWaitedFor(t *testing.T) {
 	})
 }
 
+func TestClientThatExpiresBetweenPhasesIsRemembered(t *testing.T) {
+	inTown(t, func(w *town) {
+		r := w.start("a")
+		r.WatchPods(func(evidence.Client) (bool, bool) { return true, true })
+		r.ToClient(sidecar(1), leaf(i2, 1, time.Hour))
+		r.acknowledge(2, reissuing)
+		sleep(2 * time.Hour)
+		r.expect("it has left the old issuer", 0, 0)
+		r.acknowledge(3, retiring)
+		sleep(time.Minute)
+		r.held("in the next phase", nameOf(1), "its pod is running")
+	})
+}
+
 func TestFailingClientCountsWhileItRetries(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "consumers")
 	inTown(t, func(w *town) {

@@ -249,6 +249,7 @@ func startAmbient(t *testing.T, profile map[string]string, copyRoots bool) *ambi
 		a.rootsCopy = roots
 	}
 	WriteToken(t, filepath.Join(dir, "token"), token)
+	writeFile(t, a.crls, "", 0o600)
 	cni, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: filepath.Join(dir, "cni.sock")})
 	check(t, err)
 	t.Cleanup(func() { cni.Close() })

@@ -106,8 +106,7 @@ func TestZtunnelEnforcesCRLs(t *testing.T) {
 	a, k := startAmbient(t, nil, false), SharedKube(t)
 	reader := k.RunPod(t, a.pods[0].Namespace, "reader", "reader", a.pods[0].Node)
 	agent := StartAgent(t, a.Server, AgentConfig{Pod: reader, Token: k.BoundToken(t, reader, time.Hour, audience), TTL: time.Hour})
-	revoke := func(id string, entries int) {
-		MustRun(t, "revoke", id, "-c", a.Config)
+	publish := func(entries int) {
 		Eventually(t, phaseTime, "the CRL lists it", func() error {
 			lists, err := agent.CRLs(t)
 			if err != nil || len(lists) != 1 || len(lists[0].RevokedCertificateEntries) < entries {
@@ -119,10 +118,11 @@ func TestZtunnelEnforcesCRLs(t *testing.T) {
 		copyFile(t, a.crls+".next", a.crls)
 	}
 
-	revoke("spiffe://"+trustDomain+"/ns/other/sa/other", 0)
+	publish(0)
 	a.ztunnel.WaitLog(t, phaseTime, "crl reloaded successfully")
 	check(t, a.request())
-	revoke(a.pods[0].SPIFFEID(trustDomain), 1)
+	MustRun(t, "revoke", a.pods[0].SPIFFEID(trustDomain), "-c", a.Config)
+	publish(1)
 	a.ztunnel.WaitFor(t, phaseTime, "refuses the revoked pod", func() error {
 		if a.request() == nil || !strings.Contains(strings.ToLower(a.ztunnel.Log()), "revoked") {
 			return errors.New("it does not")

@@ -2,10 +2,13 @@ package ca
 
 import (
 	"context"
+	"crypto"
+	"crypto/rsa"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/big"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -54,12 +57,32 @@ func CheckDomain(td trust.Domain) error {
 	return nil
 }
 
-func (i *Issuer) selfCheck(p *Profile, kt KeyType) error {
+// sampleModulus is a public key for samples that are never signed. Generating an RSA key can take seconds on a busy
+// server, and issuers are checked while changes to the authority document wait.
+var sampleModulus, _ = new(big.Int).SetString(""+
+	"e28f5eb6d8f6e6976a24724efadd012b22aaa836e8e65e09416781fcc41d4fbe4b5233532e7c2faa75c74ffb66558a595c803d5e"+
+	"b0745441ed61f77bd422eeb81c41aa71f74b5931d0ac37d6b582a212519cba134ff43b5776a4e4f47f77a3d5faecc783cdc3f8ad"+
+	"5a07ff16001d0f8cca8e71d22861da416847d8e7573b2332e2b45e76d73a52fac1409bbd6cf9628e1452eeb80f3713e6f17b74c1"+
+	"d323ad9895d7fccb33421691a187444c8aab569694e514d80493e9824d8190fadd845168735799f611f58c22c2c6043da9c25f15"+
+	"69e2f893001bdc9ce561c4e8094b5f4e3d139836d92f222fb9fe61470c71d68b25489e68b496e9a9a093e00d0ec8fee7", 16)
+
+func sampleKey(kt KeyType) (crypto.PublicKey, error) {
+	if kt == RSA {
+		return &rsa.PublicKey{N: sampleModulus, E: 65537}, nil
+	}
 	key, err := GenerateKey(kt)
+	if err != nil {
+		return nil, err
+	}
+	return key.Public(), nil
+}
+
+func (i *Issuer) selfCheck(p *Profile, kt KeyType) error {
+	key, err := sampleKey(kt)
 	if err != nil {
 		return err
 	}
-	r := &Request{PublicKey: key.Public(), Attestation: &Attestation{Cluster: "c", Node: "n", PodHash: make([]byte, 16), Time: time.Now()}}
+	r := &Request{PublicKey: key, Attestation: &Attestation{Cluster: "c", Node: "n", PodHash: make([]byte, 16), Time: time.Now()}}
 	if p.ca {
 		r.CA = &CARequest{Domain: i.domain, CommonName: "check"}
 	} else if r.ID, err = trust.ParseID(i.domain.URI() + "/" + strings.ReplaceAll(strings.Join(p.paths[0], "/"), "*", "check")); err != nil {

@@ -2,14 +2,21 @@ package server
 
 import (
 	"github.com/chancery-project/chancery/internal/server/publishing"
+	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// openPublishing creates the controller that publishes roots to Kubernetes.
+// openPublishing creates the controller that publishes roots, CRLs and istiod's certificate to Kubernetes.
 func (s *Server) openPublishing() (err error) {
 	s.publisher, err = s.settings.publishing.Open(publishing.Env{
 		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
 		Drives: s.authority.Drives, Logger: s.logger, Metrics: s.registry,
+		Issuer: s.authority.Issuer, MaxTTL: s.settings.profile.MaxTTL(), Ledger: s.desk.Consumers(),
+		CRLs: func() (*trust.Bundle, siblings.Lists) {
+			b := s.desk.CRLBundle() // first, so that the CRLs are never older than it
+			lists, _ := s.desk.ProxyCRLs()
+			return b, lists
+		},
 	})
 	return err
 }

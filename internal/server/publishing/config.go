@@ -5,6 +5,7 @@
 package publishing
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -26,6 +27,8 @@ type Config struct {
 	ClusterTrustBundle *BundleConfig `json:"clusterTrustBundle,omitempty"`
 	// ConfigMaps publishes ConfigMaps in namespaces. Default none.
 	ConfigMaps *MapsConfig `json:"configMaps,omitempty"`
+	// Istio replaces istiod's CA; it implies ConfigMaps. Default none.
+	Istio *IstioConfig `json:"istio,omitempty"`
 	// FieldManager is under which name fields are applied, and others are told apart. Default chancery- and the trust domain. Two authorities
 	// that publish in one cluster need two.
 	FieldManager string `json:"fieldManager,omitempty"`
@@ -65,7 +68,8 @@ type Plan struct {
 	cluster  clusters.Config
 	signer   string // empty for none
 	lead     time.Duration
-	maps     *MapsConfig // nil for none; with defaults
+	maps     *MapsConfig  // nil for none; with defaults
+	istio    *IstioConfig // nil for none; with defaults
 	selector labels.Selector
 	manager  string
 	force    bool
@@ -87,8 +91,8 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
 	if c == nil {
 		return nil, nil
 	}
-	if c.ClusterTrustBundle == nil && c.ConfigMaps == nil {
-		return nil, fmt.Errorf("publishing: neither clusterTrustBundle nor configMaps is set; leave publishing out, or set one")
+	if c.ClusterTrustBundle == nil && c.ConfigMaps == nil && c.Istio == nil {
+		return nil, fmt.Errorf("publishing: neither clusterTrustBundle nor configMaps nor istio is set; leave publishing out, or set one")
 	}
 	p := &Plan{force: c.Force, manager: c.FieldManager}
 	process.SetDefault(&p.manager, "chancery-"+td.String())
@@ -117,7 +121,13 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
 			return nil, err
 		}
 	}
-	return p, p.parseMaps(c.ConfigMaps)
+	if c.Istio == nil {
+		return p, p.parseMaps(c.ConfigMaps)
+	}
+	if p.istio, err = parseIstio(*c.Istio); err != nil {
+		return nil, err
+	}
+	return p, p.parseMaps(cmp.Or(c.ConfigMaps, &MapsConfig{}))
 }
 
 func within(field, s string, def, least, most time.Duration) (time.Duration, error) {
@@ -141,7 +151,7 @@ func (p *Plan) parseMaps(c *MapsConfig) (err error) {
 	if p.selector, err = labels.Parse(c.NamespaceSelector); err != nil {
 		return fmt.Errorf("publishing.configMaps.namespaceSelector: %.200q is no label selector, such as istio-injection=enabled: %w", c.NamespaceSelector, err)
 	}
-	if len(validation.IsDNS1123Subdomain(own.Name)) > 0 || own.Name == IstioName {
+	if len(validation.IsDNS1123Subdomain(own.Name)) > 0 || own.Name == IstioName || own.Name == "istio-ca-crl" {
 		return fmt.Errorf("publishing.configMaps.name: %.80q should be a name for our own ConfigMap, such as chancery-roots; istio: true publishes %s", own.Name, IstioName)
 	}
 	return nil

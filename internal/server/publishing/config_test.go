@@ -1,6 +1,7 @@
 package publishing
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -36,6 +37,10 @@ func TestParse(t *testing.T) {
 		"lead":         {in: &Config{ClusterTrustBundle: &BundleConfig{"a.b/c", "x"}}, error: `canaryLead: "x" is not a duration`},
 		"selector":     {in: &Config{ConfigMaps: &MapsConfig{NamespaceSelector: "a=b=c"}}, error: "is no label selector"},
 		"name":         {in: &Config{ConfigMaps: &MapsConfig{Name: "A_B"}}, error: "publishing.configMaps.name"},
+		"Istio alone":  {in: &Config{Istio: &IstioConfig{}}, floor: 3 * time.Minute},
+		"namespace":    {in: &Config{Istio: &IstioConfig{Namespace: "a.b"}}, error: "is not a valid namespace name"},
+		"revision":     {in: &Config{Istio: &IstioConfig{Revisions: []string{"1.28"}}}, error: "publishing.istio.revisions"},
+		"DNS name":     {in: &Config{Istio: &IstioConfig{DNSNames: []string{"a b"}}}, error: "publishing.istio.dnsNames"},
 		"Istio's name": {in: &Config{ConfigMaps: &MapsConfig{Name: IstioName}}, error: "istio: true publishes istio-ca-root-cert"},
 	} {
 		p, err := Parse(tc.in, td, all)
@@ -44,6 +49,33 @@ func TestParse(t *testing.T) {
 		}
 		if err == nil && p.Floor() != tc.floor {
 			t.Errorf("%s: floor %s, want %s", name, p.Floor(), tc.floor)
+		}
+	}
+}
+
+func TestIstioNamesAndNamespaces(t *testing.T) {
+	c := must(parseIstio(IstioConfig{Namespace: "mesh", Revisions: []string{"canary"}, DNSNames: []string{"xds.example"}}))
+	want := []string{
+		"istio-pilot.mesh.svc", "istiod-canary.mesh.svc", "istiod-remote.mesh.svc", "istiod.mesh.svc", "xds.example",
+	}
+	if !slices.Equal(c.DNSNames, want) {
+		t.Errorf("istiod's names are %v, want %v", c.DNSNames, want)
+	}
+	full, rootsOnly := &Plan{istio: c}, &Plan{maps: &MapsConfig{Istio: true}}
+	for _, tc := range []struct {
+		name, key, value string
+		full, rootsOnly  bool
+	}{
+		{name: "mesh", full: true},
+		{name: "istio-system", rootsOnly: true},
+		{"apps", "istio.io/dataplane-mode", "ambient", true, true},
+		{"apps", "istio.io/rev", "canary", true, false},
+		{"apps", "istio-injection", "enabled", true, false},
+		{"apps", "istio-injection", "disabled", false, false},
+	} {
+		l := map[string]string{tc.key: tc.value}
+		if full.neededByIstio(tc.name, l) != tc.full || rootsOnly.neededByIstio(tc.name, l) != tc.rootsOnly {
+			t.Errorf("wrong selection of %+v", tc)
 		}
 	}
 }

@@ -4,10 +4,14 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/csr/evidence"
 	reach "github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish"
 	"github.com/chancery-project/chancery/trust/publish/kube"
@@ -19,6 +23,13 @@ type Env struct {
 	Drives  func() bool
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
+
+	// Used only with Config.Istio.
+	Issuer func() (*ca.Issuer, error)
+	MaxTTL time.Duration // of workload certificates
+	Ledger *evidence.Ledger
+	// CRLs returns those that are safe for proxies, and their bundle, which is nil until they are known.
+	CRLs func() (*trust.Bundle, siblings.Lists)
 }
 
 // Publisher publishes roots. The nil one has nothing to do.
@@ -35,7 +46,7 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 	}
 	c := kube.Config{
 		REST: cfg, HTTP: client, Bundle: e.Bundle, Drives: e.Drives, Manager: p.manager, Force: p.force, Signer: p.signer, Lead: p.lead,
-		Namespaces: p.selector, Hint: p.hint, Logger: e.Logger, Metrics: e.Metrics,
+		Namespaces: p.selector, Required: p.neededByIstio, Hint: p.hint, Logger: e.Logger, Metrics: e.Metrics,
 	}
 	if p.maps != nil {
 		roots := func(c publish.Contents) string { return c.Roots }
@@ -43,6 +54,9 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 		if p.maps.Istio {
 			c.ConfigMaps[IstioName] = []kube.Key{{Name: "root-cert.pem", Of: roots}}
 		}
+	}
+	if p.istio != nil {
+		c.Istio = p.openIstio(e)
 	}
 	k, err := kube.New(c)
 	if err != nil {

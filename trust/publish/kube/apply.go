@@ -27,6 +27,7 @@ type applied struct {
 	APIVersion string            `json:"apiVersion"`
 	Kind       string            `json:"kind"`
 	Metadata   metadata          `json:"metadata"`
+	Type       string            `json:"type,omitempty"`
 	Spec       *bundleSpec       `json:"spec,omitempty"`
 	Data       map[string]string `json:"data,omitempty"`
 }

@@ -16,6 +16,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/http"
 	"slices"
 	"sync"
@@ -60,6 +61,10 @@ type Config struct {
 	// ConfigMaps says what each has, by name; Namespaces selects where.
 	ConfigMaps map[string][]Key
 	Namespaces labels.Selector
+	// Required selects more namespaces, by name and labels. Optional.
+	Required func(string, labels.Set) bool
+	// Istio replaces istiod's CA. Optional.
+	Istio *Istio
 	// Hint is the refresh hint in SPIFFE bundles.
 	Hint    time.Duration
 	Logger  *slog.Logger
@@ -90,7 +95,8 @@ type Publisher struct {
 // New makes a publisher. It asks the API server nothing.
 func New(c Config) (*Publisher, error) {
 	s := runtime.NewScheme()
-	s.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.ConfigMap{}, &corev1.ConfigMapList{}, &corev1.Namespace{}, &corev1.NamespaceList{})
+	s.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.ConfigMap{}, &corev1.ConfigMapList{}, &corev1.Namespace{}, &corev1.NamespaceList{},
+		&corev1.Pod{}, &corev1.PodList{}, &corev1.Secret{}, &corev1.SecretList{})
 	s.AddKnownTypes(certificatesv1.SchemeGroupVersion, &certificatesv1.ClusterTrustBundle{}, &certificatesv1.ClusterTrustBundleList{})
 	s.AddKnownTypes(certificatesv1beta1.SchemeGroupVersion, &certificatesv1beta1.ClusterTrustBundle{}, &certificatesv1beta1.ClusterTrustBundleList{})
 	metav1.AddToGroupVersion(s, corev1.SchemeGroupVersion)
@@ -99,6 +105,13 @@ func New(c Config) (*Publisher, error) {
 	core, err := kube.Group(c.REST, c.HTTP, s, corev1.SchemeGroupVersion)
 	if err != nil {
 		return nil, fmt.Errorf("making a client: %w", err)
+	}
+	if c.Istio != nil {
+		all := map[string][]Key{}
+		maps.Copy(all, c.ConfigMaps)
+		all[istioRoots] = []Key{{istioRootsKey, func(c publish.Contents) string { return c.Roots }}}
+		all[istioCRLs] = []Key{{Name: istioCRLsKey}} // depends on the namespace; see configMaps.wanted
+		c.ConfigMaps = all
 	}
 	p := &Publisher{config: c, core: core, scheme: s}
 	p.metrics = newMetrics(c.Metrics, p)
@@ -143,10 +156,23 @@ func (p *Publisher) drive(ctx context.Context) {
 		m = newMaps(p)
 		g.Go(func() { m.run(ctx) })
 	}
+	var x *mesh
+	if p.config.Istio != nil {
+		x = m.mesh
+		defer x.config.Report(nil)
+		for _, w := range append(slices.Clip(x.watches), x.secret.watch) {
+			g.Go(func() { w.Run(ctx) })
+		}
+		g.Go(func() { x.secret.run(ctx) })
+	}
 	p.set(b, m)
 	for ctx.Err() == nil && p.config.Drives() {
-		if p.look() && m != nil {
+		changed := p.look()
+		if x != nil && x.look() || changed && m != nil {
 			m.all()
+		}
+		if x != nil {
+			x.report(m, time.Now())
 		}
 		p.pause(ctx)
 	}
@@ -224,6 +250,9 @@ func (p *Publisher) Trouble() error {
 	}
 	if m != nil {
 		errs = append(errs, m.trouble())
+	}
+	if m != nil && m.mesh != nil {
+		errs = append(errs, m.mesh.problems()...)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -66,6 +66,7 @@ type object struct {
 // configMaps publishes in each namespace that is selected.
 type configMaps struct {
 	p       *Publisher
+	mesh    *mesh // nil unless istiod's CA is replaced
 	watches []*kube.Watch
 	news    chan struct{}
 
@@ -90,6 +91,10 @@ func newMaps(p *Publisher) *configMaps {
 			Object: &corev1.ConfigMap{}, List: func() runtime.Object { return &corev1.ConfigMapList{} },
 			Put: m.put, Drop: m.gone, Replace: func(all []runtime.Object) { m.replace(name, all) },
 		})
+	}
+	if p.config.Istio != nil {
+		m.mesh = newMesh(p)
+		m.mesh.secret = newSecret(p, m)
 	}
 	return m
 }
@@ -136,7 +141,9 @@ func (m *configMaps) take(o runtime.Object) {
 	if !ok {
 		return
 	}
-	if ns.Status.Phase == corev1.NamespaceTerminating || ns.DeletionTimestamp != nil || !m.p.config.Namespaces.Matches(labels.Set(ns.Labels)) {
+	c := &m.p.config
+	selected := c.Namespaces.Matches(labels.Set(ns.Labels)) || c.Required != nil && c.Required(ns.Name, ns.Labels)
+	if ns.Status.Phase == corev1.NamespaceTerminating || ns.DeletionTimestamp != nil || !selected {
 		delete(m.namespaces, ns.Name) // what is published there stays
 		return
 	}
@@ -222,21 +229,19 @@ func (m *configMaps) read(x runtime.Object) {
 	o.ours, o.other = owners(c.ManagedFields, m.p.config.Manager, paths...)
 	o.other = strings.Clone(o.other)
 	o.told++
-	m.share(o)
+	m.share(at, o)
 	m.push(at, o)
 }
 
 // share keeps one copy of what all of them should have. Caller holds mu.
-func (m *configMaps) share(o *object) {
+func (m *configMaps) share(at place, o *object) {
 	want := m.p.want.Load()
 	if want == nil {
 		return
 	}
-	for _, keys := range m.p.config.ConfigMaps {
-		for _, k := range keys {
-			if v := k.Of(*want); o.data[k.Name] == v {
-				o.data[k.Name] = v
-			}
+	for key, v := range m.wanted(*want, at) {
+		if have, ok := o.data[key]; ok && have == v {
+			o.data[key] = v
 		}
 	}
 }
@@ -354,12 +359,12 @@ func (m *configMaps) unknown() error {
 func (m *configMaps) settle(ctx context.Context, at place, o *object) (again bool) {
 	want := m.p.want.Load()
 	m.mu.Lock()
-	if want == nil || !m.namespaces[at.namespace] {
+	if want == nil || !m.namespaces[at.namespace] || m.mesh.yields(at.name) {
 		m.mu.Unlock()
 		return false
 	}
-	data := m.wanted(*want, at.name)
-	if maps.Equal(o.data, data) {
+	data := m.wanted(*want, at)
+	if maps.Equal(o.data, data) && (o.ours || !m.mesh.manages(at.name)) { // else claim what istiod left behind
 		o.err, o.tries, o.contest.held = nil, 0, ""
 		m.mu.Unlock()
 		return false
@@ -370,7 +375,8 @@ func (m *configMaps) settle(ctx context.Context, at place, o *object) (again boo
 		return false
 	}
 	other, told := o.other, o.told
-	force, err := o.contest.force(o.ours, other, m.p.config.Force, now)
+	inherited := !o.ours && other != "" && m.mesh.inherits(at.name, o.data, *want)
+	force, err := o.contest.force(o.ours || inherited, other, m.p.config.Force, now)
 	m.mu.Unlock()
 	if err == nil {
 		err = m.p.apply(ctx, m.p.core, "configmaps", applied{
@@ -384,7 +390,7 @@ func (m *configMaps) settle(ctx context.Context, at place, o *object) (again boo
 		return false
 	}
 	if err == nil {
-		if force {
+		if force && !inherited {
 			m.p.config.Logger.Warn("what was changed in a ConfigMap has been put back", "config_map", at.String(), "by", other)
 		}
 		if o.told == told { // else the watch may have told of a change after ours, which it will not tell again
@@ -431,9 +437,12 @@ func (m *configMaps) failed(at place, o *object, other string, err error) {
 }
 
 // wanted is what our keys should be.
-func (m *configMaps) wanted(c publish.Contents, name string) map[string]string {
+func (m *configMaps) wanted(c publish.Contents, at place) map[string]string {
+	if m.mesh != nil && at.name == istioCRLs {
+		return map[string]string{istioCRLsKey: m.mesh.crls(at.namespace)}
+	}
 	data := map[string]string{}
-	for _, k := range m.p.config.ConfigMaps[name] {
+	for _, k := range m.p.config.ConfigMaps[at.name] {
 		data[k.Name] = k.Of(c)
 	}
 	return data
@@ -450,15 +459,13 @@ func (m *configMaps) hint(err error) error {
 
 // counts returns how many are as they should be, wait, fail, and are left to others. Caller holds mu.
 func (m *configMaps) counts(want publish.Contents, each func(at place, o *object, state string)) {
-	wanted := map[string]map[string]string{}
-	for name := range m.p.config.ConfigMaps {
-		wanted[name] = m.wanted(want, name)
-	}
 	for at, o := range m.objects {
 		switch {
 		case !m.namespaces[at.namespace]:
-		case maps.Equal(o.data, wanted[at.name]):
+		case maps.Equal(o.data, m.wanted(want, at)):
 			each(at, o, "current")
+		case m.mesh.yields(at.name):
+			each(at, o, "waiting")
 		case o.contest.held != "":
 			each(at, o, "left")
 		case o.err != nil:

@@ -1,0 +1,74 @@
+package publishing
+
+import (
+	"fmt"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+// IstioConfig makes the server replace istiod's CA.
+type IstioConfig struct {
+	// Namespace is where istiod runs. Default istio-system.
+	Namespace string `json:"namespace,omitempty"`
+	// ZtunnelNamespace is where ztunnel runs. Default: Namespace.
+	ZtunnelNamespace string `json:"ztunnelNamespace,omitempty"`
+	// Revisions adds the name istiod-REVISION.NAMESPACE.svc to istiod's certificate for each revision or tag.
+	Revisions []string `json:"revisions,omitempty"`
+	// DNSNames are more names for that certificate, such as a gateway's in front of istiod.
+	DNSNames []string `json:"dnsNames,omitempty"`
+	// SidecarCRLs publishes CRLs for sidecars too. It asserts that every CA whose workloads they talk to is this one
+	// or is declared in siblings. Default false.
+	SidecarCRLs bool `json:"sidecarCRLs,omitempty"`
+}
+
+const (
+	istioSystem    = "istio-system"
+	maxIstiodNames = 64
+)
+
+// parseIstio validates c and returns it with defaults, and with all of istiod's names in DNSNames.
+func parseIstio(c IstioConfig) (*IstioConfig, error) {
+	process.SetDefault(&c.Namespace, istioSystem)
+	process.SetDefault(&c.ZtunnelNamespace, c.Namespace)
+	for field, ns := range map[string]string{"namespace": c.Namespace, "ztunnelNamespace": c.ZtunnelNamespace} {
+		if len(validation.IsDNS1123Label(ns)) > 0 {
+			return nil, fmt.Errorf("publishing.istio.%s: %.80q is not a valid namespace name", field, ns)
+		}
+	}
+	services := []string{"istiod", "istiod-remote", "istio-pilot"} // the names that istiod gives itself
+	for _, r := range c.Revisions {
+		if len(validation.IsDNS1123Label("istiod-"+r)) > 0 {
+			return nil, fmt.Errorf("publishing.istio.revisions: %.80q is not a valid revision, such as 1-28-0", r)
+		}
+		services = append(services, "istiod-"+r)
+	}
+	names := slices.Clone(c.DNSNames)
+	for _, name := range names {
+		if len(validation.IsDNS1123Subdomain(name)) > 0 {
+			return nil, fmt.Errorf("publishing.istio.dnsNames: %.80q is not a valid lower-case DNS name", name)
+		}
+	}
+	for _, service := range services {
+		names = append(names, service+"."+c.Namespace+".svc")
+	}
+	slices.Sort(names)
+	if c.DNSNames = slices.Compact(names); len(c.DNSNames) > maxIstiodNames {
+		return nil, fmt.Errorf("publishing.istio: revisions and dnsNames give %d names; the limit is %d",
+			len(c.DNSNames), maxIstiodNames)
+	}
+	return &c, nil
+}
+
+// neededByIstio reports whether a namespace gets the ConfigMaps even if namespaceSelector leaves it out.
+func (p *Plan) neededByIstio(name string, l labels.Set) bool {
+	ambient := l["istio.io/dataplane-mode"] == "ambient"
+	if p.istio == nil {
+		return p.maps != nil && p.maps.Istio && (ambient || name == istioSystem)
+	}
+	return ambient || name == p.istio.Namespace || name == p.istio.ZtunnelNamespace ||
+		l["istio-injection"] == "enabled" || l.Has("istio.io/rev")
+}

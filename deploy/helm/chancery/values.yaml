@@ -17,7 +17,7 @@ cluster:
   # The issuer of service-account tokens. Empty: that of the server's own token.
   issuer: ""
   tokenReview: never
-  # Other node agents as NAMESPACE/SERVICEACCOUNT, such as istio-system/ztunnel.
+  # Other node agents as NAMESPACE/SERVICEACCOUNT, besides ours and the ztunnel of istio.enabled.
   nodeAgents: []
 
 # Secure naming from Services and pods (docs/naming.md).
@@ -28,6 +28,19 @@ policy:
   enabled: true
   # Leave this off beside an istiod, which writes the same status.
   writeStatus: false
+
+# Replace istiod's CA (docs/istio.md). A running mesh also needs server.cacertsSecret.
+istio:
+  enabled: false
+  # Where istiod runs. It must exist.
+  namespace: istio-system
+  # Empty: the same as istiod's. Its service account `ztunnel` becomes a node agent.
+  ztunnelNamespace: ""
+  # Revisions and tags, and other names by which proxies reach istiod.
+  revisions: []
+  dnsNames: []
+  # Publish CRLs for sidecars too. Read docs/istio.md first: a sidecar rejects peers of a CA without a CRL.
+  sidecarCRLs: false
 
 networkPolicy:
   enabled: true
@@ -40,6 +53,11 @@ server:
   replicas: 3
   # Merged over the generated server.yaml (docs/config.md).
   config: {}
+  # A Secret in the release's namespace with an existing CA, in the format of Istio's `cacerts`.
+  # It is mounted at /etc/chancery/cacerts. Set it at the first install and keep it.
+  cacertsSecret: ""
+  # The string "1.2" (--set-string) admits Istio's FIPS builds. Empty: 1.3.
+  minTLSVersion: ""
   # Path of a root whose key is kept elsewhere, for config.parent. Mount it with extraVolumes.
   rootFile: ""
   # For each server's audit log and issuance log. Kubernetes does not allow changing these in an upgrade.

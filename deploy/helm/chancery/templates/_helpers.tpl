@@ -26,9 +26,19 @@ tolerations: {{ toJson .tolerations }}
 {{- if .Values.agent.enabled }}
 {{- $agents = append $agents (printf "%s/chancery-agent" .Values.agent.namespace) }}
 {{- end }}
+{{- $istio := .Values.istio | default dict }}
+{{- if $istio.enabled }}
+{{- $agents = append $agents (printf "%s/ztunnel" ($istio.ztunnelNamespace | default $istio.namespace)) | uniq }}
+{{- end }}
 trustDomain: {{ .Values.trustDomain | quote }}
 listen: ":8443"
 metrics: ":9443"
+{{- with .Values.server.minTLSVersion }}
+minTLSVersion: {{ quote . }}
+{{- end }}
+{{- if .Values.server.cacertsSecret }}
+issuer: {cacerts: /etc/chancery/cacerts}
+{{- end }}
 serverNames:
 {{- range list "chancery" "chancery-servers" }}
 - {{ . }}.{{ $.Release.Namespace }}.svc
@@ -49,6 +59,9 @@ clusters:
   nodeAgents: {{ toJson $agents }}
 publishing:
   configMaps: {name: chancery-roots}
+{{- if $istio.enabled }}
+  istio: {{ omit $istio "enabled" | toJson }}
+{{- end }}
 {{- if .Values.naming.enabled }}
 naming:
   clusterDomain: {{ .Values.clusterDomain | quote }}

@@ -26,7 +26,13 @@ subjects:
   name: chancery
   namespace: {{ .Release.Namespace | quote }}
 ---
-{{- $maps := (include "chancery.serverConfig" . | fromYaml).publishing.configMaps }}
+{{- $publishing := (include "chancery.serverConfig" . | fromYaml).publishing }}
+{{- $maps := list $publishing.configMaps.name }}
+{{- if hasKey $publishing "istio" }}
+{{- $maps = concat $maps (list "istio-ca-root-cert" "istio-ca-crl") }}
+{{- else if $publishing.configMaps.istio }}
+{{- $maps = append $maps "istio-ca-root-cert" }}
+{{- end }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -36,7 +42,7 @@ rules:
 - {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
 - apiGroups: [""]
   resources: [configmaps]
-  resourceNames: [{{ $maps.name | quote }}{{ if $maps.istio }}, istio-ca-root-cert{{ end }}]
+  resourceNames: {{ toJson $maps }}
   verbs: [list, watch, create, patch]
 {{- if ne .Values.cluster.tokenReview "never" }}
 - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}

@@ -7,6 +7,9 @@ volumeMounts:
 - {name: config, mountPath: /etc/chancery/config, readOnly: true}
 - {name: sealing-key, mountPath: /etc/chancery/sealing, readOnly: true}
 - {name: data, mountPath: /var/lib/chancery/data}
+{{- if .Values.server.cacertsSecret }}
+- {name: cacerts, mountPath: /etc/chancery/cacerts, readOnly: true}
+{{- end }}
 {{- range .Values.server.extraVolumeMounts }}
 - {{ toJson . }}
 {{- end }}
@@ -93,6 +96,10 @@ spec:
         configMap: {name: chancery}
       - name: sealing-key
         secret: {secretName: chancery-sealing-key, defaultMode: 0400}
+      {{- with .Values.server.cacertsSecret }}
+      - name: cacerts
+        secret: {secretName: {{ quote . }}, defaultMode: 0400}
+      {{- end }}
       {{- range .Values.server.extraVolumes }}
       - {{ toJson . }}
       {{- end }}

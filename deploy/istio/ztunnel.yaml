@@ -1,0 +1,5 @@
+# Values for Istio's ztunnel chart. See docs/istio.md.
+caAddress: chancery.chancery.svc:8443
+# Enforce the CRLs in the ConfigMap istio-ca-crl.
+peerCaCrl:
+  enabled: true

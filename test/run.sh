@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.." || exit
 full=${CHANCERY_FULL:-}
 export CHANCERY_BIN=$PWD/bin/chancery
 fleet=TestD19AFleetComesBack # needs the processors to itself
-rings='^Test(Ring|RingLeaves|D4PausedReplica|AgentOffDuringRotation|NACKBlocksRotation|D17Migration|UrgentRotations)$'
+rings='^Test(Ring|RingLeaves|D4PausedReplica|AgentOffDuringRotation|NACKBlocksRotation|D17Migration|UrgentRotations|IstiodCutOver)$'
 clouds=awskms,gcpkms,azurekms
 
 gotest() { go test -vet=off -count=1 -timeout 30m "$@" | grep --line-buffered -v 'no test files'; }
@@ -73,7 +73,7 @@ step_e2e() { gotest -v -parallel 6 -skip "$rings" ./test/e2e; }
 
 step_rings() {
 	local selected=$rings
-	[[ $full ]] || selected='^TestRing$/^(root|compromise)$|^Test(D4PausedReplica|NACKBlocksRotation|UrgentRotations)$'
+	[[ $full ]] || selected='^TestRing$/^(root|compromise)$|^Test(D4PausedReplica|NACKBlocksRotation|UrgentRotations|IstiodCutOver)$'
 	gotest -v -parallel 4 -run "$selected" ./test/e2e
 }
 

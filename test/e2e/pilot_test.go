@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -26,6 +28,13 @@ type PilotAgentConfig struct {
 	// Client makes the sidecar's Envoy what StartClientEnvoy starts, with its certificate from the agent. Nil: it only serves its
 	// admin port.
 	Client *EnvoyConfig
+	// Server makes it what StartServerEnvoy starts instead.
+	Server *EnvoyConfig
+
+	// Discovery is HOST:PORT of istiod, to which the agent forwards xDS. Empty: there is none.
+	Discovery string
+	// Roots and CRLs are mounted where injection mounts istio-ca-root-cert and istio-ca-crl. Roots replaces CARootFile.
+	Roots, CRLs volumeSource
 }
 
 // PilotAgent is a running `pilot-agent proxy sidecar` with the Envoy that it started.
@@ -38,8 +47,8 @@ type PilotAgent struct {
 }
 
 // StartPilotAgent starts the real Istio agent the way it runs in a sidecar, as far as certificates go: its file names are relative
-// to the working directory, the certificate service is given by CA_ADDR, and there is no istiod for xDS (its Envoy has a static
-// configuration). WaitSDS waits for its first certificate.
+// to the working directory, the certificate service is given by CA_ADDR, and its Envoy has a static
+// configuration. WaitSDS waits for its first certificate.
 func StartPilotAgent(t testing.TB, cfg PilotAgentConfig) *PilotAgent {
 	t.Helper()
 	path, envoy := Tool(t, "pilot-agent"), Tool(t, "envoy")
@@ -50,13 +59,26 @@ func StartPilotAgent(t testing.TB, cfg PilotAgentConfig) *PilotAgent {
 	// What the downward API would show of the pod: no status port, which would listen on all addresses.
 	writeFile(t, filepath.Join(a.Dir, "etc/istio/pod/annotations"), "status.sidecar.istio.io/port=\"0\"\n", 0o600)
 	adminFile := filepath.Join(a.Dir, "admin-address")
+	discovery, policy := "127.0.0.1:1", "NONE" // an unused port, for which it needs no root
+	if cfg.Discovery != "" {
+		discovery, policy = cfg.Discovery, "MUTUAL_TLS"
+	}
+	if cfg.Roots != nil {
+		mountVolume(t, filepath.Join(a.Dir, "var/run/secrets/istio"), cfg.Roots)
+	}
+	args := []string{"proxy", "sidecar", "--log_output_level=default:info"}
+	if cfg.CRLs != nil { // the only absolute path, so the agent gets a private /var/run
+		mountVolume(t, filepath.Join(a.Dir, "crl"), cfg.CRLs)
+		path, args = "unshare", slices.Concat(privateRun(`ln -s "$PWD/crl" /var/run/secrets/istio && exec "$@"`),
+			[]string{path}, args)
+	}
 	proxyConfig, err := json.Marshal(map[string]any{
 		"binaryPath":               envoyWrapper(t, a.Dir, envoy, adminFile),
-		"customConfigFile":         sidecarBootstrap(t, a.Dir, a.Socket, cfg.Client), // else the agent makes one that waits for istiod
+		"customConfigFile":         sidecarBootstrap(t, a.Dir, a.Socket, cfg), // else the agent makes one that waits for istiod
 		"configPath":               filepath.Join(a.Dir, "etc/istio/proxy"),
-		"discoveryAddress":         "127.0.0.1:1", // nobody's port: there is no istiod
-		"controlPlaneAuthPolicy":   "NONE",        // so it needs no root for istiod
-		"proxyAdminPort":           1,             // nobody's port either: the agent asks there for a drain, Envoy listens where the system says
+		"discoveryAddress":         discovery,
+		"controlPlaneAuthPolicy":   policy,
+		"proxyAdminPort":           1, // unused: the agent asks there for a drain, Envoy listens where the system says
 		"concurrency":              1,
 		"terminationDrainDuration": "0s",
 	})
@@ -65,12 +87,29 @@ func StartPilotAgent(t testing.TB, cfg PilotAgentConfig) *PilotAgent {
 	}
 	a.Process = StartProcess(t, ProcessConfig{
 		Name: "pilot-agent", Path: path, Dir: a.Dir,
-		Args: []string{"proxy", "sidecar", "--log_output_level=default:info"},
+		Args: args,
 		Env:  append(pilotEnv(cfg), "PROXY_CONFIG="+string(proxyConfig)),
 	})
 	a.Envoy = &Envoy{Process: a.Process}
 	a.Envoy.waitAdmin(t, adminFile)
 	return a
+}
+
+// privateRun returns the arguments of unshare that run a script with an empty /var/run/secrets/istio of its own.
+func privateRun(script string) []string {
+	return []string{"--map-root-user", "--mount", "sh", "-c",
+		"mount -t tmpfs none /var/run && mkdir -p /var/run/secrets/istio && " + script, "sh"}
+}
+
+// needMountNamespace skips the test where PilotAgentConfig.CRLs cannot work, or fails it when CI=true.
+func needMountNamespace(t testing.TB) {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), "unshare", privateRun("true")...).CombinedOutput()
+	if err != nil && os.Getenv("CI") == "true" {
+		t.Fatalf("cannot create a mount namespace: %v: %s", err, out)
+	} else if err != nil {
+		t.Skipf("cannot create a mount namespace: %v: %s", err, out)
+	}
 }
 
 func pilotEnv(cfg PilotAgentConfig) []string {
@@ -91,8 +130,9 @@ func pilotEnv(cfg PilotAgentConfig) []string {
 		"POD_NAME=" + cfg.Pod.Name, "POD_NAMESPACE=" + cfg.Pod.Namespace, "SERVICE_ACCOUNT=" + cfg.Pod.ServiceAccount,
 		"INSTANCE_IP=127.0.0.1",
 		"SECRET_TTL=" + cfg.SecretTTL.String(),
-		"GRPC_XDS_BOOTSTRAP=", // writes no file for gRPC applications
-		"CLOUD_PLATFORM=none", // else it asks the metadata services of three clouds
+		"GRPC_XDS_BOOTSTRAP=",             // writes no file for gRPC applications
+		"CLOUD_PLATFORM=none",             // else it asks the metadata services of three clouds
+		"PROXY_XDS_DEBUG_VIA_AGENT=false", // a fixed port
 		"MINIMUM_DRAIN_DURATION=0s",
 	}
 	if !cfg.RSA {
@@ -111,12 +151,16 @@ func envoyWrapper(t testing.TB, dir, envoy, adminFile string) string {
 	return path
 }
 
-func sidecarBootstrap(t testing.TB, dir, sdsSocket string, client *EnvoyConfig) string {
+func sidecarBootstrap(t testing.TB, dir, sdsSocket string, sidecar PilotAgentConfig) string {
 	t.Helper()
-	if client != nil {
-		cfg := *client
+	role, bootstrap := sidecar.Client, clientBootstrap
+	if sidecar.Server != nil {
+		role, bootstrap = sidecar.Server, serverBootstrap
+	}
+	if role != nil {
+		cfg := *role
 		cfg.SDSSocket = sdsSocket
-		return writeBootstrap(t, dir, cfg, clientBootstrap)
+		return writeBootstrap(t, dir, cfg, bootstrap)
 	}
 	path := filepath.Join(dir, "envoy.yaml")
 	writeFile(t, path, "admin: {address: {socket_address: {address: 127.0.0.1, port_value: 0}}}\n", 0o600)

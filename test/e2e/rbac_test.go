@@ -51,6 +51,7 @@ func TestDeployKubernetes(t *testing.T) {
 	t.Parallel()
 	k := &Kube{apiserver.Start(t, auditPolicy)}
 	all := manifests(t)
+	k.EnsureNamespace(t, istioSystem)
 	for _, o := range all {
 		k.apply(t, o)
 	}
@@ -67,7 +68,7 @@ func manifests(t *testing.T) (all []*unstructured.Unstructured) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, folder := range []string{"init", "policy", "publishing", "signing"} { // none of these gives a right that rbac.yaml has
+	for _, folder := range []string{"init", "istio", "policy", "publishing", "signing"} { // none of these gives a right that rbac.yaml has
 		more, err := filepath.Glob(filepath.Join(dir, folder, "*.yaml"))
 		if err != nil {
 			t.Fatal(err)

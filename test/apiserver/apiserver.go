@@ -182,7 +182,7 @@ func (s *Server) connect() error {
 	if s.Client, err = kubernetes.NewForConfig(cfg); err != nil {
 		return fmt.Errorf("making the admin's client: %w", err)
 	}
-	return s.apiserver.Await(60*time.Second, "is ready", s.ready)
+	return s.apiserver.Await(3*time.Minute, "is ready", s.ready)
 }
 
 func (s *Server) ready() error {
@@ -227,7 +227,7 @@ func (s *Server) RestartAPIServer(t testing.TB) {
 	if s.apiserver, err = process.Launch(s.config); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.apiserver.Await(60*time.Second, "is ready again", s.ready); err != nil {
+	if err := s.apiserver.Await(3*time.Minute, "is ready again", s.ready); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -37,6 +37,7 @@ var configFiles = []string{
 	"../../internal/server/signing/config.go",
 	"../../internal/server/publishing/config.go",
 	"../../internal/server/policies/config.go",
+	"../../internal/server/siblings/config.go",
 }
 
 // yamlField is one field of a config struct.

@@ -269,7 +269,7 @@ func (e *agentExam) checkSocket(ctx context.Context) {
 
 // judgeSVID judges the life that is left. That begins with the receipt, not with the backdated NotBefore (decision D20).
 func judgeSVID(id string, notBefore, notAfter, now time.Time) []checkup.Finding {
-	left, life := notAfter.Sub(now), notAfter.Sub(notBefore.Add(ca.DefaultBackdate))
+	left, life := notAfter.Sub(now), ca.LeafLifetime(notBefore, notAfter)
 	severity := checkup.OK
 	switch {
 	case left <= 0:

@@ -111,7 +111,8 @@ func (m *istioMesh) rollIstiod() {
 	pod := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: m.podName("istiod"), Labels: map[string]string{"app": "istiod"}},
 		Spec: corev1.PodSpec{
-			ServiceAccountName: "istiod", Containers: []corev1.Container{{Name: "discovery", Image: "example.invalid/pilot"}},
+			ServiceAccountName: "istiod", Containers: []corev1.Container{{Name: "discovery",
+				Image: "example.invalid/pilot"}},
 		},
 	}
 	env := []string{
@@ -148,7 +149,8 @@ func (m *istioMesh) rollIstiod() {
 // chart renders Chancery's chart.
 func (m *istioMesh) chart(set ...string) (all []*unstructured.Unstructured) {
 	m.t.Helper()
-	cmd := exec.CommandContext(m.t.Context(), filepath.Join(Tool(m.t, "kubernetes"), "bin/helm"), "template", "chancery",
+	cmd := exec.CommandContext(m.t.Context(), filepath.Join(Tool(m.t, "kubernetes"), "bin/helm"), "template",
+		"chancery",
 		filepath.Join(repoRoot(m.t), "deploy/helm/chancery"), "-n", "chancery", "--no-hooks",
 		"--set", strings.Join(append(set, "image=example.invalid/chancery", "agent.enabled=false"), ","))
 	cmd.Stderr = m.t.Output()
@@ -297,7 +299,8 @@ func (m *istioMesh) reachIstiod(p *meshPod) (*x509.Certificate, error) {
 	if err == nil {
 		id := fmt.Sprintf("sidecar~10.1.0.1~%s.%s~%[2]s.svc.cluster.local", p.pod.Name, meshApps)
 		err = stream.Send(&discoverypb.DiscoveryRequest{
-			Node: &corepb.Node{Id: id, Metadata: metadata}, TypeUrl: "type.googleapis.com/envoy.config.cluster.v3.Cluster",
+			Node:    &corepb.Node{Id: id, Metadata: metadata},
+			TypeUrl: "type.googleapis.com/envoy.config.cluster.v3.Cluster",
 		})
 	}
 	if err == nil {

@@ -121,10 +121,12 @@ func TestIstioCRLsInEnvoy(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "ca-crl.pem")
 		writeFile(t, file, string(c.crls), 0o600)
 		server := StartServerEnvoy(t, EnvoyConfig{
-			Name: "server", Files: good, PeerURI: id, Upstream: m.echo, Validation: fmt.Sprintf("crl: {filename: %q}", file),
+			Name: "server", Files: good, PeerURI: id, Upstream: m.echo, Validation: fmt.Sprintf("crl: {filename: %q}",
+				file),
 		})
 		server.WaitReady(t, meshWait)
-		client := StartClientEnvoy(t, EnvoyConfig{Name: "client", Files: c.client, PeerURI: id, Upstream: server.Listen})
+		client := StartClientEnvoy(t, EnvoyConfig{Name: "client", Files: c.client, PeerURI: id,
+			Upstream: server.Listen})
 		client.WaitReady(t, meshWait)
 		if _, err := Request(client.Listen, true); (err == nil) != c.accepted {
 			t.Errorf("%s: the request's error is %v; want it accepted: %v", c.name, err, c.accepted)

@@ -73,8 +73,9 @@ func StartPilotAgent(t testing.TB, cfg PilotAgentConfig) *PilotAgent {
 			[]string{path}, args)
 	}
 	proxyConfig, err := json.Marshal(map[string]any{
-		"binaryPath":               envoyWrapper(t, a.Dir, envoy, adminFile),
-		"customConfigFile":         sidecarBootstrap(t, a.Dir, a.Socket, cfg), // else the agent makes one that waits for istiod
+		"binaryPath": envoyWrapper(t, a.Dir, envoy, adminFile),
+		// Without it the agent makes one that waits for istiod.
+		"customConfigFile":         sidecarBootstrap(t, a.Dir, a.Socket, cfg),
 		"configPath":               filepath.Join(a.Dir, "etc/istio/proxy"),
 		"discoveryAddress":         discovery,
 		"controlPlaneAuthPolicy":   policy,

@@ -68,7 +68,8 @@ func manifests(t *testing.T) (all []*unstructured.Unstructured) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, folder := range []string{"init", "istio", "policy", "publishing", "signing"} { // none of these gives a right that rbac.yaml has
+	for _, folder := range []string{"init", "istio", "policy", "publishing",
+		"signing"} { // none of these gives a right that rbac.yaml has
 		more, err := filepath.Glob(filepath.Join(dir, folder, "*.yaml"))
 		if err != nil {
 			t.Fatal(err)

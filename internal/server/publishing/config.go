@@ -92,7 +92,8 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
 		return nil, nil
 	}
 	if c.ClusterTrustBundle == nil && c.ConfigMaps == nil && c.Istio == nil {
-		return nil, fmt.Errorf("publishing: neither clusterTrustBundle nor configMaps nor istio is set; leave publishing out, or set one")
+		return nil, fmt.Errorf("publishing: neither clusterTrustBundle nor configMaps nor istio is set; " +
+			"leave publishing out, or set one")
 	}
 	p := &Plan{force: c.Force, manager: c.FieldManager}
 	process.SetDefault(&p.manager, "chancery-"+td.String())

@@ -25,22 +25,24 @@ func TestParse(t *testing.T) {
 		floor time.Duration
 		error string
 	}{
-		"none":         {},
-		"defaults":     {in: &Config{ClusterTrustBundle: bundle, ConfigMaps: &MapsConfig{}}, floor: 3 * time.Minute},
-		"times":        {in: &Config{ConfigMaps: &MapsConfig{NamespaceSelector: "a=b,c notin (d)"}, KubeletSync: "10s", Reread: "0s"}, floor: 20 * time.Second},
-		"nothing":      {in: &Config{}, error: "neither clusterTrustBundle nor configMaps"},
-		"cluster":      {in: &Config{Cluster: "x", ConfigMaps: &MapsConfig{}}, error: `publishing.cluster: "x" is no name in clusters`},
-		"manager":      {in: &Config{ConfigMaps: &MapsConfig{}, FieldManager: "a b"}, error: "publishing.fieldManager"},
-		"sync":         {in: &Config{ConfigMaps: &MapsConfig{}, KubeletSync: "2h"}, error: "publishing.kubeletSync: 2h0m0s should be from 1s"},
-		"reread":       {in: &Config{ConfigMaps: &MapsConfig{}, Reread: "200h"}, error: "publishing.reread: 200h0m0s"},
-		"signer":       {in: &Config{ClusterTrustBundle: &BundleConfig{SignerName: "x"}}, error: "publishing.clusterTrustBundle.signerName"},
-		"lead":         {in: &Config{ClusterTrustBundle: &BundleConfig{"a.b/c", "x"}}, error: `canaryLead: "x" is not a duration`},
-		"selector":     {in: &Config{ConfigMaps: &MapsConfig{NamespaceSelector: "a=b=c"}}, error: "is no label selector"},
-		"name":         {in: &Config{ConfigMaps: &MapsConfig{Name: "A_B"}}, error: "publishing.configMaps.name"},
-		"Istio alone":  {in: &Config{Istio: &IstioConfig{}}, floor: 3 * time.Minute},
-		"namespace":    {in: &Config{Istio: &IstioConfig{Namespace: "a.b"}}, error: "is not a valid namespace name"},
-		"revision":     {in: &Config{Istio: &IstioConfig{Revisions: []string{"1.28"}}}, error: "publishing.istio.revisions"},
-		"DNS name":     {in: &Config{Istio: &IstioConfig{DNSNames: []string{"a b"}}}, error: "publishing.istio.dnsNames"},
+		"none":        {},
+		"defaults":    {in: &Config{ClusterTrustBundle: bundle, ConfigMaps: &MapsConfig{}}, floor: 3 * time.Minute},
+		"times":       {in: &Config{ConfigMaps: &MapsConfig{NamespaceSelector: "a=b,c notin (d)"}, KubeletSync: "10s", Reread: "0s"}, floor: 20 * time.Second},
+		"nothing":     {in: &Config{}, error: "neither clusterTrustBundle nor configMaps"},
+		"cluster":     {in: &Config{Cluster: "x", ConfigMaps: &MapsConfig{}}, error: `publishing.cluster: "x" is no name in clusters`},
+		"manager":     {in: &Config{ConfigMaps: &MapsConfig{}, FieldManager: "a b"}, error: "publishing.fieldManager"},
+		"sync":        {in: &Config{ConfigMaps: &MapsConfig{}, KubeletSync: "2h"}, error: "publishing.kubeletSync: 2h0m0s should be from 1s"},
+		"reread":      {in: &Config{ConfigMaps: &MapsConfig{}, Reread: "200h"}, error: "publishing.reread: 200h0m0s"},
+		"signer":      {in: &Config{ClusterTrustBundle: &BundleConfig{SignerName: "x"}}, error: "publishing.clusterTrustBundle.signerName"},
+		"lead":        {in: &Config{ClusterTrustBundle: &BundleConfig{"a.b/c", "x"}}, error: `canaryLead: "x" is not a duration`},
+		"selector":    {in: &Config{ConfigMaps: &MapsConfig{NamespaceSelector: "a=b=c"}}, error: "is no label selector"},
+		"name":        {in: &Config{ConfigMaps: &MapsConfig{Name: "A_B"}}, error: "publishing.configMaps.name"},
+		"Istio alone": {in: &Config{Istio: &IstioConfig{}}, floor: 3 * time.Minute},
+		"namespace":   {in: &Config{Istio: &IstioConfig{Namespace: "a.b"}}, error: "is not a valid namespace name"},
+		"revision": {in: &Config{Istio: &IstioConfig{Revisions: []string{"1.28"}}},
+			error: "publishing.istio.revisions"},
+		"DNS name": {in: &Config{Istio: &IstioConfig{DNSNames: []string{"a b"}}},
+			error: "publishing.istio.dnsNames"},
 		"Istio's name": {in: &Config{ConfigMaps: &MapsConfig{Name: IstioName}}, error: "istio: true publishes istio-ca-root-cert"},
 	} {
 		p, err := Parse(tc.in, td, all)
@@ -54,7 +56,8 @@ func TestParse(t *testing.T) {
 }
 
 func TestIstioNamesAndNamespaces(t *testing.T) {
-	c := must(parseIstio(IstioConfig{Namespace: "mesh", Revisions: []string{"canary"}, DNSNames: []string{"xds.example"}}))
+	c := must(parseIstio(IstioConfig{Namespace: "mesh", Revisions: []string{"canary"},
+		DNSNames: []string{"xds.example"}}))
 	want := []string{
 		"istio-pilot.mesh.svc", "istiod-canary.mesh.svc", "istiod-remote.mesh.svc", "istiod.mesh.svc", "xds.example",
 	}

@@ -29,8 +29,9 @@ type testCA struct {
 
 func newCA(name string, parent *testCA) *testCA {
 	c := &testCA{key: must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), Certificate: &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(48 * time.Hour),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+		Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour),
+		NotAfter: time.Now().Add(48 * time.Hour),
+		IsCA:     true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}}
 	if parent == nil {
 		parent = c
@@ -78,7 +79,8 @@ func TestCRLsForIstio(t *testing.T) {
 		got := s.current()
 		sidecars, ztunnel := strings.Count(got.Sidecars, "BEGIN X509 CRL"), strings.Count(got.Ztunnel, "BEGIN X509 CRL")
 		if sidecars != tc.sidecars || ztunnel != tc.ztunnel || got.Generation != 7 {
-			t.Errorf("%s: %d CRLs for sidecars and %d for ztunnel, of generation %d", name, sidecars, ztunnel, got.Generation)
+			t.Errorf("%s: %d CRLs for sidecars and %d for ztunnel, of generation %d", name, sidecars, ztunnel,
+				got.Generation)
 		}
 		if (got.Problem == "") != (tc.problem == "") || !strings.Contains(got.Problem, tc.problem) {
 			t.Errorf("%s: the problem is %q, want %q", name, got.Problem, tc.problem)

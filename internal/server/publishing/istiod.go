@@ -40,7 +40,8 @@ func (p *Plan) openIstio(e Env) *kube.Istio {
 	d.stream = e.Ledger.Open(d.name, "", "namespace "+p.istio.Namespace)
 	return &kube.Istio{
 		Namespace: p.istio.Namespace, ZtunnelNamespace: p.istio.ZtunnelNamespace, DNSNames: p.istio.DNSNames,
-		Lifetime: lifetime, Propagation: p.floor, Issuer: d.issuer, Issue: d.issue, CRLs: crls.current, Report: d.report,
+		Lifetime: lifetime, Propagation: p.floor, Issuer: d.issuer, Issue: d.issue, CRLs: crls.current,
+		Report: d.report,
 	}
 }
 
@@ -75,7 +76,8 @@ func (d *istiod) issue(ctx context.Context, key crypto.PublicKey) ([]*x509.Certi
 	if err != nil {
 		return nil, err
 	}
-	d.env.Ledger.ToAgent(d.name, d.id, evidence.Leaf{Issuer: issuer.SKI(), Serial: cert.Serial, NotAfter: cert.NotAfter})
+	d.env.Ledger.ToAgent(d.name, d.id, evidence.Leaf{Issuer: issuer.SKI(), Serial: cert.Serial,
+		NotAfter: cert.NotAfter})
 	leaf, err := x509.ParseCertificate(cert.DER)
 	if err != nil {
 		return nil, err

@@ -37,8 +37,9 @@ type signingRoot struct {
 
 func newSigningRoot(name string) *signingRoot {
 	r := &signingRoot{key: must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), Certificate: &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(48 * time.Hour),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+		Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour),
+		NotAfter: time.Now().Add(48 * time.Hour),
+		IsCA:     true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}}
 	r.Certificate = r.sign(r.Certificate, r.key.Public())
 	return r
@@ -70,11 +71,14 @@ func newIstioWorld(t *testing.T, root *signingRoot, before func(*istioWorld)) *i
 		c.Istio = &Istio{
 			Namespace: x.system, ZtunnelNamespace: x.system, DNSNames: []string{"istiod.test"}, Lifetime: time.Hour,
 			Propagation: time.Second, Report: x.progress.Store,
-			Issuer: func() (*x509.Certificate, time.Time, error) { return x.issuer.Load().Certificate, root.NotAfter, nil },
+			Issuer: func() (*x509.Certificate, time.Time, error) {
+				return x.issuer.Load().Certificate, root.NotAfter, nil
+			},
 			Issue: func(_ context.Context, key crypto.PublicKey) ([]*x509.Certificate, error) {
 				x.issued.Add(1)
 				from := time.Now().Add(-time.Duration(x.age.Swap(0)))
-				template := &x509.Certificate{DNSNames: c.Istio.DNSNames, NotBefore: from, NotAfter: from.Add(time.Hour)}
+				template := &x509.Certificate{DNSNames: c.Istio.DNSNames, NotBefore: from,
+					NotAfter: from.Add(time.Hour)}
 				return []*x509.Certificate{x.issuer.Load().sign(template, key)}, nil
 			},
 			CRLs: func() *IstioCRLs { return &IstioCRLs{Generation: w.bundle.Load().Generation(), Ztunnel: "crls"} },
@@ -216,7 +220,8 @@ func TestIstioConfigMapsWaitForIstiod(t *testing.T) {
 	removeSidecar := x.pod(&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "dashboard", Annotations: map[string]string{sidecarAnnotation: "{}"}},
 		Spec: corev1.PodSpec{Volumes: []corev1.Volume{{Name: "crl", VolumeSource: corev1.VolumeSource{
-			ConfigMap: &corev1.ConfigMapVolumeSource{LocalObjectReference: corev1.LocalObjectReference{Name: istioCRLs}},
+			ConfigMap: &corev1.ConfigMapVolumeSource{
+				LocalObjectReference: corev1.LocalObjectReference{Name: istioCRLs}},
 		}}}},
 	})
 	x.has(x.system, istioCRLs, istioCRLsKey, "")

@@ -219,7 +219,7 @@ func (a *Keeper) storeFiles(ctx context.Context, set *files.Set, now time.Time) 
 }
 
 func (a *Keeper) warnWeak(certs ...*x509.Certificate) {
-	for _, warning := range pki.Warnings(certs...) {
+	for _, warning := range pki.Warnings(a.config.Domain.String(), certs...) {
 		a.config.Logger.Warn("weak CA certificate", "reason", warning)
 	}
 }

@@ -99,9 +99,15 @@ func CheckCA(c *x509.Certificate, now time.Time) error {
 }
 
 // Warnings describes what is weak about CA certificates that work nevertheless, one line for each such certificate.
-func Warnings(certs ...*x509.Certificate) (out []string) {
+func Warnings(trustDomain string, certs ...*x509.Certificate) (out []string) {
 	for i, c := range certs {
-		if weak := Weaknesses(c); len(weak) > 0 && !slices.ContainsFunc(certs[:i], c.Equal) {
+		weak := Weaknesses(c)
+		for _, u := range c.URIs {
+			if u.Scheme == "spiffe" && u.String() != "spiffe://"+trustDomain { // X509-SVID section 3.2
+				weak = append(weak, fmt.Sprintf("its URI is %s, not spiffe://%s", u, trustDomain))
+			}
+		}
+		if len(weak) > 0 && !slices.ContainsFunc(certs[:i], c.Equal) {
 			out = append(out, fmt.Sprintf("certificate %q: %s", c.Subject, strings.Join(weak, "; ")))
 		}
 	}

@@ -93,20 +93,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 		return err
 	}
 	fmt.Fprintf(out, "Made the authorities of trust domain %s in %s.\n", s.domain, s.place)
-	for _, warning := range pki.Warnings(doc.Of(s.domain).ExternalCertificates()...) {
-		fmt.Fprintf(out, "Warning: %s.\n", warning)
-	}
-	for _, r := range s.givenRoots(roots) {
-		at := time.Now()
-		if at.Before(r.NotBefore) { // adopted, and trusted from then on
-			at = r.NotBefore
-		}
-		if err := pki.CheckCA(r, at); err != nil {
-			fmt.Fprintf(out, "Warning: root %q is ignored: %v.\n", r.Subject, err)
-		} else if !pki.SelfSigned(r) {
-			fmt.Fprintf(out, "Warning: certificate %q: %s.\n", r.Subject, pki.NotSelfSigned)
-		}
-	}
+	s.printWarnings(out, doc, roots)
 	fmt.Fprintf(out, "Agents need the roots in %s (serverRoots).\n", s.rootsFile())
 	if s.Issuer == nil {
 		fmt.Fprintln(out, s.keys.Describe(fmt.Sprintf("Private keys lie in %s, sealed with %s.", s.place, s.State.SealingKey)))
@@ -181,4 +168,22 @@ func (s *Settings) givenRoots(flag []*x509.Certificate) []*x509.Certificate {
 		}
 	}
 	return flag
+}
+
+// printWarnings reports what is weak about the adopted certificates, and which roots were ignored.
+func (s *Settings) printWarnings(out io.Writer, doc *authority.Document, roots []*x509.Certificate) {
+	for _, warning := range pki.Warnings(s.domain.String(), doc.Of(s.domain).ExternalCertificates()...) {
+		fmt.Fprintf(out, "Warning: %s.\n", warning)
+	}
+	for _, r := range s.givenRoots(roots) {
+		at := time.Now()
+		if at.Before(r.NotBefore) { // adopted, and trusted from then on
+			at = r.NotBefore
+		}
+		if err := pki.CheckCA(r, at); err != nil {
+			fmt.Fprintf(out, "Warning: root %q is ignored: %v.\n", r.Subject, err)
+		} else if !pki.SelfSigned(r) {
+			fmt.Fprintf(out, "Warning: certificate %q: %s.\n", r.Subject, pki.NotSelfSigned)
+		}
+	}
 }

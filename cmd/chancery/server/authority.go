@@ -100,7 +100,7 @@ func importCommand(file *string) *cobra.Command {
 			}
 			out, cert := cmd.OutOrStdout(), chain[0]
 			fmt.Fprintf(out, "Issuer %x is active, until %s.\n", pki.KeyID(cert), cert.NotAfter.UTC().Format(time.RFC3339))
-			for _, warning := range pki.Warnings(chain...) {
+			for _, warning := range pki.Warnings(s.Domain().String(), chain...) {
 				fmt.Fprintf(out, "Warning: %s.\n", warning)
 			}
 			if s.HasParent() {

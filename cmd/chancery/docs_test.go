@@ -36,6 +36,7 @@ var configFiles = []string{
 	"../../internal/server/naming/config.go",
 	"../../internal/server/signing/config.go",
 	"../../internal/server/publishing/config.go",
+	"../../internal/server/publishing/istio.go",
 	"../../internal/server/policies/config.go",
 	"../../internal/server/siblings/config.go",
 }

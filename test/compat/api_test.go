@@ -30,15 +30,17 @@ func TestAPIDiffFollowsMovedTypes(t *testing.T) {
 	if out, err := apidiff(t, dir, "-w", "api"); err != nil {
 		t.Fatal(out)
 	}
-	write(t, dir+"/a/a.go", `package a; import "m/internal/b"; type T = b.T`)
 	for source, want := range map[string]string{
 		released:                 "",
 		"type T struct{ F int }": "M: removed",
 		"type T struct{ F bool }; func (*T) M() {}": "T.F: changed",
 	} {
-		write(t, dir+"/internal/b/b.go", "package b; "+source)
-		if out, err := apidiff(t, dir, "api"); (err == nil) != (want == "") || !strings.Contains(out, want) {
-			t.Errorf("%s: want %q, got %v\n%s", source, want, err, out)
+		for _, name := range []string{"T", "Renamed"} {
+			write(t, dir+"/a/a.go", `package a; import "m/internal/b"; type T = b.`+name)
+			write(t, dir+"/internal/b/b.go", "package b; "+strings.ReplaceAll(source, "T", name))
+			if out, err := apidiff(t, dir, "api"); (err == nil) != (want == "") || !strings.Contains(out, want) {
+				t.Errorf("%s as %s: want %q, got %v\n%s", source, name, want, err, out)
+			}
 		}
 	}
 }

@@ -3,7 +3,7 @@
 //	apidiff -w FILE   save the module's API
 //	apidiff FILE      list incompatible changes since then, and exit with 1 if there are any
 //
-// Unlike the upstream command, it follows a type that moved to another package and left an alias behind.
+// Unlike the upstream command, it follows a type that moved or was renamed, and left an alias behind.
 package main
 
 import (
@@ -41,7 +41,7 @@ func run(file string, write bool) error {
 	if err != nil || packages.PrintErrors(loaded) > 0 {
 		return errors.Join(errors.New("loading packages failed"), err)
 	}
-	current := map[string]*types.Package{}
+	current := module{}
 	var public []*types.Package
 	for _, p := range loaded {
 		current[p.PkgPath] = p.Types
@@ -57,7 +57,7 @@ func run(file string, write bool) error {
 		return err
 	}
 	fmt.Println("compared", len(released), "packages")
-	return compare(released, current)
+	return current.compare(released)
 }
 
 // save writes a JSON object that maps import paths to export data.
@@ -91,57 +91,92 @@ func load(file string, fset *token.FileSet) (all []*types.Package, err error) {
 }
 
 var (
-	qualified = regexp.MustCompile(`[\w./-]+\.\w+`)
-	changed   = regexp.MustCompile(`: changed from (.*) to (.*)$`)
-	subject   = regexp.MustCompile(`\w+`)
+	identifier = regexp.MustCompile(`([\w./-]+\.)?\b[A-Z]\w*`)
+	changed    = regexp.MustCompile(`: changed from (.*) to (.*)$`)
+	subject    = regexp.MustCompile(`\w+`)
 )
 
-func compare(released []*types.Package, current map[string]*types.Package) (problems error) {
-	// formerName maps the qualified name of each moved type to its released one.
-	formerName, movedTo := map[string]string{}, map[*types.Package][]string{}
+// module maps import paths to the current packages.
+type module map[string]*types.Package
+
+func (m module) compare(released []*types.Package) (problems error) {
 	for _, old := range released {
+		now := m[old.Path()]
+		if now == nil {
+			problems = errors.Join(problems, fmt.Errorf("%s: package removed", old.Path()))
+			continue
+		}
+		problems = errors.Join(problems, m.changes(old, now, ""))
 		for _, name := range old.Scope().Names() {
-			if target := moved(old, current[old.Path()], name); target != "" {
-				formerName[target+"."+name] = old.Path() + "." + name
-				movedTo[old] = append(movedTo[old], target)
-			}
-		}
-	}
-	for _, old := range released {
-		normalize := func(s string) string {
-			return qualified.ReplaceAllStringFunc(s, func(name string) string {
-				return strings.TrimPrefix(cmp.Or(formerName[name], name), old.Path()+".")
-			})
-		}
-		slices.Sort(movedTo[old])
-		for _, path := range append(slices.Compact(movedTo[old]), old.Path()) {
-			if current[path] == nil {
-				problems = errors.Join(problems, fmt.Errorf("%s: package removed", path))
-				continue
-			}
-			for _, c := range apidiff.Changes(old, current[path]).Changes {
-				m := changed.FindStringSubmatch(c.Message)
-				onlyMoved := m != nil && normalize(m[1]) == normalize(m[2])
-				// In a type's new package, only that type's fields and methods are API.
-				private := path != old.Path() && formerName[path+"."+subject.FindString(c.Message)] == ""
-				if !c.Compatible && !onlyMoved && !private {
-					problems = errors.Join(problems, fmt.Errorf("%s: %s", old.Path(), c.Message))
-				}
+			if t := m.named(old.Path(), name); t != nil && token.IsExported(name) && !isAlias(old, name) && isAlias(now, name) {
+				problems = errors.Join(problems, m.changes(old, definedAs(name, t), name))
 			}
 		}
 	}
 	return problems
 }
 
-// moved returns the package that now defines a type that old defined, or "" if it has not moved.
-func moved(old, now *types.Package, name string) string {
-	was, ok := old.Scope().Lookup(name).(*types.TypeName)
-	if !ok || was.IsAlias() || now == nil || now.Scope().Lookup(name) == nil {
-		return ""
+// changes returns the incompatible changes of a package, or of only one of its types.
+func (m module) changes(old, now *types.Package, only string) (problems error) {
+	for _, c := range apidiff.Changes(old, now).Changes {
+		match := changed.FindStringSubmatch(c.Message)
+		onlyMoved := match != nil && m.resolve(old.Path(), match[1]) == m.resolve(now.Path(), match[2])
+		name := subject.FindString(strings.TrimPrefix(strings.TrimLeft(c.Message, "(*"), old.Path()+"."))
+		if !c.Compatible && !onlyMoved && (only == "" || name == only) {
+			problems = errors.Join(problems, fmt.Errorf("%s: %s", old.Path(), c.Message))
+		}
 	}
-	named, ok := types.Unalias(now.Scope().Lookup(name).Type()).(*types.Named)
-	if !ok || named.Obj().Pkg() == now || named.Obj().Name() != name {
-		return ""
+	return problems
+}
+
+func isAlias(p *types.Package, name string) bool {
+	t, ok := p.Scope().Lookup(name).(*types.TypeName)
+	return ok && t.IsAlias()
+}
+
+// named returns the type that a name now stands for, or nil.
+func (m module) named(path, name string) *types.Named {
+	if m[path] == nil {
+		return nil
 	}
-	return named.Obj().Pkg().Path()
+	obj, ok := m[path].Scope().Lookup(name).(*types.TypeName)
+	if !ok {
+		return nil
+	}
+	t, _ := types.Unalias(obj.Type()).(*types.Named)
+	return t
+}
+
+// resolve replaces each type name in s, which is relative to a package, with the full name of its current definition.
+func (m module) resolve(path, s string) string {
+	return identifier.ReplaceAllStringFunc(s, func(full string) string {
+		dot := strings.LastIndexByte(full, '.')
+		prefix, in := "", cmp.Or(full[:max(dot, 0)], path)
+		if rest, variadic := strings.CutPrefix(full, "..."); variadic {
+			prefix, in = "...", cmp.Or(rest[:max(dot-3, 0)], path)
+		}
+		if t := m.named(in, full[dot+1:]); t != nil {
+			return prefix + t.Obj().Pkg().Path() + "." + t.Obj().Name()
+		}
+		return full
+	})
+}
+
+// definedAs returns a package that defines a type like t under its released name, because apidiff compares by name.
+func definedAs(name string, t *types.Named) *types.Package {
+	if t.Obj().Name() == name {
+		return t.Obj().Pkg()
+	}
+	p := types.NewPackage(t.Obj().Pkg().Path(), t.Obj().Pkg().Name())
+	twin := types.NewNamed(types.NewTypeName(token.NoPos, p, name, nil), t.Underlying(), nil)
+	for method := range t.Methods() {
+		s, receiver := method.Signature(), types.Type(twin)
+		if _, ok := s.Recv().Type().(*types.Pointer); ok {
+			receiver = types.NewPointer(twin)
+		}
+		s = types.NewSignatureType(types.NewParam(token.NoPos, p, "", receiver), nil, nil, s.Params(), s.Results(), s.Variadic())
+		twin.AddMethod(types.NewFunc(token.NoPos, p, method.Name(), s))
+	}
+	p.Scope().Insert(twin.Obj())
+	return p
 }

@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/strict"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -105,7 +105,7 @@ func Open(data []byte, s *keys.Sealer) (*Export, *document.Document, error) {
 		return nil, nil, fmt.Errorf("it has more than %d bytes, which no export has", MaxFile)
 	}
 	var f file
-	if err := strict.JSON(data, &f); err != nil {
+	if err := strictjson.Unmarshal(data, &f); err != nil {
 		return nil, nil, fmt.Errorf("it is no export: %w", err)
 	}
 	var compact bytes.Buffer // what was authenticated has no space, which the file has for people
@@ -131,7 +131,7 @@ func Open(data []byte, s *keys.Sealer) (*Export, *document.Document, error) {
 		return nil, nil, fmt.Errorf("it has format %d; this binary knows up to %d: use a newer one", head.Format, Format)
 	}
 	e := new(Export)
-	if err := strict.JSON(raw, e); err != nil {
+	if err := strictjson.Unmarshal(raw, e); err != nil {
 		return nil, nil, fmt.Errorf("reading it: %w", err)
 	}
 	doc, err := document.Decode(e.Document, e.Version, s)

@@ -18,10 +18,10 @@ import (
 	"github.com/chancery-project/chancery/ca/document/entry"
 	"github.com/chancery-project/chancery/ca/document/foreign"
 	"github.com/chancery-project/chancery/ca/document/listed"
-	"github.com/chancery-project/chancery/ca/document/strict"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -234,7 +234,7 @@ func Decode(data []byte, version uint64, s *keys.Sealer) (*Document, error) {
 		return nil, fmt.Errorf("authority document has %d bytes; at most %d are read", len(data), store.MaxDocument)
 	}
 	var e envelope
-	if err := strict.JSON(data, &e); err != nil {
+	if err := strictjson.Unmarshal(data, &e); err != nil {
 		return nil, fmt.Errorf("authority document: %w", err)
 	}
 	if !s.CheckMAC(e.Document, e.MAC) {
@@ -248,7 +248,7 @@ func Decode(data []byte, version uint64, s *keys.Sealer) (*Document, error) {
 		return nil, fmt.Errorf("authority document has format %d; this binary knows up to %d: use a newer one", format.Format, Format)
 	}
 	d := new(Document)
-	if err := strict.JSON(e.Document, d); err != nil {
+	if err := strictjson.Unmarshal(e.Document, d); err != nil {
 		return nil, fmt.Errorf("authority document: %w", err)
 	}
 	if d.Version != version {

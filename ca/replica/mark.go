@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/strict"
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -42,12 +42,12 @@ func (m *markFile) text() []byte {
 
 // ReadMark reads a mark. An error is fs.ErrNotExist if there is none.
 func ReadMark(path string, td trust.Domain, s *keys.Sealer) (Mark, error) {
-	data, err := strict.Read(path, maxMarkFile)
+	data, err := strictjson.Read(path, maxMarkFile)
 	if err != nil {
 		return Mark{}, fmt.Errorf("reading mark: %w", err)
 	}
 	var m markFile
-	switch err := strict.JSON(data, &m); {
+	switch err := strictjson.Unmarshal(data, &m); {
 	case len(data) > maxMarkFile:
 		return Mark{}, fmt.Errorf("reading mark %s: it has more than %d bytes", path, maxMarkFile)
 	case err != nil:

@@ -20,11 +20,11 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/document/strict"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/csr/client/anchor"
 	"github.com/chancery-project/chancery/csr/client/shelf"
+	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds/view"
 	"github.com/chancery-project/chancery/trust"
@@ -92,7 +92,7 @@ func (c *svidCache) load(verifier *client.Client) (bundle *trust.Bundle, entries
 			return err
 		}
 		var content cacheContent
-		if err := strict.JSON(plain, &content); err != nil {
+		if err := strictjson.Unmarshal(plain, &content); err != nil {
 			return err
 		}
 		update := new(chanceryv1.SyncUpdate)

@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/chancery-project/chancery/ca/document/strict"
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/strictjson"
 )
 
 // format of the file.
@@ -105,7 +105,7 @@ func readFile(path string) ([]byte, error) {
 // load takes a file over, strictly.
 func (t *Table) load(data []byte) error {
 	var c content
-	if err := strict.JSON(data, &c); err != nil {
+	if err := strictjson.Unmarshal(data, &c); err != nil {
 		return err
 	}
 	switch {

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/document/strict"
+	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -97,7 +97,7 @@ func read(w *chanceryv1.PolicyWorkload) (policy.Workload, error) {
 		return out, fmt.Errorf("the gateway has %d bytes; at most %d are read", n, maxGateway)
 	}
 	out.Gateway = new(policy.Gateway)
-	if err := strict.JSON([]byte(w.GetGateway()), out.Gateway); err != nil {
+	if err := strictjson.Unmarshal([]byte(w.GetGateway()), out.Gateway); err != nil {
 		return out, fmt.Errorf("the gateway is not one: %w", err)
 	}
 	if out.Gateway.Name == "" {

@@ -22,8 +22,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/document/strict"
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -83,7 +83,7 @@ func Open(c Config) (*Anchor, error) {
 }
 
 func (a *Anchor) load() error {
-	data, err := strict.Read(a.config.File, maxFile)
+	data, err := strictjson.Read(a.config.File, maxFile)
 	if err != nil {
 		return err
 	}
@@ -93,7 +93,7 @@ func (a *Anchor) load() error {
 // parse takes a file over, strictly.
 func (a *Anchor) parse(data []byte) error {
 	var c content
-	if err := strict.Kept(data, maxFile, format, &c, &c.Format); err != nil {
+	if err := strictjson.Kept(data, maxFile, format, &c, &c.Format); err != nil {
 		return err
 	}
 	if len(c.Left) > maxLeft {

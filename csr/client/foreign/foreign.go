@@ -16,9 +16,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/document/strict"
 	"github.com/chancery-project/chancery/csr/client/anchor"
 	"github.com/chancery-project/chancery/csr/client/shelf"
+	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -80,7 +80,7 @@ func Open(c Config) *Domains {
 // parse takes a file over, strictly.
 func (d *Domains) parse(data []byte) error {
 	var c file
-	if err := strict.Kept(data, maxFile, format, &c, &c.Format); err != nil {
+	if err := strictjson.Kept(data, maxFile, format, &c, &c.Format); err != nil {
 		return err
 	}
 	s := trust.SignedFederation{Federation: c.Federation, Signature: c.Signature, Key: c.Key}

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/document/strict"
 	"github.com/chancery-project/chancery/csr/client/shelf"
+	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -97,7 +97,7 @@ func Open(c Config) *Table {
 // parse takes a file over, strictly.
 func (t *Table) parse(data []byte) error {
 	var c file
-	if err := strict.Kept(data, maxFile, format, &c, &c.Format); err != nil {
+	if err := strictjson.Kept(data, maxFile, format, &c, &c.Format); err != nil {
 		return err
 	}
 	if n := len(c.Services); n > maxServices {

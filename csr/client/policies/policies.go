@@ -20,8 +20,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/document/strict"
 	"github.com/chancery-project/chancery/csr/client/shelf"
+	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -121,7 +121,7 @@ func (t *Table) load(data []byte) error {
 // parse reads a file, strictly.
 func (t *Table) parse(data []byte) (*policy.Set, readings, error) {
 	var c file
-	if err := strict.Kept(data, maxFile, format, &c, &c.Format); err != nil {
+	if err := strictjson.Kept(data, maxFile, format, &c, &c.Format); err != nil {
 		return nil, nil, err
 	}
 	known, err := keptReadings(c.Readings)

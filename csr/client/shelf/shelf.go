@@ -10,8 +10,8 @@ import (
 	"log/slog"
 	"sync"
 
-	"github.com/chancery-project/chancery/ca/document/strict"
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/strictjson"
 )
 
 // File is one. It is safe for concurrent use.
@@ -30,7 +30,7 @@ func (f *File) Read(most int, parse func([]byte) error) {
 	if f.Path == "" {
 		return
 	}
-	data, err := strict.Read(f.Path, most)
+	data, err := strictjson.Read(f.Path, most)
 	if err == nil {
 		err = parse(data)
 	}

@@ -9,8 +9,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/document/strict"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
 )
 
@@ -31,7 +31,7 @@ func (d *Desk) openKeys() error {
 		}
 	}
 	d.fetcher = fetch.New(c)
-	state, err := strict.Read(d.env.KeysFile, maxKeys)
+	state, err := strictjson.Read(d.env.KeysFile, maxKeys)
 	if err == nil && len(state) > maxKeys {
 		err = fmt.Errorf("it has more than %d bytes", maxKeys)
 	}

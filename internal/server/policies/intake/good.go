@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/document/strict"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -49,13 +49,13 @@ const (
 // Restore puts what was kept of these sources into the intake, which has taken nothing yet. It makes no source ready. What cannot be read is
 // left out, and the log says so: it counts only for objects that are not valid now.
 func (g *Good) Restore(in *Intake, parse func(data []byte, source string) policy.Object, sources []string) {
-	data, err := strict.Read(g.File, maxGood)
+	data, err := strictjson.Read(g.File, maxGood)
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
 	var f goodFile
 	if err == nil {
-		err = strict.Kept(data, maxGood, goodVersion, &f, &f.Version)
+		err = strictjson.Kept(data, maxGood, goodVersion, &f, &f.Version)
 	}
 	if err != nil {
 		g.Logger.Warn("the last good states of policies are not known: an object that is not valid now denies what it is for", "file", g.File, "reason", err.Error())

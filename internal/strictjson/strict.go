@@ -1,6 +1,6 @@
-// Package strict owns how JSON that was stored is read and decoded. It refuses fields that nobody knows, what follows a value, and to read on for
+// Package strictjson owns how JSON that was stored is read and decoded. It refuses fields that nobody knows, what follows a value, and to read on for
 // ever.
-package strict
+package strictjson
 
 import (
 	"bytes"
@@ -11,8 +11,8 @@ import (
 	"os"
 )
 
-// JSON decodes one JSON value, and refuses fields that v does not have and what follows the value.
-func JSON(data []byte, v any) error {
+// Unmarshal decodes one JSON value, and refuses fields that v does not have and what follows the value.
+func Unmarshal(data []byte, v any) error {
 	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(v); err != nil {
@@ -39,7 +39,7 @@ func Kept(data []byte, most, format int, v any, has *int) error {
 	if len(data) > most {
 		return fmt.Errorf("it is larger than %d bytes", most)
 	}
-	if err := JSON(data, v); err != nil {
+	if err := Unmarshal(data, v); err != nil {
 		return err
 	}
 	if *has != format {

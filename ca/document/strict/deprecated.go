@@ -1,0 +1,23 @@
+// Package strict forwards to internal/strictjson.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package strict
+
+import (
+	"github.com/chancery-project/chancery/internal/strictjson"
+)
+
+// Deprecated: JSON is not supported API.
+func JSON(data []byte, v any) error {
+	return strictjson.Unmarshal(data, v)
+}
+
+// Deprecated: Read is not supported API.
+func Read(path string, most int) ([]byte, error) {
+	return strictjson.Read(path, most)
+}
+
+// Deprecated: Kept is not supported API.
+func Kept(data []byte, most, format int, v any, has *int) error {
+	return strictjson.Kept(data, most, format, v, has)
+}

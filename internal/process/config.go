@@ -10,8 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/chancery-project/chancery/policy/documents"
-	"github.com/chancery-project/chancery/policy/documents/words"
+	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
 // maxConfig bounds a config file, in bytes.
@@ -40,11 +39,11 @@ func ReadConfig(path string) ([]byte, error) {
 // DecodeConfig reads YAML into a struct with json tags, strictly: a field that is unknown, also by its case alone, or
 // that occurs twice is an error. Errors name the field by its path, such as clusters[0].issuer, and what would be right.
 func DecodeConfig(data []byte, into any) error {
-	doc, err := documents.One(data)
+	doc, err := yamldoc.One(data)
 	if err != nil {
 		return err
 	}
-	return words.Decoding(json.Unmarshal(doc, into, json.RejectUnknownMembers(true)))
+	return yamldoc.DecodingError(json.Unmarshal(doc, into, json.RejectUnknownMembers(true)))
 }
 
 // SetDefault sets a string that is empty.

@@ -13,8 +13,8 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
 
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/documents"
 	"github.com/chancery-project/chancery/policy/workloads"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -23,7 +23,7 @@ const head = "apiVersion: chancery.dev/v1\nkind: PolicyTest\n"
 
 func read(t *testing.T, text string) (*Test, error) {
 	t.Helper()
-	docs, err := documents.Read([]byte(head + text))
+	docs, err := yamldoc.Read([]byte(head + text))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,8 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/chancery-project/chancery/policy/documents"
-	"github.com/chancery-project/chancery/policy/documents/words"
+	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
 // APIVersion and Kind of a document with assertions.
@@ -17,7 +16,7 @@ const (
 )
 
 // Known reports whether a document is one that Read reads.
-func Known(d documents.Document) bool { return d.Kind == Kind && d.APIVersion == APIVersion }
+func Known(d yamldoc.Document) bool { return d.Kind == Kind && d.APIVersion == APIVersion }
 
 // Test is a document of assertions.
 type Test struct {
@@ -100,7 +99,7 @@ func (s *Strings) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
 		return err
 	}
 	if dec.PeekKind() != '[' {
-		return words.Wrong("it should be text or a list of texts; put it in quotes if it looks like a number")
+		return yamldoc.FieldError("it should be text or a list of texts; put it in quotes if it looks like a number")
 	}
 	var all []string
 	err := json.UnmarshalDecode(dec, &all)
@@ -112,7 +111,7 @@ func (s *Strings) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
 const maxAssertions = 5000
 
 // Read reads a document for which Known holds.
-func Read(d documents.Document, file string) (*Test, error) {
+func Read(d yamldoc.Document, file string) (*Test, error) {
 	t := &Test{Source: d.At(file), File: file}
 	if err := d.Decode(t); err != nil {
 		return nil, err

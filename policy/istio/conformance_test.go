@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/conformance"
-	"github.com/chancery-project/chancery/policy/documents"
 )
 
 // TestConformanceValidation: of the documents there each with "_err" is rejected, for the field that it is about, and each other is taken.
@@ -27,7 +27,7 @@ func TestConformanceValidation(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		docs, err := documents.Read(data)
+		docs, err := yamldoc.Read(data)
 		if err != nil {
 			t.Fatalf("%s: %v", file, err)
 		}
@@ -51,7 +51,7 @@ func TestConformanceValidation(t *testing.T) {
 }
 
 // readExpected reads a document without the field of the test data, which says what is wrong with it.
-func readExpected(t *testing.T, d documents.Document) (want string, object policy.Object) {
+func readExpected(t *testing.T, d yamldoc.Document) (want string, object policy.Object) {
 	t.Helper()
 	fields := map[string]jsontext.Value{}
 	if err := json.Unmarshal(d.JSON, &fields); err != nil {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/documents"
 )
 
 // Group is the API group of the policies.
@@ -54,7 +54,7 @@ func (o Options) withDefaults() Options {
 // who has read it before should keep what it held then.
 func (o Options) ParseYAML(data []byte, source string) (objects []policy.Object, others []string, err error) {
 	o = o.withDefaults()
-	docs, err := documents.Read(data)
+	docs, err := yamldoc.Read(data)
 	if err != nil {
 		return nil, nil, fmt.Errorf("reading %s: %w", source, err)
 	}
@@ -79,7 +79,7 @@ func (o Options) ParseYAML(data []byte, source string) (objects []policy.Object,
 
 // Known reports whether a document is meant as one of Istio's policies. Its group or its kind is enough, so that a slip in the other is an error
 // and no DENY is passed over for it.
-func Known(d documents.Document) bool { return d.Group() == Group || isKind(d.Kind) }
+func Known(d yamldoc.Document) bool { return d.Group() == Group || isKind(d.Kind) }
 
 func isKind(kind string) bool {
 	return kind == KindAuthorization || kind == KindPeer || kind == KindRequest

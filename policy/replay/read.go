@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/documents/words"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -114,7 +114,7 @@ func parseJSON(line []byte) (*Record, error) {
 	var e entry
 	if err := json.Unmarshal(text, &e); err != nil {
 		if s, ok := errors.AsType[*json.SemanticError](err); ok {
-			return nil, words.Decoding(s)
+			return nil, yamldoc.DecodingError(s)
 		}
 		return nil, errors.New("it is no JSON object that can be read")
 	}

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/documents"
 )
 
 // APIVersion and Kind of our own form of a workload.
@@ -105,7 +105,7 @@ type template struct {
 }
 
 // Known reports whether a document is a workload in a form that Read reads.
-func Known(d documents.Document) bool {
+func Known(d yamldoc.Document) bool {
 	switch d.Group() + "/" + d.Kind {
 	case "/Pod", "/ReplicationController", "apps/Deployment", "apps/StatefulSet", "apps/DaemonSet", "apps/ReplicaSet", "batch/Job", "batch/CronJob":
 		return true
@@ -114,7 +114,7 @@ func Known(d documents.Document) bool {
 }
 
 // Read reads one, of a document for which Known holds. namespace counts where the object has none.
-func Read(d documents.Document, source, namespace string) (*Workload, error) {
+func Read(d yamldoc.Document, source, namespace string) (*Workload, error) {
 	w, err := read(d)
 	if err != nil {
 		return nil, err
@@ -126,7 +126,7 @@ func Read(d documents.Document, source, namespace string) (*Workload, error) {
 	return w, check(w)
 }
 
-func read(d documents.Document) (*Workload, error) {
+func read(d yamldoc.Document) (*Workload, error) {
 	switch d.Kind {
 	case Kind:
 		var o object

@@ -5,13 +5,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/documents"
 )
 
 func readAll(t *testing.T, text string) (all []*Workload, errs []error) {
 	t.Helper()
-	docs, err := documents.Read([]byte(text))
+	docs, err := yamldoc.Read([]byte(text))
 	if err != nil {
 		t.Fatal(err)
 	}

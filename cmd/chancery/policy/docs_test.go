@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy/assert"
-	"github.com/chancery-project/chancery/policy/documents"
 	"github.com/chancery-project/chancery/policy/replay"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
@@ -57,7 +57,7 @@ func TestFormatsOfTheDocs(t *testing.T) {
 		if i%2 == 0 || !ok {
 			continue
 		}
-		docs, err := documents.Read([]byte(text))
+		docs, err := yamldoc.Read([]byte(text))
 		if err != nil {
 			t.Fatalf("%v\n%s", err, text)
 		}
@@ -90,7 +90,7 @@ func TestFormatsOfTheDocs(t *testing.T) {
 }
 
 // logged: a line with all fields of the format that the page has is one that can be read.
-func logged(t *testing.T, d documents.Document) {
+func logged(t *testing.T, d yamldoc.Document) {
 	t.Helper()
 	var format struct {
 		Fields map[string]any `json:"json_format"`

@@ -9,8 +9,8 @@ import (
 
 	"github.com/chancery-project/chancery/internal/server/policies/files"
 	"github.com/chancery-project/chancery/internal/server/policies/intake"
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/documents"
 	"github.com/chancery-project/chancery/policy/istio"
 )
 
@@ -71,9 +71,9 @@ func look(ctx context.Context, w *files.Watcher) (told bool) {
 // takeFile takes what a file says. A file that is no YAML, or that has an object of which it is not known which one it is, is not taken as a whole:
 // what it said before stands.
 func (d *Desk) takeFile(path string, data []byte) error {
-	docs, err := documents.Read(data)
+	docs, err := yamldoc.Read(data)
 	if err != nil {
-		if at, ok := err.(*documents.Error); ok {
+		if at, ok := err.(*yamldoc.Error); ok {
 			return fmt.Errorf("%s:%d: %w", path, at.Line, at.Err)
 		}
 		return fmt.Errorf("%s: %w", path, err)

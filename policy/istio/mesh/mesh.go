@@ -13,8 +13,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/documents"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -54,7 +54,7 @@ type known struct {
 
 // Read reads a mesh configuration: the file as istiod has it, or the ConfigMap that holds it under "mesh".
 func Read(data []byte) (*Config, error) {
-	docs, err := documents.Read(data)
+	docs, err := yamldoc.Read(data)
 	switch {
 	case err != nil:
 		return nil, err
@@ -74,7 +74,7 @@ func Read(data []byte) (*Config, error) {
 		if !ok {
 			return nil, fmt.Errorf("the ConfigMap %s has no data.mesh, where istiod has its mesh configuration", d.Name)
 		}
-		inner, err := documents.Read([]byte(text))
+		inner, err := yamldoc.Read([]byte(text))
 		if err != nil || len(inner) > 1 {
 			return nil, errors.Join(fmt.Errorf("data.mesh has %d documents; it should have one", len(inner)), err)
 		}
@@ -92,7 +92,7 @@ func Read(data []byte) (*Config, error) {
 func config(fields map[string]jsontext.Value, text []byte) (*Config, error) {
 	var k known
 	if text != nil {
-		if err := (documents.Document{JSON: text}).DecodePart(&k); err != nil {
+		if err := (yamldoc.Document{JSON: text}).DecodePart(&k); err != nil {
 			return nil, err
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/documents"
 )
 
 const (
@@ -55,14 +55,14 @@ func read(kinds map[string]jsontext.Value) (p policy.Provider, kind string, err 
 		return p, "both", errors.New("it has envoyExtAuthzHttp and envoyExtAuthzGrpc; it should have one of them")
 	case overHTTP != nil:
 		var h httpAuthorizer
-		if err := (documents.Document{JSON: overHTTP}).Decode(&h); err != nil {
+		if err := (yamldoc.Document{JSON: overHTTP}).Decode(&h); err != nil {
 			return policy.Provider{Type: "http"}, "http", fmt.Errorf("envoyExtAuthzHttp: %w", err)
 		}
 		p, err = h.provider()
 		return p, "http", err
 	case overGRPC != nil:
 		var g authorizer
-		if err := (documents.Document{JSON: overGRPC}).Decode(&g); err != nil {
+		if err := (yamldoc.Document{JSON: overGRPC}).Decode(&g); err != nil {
 			return policy.Provider{Type: "grpc"}, "grpc", fmt.Errorf("envoyExtAuthzGrpc: %w", err)
 		}
 		p, err = g.provider("grpc")

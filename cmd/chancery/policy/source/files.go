@@ -7,9 +7,9 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
-	"github.com/chancery-project/chancery/policy/documents"
 	"github.com/chancery-project/chancery/policy/istio"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
@@ -29,7 +29,7 @@ const (
 
 // Read reads a file, or those of a folder that a server would read (documents.Files).
 func (w *World) Read(name string, kinds Kinds) error {
-	files, err := documents.Files(name)
+	files, err := yamldoc.Files(name)
 	if err != nil {
 		return fmt.Errorf("reading policies: %w", err)
 	}
@@ -72,15 +72,15 @@ func (w *World) read(file string, kinds Kinds) error {
 		w.seen = map[string]bool{}
 	}
 	w.seen[clean] = true
-	data, err := readFile(file, documents.MaxFile)
+	data, err := readFile(file, yamldoc.MaxFile)
 	if err != nil {
 		return fmt.Errorf("reading policies: %w", err)
 	}
 	if w.size += len(data); w.size > maxRead {
 		return fmt.Errorf("reading policies: all files up to %s are larger than %d bytes", file, maxRead)
 	}
-	docs, err := documents.Read(data)
-	if e, ok := errors.AsType[*documents.Error](err); ok {
+	docs, err := yamldoc.Read(data)
+	if e, ok := errors.AsType[*yamldoc.Error](err); ok {
 		w.Wrong = append(w.Wrong, Wrong{fmt.Sprintf("%s:%d", file, e.Line), e.Err.Error()})
 		return nil
 	} else if err != nil {
@@ -93,7 +93,7 @@ func (w *World) read(file string, kinds Kinds) error {
 	return nil
 }
 
-func (w *World) document(d documents.Document, file string, kinds Kinds) {
+func (w *World) document(d yamldoc.Document, file string, kinds Kinds) {
 	wrong := func(err error) { w.Wrong = append(w.Wrong, Wrong{d.At(file), about(d) + err.Error()}) }
 	switch {
 	case assert.Known(d):
@@ -125,7 +125,7 @@ func (w *World) document(d documents.Document, file string, kinds Kinds) {
 	}
 }
 
-func about(d documents.Document) string {
+func about(d yamldoc.Document) string {
 	if d.Kind == "" {
 		return ""
 	}

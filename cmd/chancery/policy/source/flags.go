@@ -14,8 +14,8 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/source/kube"
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/documents"
 	"github.com/chancery-project/chancery/policy/istio"
 	"github.com/chancery-project/chancery/policy/workloads"
 	"github.com/chancery-project/chancery/trust"
@@ -196,7 +196,7 @@ func (w *World) pod(data []byte) {
 			Phase string `json:"phase"`
 		} `json:"status"`
 	}
-	d := documents.Document{Item: -1, APIVersion: "v1", Kind: "Pod", JSON: data}
+	d := yamldoc.Document{Item: -1, APIVersion: "v1", Kind: "Pod", JSON: data}
 	if err := json.Unmarshal(data, &p); err == nil && (p.Status.Phase == "Succeeded" || p.Status.Phase == "Failed") {
 		return
 	}

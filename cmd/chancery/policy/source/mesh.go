@@ -4,17 +4,17 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/chancery-project/chancery/policy/documents"
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy/istio/mesh"
 )
 
 // meshConfig reads Istio's mesh config. What the server said of trust domains, and nobody else can know, stays.
 func (w *World) meshConfig(file string) error {
-	data, err := readFile(file, documents.MaxFile)
+	data, err := readFile(file, yamldoc.MaxFile)
 	if err != nil {
 		return fmt.Errorf("reading the mesh config: %w", err)
 	}
-	if docs, err := documents.Read(data); err == nil && len(docs) == 1 && docs[0].Kind != "" && docs[0].Kind != "ConfigMap" {
+	if docs, err := yamldoc.Read(data); err == nil && len(docs) == 1 && docs[0].Kind != "" && docs[0].Kind != "ConfigMap" {
 		return fmt.Errorf("mesh config %s: it is an object of kind %s; it should be the mesh config itself, with fields such as extensionProviders, or the ConfigMap that holds it", file, docs[0].Kind)
 	}
 	c, err := mesh.Read(data)

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
-	"github.com/chancery-project/chancery/policy/documents"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
@@ -69,9 +69,9 @@ func TestWrong(t *testing.T) {
 		"# c\napiVersion: security.istio.io/v1\nkind: AuthorizationPolcy\nmetadata: {name: x}\n":             ":2: AuthorizationPolcy default/x: kind: ",
 		"apiVersion: security.istio.io/v1\nkind: PeerAuthentication\nmetadata: {name: x}\nspec: {mtl: {}}\n": ":1: PeerAuthentication default/x: spec.mtl: ",
 		"apiVersion: chancery.dev/v1\nkind: PolicyTest\nassertions: []\n":                                    "assertions: there are none",
-		allow + "---\n" + allow:                  "is there twice, before at",
-		"kind: X\nkind: Y\n":                     ":2: key \"kind\" occurs twice",
-		strings.Repeat("#", documents.MaxFile+1): "larger than",
+		allow + "---\n" + allow:                "is there twice, before at",
+		"kind: X\nkind: Y\n":                   ":2: key \"kind\" occurs twice",
+		strings.Repeat("#", yamldoc.MaxFile+1): "larger than",
 	} {
 		path := write(t, dir, "f.yaml", text)
 		w, err := (&Flags{Files: []string{path}}).Load(t.Context())

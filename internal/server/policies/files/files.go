@@ -19,7 +19,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/chancery-project/chancery/policy/documents"
+	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
 const (
@@ -27,8 +27,8 @@ const (
 	// rereadEvery is how often a file is read though nothing about it seems to have changed: some file systems keep time coarsely.
 	rereadEvery = 30 * time.Second
 	maxFile     = 8 << 20
-	maxFiles    = documents.MaxFiles // of all paths
-	maxBytes    = 64 << 20           // of all files
+	maxFiles    = yamldoc.MaxFiles // of all paths
+	maxBytes    = 64 << 20         // of all files
 )
 
 // Config says what is followed, and who is told.
@@ -154,7 +154,7 @@ func (w *Watcher) Look() (told bool) {
 func (w *Watcher) list() (found map[string]string, bad map[string]bool) {
 	found, bad = map[string]string{}, map[string]bool{}
 	for _, path := range w.config.Paths {
-		names, err := documents.Files(path)
+		names, err := yamldoc.Files(path)
 		if err == nil && len(found)+len(names) > maxFiles {
 			err = fmt.Errorf("%s: with its files there are more than %d; put several objects into one file", path, maxFiles)
 		}

@@ -1,8 +1,4 @@
-// Package words owns how errors of the YAML parser and of the strict JSON decoder are said to the people who wrote the file: the path of a field as
-// they would write it, what is wrong there, what is known, and what would be right. Config files and documents of policies say it alike by it.
-//
-// It refuses to say what type of Go's a field is where there is a word for it, and to read anything itself.
-package words
+package yamldoc
 
 import (
 	"encoding/json/jsontext"
@@ -15,13 +11,18 @@ import (
 	"strings"
 )
 
+// This file owns how errors of the YAML parser and of the strict JSON decoder are said to the people who wrote the file: the path of a field as
+// they would write it, what is wrong there, what is known, and what would be right. Config files and documents of policies say it alike by it.
+//
+// It refuses to say what type of Go's a field is where there is a word for it, and to read anything itself.
+
 var (
 	parser = strings.NewReplacer("yaml: ", "", "unmarshal errors:", "", "\n  ", " ", "\n", " ", " already set in map", " occurs twice")
 	lineOf = regexp.MustCompile(`\bline (\d+)(: |,)?`) // how the parser says where it stumbled
 )
 
-// YAML takes an error of the YAML parser apart: the line on which it stumbled, counted from 1, and what is wrong there. 0: it does not say the line.
-func YAML(err error) (line int, said string) {
+// SyntaxError takes an error of the YAML parser apart: the line on which it stumbled, counted from 1, and what is wrong there. 0: it does not say the line.
+func SyntaxError(err error) (line int, said string) {
 	said = parser.Replace(err.Error())
 	if m := lineOf.FindStringSubmatchIndex(said); m != nil {
 		line, _ = strconv.Atoi(said[m[2]:m[3]])
@@ -34,23 +35,23 @@ func YAML(err error) (line int, said string) {
 	return line, said
 }
 
-// Wrong is an error of a type's own unmarshalling, which says what is wrong by itself.
-type Wrong string
+// FieldError is an error of a type's own unmarshalling, which says what is wrong by itself.
+type FieldError string
 
 // Error says what is wrong.
-func (w Wrong) Error() string { return string(w) }
+func (w FieldError) Error() string { return string(w) }
 
-// Decoding says an error of the JSON decoder in words of the file; nil is nil, and other errors are as they are.
-func Decoding(err error) error {
+// DecodingError says an error of the JSON decoder in words of the file; nil is nil, and other errors are as they are.
+func DecodingError(err error) error {
 	if e, ok := errors.AsType[*jsontext.SyntacticError](err); ok && errors.Is(e, jsontext.ErrDuplicateName) {
-		return fmt.Errorf("%s occurs twice", Path(e.JSONPointer))
+		return fmt.Errorf("%s occurs twice", FieldPath(e.JSONPointer))
 	}
 	e, ok := errors.AsType[*json.SemanticError](err)
 	if !ok {
 		return err
 	}
-	field := Path(e.JSONPointer)
-	if own, ok := errors.AsType[Wrong](e.Err); ok {
+	field := FieldPath(e.JSONPointer)
+	if own, ok := errors.AsType[FieldError](e.Err); ok {
 		if field == "" {
 			return own
 		}
@@ -67,8 +68,8 @@ func Decoding(err error) error {
 	return fmt.Errorf("%s should be %s", field, kindName(e.GoType))
 }
 
-// Path turns /rules/0/from into rules[0].from.
-func Path(p jsontext.Pointer) string {
+// FieldPath turns /rules/0/from into rules[0].from.
+func FieldPath(p jsontext.Pointer) string {
 	var b strings.Builder
 	for token := range p.Tokens() {
 		switch _, err := strconv.Atoi(token); {

@@ -1,4 +1,4 @@
-package documents
+package yamldoc
 
 import (
 	"errors"

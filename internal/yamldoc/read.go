@@ -1,4 +1,4 @@
-package documents
+package yamldoc
 
 import (
 	"bytes"
@@ -14,8 +14,6 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 	"sigs.k8s.io/yaml"
-
-	"github.com/chancery-project/chancery/policy/documents/words"
 )
 
 // MaxFile bounds one file, in bytes, and MaxDocuments what it may hold.
@@ -178,7 +176,7 @@ func read(p part) ([]Document, error) {
 	}
 	var h head
 	if err := json.Unmarshal(text, &h); err != nil {
-		return nil, &Error{p.line, words.Decoding(err)}
+		return nil, &Error{p.line, DecodingError(err)}
 	}
 	if !strings.HasSuffix(h.Kind, "List") || h.Items == nil {
 		return []Document{h.document(p.line, -1, text)}, nil
@@ -187,7 +185,7 @@ func read(p part) ([]Document, error) {
 	for i, item := range h.Items {
 		var one head
 		if err := json.Unmarshal(item, &one); err != nil {
-			return nil, &Error{p.line, fmt.Errorf("items[%d]: %w", i, words.Decoding(err))}
+			return nil, &Error{p.line, fmt.Errorf("items[%d]: %w", i, DecodingError(err))}
 		}
 		if one.Kind == "" && h.Kind != "List" { // lists of one kind need not say it again
 			one.Kind, one.APIVersion = strings.TrimSuffix(h.Kind, "List"), h.APIVersion
@@ -204,14 +202,14 @@ func (h *head) document(line, item int, text []byte) Document {
 // yamlError puts an error of the YAML parser, which counts from the part's first line, and takes more than line feeds for ends of lines, into words
 // of the file.
 func yamlError(p part, err error) error {
-	line, said := words.YAML(err)
+	line, said := SyntaxError(err)
 	return &Error{p.line + min(max(line-1, 0), bytes.Count(p.text, []byte("\n"))), errors.New(said)}
 }
 
 // Decode reads the document into a struct with json tags, strictly: a field that is unknown, also by its case alone, is an error.
 func (d Document) Decode(into any) error {
-	return words.Decoding(json.Unmarshal(d.JSON, into, json.RejectUnknownMembers(true)))
+	return DecodingError(json.Unmarshal(d.JSON, into, json.RejectUnknownMembers(true)))
 }
 
 // DecodePart reads what is known of the document into a struct and passes over the rest, for objects that have more fields than the reader needs.
-func (d Document) DecodePart(into any) error { return words.Decoding(json.Unmarshal(d.JSON, into)) }
+func (d Document) DecodePart(into any) error { return DecodingError(json.Unmarshal(d.JSON, into)) }

@@ -1,4 +1,4 @@
-package words
+package yamldoc
 
 import (
 	"encoding/json/jsontext"
@@ -24,7 +24,7 @@ type text string
 
 func (s *text) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
 	if dec.PeekKind() != '"' {
-		return Wrong("it should be one word")
+		return FieldError("it should be one word")
 	}
 	return json.UnmarshalDecode(dec, (*string)(s))
 }
@@ -65,18 +65,18 @@ func TestDecoding(t *testing.T) {
 		`{"one": {"port": 1, "port": 2}}`: "one.port occurs twice",
 		`[]`:                              "it should hold fields, such as name, list, one, labels, yes",
 	} {
-		err := Decoding(json.Unmarshal([]byte(in), new(outer), json.RejectUnknownMembers(true)))
+		err := DecodingError(json.Unmarshal([]byte(in), new(outer), json.RejectUnknownMembers(true)))
 		if err == nil || !strings.HasPrefix(err.Error(), want) || strings.HasSuffix(want, "yes") && err.Error() != want {
 			t.Errorf("%s: got %v, want %s", in, err, want)
 		}
 	}
-	if err := Decoding(json.Unmarshal([]byte(`3`), new(text))); err == nil || err.Error() != "it should be one word" {
+	if err := DecodingError(json.Unmarshal([]byte(`3`), new(text))); err == nil || err.Error() != "it should be one word" {
 		t.Errorf("got %v", err)
 	}
-	if err := Decoding(json.Unmarshal([]byte(`3`), new([]string))); err == nil || err.Error() != "it should be a list, such as [a, b]" {
+	if err := DecodingError(json.Unmarshal([]byte(`3`), new([]string))); err == nil || err.Error() != "it should be a list, such as [a, b]" {
 		t.Errorf("got %v", err)
 	}
-	if other := errors.New("x"); Decoding(other) != other || Decoding(nil) != nil {
+	if other := errors.New("x"); DecodingError(other) != other || DecodingError(nil) != nil {
 		t.Error("another error is changed")
 	}
 }
@@ -96,7 +96,7 @@ func TestYAML(t *testing.T) {
 		if err == nil {
 			t.Fatalf("%q is read", in)
 		}
-		if line, said := YAML(err); line != want.line || said != want.said {
+		if line, said := SyntaxError(err); line != want.line || said != want.said {
 			t.Errorf("%q: got line %d, %q; want %d, %q", in, line, said, want.line, want.said)
 		}
 	}

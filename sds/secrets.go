@@ -12,7 +12,7 @@ import (
 
 	rpcstatus "google.golang.org/genproto/googleapis/rpc/status"
 
-	"github.com/chancery-project/chancery/sds/pump"
+	"github.com/chancery-project/chancery/internal/xds"
 	"github.com/chancery-project/chancery/sds/secret"
 	"github.com/chancery-project/chancery/sds/view"
 )
@@ -48,7 +48,7 @@ func (s *secretService) StreamSecrets(stream secretv3.SecretDiscoveryService_Str
 		asked = asked || changed
 		return err
 	}
-	return pump.Follow(stream, sub.pump, handle, func(v *View) error {
+	return xds.Follow(stream, sub.pump, handle, func(v *View) error {
 		s.prepare(sub, v)
 		d := s.compare(sub, v)
 		s.reportAbsent(sub, d.absent)
@@ -85,7 +85,7 @@ func (s *secretService) DeltaSecrets(stream secretv3.SecretDiscoveryService_Delt
 		}
 		return sub.update(s.Server, r.GetResourceNamesSubscribe(), r.GetResourceNamesUnsubscribe(), r.GetInitialResourceVersions())
 	}
-	return pump.Follow(stream, sub.pump, handle, func(v *View) error {
+	return xds.Follow(stream, sub.pump, handle, func(v *View) error {
 		s.prepare(sub, v)
 		for {
 			d := s.compare(sub, v)

@@ -20,13 +20,12 @@ import (
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/xds"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sds/files"
 	"github.com/chancery-project/chancery/sds/holds"
-	"github.com/chancery-project/chancery/sds/pump"
 	"github.com/chancery-project/chancery/sds/secret"
 	"github.com/chancery-project/chancery/sds/socket"
-	"github.com/chancery-project/chancery/sds/wake"
 )
 
 // drainTimeout bounds how long clients that do not read can hold up the end of Run.
@@ -68,7 +67,7 @@ type Server struct {
 	holds holds.Holds
 	cache secret.Cache
 
-	wakes    wake.Hub      // what SDS streams wait on for changes of their views
+	wakes    xds.Hub       // what SDS streams wait on for changes of their views
 	stopping chan struct{} // closed when Run's context ends; streams end then
 	ran      chan struct{} // full once Run has been called
 
@@ -194,7 +193,7 @@ func (s *Server) open(ctx context.Context, api string) (*subscription, Source, e
 	}
 	first, _ := source()
 	sub := &subscription{api: api, peer: p, pod: first.Pod, since: time.Now(), names: make(map[string]*entry)}
-	sub.pump = &pump.Pump[*View]{
+	sub.pump = &xds.Pump[*View]{
 		Wakes: &s.wakes, Source: source, After: func(v *View) { s.observe(sub, v) }, Ended: func() { sub.unsettled(0) },
 	}
 	s.mu.Lock()

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/xds"
 	"github.com/chancery-project/chancery/sds/consumers"
-	"github.com/chancery-project/chancery/sds/pump"
 	"github.com/chancery-project/chancery/sds/secret"
 	"github.com/chancery-project/chancery/sds/view"
 	"github.com/chancery-project/chancery/trust"
@@ -40,7 +40,7 @@ type subscription struct {
 	peer  Peer
 	pod   *view.Pod // nil outside node mode
 	since time.Time
-	pump  *pump.Pump[*View] // nil for a single answer
+	pump  *xds.Pump[*View] // nil for a single answer
 
 	consumer *consumers.Stream // nil where no table is kept
 
@@ -50,7 +50,7 @@ type subscription struct {
 	named    bool // a name has been asked for; from then on an empty list means none, not all
 	wildcard bool
 	names    map[string]*entry
-	flights  pump.Flights[item]
+	flights  xds.Flights[item]
 	nack     *NACK
 	keep     map[string]bool  // identities that must not be sent now: the client keeps what it has
 	retry    *time.Timer      // wakes the stream for them; nil for none

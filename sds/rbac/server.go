@@ -17,9 +17,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"github.com/chancery-project/chancery/sds/pump"
+	"github.com/chancery-project/chancery/internal/xds"
 	"github.com/chancery-project/chancery/sds/socket"
-	"github.com/chancery-project/chancery/sds/wake"
 )
 
 // typeURL is the one type of resource that is served.
@@ -38,7 +37,7 @@ type Config struct {
 type Server struct {
 	extensionv3.UnimplementedExtensionConfigDiscoveryServiceServer
 	cfg   Config
-	wakes wake.Hub
+	wakes xds.Hub
 
 	streams               prometheus.Gauge
 	pushes, acks, unknown prometheus.Counter
@@ -89,7 +88,7 @@ func (s *Server) attest(ctx context.Context) (socket.Peer, *Workload, error) {
 }
 
 // open attests the caller of a stream and has its workload know it.
-func (s *Server) open(ctx context.Context, delta bool) (*subscription, *pump.Pump[*policies], error) {
+func (s *Server) open(ctx context.Context, delta bool) (*subscription, *xds.Pump[*policies], error) {
 	p, w, err := s.attest(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -97,7 +96,7 @@ func (s *Server) open(ctx context.Context, delta bool) (*subscription, *pump.Pum
 	sub := &subscription{workload: w, peer: p, delta: delta, names: map[string]*entry{}}
 	w.join(sub)
 	s.streams.Inc()
-	return sub, &pump.Pump[*policies]{Wakes: &s.wakes, Source: w.current}, nil
+	return sub, &xds.Pump[*policies]{Wakes: &s.wakes, Source: w.current}, nil
 }
 
 func (s *Server) close(sub *subscription) {
@@ -124,7 +123,7 @@ func (s *Server) StreamExtensionConfigs(stream extensionv3.ExtensionConfigDiscov
 		asked = asked || changed
 		return err
 	}
-	return pump.Follow(stream, p, handle, func(now *policies) error {
+	return xds.Follow(stream, p, handle, func(now *policies) error {
 		d := s.compare(sub, now)
 		if now == nil || len(d.changed) == 0 && !asked {
 			return nil
@@ -151,7 +150,7 @@ func (s *Server) DeltaExtensionConfigs(stream extensionv3.ExtensionConfigDiscove
 		}
 		return sub.update(r)
 	}
-	return pump.Follow(stream, p, handle, func(now *policies) error {
+	return xds.Follow(stream, p, handle, func(now *policies) error {
 		d := s.compare(sub, now)
 		if len(d.changed)+len(d.absent) == 0 {
 			return nil

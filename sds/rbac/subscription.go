@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/sds/pump"
+	"github.com/chancery-project/chancery/internal/xds"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -35,7 +35,7 @@ type subscription struct {
 	node    string
 	started bool
 	names   map[string]*entry
-	flights pump.Flights[item]
+	flights xds.Flights[item]
 	sends   uint64 // of all entries
 }
 

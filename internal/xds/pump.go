@@ -1,8 +1,8 @@
-// Package pump owns what all xDS streams of the agent do alike: they take turns, in which they hear a request or look what is new, and they know
+// Package xds owns what all xDS streams of the agent do alike: they take turns, in which they hear a request or look what is new, and they know
 // which response an answer is to.
 //
 // It refuses to send two things at once. What is sent is not its business.
-package pump
+package xds
 
 import (
 	"errors"
@@ -10,20 +10,18 @@ import (
 	"slices"
 	"strconv"
 	"sync"
-
-	"github.com/chancery-project/chancery/sds/wake"
 )
 
 // Pump keeps one stream up to date. Its only standing goroutine is the handler's, which waits for requests; changes wake it for one turn.
 type Pump[V any] struct {
-	Wakes *wake.Hub
+	Wakes *Hub
 	// Source returns what there is now, and a channel that is closed once that is something else.
 	Source func() (V, <-chan struct{})
 	// After is told what a turn has brought the stream up to; Ended that nothing is sent any more. Both may be nil.
 	After func(V)
 	Ended func()
 
-	waiter wake.Waiter
+	waiter Waiter
 	mu     sync.Mutex    // held for a whole turn, sending included: one response is out before the next is made
 	push   func(V) error // sends what is new; nil before the stream is followed, and once it has ended
 }

@@ -1,4 +1,4 @@
-package wake
+package xds
 
 import (
 	"sync/atomic"

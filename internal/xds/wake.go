@@ -1,8 +1,9 @@
-// Package wake lets many waiters wait for the same channel to be closed without a goroutine for each: a node agent
-// has thousands of streams that are silent nearly always, and a goroutine with its stack is the dearest part of one.
-package wake
+package xds
 
 import "sync"
+
+// This file lets many waiters wait for the same channel to be closed without a goroutine for each: a node agent
+// has thousands of streams that are silent nearly always, and a goroutine with its stack is the dearest part of one.
 
 // Hub wakes waiters. The zero value is ready. Its methods are safe for concurrent use.
 type Hub struct {

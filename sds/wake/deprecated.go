@@ -1,0 +1,14 @@
+// Package wake forwards to internal/xds.
+//
+// Deprecated: this package is not supported API. It remains so that existing programs compile.
+package wake
+
+import (
+	"github.com/chancery-project/chancery/internal/xds"
+)
+
+// Deprecated: Hub is not supported API.
+type Hub = xds.Hub
+
+// Deprecated: Waiter is not supported API.
+type Waiter = xds.Waiter

@@ -4,7 +4,7 @@ import (
 	"crypto/x509"
 	"testing"
 
-	"github.com/chancery-project/chancery/ca/bundlekey"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -45,7 +45,7 @@ func TestD6EveryInitMakesABundleKey(t *testing.T) {
 			if key == nil {
 				t.Fatal("there is none")
 			}
-			signer, err := bundlekey.Open(key, c.Domain, c.Sealer)
+			signer, err := document.OpenBundleKey(key, c.Domain, c.Sealer)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -14,7 +14,6 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority/held"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/below"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -350,9 +349,9 @@ func TestWhatCannotMigrate(t *testing.T) {
 	offline := doc.Clone()
 	offline.State(c.Domain).Authorities[0].Key = nil
 	over := doc.Clone()
-	over.State(c.Domain).Below = []below.Issuers{{To: "spiffe://cluster.local/ns/chancery/sa/east", Root: root, Until: now.Add(time.Hour)}}
+	over.State(c.Domain).Below = []document.DownstreamIssuers{{To: "spiffe://cluster.local/ns/chancery/sa/east", Root: root, Until: now.Add(time.Hour)}}
 	ended := doc.Clone()
-	ended.State(c.Domain).Below = []below.Issuers{{To: "spiffe://cluster.local/ns/chancery/sa/east", Root: root, Until: now.Add(-time.Hour)}}
+	ended.State(c.Domain).Below = []document.DownstreamIssuers{{To: "spiffe://cluster.local/ns/chancery/sa/east", Root: root, Until: now.Add(-time.Hour)}}
 	for name, tc := range map[string]struct {
 		doc      *Document
 		to       string

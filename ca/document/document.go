@@ -14,10 +14,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/document/below"
-	"github.com/chancery-project/chancery/ca/document/entry"
-	"github.com/chancery-project/chancery/ca/document/foreign"
-	"github.com/chancery-project/chancery/ca/document/listed"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/pki"
@@ -44,57 +40,25 @@ type Document struct {
 	Driver   *Driver  `json:"driver,omitempty"`   // who prepares and activates; nil before the first did
 	Imported *Import  `json:"imported,omitempty"` // the last time that it was restored
 	// Foreign are the bundles of federated trust domains, by name.
-	Foreign map[string]*foreign.Domain `json:"foreign,omitempty"`
+	Foreign map[string]*FederatedDomain `json:"foreign,omitempty"`
 }
 
 // DomainState holds the authorities of one line of trust domains, under the name of the first of it: a migration adds the next one.
 type DomainState struct {
-	Generation  uint64           `json:"generation"` // of the bundle; grows when its roots change
-	Authorities []Authority      `json:"authorities"`
-	Requested   *RequestedIssuer `json:"requested,omitempty"` // whose certificate a parent elsewhere is to sign
-	Revocations []Revocation     `json:"revocations,omitempty"`
-	CRL         *CRL             `json:"crl,omitempty"`       // what the last CRLs are; nil: there were none, or see CRLNumber
-	CRLNumber   uint64           `json:"crlNumber,omitempty"` // of the last CRLs of a version that kept no more of them
-	Rotation    *Rotation        `json:"rotation,omitempty"`  // under way; nil: none is
-	Past        []PastRotation   `json:"past,omitempty"`      // that have ended, the newest first
-	BundleKey   *BundleKey       `json:"bundleKey,omitempty"` // signs what agents are told of roots; nil: not made yet
-	TaintedAt   uint64           `json:"taintedAt,omitempty"` // version that last tainted an authority; see NoteTaints
-	Below       []below.Issuers  `json:"below,omitempty"`     // of servers below
-	Domain      string           `json:"domain,omitempty"`    // the trust domain of the line now; empty: its first, whose name it has
-	Former      []string         `json:"former,omitempty"`    // trust domains that it was before, in order
+	Generation  uint64              `json:"generation"` // of the bundle; grows when its roots change
+	Authorities []Authority         `json:"authorities"`
+	Requested   *RequestedIssuer    `json:"requested,omitempty"` // whose certificate a parent elsewhere is to sign
+	Revocations []Revocation        `json:"revocations,omitempty"`
+	CRL         *CRL                `json:"crl,omitempty"`       // what the last CRLs are; nil: there were none, or see CRLNumber
+	CRLNumber   uint64              `json:"crlNumber,omitempty"` // of the last CRLs of a version that kept no more of them
+	Rotation    *Rotation           `json:"rotation,omitempty"`  // under way; nil: none is
+	Past        []PastRotation      `json:"past,omitempty"`      // that have ended, the newest first
+	BundleKey   *BundleKey          `json:"bundleKey,omitempty"` // signs what agents are told of roots; nil: not made yet
+	TaintedAt   uint64              `json:"taintedAt,omitempty"` // version that last tainted an authority; see NoteTaints
+	Below       []DownstreamIssuers `json:"below,omitempty"`     // of servers below
+	Domain      string              `json:"domain,omitempty"`    // the trust domain of the line now; empty: its first, whose name it has
+	Former      []string            `json:"former,omitempty"`    // trust domains that it was before, in order
 }
-
-// What packages entry and listed own, under the names by which others know it.
-type (
-	// Authority is a root or an issuer.
-	Authority = entry.Authority
-	// AuthorityKind tells roots from issuers.
-	AuthorityKind = entry.Kind
-	// AuthorityState is where an authority stands in its life.
-	AuthorityState = entry.State
-	// Key is an authority's key as it enters the document.
-	Key = entry.Key
-	// RequestedIssuer is an issuer that has a key and no certificate yet.
-	RequestedIssuer = entry.Requested
-	// LogState is a replica, and names its log.
-	LogState = listed.LogState
-)
-
-// Kinds and states.
-const (
-	KindRoot   = entry.KindRoot
-	KindIssuer = entry.KindIssuer
-
-	StatePrepared = entry.StatePrepared
-	StateActive   = entry.StateActive
-	StateRetiring = entry.StateRetiring
-)
-
-// RootOf returns the ID of the root above a chain, as its last certificate names it.
-func RootOf(chain []*x509.Certificate) string { return entry.RootOf(chain) }
-
-// NewLogID returns a log ID at random.
-func NewLogID() uint32 { return listed.NewLogID() }
 
 // BundleKey is the Ed25519 key that signs bundles (decision D6). Agents pin its public part when they are enrolled, so that who has
 // a root's key alone cannot tell them of other roots.
@@ -326,7 +290,7 @@ func (d *Document) Has(version uint64, hash string) bool {
 func (d *Document) Request(td trust.Domain, id string, key Key, s *keys.Sealer) error {
 	state := d.State(td)
 	line, _ := d.Line(td)
-	r, err := entry.NewRequested(line, id, key, s)
+	r, err := NewRequestedIssuer(line, id, key, s)
 	if err == nil {
 		state.Requested = r
 	}

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/document/line"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -212,7 +211,7 @@ func (d *Document) CheckMigration(td, to trust.Domain) error {
 		return fmt.Errorf("trust domain %s is the present one already", to)
 	case d.Foreign[to.String()] != nil:
 		return fmt.Errorf("trust domain %s is federated, so others vouch for it; end that first", to)
-	case len(s.Former) >= line.MaxFormer && !slices.Contains(s.Former, to.String()):
+	case len(s.Former) >= MaxFormerDomains && !slices.Contains(s.Former, to.String()):
 		return fmt.Errorf("this authority was %d trust domains before, and no more are remembered", len(s.Former))
 	}
 	if other, taken := d.Line(to); taken && other != key {
@@ -258,7 +257,7 @@ func (d *Document) checkLines() error {
 }
 
 func (s *DomainState) checkLine() error {
-	is := line.Parts{Present: s.Domain, Former: s.Former}
+	is := LineageParts{Present: s.Domain, Former: s.Former}
 	for i := range s.Past {
 		is.Past = append(is.Past, s.Past[i].Migration)
 	}

@@ -11,8 +11,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/document/foreign"
-	"github.com/chancery-project/chancery/ca/document/line"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -208,7 +206,7 @@ func TestFormatGrowsWithWhatIsSaid(t *testing.T) {
 	moved := New()
 	moved.State(td).Become(td, domain("new.example"))
 	federates := New()
-	federates.Foreign = map[string]*foreign.Domain{"partner.example": {}}
+	federates.Foreign = map[string]*FederatedDomain{"partner.example": {}}
 	sealer := must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
 	for name, tc := range map[string]struct {
 		d    *Document
@@ -237,20 +235,20 @@ func TestOddLinesAreRefused(t *testing.T) {
 	base, _ := migrating(t, PhaseIssue)
 	for want, change := range map[string]func(d *Document, s *DomainState){
 		"Upper":                     func(_ *Document, s *DomainState) { s.Domain = "Upper" },
-		"at most 16":                func(_ *Document, s *DomainState) { s.Former = many(line.MaxFormer + 1) },
+		"at most 16":                func(_ *Document, s *DomainState) { s.Former = many(MaxFormerDomains + 1) },
 		"occurs twice":              func(_ *Document, s *DomainState) { s.Former = []string{"a", "a"} },
 		"only a migration":          func(_ *Document, s *DomainState) { s.Rotation.Migration = nil },
 		"a root of its own":         func(_ *Document, s *DomainState) { s.Rotation.Kind = KindIssuer },
 		"to itself":                 func(_ *Document, s *DomainState) { s.Rotation.Migration.From = "new.example" },
 		"0 to 100":                  func(_ *Document, s *DomainState) { s.Rotation.Migration.Share = 101 },
-		"257 namespaces":            func(_ *Document, s *DomainState) { s.Rotation.Migration.Namespaces = many(line.MaxNamespaces + 1) },
+		"257 namespaces":            func(_ *Document, s *DomainState) { s.Rotation.Migration.Namespaces = many(MaxMigrationNamespaces + 1) },
 		"twice":                     func(_ *Document, s *DomainState) { s.Rotation.Migration.Namespaces = []string{"a", "a"} },
 		`namespace "a/b"`:           func(_ *Document, s *DomainState) { s.Rotation.Migration.Namespaces = []string{"a/b"} },
 		"none of this line's":       func(_ *Document, s *DomainState) { s.Authorities[0].Domain = "stranger.example" },
 		"of two authorities":        func(d *Document, _ *DomainState) { d.Domains["new.example"] = &DomainState{} },
-		"both foreign and of":       func(d *Document, _ *DomainState) { d.Foreign = map[string]*foreign.Domain{"new.example": {}} },
-		"null for foreign":          func(d *Document, _ *DomainState) { d.Foreign = map[string]*foreign.Domain{"partner": nil} },
-		"foreign trust domain":      func(d *Document, _ *DomainState) { d.Foreign = map[string]*foreign.Domain{"Partner": {}} },
+		"both foreign and of":       func(d *Document, _ *DomainState) { d.Foreign = map[string]*FederatedDomain{"new.example": {}} },
+		"null for foreign":          func(d *Document, _ *DomainState) { d.Foreign = map[string]*FederatedDomain{"partner": nil} },
+		"foreign trust domain":      func(d *Document, _ *DomainState) { d.Foreign = map[string]*FederatedDomain{"Partner": {}} },
 		"129 foreign trust domains": func(d *Document, _ *DomainState) { d.Foreign = strangers(MaxForeign + 1) },
 		"the migration's trust domain": func(_ *Document, s *DomainState) {
 			s.Past = []PastRotation{{Rotation: Rotation{Migration: &Migration{}}}}
@@ -271,10 +269,10 @@ func TestOddLinesAreRefused(t *testing.T) {
 	}
 }
 
-func strangers(n int) map[string]*foreign.Domain {
-	all := map[string]*foreign.Domain{}
+func strangers(n int) map[string]*FederatedDomain {
+	all := map[string]*FederatedDomain{}
 	for i := range n {
-		all[fmt.Sprintf("d%d.example", i)] = &foreign.Domain{}
+		all[fmt.Sprintf("d%d.example", i)] = &FederatedDomain{}
 	}
 	return all
 }

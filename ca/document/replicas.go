@@ -3,8 +3,6 @@ package document
 import (
 	"fmt"
 	"time"
-
-	"github.com/chancery-project/chancery/ca/document/listed"
 )
 
 // This file is about the replicas: the servers that share the document, each with a log of its own.
@@ -15,30 +13,27 @@ type Driver struct {
 	Term    uint64 `json:"term"`
 }
 
-// MaxReplicas bounds the replicas in a document, those that were declared dead and are still listed included.
-const MaxReplicas = listed.Max
-
 // Own returns the entry of a replica; see listed.Own.
-func (d *Document) Own(name, key string) *LogState { return listed.Own(d.Logs, name, key) }
+func (d *Document) Own(name, key string) *LogState { return OwnReplica(d.Logs, name, key) }
 
 // Live returns the entries of the replicas that nobody declared dead.
-func (d *Document) Live() []LogState { return listed.Live(d.Logs) }
+func (d *Document) Live() []LogState { return LiveReplicas(d.Logs) }
 
 // Register enters a replica, or takes its entry up again; see listed.Register.
 func (d *Document) Register(name string, have LogState) (err error) {
-	d.Logs, err = listed.Register(d.Logs, name, have)
+	d.Logs, err = RegisterReplica(d.Logs, name, have)
 	return err
 }
 
 // Forget declares a replica dead: nobody waits for it any more. It reports whether it was not already.
 func (d *Document) Forget(name string, now time.Time) (bool, error) {
-	return listed.Forget(d.Logs, name, now)
+	return ForgetReplica(d.Logs, name, now)
 }
 
 // DropDead drops the entries of replicas that were declared dead so long ago that what they issued has ended. It returns the names
 // that nobody has any more.
 func (d *Document) DropDead(now time.Time) (gone []string) {
-	d.Logs, gone = listed.DropDead(d.Logs, now)
+	d.Logs, gone = DropDeadReplicas(d.Logs, now)
 	return gone
 }
 

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/document/revoked"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -18,16 +17,6 @@ const MaxRevocations = 10_000
 
 // maxActor bounds the name of who revoked.
 const maxActor = 256
-
-// What package revoked owns, under the names by which others know it.
-type (
-	// Predicate says which certificates are revoked.
-	Predicate = revoked.Predicate
-	// Revocation is a predicate that was revoked.
-	Revocation = revoked.Revocation
-	// CRL says what the CRLs of one number are.
-	CRL = revoked.CRL
-)
 
 // LastCRL returns what the last CRLs are. Without a content only the number counts.
 func (s *DomainState) LastCRL() CRL {

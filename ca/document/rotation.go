@@ -3,8 +3,6 @@ package document
 import (
 	"slices"
 	"time"
-
-	"github.com/chancery-project/chancery/ca/document/line"
 )
 
 // This file is about the rotation of roots and issuers: what the document says of one that is under way. Package rotate/stages
@@ -85,9 +83,6 @@ type Rotation struct {
 	// Migration is set where the successor is of another trust domain; Kind is KindRoot then. See PhaseIssue.
 	Migration *Migration `json:"migration,omitempty"`
 }
-
-// Migration is what a rotation to another trust domain has beside.
-type Migration = line.Migration
 
 // Override is an admin's word that a gate passes without its evidence, for one phase.
 type Override struct {

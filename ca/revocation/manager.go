@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
-	"github.com/chancery-project/chancery/ca/document/revoked"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/revocation/match"
 	"github.com/chancery-project/chancery/trust"
@@ -156,7 +156,7 @@ func (m *Manager) storeSet(resolved bool) {
 	s := NewSet(nil, nil, resolved || !m.predicates.NeedLog())
 	for _, r := range m.predicates.All {
 		if r.SPIFFEID != "" && r.Restored == nil {
-			s.identities[revoked.Path(r.SPIFFEID)] = true
+			s.identities[document.IdentityPath(r.SPIFFEID)] = true
 		}
 		if r.Serial != "" {
 			s.serials[r.Serial] = true
@@ -510,7 +510,7 @@ func (m *Manager) preview(ctx context.Context, r authority.Revocation) (*preview
 	out := new(preview)
 	out.upTo, err = m.scan(ctx, match.Arrange(m.config.Authority.Document().Names(m.config.Domain), []authority.Revocation{r}), 0, now, func(c Certificate) error {
 		switch {
-		case c.SPIFFEID != "" && revoked.Path(c.SPIFFEID) == c.SPIFFEID: // a trust domain alone
+		case c.SPIFFEID != "" && document.IdentityPath(c.SPIFFEID) == c.SPIFFEID: // a trust domain alone
 			return fmt.Errorf("serial %s is that of a signing certificate; what hangs on it cannot be revoked one by one: make a new issuer", c.Serial)
 		case !now.Before(c.NotAfter):
 			out.ended = append(out.ended, c)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/document/revoked"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/revocation/match"
 )
 
@@ -36,7 +36,7 @@ func (s *Set) Including(revoked func(*x509.Certificate) bool) *Set {
 func NewSet(identities, serials []string, complete bool) *Set {
 	s := &Set{identities: map[string]bool{}, serials: map[string]bool{}, complete: complete}
 	for _, id := range identities {
-		s.identities[revoked.Path(id)] = true
+		s.identities[document.IdentityPath(id)] = true
 	}
 	for _, x := range serials {
 		s.serials[x] = true
@@ -46,7 +46,7 @@ func NewSet(identities, serials []string, complete bool) *Set {
 
 // Identity reports whether an identity gets no certificates, of whichever trust domain of the authority's.
 func (s *Set) Identity(id string) bool {
-	return s != nil && len(s.identities) > 0 && s.identities[revoked.Path(id)]
+	return s != nil && len(s.identities) > 0 && s.identities[document.IdentityPath(id)]
 }
 
 // Serial reports whether a certificate is revoked; sure is false while that cannot be told yet.

@@ -15,7 +15,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/revoked"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -204,7 +203,7 @@ func hash(parts ...string) uint64 {
 // same returns an identity as all servers name it, whichever trust domain of the line it is in now.
 func (l *Ledger) same(identity string) string {
 	of := l.config.Line
-	if path := revoked.Path(identity); !of.IsZero() && path != identity && strings.TrimPrefix(identity[:len(identity)-len(path)], "spiffe://") != of.String() {
+	if path := document.IdentityPath(identity); !of.IsZero() && path != identity && strings.TrimPrefix(identity[:len(identity)-len(path)], "spiffe://") != of.String() {
 		return of.URI() + path
 	}
 	return identity

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/board"
-	"github.com/chancery-project/chancery/ca/document/revoked"
+	"github.com/chancery-project/chancery/ca/document"
 )
 
 // pinned finds the clients that depend on the trust domain that a migration leaves, because they ask for identities
@@ -28,7 +28,7 @@ func (c *Client) nameKey() uint64 {
 	if holder == "" {
 		holder = host(c.Remote)
 	}
-	return hash("name", c.Cluster, holder, revoked.Path(c.Identity))
+	return hash("name", c.Cluster, holder, document.IdentityPath(c.Identity))
 }
 
 func newPinned(a *aim, refused []*Client) *pinned {

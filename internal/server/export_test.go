@@ -4,7 +4,6 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/chancery-project/chancery/ca/backup"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/store"
 )
@@ -46,11 +45,11 @@ func TestD9ExportOfAnotherHistory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e, _, err := backup.Open(out, srv.sealer)
+	e, _, err := document.OpenExport(out, srv.sealer)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if e.Version != srv.authority.Document().Version || e.Source != backup.FromServer {
+	if e.Version != srv.authority.Document().Version || e.Source != document.ExportFromServer {
 		t.Errorf("exported version %d from the %s; this server knows version %d", e.Version, e.Source, srv.authority.Document().Version)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/bundlekey"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/trust"
@@ -83,7 +82,7 @@ func resealDocument(d *document.Document, sealer *keys.Sealer) error {
 			state.Requested, err = state.Requested.Resealed(line, sealer)
 		}
 		if err == nil && state.BundleKey != nil {
-			state.BundleKey, err = bundlekey.Resealed(*state.BundleKey, line, sealer)
+			state.BundleKey, err = document.ResealedBundleKey(*state.BundleKey, line, sealer)
 		}
 		if err != nil {
 			return err

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/below"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
@@ -19,7 +18,7 @@ func TestIssuersBelowHoldTheRoot(t *testing.T) {
 		root := must(a.k.Document().Active(td, document.KindRoot)).ID
 		begun, end := time.Now(), time.Now().Add(30*time.Hour)
 		if err := a.k.Change(t.Context(), func(next *document.Document) error {
-			next.State(td).Below = []below.Issuers{{To: "spiffe://cluster.local/ns/chancery/sa/east", Root: root, Until: end}, {To: "x", Root: root, Until: begun}}
+			next.State(td).Below = []document.DownstreamIssuers{{To: "spiffe://cluster.local/ns/chancery/sa/east", Root: root, Until: end}, {To: "x", Root: root, Until: begun}}
 			return nil
 		}); err != nil {
 			t.Fatal(err)

@@ -9,7 +9,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/foreign"
 	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -122,7 +121,7 @@ func TestD24MigrationNeedsAllServers(t *testing.T) {
 		refused("new.example is an alias")
 		a.m.config.Refuses = nil
 		if err := a.k.Change(t.Context(), func(d *document.Document) error {
-			d.Foreign = map[string]*foreign.Domain{newTD.String(): {Bundle: []byte("{}"), Since: time.Now(), Actor: "test"}}
+			d.Foreign = map[string]*document.FederatedDomain{newTD.String(): {Bundle: []byte("{}"), Since: time.Now(), Actor: "test"}}
 			return nil
 		}); err != nil {
 			t.Fatal(err)

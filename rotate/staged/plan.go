@@ -7,7 +7,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/below"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
@@ -181,7 +180,7 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 			"a client that cannot renew holds the rotation, by name. Running agents need no change", deadline)
 	}
 	if root, err := doc.Active(m.config.Domain, document.KindRoot); err == nil && (kind == document.KindRoot || reason == document.ReasonCompromised) {
-		for _, x := range below.Under(doc.Of(m.config.Domain).Below, root.ID, now) {
+		for _, x := range document.DownstreamUnder(doc.Of(m.config.Domain).Below, root.ID, now) {
 			add("server below %s has an issuer under this root, and pins it: the gate %s waits until that has ended, at %s or, if it is renewed meanwhile, later", x.To, stages.GateIssuers, x.Until.UTC().Format(time.RFC3339))
 		}
 	}

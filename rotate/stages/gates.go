@@ -10,7 +10,6 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/below"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -443,7 +442,7 @@ func (v *view) files() Gate {
 func (v *view) issuers() Gate {
 	g := Gate{Name: GateIssuers}
 	for _, root := range v.s.LeavingRoots() {
-		for _, x := range below.Under(v.s.Below, root, v.now.Add(-skew)) {
+		for _, x := range document.DownstreamUnder(v.s.Below, root, v.now.Add(-skew)) {
 			g.Until = later(g.Until, x.Until.Add(skew))
 			g.Waiting = append(g.Waiting, fmt.Sprintf("server below %s has an issuer under root %s, which it pins, until %s", x.To, x.Root, stamp(x.Until)))
 		}

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/foreign"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -20,7 +19,7 @@ func TestD24MigrationsThatAreRefused(t *testing.T) {
 	}{
 		{"as it is", func(*document.Document, *Request) {}, ""},
 		{"to where it is", func(_ *document.Document, q *Request) { q.Migrate.Domain = td }, "present one already"},
-		{"to a federated one", func(d *document.Document, _ *Request) { d.Foreign = map[string]*foreign.Domain{"new": {}} }, "federated"},
+		{"to a federated one", func(d *document.Document, _ *Request) { d.Foreign = map[string]*document.FederatedDomain{"new": {}} }, "federated"},
 		{"to another authority's", func(d *document.Document, _ *Request) { d.Domains["other"] = &document.DomainState{Domain: "new"} }, "another authority"},
 		{"to nowhere", func(_ *document.Document, q *Request) { q.Migrate.Domain = trust.Domain{} }, "none is named"},
 		{"of an issuer", func(_ *document.Document, q *Request) { q.Kind = document.KindIssuer }, "replaces the root"},

@@ -9,7 +9,6 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority/swap"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/below"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -59,7 +58,7 @@ func Migratable(d *document.Document, td, to trust.Domain, plugged string, paren
 		return err
 	}
 	var names []string
-	for _, x := range below.Under(d.State(td).Below, root.ID, now) {
+	for _, x := range document.DownstreamUnder(d.State(td).Below, root.ID, now) {
 		names = append(names, fmt.Sprintf("%s until %s", x.To, x.Until.UTC().Format(time.RFC3339)))
 	}
 	if len(names) > 0 {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/revoked"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -36,7 +35,7 @@ func Arrange(line []trust.Domain, all []document.Revocation) *Predicates {
 		case r.Serial != "":
 			p.Serials[r.Serial] = i
 		case r.SPIFFEID != "":
-			path := revoked.Path(r.SPIFFEID)
+			path := document.IdentityPath(r.SPIFFEID)
 			p.ids[path] = append(p.ids[path], i)
 		case r.Node != "":
 			at := [2]string{r.Cluster, r.Node}
@@ -116,5 +115,5 @@ func (p *Predicates) MayMatch(raw []byte, now time.Time) bool {
 		return true
 	}
 	node := textAfter(raw, nodeMark)
-	return p.ids[revoked.Path(string(textAfter(raw, idMark)))] != nil || p.names[string(node)] || bytes.IndexByte(node, '\\') >= 0
+	return p.ids[document.IdentityPath(string(textAfter(raw, idMark)))] != nil || p.names[string(node)] || bytes.IndexByte(node, '\\') >= 0
 }

@@ -20,7 +20,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/backup"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
@@ -70,7 +70,7 @@ func take(ctx context.Context, s *server.Settings, actor string) (out []byte, er
 			if err := log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "state export"}); err != nil {
 				return err
 			}
-			out, _, err = backup.Make(st.Data, st.Document.Version, st.Sealer, s.Place().Replica(), backup.FromStore, time.Now())
+			out, _, err = document.MakeExport(st.Data, st.Document.Version, st.Sealer, s.Place().Replica(), document.ExportFromStore, time.Now())
 			return err
 		})
 	}, func(ctx context.Context, c chanceryv1.AdminClient) error {
@@ -97,7 +97,7 @@ func export(ctx context.Context, s *server.Settings, path string, stdout, stderr
 	if err != nil {
 		return err
 	}
-	e, _, err := backup.Open(data, sealer) // what came from the server, and can be restored with the key that is configured here
+	e, _, err := document.OpenExport(data, sealer) // what came from the server, and can be restored with the key that is configured here
 	if err != nil {
 		return fmt.Errorf("the export could not be restored: %w", err)
 	}
@@ -110,7 +110,7 @@ func export(ctx context.Context, s *server.Settings, path string, stdout, stderr
 		return err
 	}
 	fmt.Fprintf(say, "Exported version %d of the authority document of %s.\n", e.Version, strings.Join(e.TrustDomains, ", "))
-	if e.Source == backup.FromServer {
+	if e.Source == document.ExportFromServer {
 		fmt.Fprintln(say, "The store did not give the newest document: this is the one that the server works by.")
 	}
 	fmt.Fprintln(say, "Not included, and needed to restore:")

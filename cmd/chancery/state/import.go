@@ -19,7 +19,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/backup"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
@@ -88,7 +87,7 @@ func (a *asked) check(td string) error {
 type restoring struct {
 	settings *server.Settings
 	ask      asked
-	export   *backup.Export
+	export   *document.Export
 	from     *document.Document // of the export
 	sealer   *keys.Sealer
 	store    store.Store        // nil in a dry run
@@ -122,7 +121,7 @@ func restore(ctx context.Context, s *server.Settings, path string, ask asked, ou
 	}
 	var kept []string
 	if r.present != nil {
-		kept = backup.Keep(next, r.present)
+		kept = document.KeepExport(next, r.present)
 	}
 	r.say(ctx, out, next, kept)
 	if ask.dryRun {
@@ -161,11 +160,11 @@ func (r *restoring) read(path string) (err error) {
 	} else if !info.Mode().IsRegular() {
 		return fmt.Errorf("reading the export: %s is not a regular file", path)
 	}
-	data, err := io.ReadAll(io.LimitReader(f, backup.MaxFile+1))
+	data, err := io.ReadAll(io.LimitReader(f, document.MaxExportSize+1))
 	if err != nil {
 		return fmt.Errorf("reading the export: %w", err)
 	}
-	if r.export, r.from, err = backup.Open(data, r.sealer); err != nil {
+	if r.export, r.from, err = document.OpenExport(data, r.sealer); err != nil {
 		return fmt.Errorf("export %s: %w", path, err)
 	}
 	if err := r.export.CheckDomain(r.from, r.settings.Domain()); err != nil {

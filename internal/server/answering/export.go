@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/backup"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 )
@@ -28,7 +28,7 @@ type Exporter struct {
 func (e Exporter) Export(ctx context.Context) ([]byte, error) {
 	waiting, cancel := context.WithTimeout(ctx, exportPatience)
 	defer cancel()
-	source := backup.FromStore
+	source := document.ExportFromStore
 	data, version, err := e.Store.Load(waiting)
 	if err == nil {
 		err = e.Authority.CheckStored(ctx, data, version)
@@ -36,11 +36,11 @@ func (e Exporter) Export(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		e.Logger.Warn("the state is exported from memory: the store does not give the newest document", "reason", err.Error())
 		known := e.Authority.Document()
-		source, version = backup.FromServer, known.Version
+		source, version = document.ExportFromServer, known.Version
 		if data, err = known.Encode(e.Sealer); err != nil {
 			return nil, err
 		}
 	}
-	out, _, err := backup.Make(data, version, e.Sealer, e.Replica, source, time.Now())
+	out, _, err := document.MakeExport(data, version, e.Sealer, e.Replica, source, time.Now())
 	return out, err
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/foreign"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/federation"
@@ -117,7 +116,7 @@ func (d *Desk) ImportTrust(ctx context.Context, q *chanceryv1.ImportTrustRequest
 		if err := d.refuses(next, td); err != nil {
 			return err
 		}
-		if next.Foreign, resp.Changed, err = foreign.Take(next.Foreign, b, actor, q.GetOlder(), time.Now()); err == nil && !resp.Changed {
+		if next.Foreign, resp.Changed, err = document.StoreFederated(next.Foreign, b, actor, q.GetOlder(), time.Now()); err == nil && !resp.Changed {
 			err = replica.ErrUnchanged
 		}
 		return err
@@ -138,7 +137,7 @@ func (d *Desk) forgetFor(ctx context.Context, actor string, td trust.Domain, q *
 	case d.config.Authority.Document().Foreign[td.String()] == nil:
 		return nil, status.Errorf(codes.FailedPrecondition, "there is no bundle of a foreign trust domain %s; `chancery trust list` shows those that there are", td)
 	}
-	err := d.forget(ctx, td, actor, "trust forget "+td.String(), d.config.Authority.Change, func(*foreign.Domain) bool { return true })
+	err := d.forget(ctx, td, actor, "trust forget "+td.String(), d.config.Authority.Change, func(*document.FederatedDomain) bool { return true })
 	if err != nil {
 		return nil, refusal(err)
 	}

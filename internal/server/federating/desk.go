@@ -23,7 +23,6 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/foreign"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
@@ -193,7 +192,7 @@ func (d *Desk) take(ctx context.Context, r federation.Relationship, b *spiffebun
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
 	a := d.config.Authority
-	v, err := foreign.Judge(a.Document().Foreign, b)
+	v, err := document.CheckFederated(a.Document().Foreign, b)
 	if err == nil {
 		err = d.refuseOurs(a.Document(), r.Domain)
 	}
@@ -219,7 +218,7 @@ func (d *Desk) take(ctx context.Context, r federation.Relationship, b *spiffebun
 		if err := d.refuses(next, r.Domain); err != nil {
 			return err
 		}
-		if next.Foreign, changed, err = foreign.Take(next.Foreign, b, r.URL, false, time.Now()); err == nil && !changed {
+		if next.Foreign, changed, err = document.StoreFederated(next.Foreign, b, r.URL, false, time.Now()); err == nil && !changed {
 			err = replica.ErrUnchanged
 		}
 		return err
@@ -237,7 +236,7 @@ func (d *Desk) take(ctx context.Context, r federation.Relationship, b *spiffebun
 }
 
 // say tells the log what came, and what is odd about it.
-func (d *Desk) say(b *spiffebundle.Bundle, v foreign.Verdict) {
+func (d *Desk) say(b *spiffebundle.Bundle, v document.FederationVerdict) {
 	td := b.Domain.String()
 	d.config.Logger.Info("bundle of a federated trust domain taken over", "trust_domain", td, "sequence", b.Sequence, "roots", len(b.Roots))
 	if v.Unordered {
@@ -290,7 +289,7 @@ func (d *Desk) drop(ctx context.Context) {
 			continue
 		}
 		err := d.forget(ctx, td, "server "+d.config.Authority.Replica(), "federation: forget "+td.String()+", with which the config does not federate any more",
-			d.config.Authority.Drive, (*foreign.Domain).Fetched)
+			d.config.Authority.Drive, (*document.FederatedDomain).Fetched)
 		if err != nil {
 			d.config.Logger.Warn("a foreign trust domain that has left the config is not forgotten yet", "trust_domain", td.String(), "reason", err.Error())
 			continue
@@ -300,7 +299,7 @@ func (d *Desk) drop(ctx context.Context) {
 }
 
 // forget drops a trust domain that is as it is wanted to be.
-func (d *Desk) forget(ctx context.Context, td trust.Domain, actor, detail string, change func(context.Context, func(*document.Document) error) error, wanted func(*foreign.Domain) bool) error {
+func (d *Desk) forget(ctx context.Context, td trust.Domain, actor, detail string, change func(context.Context, func(*document.Document) error) error, wanted func(*document.FederatedDomain) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
 	if err := d.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: detail}); err != nil {
@@ -310,7 +309,7 @@ func (d *Desk) forget(ctx context.Context, td trust.Domain, actor, detail string
 		if f := next.Foreign[td.String()]; f == nil || !wanted(f) {
 			return replica.ErrUnchanged
 		}
-		next.Foreign, _ = foreign.Forget(next.Foreign, td)
+		next.Foreign, _ = document.ForgetFederated(next.Foreign, td)
 		return nil
 	})
 }

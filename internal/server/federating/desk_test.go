@@ -35,7 +35,6 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/foreign"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/trust"
@@ -464,7 +463,7 @@ func TestRelationshipThatLeft(t *testing.T) {
 		w := newWorld(t)
 		a := w.server("a", nil)
 		must(0, a.k.Change(t.Context(), func(next *document.Document) error {
-			next.Foreign = map[string]*foreign.Domain{
+			next.Foreign = map[string]*document.FederatedDomain{
 				"b.example": {Bundle: w.json(), Actor: "https://b.example/"}, "c.example": {Bundle: w.json(), Actor: "unix:root"},
 			}
 			return nil

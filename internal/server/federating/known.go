@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/foreign"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -19,7 +18,7 @@ type known struct {
 }
 
 type federated struct {
-	stored *foreign.Domain
+	stored *document.FederatedDomain
 	bundle *spiffebundle.Bundle // nil: it does not parse,
 	err    error                // and why
 }

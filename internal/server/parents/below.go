@@ -11,7 +11,6 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/below"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -31,7 +30,7 @@ func (s signer) sign(ctx context.Context, pub crypto.PublicKey, terms ca.IssuerT
 	if err != nil {
 		return nil, err
 	}
-	given := below.Issuers{To: who.SPIFFEID, Root: document.RootOf(chain), Until: chain[0].NotAfter}
+	given := document.DownstreamIssuers{To: who.SPIFFEID, Root: document.RootOf(chain), Until: chain[0].NotAfter}
 	err = s.authority.ChangeQuietly(ctx, func(next *document.Document) error {
 		state := next.State(s.domain)
 		root, err := next.Active(s.domain, document.KindRoot)
@@ -41,7 +40,7 @@ func (s signer) sign(ctx context.Context, pub crypto.PublicKey, terms ca.IssuerT
 		if r := state.Rotation; root.ID != given.Root || root.Tainted != nil || r != nil && r.Migration != nil {
 			return fmt.Errorf("root %s does not sign any more", given.Root)
 		}
-		all, changed := below.Note(state.Below, given, time.Now())
+		all, changed := document.RecordDownstream(state.Below, given, time.Now())
 		if !changed {
 			return replica.ErrUnchanged
 		}

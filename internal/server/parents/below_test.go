@@ -13,7 +13,6 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/below"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/trust"
@@ -55,7 +54,7 @@ func TestIssuersBelowAreNotedBeforeTheyAreGiven(t *testing.T) {
 	s := signer{td, a}
 	who := audit.Requester{SPIFFEID: "spiffe://cluster.local/ns/chancery/sa/east"}
 	pub := must(ca.GenerateKey(ca.P256)).Public()
-	stored := func() []below.Issuers {
+	stored := func() []document.DownstreamIssuers {
 		data, version, err := st.Load(t.Context())
 		if err != nil {
 			t.Fatal(err)

@@ -18,7 +18,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/foreign"
 	agents "github.com/chancery-project/chancery/csr/agents/policies"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/policies/files"
@@ -430,7 +429,7 @@ func TestMeshConfig(t *testing.T) {
 	w.until("another way with paths", func(s *policy.Set) bool { return s.Mesh.Paths == policy.PathNone })
 	// A domain that an admin federates by hand is no alias any more, whatever Istio's mesh config says (decision D24).
 	next := *w.doc.Load()
-	next.Foreign = map[string]*foreign.Domain{"old": {}}
+	next.Foreign = map[string]*document.FederatedDomain{"old": {}}
 	w.doc.Store(&next)
 	set = w.until("a domain that was an alias is foreign", func(s *policy.Set) bool { return slices.Equal(s.Mesh.TrustDomains, []string{"td", "alias"}) })
 	if !slices.Equal(set.Mesh.Foreign, []string{"foreign", "old"}) {

@@ -3,7 +3,7 @@ package policies
 import (
 	"slices"
 
-	"github.com/chancery-project/chancery/ca/document/revoked"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -19,7 +19,7 @@ func (d *Desk) denyRevoked() {
 	var principals []policy.Value
 	for _, r := range state.Revocations {
 		if r.SPIFFEID != "" && r.Restored == nil { // trust domain aliases are expanded later
-			principals = append(principals, policy.StringValue(doc.Present(d.env.Domain).String()+revoked.Path(r.SPIFFEID)))
+			principals = append(principals, policy.StringValue(doc.Present(d.env.Domain).String()+document.IdentityPath(r.SPIFFEID)))
 		}
 	}
 	if slices.Equal(principals, d.denied) {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/document/foreign"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -17,7 +17,7 @@ import (
 type federation struct {
 	signed  answers.Federation
 	doc     *authority.Document // that was looked at last
-	from    map[string]*foreign.Domain
+	from    map[string]*document.FederatedDomain
 	bundles []*trust.Bundle // of these
 	last    *chanceryv1.SignedFederation
 	trouble string // that was said last
@@ -50,7 +50,7 @@ func (d Desk) sayForeign(f *federation) (*chanceryv1.SignedFederation, error) {
 	}
 	doc := d.config.Authority.Document()
 	if f.doc != doc {
-		if f.doc == nil || !maps.EqualFunc(doc.Foreign, f.from, func(a, b *foreign.Domain) bool { return bytes.Equal(a.Bundle, b.Bundle) }) {
+		if f.doc == nil || !maps.EqualFunc(doc.Foreign, f.from, func(a, b *document.FederatedDomain) bool { return bytes.Equal(a.Bundle, b.Bundle) }) {
 			if f.bundles, err = foreignOf(doc); err != nil {
 				return nil, err
 			}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/document/foreign"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/trust"
@@ -30,13 +30,13 @@ func TestD24AgentsAreToldOfForeignDomains(t *testing.T) {
 	root := must(a.source.Bundle()).Roots()[0] // any certificate of a CA
 	set := func(all map[string]uint64) {
 		t.Helper()
-		next := map[string]*foreign.Domain{}
+		next := map[string]*document.FederatedDomain{}
 		for name, sequence := range all {
 			b := &spiffebundle.Bundle{Domain: must(trust.ParseDomain(name)), Sequence: sequence, HasSequence: true}
 			if sequence > 1 {
 				b.Roots = append(b.Roots, root)
 			}
-			next[name] = &foreign.Domain{Bundle: must(b.Marshal()), Since: time.Now().UTC().Truncate(time.Second), Actor: "test"}
+			next[name] = &document.FederatedDomain{Bundle: must(b.Marshal()), Since: time.Now().UTC().Truncate(time.Second), Actor: "test"}
 		}
 		if err := a.keeper.Change(t.Context(), func(d *authority.Document) error { d.Foreign = next; return nil }); err != nil {
 			t.Fatal(err)
@@ -77,7 +77,7 @@ func TestD24AgentsAreToldOfForeignDomains(t *testing.T) {
 	update("b.test/8/1")
 	before := last
 	if err := a.keeper.Change(t.Context(), func(d *authority.Document) error {
-		d.Foreign["c.test"] = &foreign.Domain{Bundle: []byte("{}")}
+		d.Foreign["c.test"] = &document.FederatedDomain{Bundle: []byte("{}")}
 		return nil
 	}); err != nil {
 		t.Fatal(err)

@@ -1,7 +1,4 @@
-// Package listed owns the list of replicas in an authority document: the servers that share it, each with a log of its own (decision D13).
-//
-// It refuses two under one name, or with one log ID, and a log in the place of the one that is listed.
-package listed
+package document
 
 import (
 	"crypto/rand"
@@ -15,6 +12,10 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
+// This file owns the list of replicas in an authority document: the servers that share it, each with a log of its own (decision D13).
+//
+// It refuses two under one name, or with one log ID, and a log in the place of the one that is listed.
+
 // LogState is a replica, and names its log.
 type LogState struct {
 	ID           uint32     `json:"id"`                     // ca.MinLogID to ca.MaxLogID; leads every serial
@@ -23,9 +24,9 @@ type LogState struct {
 	DeclaredDead *time.Time `json:"declaredDead,omitempty"` // when somebody said that it will not come back
 }
 
-// Max bounds the replicas in a document, those that were declared dead and are still listed included. Of those that live
+// MaxReplicas bounds the replicas in a document, those that were declared dead and are still listed included. Of those that live
 // there are at most store.MaxNotes.
-const Max = 1024
+const MaxReplicas = 1024
 
 // NewLogID returns a log ID at random.
 func NewLogID() uint32 {
@@ -34,10 +35,10 @@ func NewLogID() uint32 {
 	return ca.MinLogID + binary.BigEndian.Uint32(b[:])%(ca.MaxLogID-ca.MinLogID)
 }
 
-// Own returns the entry of a replica with this name, whose issuance log has this public key (empty without one); nil if it is not
+// OwnReplica returns the entry of a replica with this name, whose issuance log has this public key (empty without one); nil if it is not
 // registered. The log comes first: a host that got another name is the same replica. An entry without a name was written by a
 // version that knew one server, and is the entry of whoever opens it.
-func Own(logs []LogState, name, key string) *LogState {
+func OwnReplica(logs []LogState, name, key string) *LogState {
 	fits := []func(l *LogState) bool{
 		func(l *LogState) bool { return key != "" && l.Key == key },
 		func(l *LogState) bool { return l.Replica == name && l.DeclaredDead == nil },
@@ -54,8 +55,8 @@ func Own(logs []LogState, name, key string) *LogState {
 	return nil
 }
 
-// Live returns the entries of the replicas that nobody declared dead.
-func Live(logs []LogState) []LogState {
+// LiveReplicas returns the entries of the replicas that nobody declared dead.
+func LiveReplicas(logs []LogState) []LogState {
 	var live []LogState
 	for _, l := range logs {
 		if l.DeclaredDead == nil {
@@ -65,13 +66,13 @@ func Live(logs []LogState) []LogState {
 	return live
 }
 
-// Register enters a replica, or takes its entry up again: under the name that it has now, and alive. Have is its issuance log;
+// RegisterReplica enters a replica, or takes its entry up again: under the name that it has now, and alive. Have is its issuance log;
 // without one only have.ID counts, as the log ID that it had before, zero if it had none.
-func Register(logs []LogState, name string, have LogState) ([]LogState, error) {
+func RegisterReplica(logs []LogState, name string, have LogState) ([]LogState, error) {
 	if err := store.CheckNote(name, nil); err != nil {
 		return logs, err
 	}
-	own := Own(logs, name, have.Key)
+	own := OwnReplica(logs, name, have.Key)
 	if own == nil {
 		entry, err := newEntry(logs, have)
 		if err != nil {
@@ -92,7 +93,7 @@ func Register(logs []LogState, name string, have LogState) ([]LogState, error) {
 }
 
 func newEntry(logs []LogState, have LogState) (LogState, error) {
-	if n := len(Live(logs)); n >= store.MaxNotes || len(logs) >= Max {
+	if n := len(LiveReplicas(logs)); n >= store.MaxNotes || len(logs) >= MaxReplicas {
 		return LogState{}, fmt.Errorf("the document lists %d replicas and %d that were forgotten, whose certificates may not have ended, and no more fit; "+
 			"`chancery replica forget NAME` for those that are gone", n, len(logs)-n)
 	}
@@ -125,8 +126,8 @@ func (l *LogState) Check(have LogState) error {
 	return fmt.Errorf("the issuance log is %s, and the authority document lists %s: put the folder of that one back", have.Key, l.Key)
 }
 
-// Forget declares a replica dead: nobody waits for it any more. It reports whether it was not already.
-func Forget(logs []LogState, name string, now time.Time) (bool, error) {
+// ForgetReplica declares a replica dead: nobody waits for it any more. It reports whether it was not already.
+func ForgetReplica(logs []LogState, name string, now time.Time) (bool, error) {
 	known := false
 	for i := range logs {
 		l := &logs[i]
@@ -153,9 +154,9 @@ func names(logs []LogState) []string {
 	return names
 }
 
-// DropDead drops the entries of replicas that were declared dead so long ago that what they issued has ended. It returns the names
+// DropDeadReplicas drops the entries of replicas that were declared dead so long ago that what they issued has ended. It returns the names
 // that nobody has any more.
-func DropDead(logs []LogState, now time.Time) (kept []LogState, gone []string) {
+func DropDeadReplicas(logs []LogState, now time.Time) (kept []LogState, gone []string) {
 	left := map[string]bool{}
 	for _, l := range logs {
 		if l.DeclaredDead == nil || now.Before(l.DeclaredDead.Add(ca.LeafTTLLimit)) {

@@ -1,4 +1,4 @@
-package backup
+package document
 
 import (
 	"bytes"
@@ -9,19 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/trust"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
-var td = must(trust.ParseDomain("cluster.local"))
+var backupTd = must(trust.ParseDomain("cluster.local"))
 
 func sealer(t testing.TB) *keys.Sealer {
 	t.Helper()
@@ -30,9 +22,9 @@ func sealer(t testing.TB) *keys.Sealer {
 
 // stored is a document with a key that lies elsewhere, in its stored form.
 func stored(s *keys.Sealer) []byte {
-	d := document.New()
+	d := New()
 	d.Version = 5
-	d.State(td).Authorities = []document.Authority{{ID: "ab", Kind: document.KindRoot, State: document.StateActive, KeyRef: "file:0102"}}
+	d.State(backupTd).Authorities = []Authority{{ID: "ab", Kind: KindRoot, State: StateActive, KeyRef: "file:0102"}}
 	return must(d.Encode(s))
 }
 
@@ -41,15 +33,15 @@ func TestExportComesBack(t *testing.T) {
 	s := sealer(t)
 	data := stored(s)
 	now := time.Date(2026, 11, 30, 12, 0, 0, 5, time.UTC)
-	text, made, err := Make(data, 5, s, "ca-1", FromStore, now)
+	text, made, err := MakeExport(data, 5, s, "ca-1", ExportFromStore, now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, doc, err := Open(text, s)
+	got, doc, err := OpenExport(text, s)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !bytes.Equal(got.Document, data) || doc.Version != 5 || got.Version != 5 || got.Replica != "ca-1" || got.Source != FromStore ||
+	if !bytes.Equal(got.Document, data) || doc.Version != 5 || got.Version != 5 || got.Replica != "ca-1" || got.Source != ExportFromStore ||
 		!got.Time.Equal(now.Truncate(time.Second)) || !slices.Equal(got.TrustDomains, []string{"cluster.local"}) ||
 		!slices.Equal(got.KeyRefs, []string{"file:0102"}) || len(got.NotIncluded) < 4 || got.SealingKey != made.SealingKey {
 		t.Errorf("%+v", got)
@@ -60,7 +52,7 @@ func TestExportComesBack(t *testing.T) {
 	if err := got.CheckDomain(doc, must(trust.ParseDomain("other.example"))); err == nil || !strings.Contains(err.Error(), "it is of trust domain cluster.local, and the config is of other.example") {
 		t.Error(err)
 	}
-	if _, _, err := Make(data, 6, s, "ca-1", FromStore, now); err == nil {
+	if _, _, err := MakeExport(data, 6, s, "ca-1", ExportFromStore, now); err == nil {
 		t.Error("a document of another version than the store's was exported")
 	}
 }
@@ -68,7 +60,7 @@ func TestExportComesBack(t *testing.T) {
 // TestD9ExportIsAuthenticated: every byte of an export counts, and its words say what is wrong.
 func TestD9ExportIsAuthenticated(t *testing.T) {
 	s := sealer(t)
-	text, _, err := Make(stored(s), 5, s, "ca-1", FromStore, time.Now())
+	text, _, err := MakeExport(stored(s), 5, s, "ca-1", ExportFromStore, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,19 +91,19 @@ func TestD9ExportIsAuthenticated(t *testing.T) {
 		"a newer format":       {enclose(`{"kind":"chancery state export","format":2,"more":1}`), "format 2; this binary knows up to 1: use a newer one"},
 		"an unknown field":     {enclose(`{"kind":"chancery state export","format":1,"more":1}`), "unknown field"},
 		"no document":          {enclose(`{"kind":"chancery state export","format":1}`), "the document in it"},
-		"too much":             {make([]byte, MaxFile+1), "more than"},
+		"too much":             {make([]byte, MaxExportSize+1), "more than"},
 	} {
-		if _, _, err := Open(c.data, s); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, _, err := OpenExport(c.data, s); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v; want %q", name, err, c.want)
 		}
 	}
-	if _, _, err := Open(text, sealer(t)); err == nil || !strings.Contains(err.Error(), "was made with the sealing key of ID") || !strings.Contains(err.Error(), "state.sealingKey") {
+	if _, _, err := OpenExport(text, sealer(t)); err == nil || !strings.Contains(err.Error(), "was made with the sealing key of ID") || !strings.Contains(err.Error(), "state.sealingKey") {
 		t.Errorf("with another sealing key: %v", err)
 	}
 	for i := 0; i < len(text); i += 7 {
 		changed := slices.Clone(text)
 		changed[i] ^= 1
-		if _, doc, err := Open(changed, s); err == nil && !bytes.Equal(compact(changed), compact(text)) {
+		if _, doc, err := OpenExport(changed, s); err == nil && !bytes.Equal(compact(changed), compact(text)) {
 			t.Errorf("with another byte %d it is accepted, as %+v", i, doc)
 		}
 	}
@@ -128,7 +120,7 @@ func compact(data []byte) []byte {
 // FuzzExport: without the sealing key nothing is accepted, and what was authenticated makes nobody panic.
 func FuzzExport(f *testing.F) {
 	s := sealer(f)
-	text, _, err := Make(stored(s), 5, s, "ca-1", FromStore, time.Now())
+	text, _, err := MakeExport(stored(s), 5, s, "ca-1", ExportFromStore, time.Now())
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -139,14 +131,14 @@ func FuzzExport(f *testing.F) {
 	f.Add([]byte(whole.Export))
 	f.Add([]byte(`{"kind":"chancery state export","format":1,"document":"e30="}`))
 	f.Fuzz(func(t *testing.T, raw []byte) {
-		if _, _, err := Open(raw, s); err == nil {
+		if _, _, err := OpenExport(raw, s); err == nil {
 			t.Fatalf("%q was accepted without an authentication code of ours", raw)
 		}
 		data, err := json.Marshal(file{raw, s.MAC(bound(compact(raw)))})
 		if err != nil {
 			return // not JSON
 		}
-		e, doc, err := Open(data, s)
+		e, doc, err := OpenExport(data, s)
 		if err == nil && (doc == nil || e.Version != doc.Version || e.Kind != kind) {
 			t.Errorf("%q gives %+v", raw, e)
 		}

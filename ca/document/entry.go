@@ -1,7 +1,4 @@
-// Package entry owns what an authority document has of one root or issuer: certificate, key, state and what follows from them.
-//
-// It refuses keys that another sealing key sealed, or that were sealed for another authority (decision D9). It knows of no other authority.
-package entry
+package document
 
 import (
 	"bytes"
@@ -18,39 +15,43 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file owns what an authority document has of one root or issuer: certificate, key, state and what follows from them.
+//
+// It refuses keys that another sealing key sealed, or that were sealed for another authority (decision D9). It knows of no other authority.
+
 // Authority is a root or an issuer.
 type Authority struct {
-	ID          string     `json:"id"` // subject key identifier in hex
-	Kind        Kind       `json:"kind"`
-	State       State      `json:"state"`
-	Generation  uint64     `json:"generation"` // of the domain's when it was added
-	Certificate string     `json:"certificate"`
-	Chain       string     `json:"chain,omitempty"`  // certificates between this one and its root, in PEM
-	Key         []byte     `json:"key,omitempty"`    // sealed PKCS#8; empty for keys that lie elsewhere
-	KeyRef      string     `json:"keyRef,omitempty"` // of a key in a key store; see keys.Store
-	Created     time.Time  `json:"created"`
-	Retired     *time.Time `json:"retired,omitempty"` // when it stopped signing certificates
-	Wanted      bool       `json:"wanted,omitempty"`  // prepared, to sign as soon as everybody has its CRL: an admin or a parent brought it
-	CRL         []byte     `json:"crl,omitempty"`     // its last CRL, where no key to sign another may be at hand
-	Root        string     `json:"root,omitempty"`    // ID of the root above an issuer; see RootID
-	Tainted     *time.Time `json:"tainted,omitempty"` // since when its key is thought to be known to others
-	Domain      string     `json:"domain,omitempty"`  // that it vouches for, if that is another one than the line's; see DomainState
+	ID          string         `json:"id"` // subject key identifier in hex
+	Kind        AuthorityKind  `json:"kind"`
+	State       AuthorityState `json:"state"`
+	Generation  uint64         `json:"generation"` // of the domain's when it was added
+	Certificate string         `json:"certificate"`
+	Chain       string         `json:"chain,omitempty"`  // certificates between this one and its root, in PEM
+	Key         []byte         `json:"key,omitempty"`    // sealed PKCS#8; empty for keys that lie elsewhere
+	KeyRef      string         `json:"keyRef,omitempty"` // of a key in a key store; see keys.Store
+	Created     time.Time      `json:"created"`
+	Retired     *time.Time     `json:"retired,omitempty"` // when it stopped signing certificates
+	Wanted      bool           `json:"wanted,omitempty"`  // prepared, to sign as soon as everybody has its CRL: an admin or a parent brought it
+	CRL         []byte         `json:"crl,omitempty"`     // its last CRL, where no key to sign another may be at hand
+	Root        string         `json:"root,omitempty"`    // ID of the root above an issuer; see RootID
+	Tainted     *time.Time     `json:"tainted,omitempty"` // since when its key is thought to be known to others
+	Domain      string         `json:"domain,omitempty"`  // that it vouches for, if that is another one than the line's; see DomainState
 }
 
-// Kind tells roots from issuers.
-type Kind string
+// AuthorityKind tells roots from issuers.
+type AuthorityKind string
 
-// State is where an authority stands in its life.
-type State string
+// AuthorityState is where an authority stands in its life.
+type AuthorityState string
 
 // Kinds and states.
 const (
-	KindRoot   Kind = "root"
-	KindIssuer Kind = "issuer"
+	KindRoot   AuthorityKind = "root"
+	KindIssuer AuthorityKind = "issuer"
 
-	StatePrepared State = "prepared" // trusted, signing CRLs only so far
-	StateActive   State = "active"   // signs, or, for a root, vouches for the active issuer
-	StateRetiring State = "retiring" // trusted until what it signed has ended
+	StatePrepared AuthorityState = "prepared" // trusted, signing CRLs only so far
+	StateActive   AuthorityState = "active"   // signs, or, for a root, vouches for the active issuer
+	StateRetiring AuthorityState = "retiring" // trusted until what it signed has ended
 )
 
 // Key is an authority's key as it enters the document: by reference if a key store holds it, else itself, to be sealed.
@@ -204,20 +205,20 @@ func isOf(crl []byte, x *Authority) bool {
 	return err == nil && bytes.Equal(list.RawIssuer, cert.RawSubject)
 }
 
-// Requested is an issuer that has a key and no certificate yet.
-type Requested struct {
+// RequestedIssuer is an issuer that has a key and no certificate yet.
+type RequestedIssuer struct {
 	ID      string    `json:"id"`               // of the key
 	Key     []byte    `json:"key,omitempty"`    // sealed PKCS#8
 	KeyRef  string    `json:"keyRef,omitempty"` // or where it lies in a key store
 	Created time.Time `json:"created"`
 }
 
-func (r *Requested) sealContext(td trust.Domain) string {
+func (r *RequestedIssuer) sealContext(td trust.Domain) string {
 	return fmt.Sprintf("key %s of the requested issuer of %s", r.ID, td)
 }
 
 // Open returns the key, as Add takes it.
-func (r *Requested) Open(ctx context.Context, td trust.Domain, s *keys.Sealer, store keys.Store) (Key, error) {
+func (r *RequestedIssuer) Open(ctx context.Context, td trust.Domain, s *keys.Sealer, store keys.Store) (Key, error) {
 	var signer crypto.Signer
 	var err error
 	switch {
@@ -231,9 +232,9 @@ func (r *Requested) Open(ctx context.Context, td trust.Domain, s *keys.Sealer, s
 	return Key{signer, r.KeyRef}, err
 }
 
-// NewRequested returns an issuer with this key that is to be requested. Its ID is id.
-func NewRequested(line trust.Domain, id string, key Key, s *keys.Sealer) (_ *Requested, err error) {
-	r := &Requested{ID: id, KeyRef: key.Ref, Created: time.Now().UTC().Truncate(time.Second)}
+// NewRequestedIssuer returns an issuer with this key that is to be requested. Its ID is id.
+func NewRequestedIssuer(line trust.Domain, id string, key Key, s *keys.Sealer) (_ *RequestedIssuer, err error) {
+	r := &RequestedIssuer{ID: id, KeyRef: key.Ref, Created: time.Now().UTC().Truncate(time.Second)}
 	if key.Ref == "" {
 		r.Key, err = seal(key.Signer, r.sealContext(line), s)
 	}
@@ -247,7 +248,7 @@ func (a *Authority) Reseal(line trust.Domain, s *keys.Sealer) (err error) {
 }
 
 // Resealed returns a copy whose key, if it has one, is sealed with the primary sealing key.
-func (r Requested) Resealed(line trust.Domain, s *keys.Sealer) (_ *Requested, err error) {
+func (r RequestedIssuer) Resealed(line trust.Domain, s *keys.Sealer) (_ *RequestedIssuer, err error) {
 	r.Key, err = s.Reseal(r.Key, r.sealContext(line))
 	return &r, err
 }

@@ -1,8 +1,4 @@
-// Package line owns what a migration says of the identities of a line of trust domains: who is given certificates of which domain.
-//
-// It refuses a plan that names nobody's namespace, or the same trust domain twice. It is pure: the same path has the same domain on every
-// server, and one that has moved stays there while the share grows.
-package line
+package document
 
 import (
 	"crypto/sha256"
@@ -14,12 +10,17 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file owns what a migration says of the identities of a line of trust domains: who is given certificates of which domain.
+//
+// It refuses a plan that names nobody's namespace, or the same trust domain twice. It is pure: the same path has the same domain on every
+// server, and one that has moved stays there while the share grows.
+
 // Bounds of what the document has of a line.
 const (
-	// MaxFormer bounds the trust domains that a line was before.
-	MaxFormer = 16
-	// MaxNamespaces bounds those that a migration lists.
-	MaxNamespaces = 256
+	// MaxFormerDomains bounds the trust domains that a line was before.
+	MaxFormerDomains = 16
+	// MaxMigrationNamespaces bounds those that a migration lists.
+	MaxMigrationNamespaces = 256
 )
 
 // Migration is what a rotation to another trust domain has beside. After a rollback From and To have changed places.
@@ -61,8 +62,8 @@ func (m *Migration) Check() error {
 		return fmt.Errorf("the migration leads from trust domain %s to itself", from)
 	case m.Share < 0 || m.Share > 100:
 		return fmt.Errorf("the migration's share is %d; it should be 0 to 100", m.Share)
-	case len(m.Namespaces) > MaxNamespaces:
-		return fmt.Errorf("the migration lists %d namespaces; at most %d are read", len(m.Namespaces), MaxNamespaces)
+	case len(m.Namespaces) > MaxMigrationNamespaces:
+		return fmt.Errorf("the migration lists %d namespaces; at most %d are read", len(m.Namespaces), MaxMigrationNamespaces)
 	}
 	for i, ns := range m.Namespaces {
 		if _, err := trust.WorkloadID(to, ns, "default"); err != nil {
@@ -85,8 +86,8 @@ func (m *Migration) Clone() *Migration {
 	return &n
 }
 
-// Parts are what a document says of a line.
-type Parts struct {
+// LineageParts are what a document says of a line.
+type LineageParts struct {
 	Present     string // empty: the line's first
 	Former      []string
 	Migration   *Migration   // under way; nil: none
@@ -95,9 +96,9 @@ type Parts struct {
 }
 
 // Check says what is wrong with a line.
-func (p *Parts) Check() error {
-	if len(p.Former) > MaxFormer {
-		return fmt.Errorf("it was %d trust domains before; at most %d are read", len(p.Former), MaxFormer)
+func (p *LineageParts) Check() error {
+	if len(p.Former) > MaxFormerDomains {
+		return fmt.Errorf("it was %d trust domains before; at most %d are read", len(p.Former), MaxFormerDomains)
 	}
 	known := slices.Clone(p.Former)
 	if p.Present != "" {

@@ -1,4 +1,4 @@
-package backup
+package document
 
 import (
 	"fmt"
@@ -6,14 +6,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Keep takes over into a restored document what it must not lose of the one that it replaces: that others may know an authority's key,
+// KeepExport takes over into a restored document what it must not lose of the one that it replaces: that others may know an authority's key,
 // which an older document would make active again (decision D6), and the key that agents have pinned. It returns what it kept, in
 // words.
-func Keep(restored, replaced *document.Document) (kept []string) {
+func KeepExport(restored, replaced *Document) (kept []string) {
 	for _, name := range slices.Sorted(maps.Keys(restored.Domains)) {
 		state, old := restored.Domains[name], replaced.Domains[name]
 		if old == nil {
@@ -36,16 +35,16 @@ func Keep(restored, replaced *document.Document) (kept []string) {
 }
 
 // everTainted returns since when authorities are tainted, by kind and ID; also those that have left after a rotation that a taint began.
-func everTainted(s *document.DomainState) map[string]*time.Time {
+func everTainted(s *DomainState) map[string]*time.Time {
 	all := s.Tainted()
 	for i := range s.Past {
 		r := &s.Past[i]
-		root, issuer := string(document.KindRoot), string(document.KindIssuer)
+		root, issuer := string(KindRoot), string(KindIssuer)
 		var keys []string
 		switch {
-		case r.Outcome == document.OutcomePreempted:
+		case r.Outcome == OutcomePreempted:
 			keys = []string{root + r.FromRoot, issuer + r.FromIssuer, root + r.ToRoot, issuer + r.ToIssuer}
-		case r.Reason == document.ReasonCompromised && !r.Back:
+		case r.Reason == ReasonCompromised && !r.Back:
 			keys = []string{root + r.FromRoot, issuer + r.FromIssuer}
 		}
 		for _, key := range keys {

@@ -1,4 +1,4 @@
-package foreign
+package document
 
 import (
 	"crypto/ecdsa"
@@ -20,7 +20,7 @@ import (
 
 var now = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 
-func domain(t testing.TB, name string) trust.Domain {
+func foreignDomain(t testing.TB, name string) trust.Domain {
 	t.Helper()
 	td, err := trust.ParseDomain(name)
 	if err != nil {
@@ -53,7 +53,7 @@ func root(t testing.TB, size int) *x509.Certificate {
 
 // numbered is a bundle; a number below 0 is none.
 func numbered(t testing.TB, n int, roots ...*x509.Certificate) *spiffebundle.Bundle {
-	b := &spiffebundle.Bundle{Domain: domain(t, "b.example"), Roots: roots}
+	b := &spiffebundle.Bundle{Domain: foreignDomain(t, "b.example"), Roots: roots}
 	if n >= 0 {
 		b.Sequence, b.HasSequence = uint64(n), true
 	}
@@ -84,20 +84,20 @@ func TestSequenceNeverGoesBack(t *testing.T) {
 		{name: "other content, same number", have: numbered(t, 7, one), come: numbered(t, 7, two), changed: true, unordered: true, isKept: true},
 		{name: "other content, no numbers", have: numbered(t, -1, one), come: numbered(t, -1, two), changed: true, unordered: true, isKept: true},
 	} {
-		var all Domains
+		var all FederatedDomains
 		if c.have != nil {
 			var err error
-			if all, _, err = Take(nil, c.have, "unix:root", false, now); err != nil {
+			if all, _, err = StoreFederated(nil, c.have, "unix:root", false, now); err != nil {
 				t.Fatal(err)
 			}
 		}
 		before := maps.Clone(all)
-		v, err := Judge(all, c.come)
-		if errors.Is(err, ErrOlder) != c.older || err == nil && v.Change != c.changed || v.Unordered != c.unordered {
+		v, err := CheckFederated(all, c.come)
+		if errors.Is(err, ErrOlderBundle) != c.older || err == nil && v.Change != c.changed || v.Unordered != c.unordered {
 			t.Errorf("%s: judged %+v, %v", c.name, v, err)
 		}
-		next, changed, err := Take(all, c.come, "https://b.example/", false, now.Add(time.Hour))
-		if changed != c.changed || errors.Is(err, ErrOlder) != c.older || err != nil && !c.older {
+		next, changed, err := StoreFederated(all, c.come, "https://b.example/", false, now.Add(time.Hour))
+		if changed != c.changed || errors.Is(err, ErrOlderBundle) != c.older || err != nil && !c.older {
 			t.Errorf("%s: changed %v, %v", c.name, changed, err)
 		}
 		if !maps.Equal(all, before) {
@@ -110,7 +110,7 @@ func TestSequenceNeverGoesBack(t *testing.T) {
 			continue
 		}
 		got := next["b.example"]
-		if b, err := Read(next, c.come.Domain); err != nil || !b.Same(c.come) || b.Sequence != c.come.Sequence || b.HasSequence != c.come.HasSequence {
+		if b, err := ReadFederatedBundle(next, c.come.Domain); err != nil || !b.Same(c.come) || b.Sequence != c.come.Sequence || b.HasSequence != c.come.HasSequence {
 			t.Errorf("%s: reads as %+v, %v", c.name, b, err)
 		}
 		if got.Actor != "https://b.example/" || !got.Fetched() || !got.Since.Equal(now.Add(time.Hour)) || (got.Previous != nil) != c.isKept {
@@ -122,18 +122,18 @@ func TestSequenceNeverGoesBack(t *testing.T) {
 // An admin's word takes what is older; nothing else of it is different.
 func TestOlderOnAnAdminsWord(t *testing.T) {
 	one, two := root(t, 1), root(t, 1)
-	all, _, err := Take(nil, numbered(t, 7, one), "https://b.example/", false, now)
+	all, _, err := StoreFederated(nil, numbered(t, 7, one), "https://b.example/", false, now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	next, changed, err := Take(all, numbered(t, 3, two), "unix:root", true, now)
+	next, changed, err := StoreFederated(all, numbered(t, 3, two), "unix:root", true, now)
 	if err != nil || !changed || next["b.example"].Fetched() {
 		t.Fatalf("%v, %v", changed, err)
 	}
-	if next, _, err = Take(next, numbered(t, 4, one), "https://b.example/", false, now); err != nil { // it counts from there
+	if next, _, err = StoreFederated(next, numbered(t, 4, one), "https://b.example/", false, now); err != nil { // it counts from there
 		t.Error(err)
 	}
-	if _, same, err := Take(next, numbered(t, 4, one), "unix:root", true, now); err != nil || same {
+	if _, same, err := StoreFederated(next, numbered(t, 4, one), "unix:root", true, now); err != nil || same {
 		t.Errorf("the same again: %v, %v", same, err)
 	}
 }
@@ -141,14 +141,14 @@ func TestOlderOnAnAdminsWord(t *testing.T) {
 // The roots before the present ones stay to compare with, however often a number or a hint alone changes.
 func TestPreviousAreOtherRoots(t *testing.T) {
 	one, two := root(t, 1), root(t, 1)
-	var all Domains
+	var all FederatedDomains
 	for n, r := range []*x509.Certificate{one, two, two, two} {
 		var err error
-		if all, _, err = Take(all, numbered(t, n, r), "unix:root", false, now); err != nil {
+		if all, _, err = StoreFederated(all, numbered(t, n, r), "unix:root", false, now); err != nil {
 			t.Fatal(err)
 		}
 	}
-	b, err := spiffebundle.Parse(domain(t, "b.example"), all["b.example"].Previous)
+	b, err := spiffebundle.Parse(foreignDomain(t, "b.example"), all["b.example"].Previous)
 	if err != nil || !b.Same(numbered(t, 0, one)) {
 		t.Errorf("%+v, %v", b, err)
 	}
@@ -156,29 +156,29 @@ func TestPreviousAreOtherRoots(t *testing.T) {
 
 // A stored bundle that this binary cannot read is replaced on an admin's word only: what came after it is not known.
 func TestStoredBundleThatCannotBeRead(t *testing.T) {
-	all := Domains{"b.example": {Bundle: []byte("{"), Actor: "https://b.example/"}}
+	all := FederatedDomains{"b.example": {Bundle: []byte("{"), Actor: "https://b.example/"}}
 	come := numbered(t, 1, root(t, 1))
-	if _, changed, err := Take(all, come, "https://b.example/", false, now); err == nil || changed || !strings.Contains(err.Error(), "trust import --older") {
+	if _, changed, err := StoreFederated(all, come, "https://b.example/", false, now); err == nil || changed || !strings.Contains(err.Error(), "trust import --older") {
 		t.Errorf("%v, %v", changed, err)
 	}
-	next, changed, err := Take(all, come, "unix:root", true, now)
+	next, changed, err := StoreFederated(all, come, "unix:root", true, now)
 	if err != nil || !changed || next["b.example"].Previous != nil {
 		t.Errorf("%v, %v, %+v", changed, err, next["b.example"])
 	}
 }
 
 func TestForget(t *testing.T) {
-	all, _, err := Take(nil, numbered(t, 1, root(t, 1)), "unix:root", false, now)
+	all, _, err := StoreFederated(nil, numbered(t, 1, root(t, 1)), "unix:root", false, now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if next, was := Forget(all, domain(t, "c.example")); was || len(next) != 1 {
+	if next, was := ForgetFederated(all, foreignDomain(t, "c.example")); was || len(next) != 1 {
 		t.Error("forgets what is not there")
 	}
-	if next, was := Forget(all, domain(t, "b.example")); !was || next != nil || len(all) != 1 {
+	if next, was := ForgetFederated(all, foreignDomain(t, "b.example")); !was || next != nil || len(all) != 1 {
 		t.Errorf("%v, %v", next, was)
 	}
-	if b, err := Read(nil, domain(t, "b.example")); b != nil || err != nil {
+	if b, err := ReadFederatedBundle(nil, foreignDomain(t, "b.example")); b != nil || err != nil {
 		t.Errorf("%v, %v", b, err)
 	}
 }
@@ -190,35 +190,35 @@ func TestBounds(t *testing.T) {
 		big = append(big, root(t, 1900)) // about 5.5 kB in JSON: 220 kB in all
 	}
 	of := func(name string, n uint64, roots []*x509.Certificate) *spiffebundle.Bundle {
-		return &spiffebundle.Bundle{Domain: domain(t, name), Roots: roots, Sequence: n, HasSequence: true}
+		return &spiffebundle.Bundle{Domain: foreignDomain(t, name), Roots: roots, Sequence: n, HasSequence: true}
 	}
-	if _, _, err := Take(nil, of("b.example", 1, append(big, big[0], root(t, 5000), root(t, 5000), root(t, 5000), root(t, 5000), root(t, 5000), root(t, 5000))), "x", false, now); err == nil || !strings.Contains(err.Error(), "at most 262144 are kept of one trust domain") {
+	if _, _, err := StoreFederated(nil, of("b.example", 1, append(big, big[0], root(t, 5000), root(t, 5000), root(t, 5000), root(t, 5000), root(t, 5000), root(t, 5000))), "x", false, now); err == nil || !strings.Contains(err.Error(), "at most 262144 are kept of one trust domain") {
 		t.Errorf("one large bundle: %v", err)
 	}
-	var all Domains
+	var all FederatedDomains
 	var err error
 	for i := range 4 {
-		if all, _, err = Take(all, of(fmt.Sprintf("d%d.example", i), 1, big), "x", false, now); err != nil {
+		if all, _, err = StoreFederated(all, of(fmt.Sprintf("d%d.example", i), 1, big), "x", false, now); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, _, err := Take(all, of("e.example", 1, big), "x", false, now); err == nil || !strings.Contains(err.Error(), "at most 1048576 are kept") {
+	if _, _, err := StoreFederated(all, of("e.example", 1, big), "x", false, now); err == nil || !strings.Contains(err.Error(), "at most 1048576 are kept") {
 		t.Errorf("a fifth large bundle: %v", err)
 	}
-	all, changed, err := Take(all, of("d0.example", 2, big[1:]), "x", false, now)
+	all, changed, err := StoreFederated(all, of("d0.example", 2, big[1:]), "x", false, now)
 	if err != nil || !changed || all["d0.example"].Previous != nil {
 		t.Errorf("without room for the bundle before: %v, %v", changed, err)
 	}
 	all = nil
 	for i := range MaxDomains {
-		if all, _, err = Take(all, of(fmt.Sprintf("d%d.example", i), 1, nil), "x", false, now); err != nil {
+		if all, _, err = StoreFederated(all, of(fmt.Sprintf("d%d.example", i), 1, nil), "x", false, now); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, _, err := Take(all, of("e.example", 1, nil), "x", false, now); err == nil || !strings.Contains(err.Error(), "at most 100 are kept") {
+	if _, _, err := StoreFederated(all, of("e.example", 1, nil), "x", false, now); err == nil || !strings.Contains(err.Error(), "at most 100 are kept") {
 		t.Errorf("one domain too many: %v", err)
 	}
-	if _, _, err := Take(all, of("d0.example", 2, nil), "x", false, now); err != nil {
+	if _, _, err := StoreFederated(all, of("d0.example", 2, nil), "x", false, now); err != nil {
 		t.Errorf("a change of one that is there: %v", err)
 	}
 }

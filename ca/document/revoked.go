@@ -1,9 +1,4 @@
-// Package revoked owns what a revocation is (decision D13): a predicate that says which certificates are meant, who revoked them and
-// until when that stands, and what the document says of CRLs.
-//
-// It refuses predicates that mean nothing, that no CRL could list, or that name identities of another authority. An identity that is revoked
-// in one trust domain is in all of its line: the same workload has it.
-package revoked
+package document
 
 import (
 	"encoding/hex"
@@ -15,6 +10,12 @@ import (
 
 	"github.com/chancery-project/chancery/trust"
 )
+
+// This file owns what a revocation is (decision D13): a predicate that says which certificates are meant, who revoked them and
+// until when that stands, and what the document says of CRLs.
+//
+// It refuses predicates that mean nothing, that no CRL could list, or that name identities of another authority. An identity that is revoked
+// in one trust domain is in all of its line: the same workload has it.
 
 // Predicate says which certificates are revoked: exactly one of serial, SPIFFE ID, or time and node, which may be combined.
 type Predicate struct {
@@ -50,8 +51,8 @@ type CRL struct {
 	Content string `json:"content,omitempty"`
 }
 
-// Path returns the path of a SPIFFE ID, by which an identity is the same in each trust domain of a line. Of what is no SPIFFE ID, all.
-func Path(id string) string {
+// IdentityPath returns the path of a SPIFFE ID, by which an identity is the same in each trust domain of a line. Of what is no SPIFFE ID, all.
+func IdentityPath(id string) string {
 	rest, ok := strings.CutPrefix(id, "spiffe://")
 	if at := strings.IndexByte(rest, '/'); ok && at >= 0 {
 		return rest[at:]
@@ -60,7 +61,9 @@ func Path(id string) string {
 }
 
 // Names reports whether a revocation is of an identity, in whichever trust domain of its line.
-func (p *Predicate) Names(id trust.ID) bool { return p.SPIFFEID != "" && Path(p.SPIFFEID) == id.Path() }
+func (p *Predicate) Names(id trust.ID) bool {
+	return p.SPIFFEID != "" && IdentityPath(p.SPIFFEID) == id.Path()
+}
 
 func domains(line []trust.Domain) string {
 	var names []string
@@ -131,6 +134,6 @@ func (p *Predicate) String() string {
 func (p *Predicate) Equal(o *Predicate) bool {
 	a, b := *p, *o
 	a.IssuedBefore, b.IssuedBefore = nil, nil
-	a.SPIFFEID, b.SPIFFEID = Path(a.SPIFFEID), Path(b.SPIFFEID)
+	a.SPIFFEID, b.SPIFFEID = IdentityPath(a.SPIFFEID), IdentityPath(b.SPIFFEID)
 	return a == b && (p.IssuedBefore == nil) == (o.IssuedBefore == nil) && (p.IssuedBefore == nil || p.IssuedBefore.Equal(*o.IssuedBefore))
 }

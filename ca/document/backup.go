@@ -1,10 +1,4 @@
-// Package backup owns exports of the authority document: what a file of `chancery state export` holds, and holding it to the
-// sealing key and the trust domain that it is to be restored for (decision D9).
-//
-// An export is no more secret than the store: private keys in it are sealed. It refuses one that was made with another sealing
-// key, was changed, or is of a newer format; and it holds neither the sealing key nor what lies in key stores, files and logs,
-// all of which it names.
-package backup
+package document
 
 import (
 	"bytes"
@@ -17,41 +11,47 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Format is that of exports; a binary refuses a higher one.
-const Format = 1
+// This file owns exports of the authority document: what a file of `chancery state export` holds, and holding it to the
+// sealing key and the trust domain that it is to be restored for (decision D9).
+//
+// An export is no more secret than the store: private keys in it are sealed. It refuses one that was made with another sealing
+// key, was changed, or is of a newer format; and it holds neither the sealing key nor what lies in key stores, files and logs,
+// all of which it names.
 
-// MaxFile bounds an export, in bytes: a document in base64, and some.
-const MaxFile = store.MaxDocument/3*4 + 1<<20
+// ExportFormat is that of exports; a binary refuses a higher one.
+const ExportFormat = 1
+
+// MaxExportSize bounds an export, in bytes: a document in base64, and some.
+const MaxExportSize = store.MaxDocument/3*4 + 1<<20
 
 // Export is what a file holds.
 type Export struct {
-	Kind         string    `json:"kind"` // kind
-	Format       int       `json:"format"`
-	TrustDomains []string  `json:"trustDomains"`
-	Version      uint64    `json:"version"` // of the document
-	Time         time.Time `json:"time"`
-	Replica      string    `json:"replica"` // who made it
-	Source       Source    `json:"source"`
-	SealingKey   string    `json:"sealingKey"` // its ID; see keyID
-	KeyRefs      []string  `json:"keyRefs,omitempty"`
-	NotIncluded  []string  `json:"notIncluded"` // for people
-	Document     []byte    `json:"document"`    // as a store holds it: authenticated, its keys sealed
+	Kind         string       `json:"kind"` // kind
+	Format       int          `json:"format"`
+	TrustDomains []string     `json:"trustDomains"`
+	Version      uint64       `json:"version"` // of the document
+	Time         time.Time    `json:"time"`
+	Replica      string       `json:"replica"` // who made it
+	Source       ExportSource `json:"source"`
+	SealingKey   string       `json:"sealingKey"` // its ID; see keyID
+	KeyRefs      []string     `json:"keyRefs,omitempty"`
+	NotIncluded  []string     `json:"notIncluded"` // for people
+	Document     []byte       `json:"document"`    // as a store holds it: authenticated, its keys sealed
 }
 
-// Source says where an export was taken from.
-type Source string
+// ExportSource says where an export was taken from.
+type ExportSource string
 
 // The sources.
 const (
-	FromStore  Source = "store"
-	FromServer Source = "server" // its memory: the store did not answer, or has an older one
+	ExportFromStore  ExportSource = "store"
+	ExportFromServer ExportSource = "server" // its memory: the store did not answer, or has an older one
 )
 
 const kind = "chancery state export"
@@ -78,14 +78,14 @@ func keyID(s *keys.Sealer) string {
 	return hex.EncodeToString(s.MAC([]byte("chancery sealing key ID"))[:8])
 }
 
-// Make makes an export of a document in its stored form.
-func Make(data []byte, version uint64, s *keys.Sealer, replica string, source Source, now time.Time) ([]byte, *Export, error) {
-	doc, err := document.Decode(data, version, s)
+// MakeExport makes an export of a document in its stored form.
+func MakeExport(data []byte, version uint64, s *keys.Sealer, replica string, source ExportSource, now time.Time) ([]byte, *Export, error) {
+	doc, err := Decode(data, version, s)
 	if err != nil {
 		return nil, nil, err
 	}
 	e := &Export{
-		Kind: kind, Format: Format, TrustDomains: slices.Sorted(maps.Keys(doc.Domains)), Version: version, Time: now.UTC().Truncate(time.Second), Replica: replica,
+		Kind: kind, Format: ExportFormat, TrustDomains: slices.Sorted(maps.Keys(doc.Domains)), Version: version, Time: now.UTC().Truncate(time.Second), Replica: replica,
 		Source: source, SealingKey: keyID(s), KeyRefs: slices.Sorted(maps.Keys(doc.KeyRefs())), NotIncluded: notIncluded, Document: data,
 	}
 	raw, err := json.Marshal(e)
@@ -99,10 +99,10 @@ func Make(data []byte, version uint64, s *keys.Sealer, replica string, source So
 	return append(out, '\n'), e, nil
 }
 
-// Open reads and authenticates an export, and the document in it.
-func Open(data []byte, s *keys.Sealer) (*Export, *document.Document, error) {
-	if len(data) > MaxFile {
-		return nil, nil, fmt.Errorf("it has more than %d bytes, which no export has", MaxFile)
+// OpenExport reads and authenticates an export, and the document in it.
+func OpenExport(data []byte, s *keys.Sealer) (*Export, *Document, error) {
+	if len(data) > MaxExportSize {
+		return nil, nil, fmt.Errorf("it has more than %d bytes, which no export has", MaxExportSize)
 	}
 	var f file
 	if err := strictjson.Unmarshal(data, &f); err != nil {
@@ -127,14 +127,14 @@ func Open(data []byte, s *keys.Sealer) (*Export, *document.Document, error) {
 		}
 		return nil, nil, errors.New("it was changed since it was made, or cut off")
 	}
-	if head.Format > Format {
-		return nil, nil, fmt.Errorf("it has format %d; this binary knows up to %d: use a newer one", head.Format, Format)
+	if head.Format > ExportFormat {
+		return nil, nil, fmt.Errorf("it has format %d; this binary knows up to %d: use a newer one", head.Format, ExportFormat)
 	}
 	e := new(Export)
 	if err := strictjson.Unmarshal(raw, e); err != nil {
 		return nil, nil, fmt.Errorf("reading it: %w", err)
 	}
-	doc, err := document.Decode(e.Document, e.Version, s)
+	doc, err := Decode(e.Document, e.Version, s)
 	if err != nil {
 		return nil, nil, fmt.Errorf("the document in it: %w", err)
 	}
@@ -142,7 +142,7 @@ func Open(data []byte, s *keys.Sealer) (*Export, *document.Document, error) {
 }
 
 // CheckDomain refuses an export, and the document in it, that are not of the trust domain, by whichever of an authority's names.
-func (e *Export) CheckDomain(d *document.Document, td trust.Domain) error {
+func (e *Export) CheckDomain(d *Document, td trust.Domain) error {
 	if _, ok := d.Line(td); ok {
 		return nil
 	}

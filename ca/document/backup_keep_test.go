@@ -1,0 +1,63 @@
+package document
+
+import (
+	"bytes"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// TestD6RestoringForgetsNoTaint: an older document does not make an authority trustworthy again, whether the taint stands in the
+// document that is replaced or the authority has left it already; and agents find the key that they have pinned.
+func TestD6RestoringForgetsNoTaint(t *testing.T) {
+	sealer := must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
+	old := New()
+	old.State(backupTd).Authorities = []Authority{{ID: "r1", Kind: KindRoot}, {ID: "i1", Kind: KindIssuer}, {ID: "r0", Kind: KindRoot}, {ID: "r2", Kind: KindIssuer}}
+	now := New()
+	now.Version = 70
+	s := now.State(backupTd)
+	s.Authorities = []Authority{{ID: "r2", Kind: KindRoot}, {ID: "r0", Kind: KindRoot}}
+	started := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
+	s.Past = []PastRotation{
+		{Rotation: Rotation{Reason: ReasonCompromised, FromRoot: "r1", FromIssuer: "i1", ToRoot: "r2", Started: started}},
+		{Rotation: Rotation{Reason: ReasonAsked, FromRoot: "r0"}},
+	}
+	if !must(MakeBundleKey(now, backupTd, sealer)) {
+		t.Fatal("not made")
+	}
+	n := must(old.ReissueBy(now.Version, Import{Actor: "Alice"}))
+	kept := KeepExport(n, now)
+	if want := []string{"that root r1 is tainted since 2026-11-30T12:00:00Z: rotate it", "that issuer i1 is tainted since 2026-11-30T12:00:00Z: rotate it",
+		"the bundle key " + trust.KeyFingerprint(s.BundleKey.Public)}; !slices.Equal(kept, want) {
+		t.Errorf("kept %q", kept)
+	}
+	for _, a := range n.State(backupTd).Authorities {
+		if tainted := a.ID == "r1" || a.ID == "i1"; tainted != (a.Tainted != nil) {
+			t.Errorf("%s %s: tainted %v", a.Kind, a.ID, a.Tainted)
+		}
+	}
+	if n.TaintedAt(backupTd) != n.Version || !bytes.Equal(n.State(backupTd).PublicBundleKey(), s.BundleKey.Public) {
+		t.Errorf("tainted at %d of %d", n.TaintedAt(backupTd), n.Version)
+	}
+	if again := KeepExport(n, now); len(again) > 0 {
+		t.Errorf("a second time: %q", again)
+	}
+	// One that has a key keeps its own; and one that is tainted already its time.
+	s.Authorities[0].Tainted = &started
+	other := must(now.ReissueBy(now.Version, Import{Actor: "Alice"}))
+	own := New()
+	own.State(backupTd).Authorities = s.Authorities
+	if !must(MakeBundleKey(own, backupTd, sealer)) {
+		t.Fatal("not made")
+	}
+	if kept := KeepExport(own, other); len(kept) > 0 || bytes.Equal(own.State(backupTd).PublicBundleKey(), other.State(backupTd).PublicBundleKey()) {
+		t.Errorf("kept %q", kept)
+	}
+	if kept := KeepExport(New(), now); len(kept) > 0 {
+		t.Errorf("a document of nothing keeps %q", kept)
+	}
+}

@@ -16,7 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/authority/held"
+	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/csr/agents"
@@ -31,7 +31,7 @@ type Config struct {
 	Domain  trust.Domain
 	Present func() trust.Domain // the domain of callers by token, where a migration may change it; nil: Domain
 	// Issuers returns what signs at the moment; an error means not ready. Issuer is for who has one trust domain; one of both is set.
-	Issuers   func() (*held.Pair, error)
+	Issuers   func() (*authority.Pair, error)
 	Issuer    func() (*ca.Issuer, error)
 	Aliases   []trust.Domain           // identities of which count as ours where a request names one; none is ever issued
 	Profile   *ca.Profile              // of workload certificates
@@ -64,7 +64,7 @@ type Config struct {
 // Service answers certificate requests. Its methods are safe for concurrent use.
 type Service struct {
 	present     func() trust.Domain
-	issuers     func() (*held.Pair, error)
+	issuers     func() (*authority.Pair, error)
 	aliases     []trust.Domain
 	profile     *ca.Profile
 	clusters    map[string]ClusterConfig
@@ -128,16 +128,16 @@ func NewService(c Config) (*Service, error) {
 }
 
 // alone makes what signs of one issuer.
-func alone(issuer func() (*ca.Issuer, error)) func() (*held.Pair, error) {
-	var last atomic.Pointer[held.Pair]
-	return func() (*held.Pair, error) {
+func alone(issuer func() (*ca.Issuer, error)) func() (*authority.Pair, error) {
+	var last atomic.Pointer[authority.Pair]
+	return func() (*authority.Pair, error) {
 		i, err := issuer()
 		if err != nil {
 			return nil, err
 		}
 		p := last.Load()
 		if p == nil || p.First.Issuer != i {
-			p = held.Alone(i)
+			p = authority.SinglePair(i)
 			last.Store(p)
 		}
 		return p, nil

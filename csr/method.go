@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/authority/held"
+	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/csr/lines"
 )
@@ -35,7 +35,7 @@ func method(name string, handle func(ctx context.Context, read func(proto.Messag
 func (s *Service) begin(ctx context.Context) (*lines.Call, caller, *Denial) {
 	var err error
 	r := evidence.Enter(s.ledger, func() (*lines.Call, *evidence.Calls) {
-		var pair *held.Pair
+		var pair *authority.Pair
 		if pair, err = s.issuers(); err != nil {
 			return nil, nil
 		}

@@ -16,8 +16,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/authority/held"
-	"github.com/chancery-project/chancery/ca/authority/swap"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -174,7 +172,7 @@ func TestIssuerIsRenewedUnderItsRoot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if held.HalfOver(k.Document(), k.config.Domain, time.Now()) {
+	if IssuerHalfExpired(k.Document(), k.config.Domain, time.Now()) {
 		t.Error("a new issuer counts as half over")
 	}
 	if err := k.renew(t.Context()); err != nil {
@@ -335,7 +333,7 @@ func TestD7PluggedInIssuer(t *testing.T) {
 	}
 	k.mindIssuer(t.Context(), time.Now())
 	set, step, err := k.Swap(time.Now())
-	if err != nil || step.Kind != swap.Add || !step.Root.Equal(stranger.Root) || len(set.Roots) != 2 || k.Document().Version != 4 {
+	if err != nil || step.Kind != SwapAdd || !step.Root.Equal(stranger.Root) || len(set.Roots) != 2 || k.Document().Version != 4 {
 		t.Errorf("a root was added: %+v, %v; version %d", step, err, k.Document().Version)
 	}
 	issue(t, k)

@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/authority/held"
-	"github.com/chancery-project/chancery/ca/authority/second"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -29,7 +27,7 @@ func (a *Keeper) pairUp(ctx context.Context) {
 
 // Issuers returns what signs at the moment: one issuer, or one for each trust domain of a migration, both by one document; or why nothing can be
 // issued.
-func (a *Keeper) Issuers() (*held.Pair, error) {
+func (a *Keeper) Issuers() (*Pair, error) {
 	p := a.pair.Load()
 	if p == nil {
 		_, err := a.usable(nil, nil)
@@ -78,7 +76,7 @@ func (a *Keeper) Migratable(to trust.Domain) error {
 	if a.config.Plugged != nil {
 		dir = a.config.Plugged.Dir
 	}
-	return held.Migratable(a.Document(), a.config.Domain, to, dir, a.config.Parented, time.Now())
+	return CheckMigratable(a.Document(), a.config.Domain, to, dir, a.config.Parented, time.Now())
 }
 
 // mindSecond sees to it that the issuer which signs beside the active one gets a successor in time. It is for the driver.
@@ -87,7 +85,7 @@ func (a *Keeper) mindSecond(ctx context.Context, now time.Time) {
 	if a.stateOf(doc).Second() == nil {
 		return
 	}
-	err := second.Mind(ctx, second.Config{
+	err := ReconcileSecond(ctx, SecondConfig{
 		Domain: c.Domain, Sealer: c.Sealer, TTL: c.IssuerTTL, Held: a.held, Drive: a.Drive, Drop: a.dropMade,
 		Ready: func(next *Authority, using *x509.Certificate) (bool, error) {
 			if !next.Wanted && !a.due(next, using, now) {

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/authority/held"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/trust"
@@ -367,7 +366,7 @@ func TestWhatCannotMigrate(t *testing.T) {
 		"a dot":        {doc, "mesh.", "", false, []string{"no certificate could be issued in trust domain mesh.,", "like prod or mesh.example"}},
 		"servers gone": {ended, "mesh.example", "", false, nil},
 	} {
-		err := held.Migratable(tc.doc, c.Domain, parse(t, tc.to), tc.plugged, tc.parented, now)
+		err := CheckMigratable(tc.doc, c.Domain, parse(t, tc.to), tc.plugged, tc.parented, now)
 		if (err == nil) != (tc.want == nil) || slices.ContainsFunc(tc.want, func(w string) bool { return !strings.Contains(err.Error(), w) }) {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -18,9 +18,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/authority/begin"
-	"github.com/chancery-project/chancery/ca/authority/held"
-	"github.com/chancery-project/chancery/ca/authority/swap"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -70,8 +67,8 @@ type Keeper struct {
 	*replica.Hold // of the document
 	config        Config
 	issuer        atomic.Pointer[ca.Issuer]
-	inUse         atomic.Pointer[held.Issuer] // the same issuer, with its key
-	pair          atomic.Pointer[held.Pair]   // the same issuer, with that of a migration's other trust domain
+	inUse         atomic.Pointer[KeyedIssuer] // the same issuer, with its key
+	pair          atomic.Pointer[Pair]        // the same issuer, with that of a migration's other trust domain
 	without       atomic.Pointer[error]       // why there is no issuer
 	failed        atomic.Pointer[error]       // of the last try to look after the issuer; nil if it did not fail
 	newest        atomic.Pointer[files.Set]   // plugged-in files that passed all checks
@@ -81,13 +78,13 @@ type Keeper struct {
 	running time.Time // since when Run looks; likewise
 
 	taken    uint64 // version that take saw last; guarded by the lock of changes
-	held     *held.Issuers
-	announce func(context.Context) error  // see Announce
-	mind     chan struct{}                // wakes who minds the issuer
-	used     func()                       // see OnUse
-	seen     atomic.Pointer[swap.History] // what became of plugged-in files
-	staged   bool                         // see Staged
-	making   atomic.Pointer[error]        // of the last try to make a rotation's successor; nil if it did not fail
+	held     *Issuers
+	announce func(context.Context) error // see Announce
+	mind     chan struct{}               // wakes who minds the issuer
+	used     func()                      // see OnUse
+	seen     atomic.Pointer[SwapHistory] // what became of plugged-in files
+	staged   bool                        // see Staged
+	making   atomic.Pointer[error]       // of the last try to make a rotation's successor; nil if it did not fail
 }
 
 // Init makes the first document: with a new root and issuer, or adopting plugged-in files. store.ErrConflict if
@@ -114,7 +111,7 @@ func Init(ctx context.Context, c Config, actor string) (*Document, error) {
 		return nil, err
 	}
 	var err error
-	first := begin.Config{Domain: c.Domain, Sealer: c.Sealer, Log: c.Log, Keys: c.Keys, KeyType: c.KeyType, RootTTL: c.RootTTL, IssuerTTL: c.IssuerTTL}
+	first := InitConfig{Domain: c.Domain, Sealer: c.Sealer, Log: c.Log, Keys: c.Keys, KeyType: c.KeyType, RootTTL: c.RootTTL, IssuerTTL: c.IssuerTTL}
 	switch {
 	case c.Plugged != nil && len(c.Roots) > 0:
 		err = errors.New("a plugged-in issuer brings its roots along; none can be given beside it")
@@ -156,7 +153,7 @@ func Open(ctx context.Context, c Config) (*Keeper, error) {
 	}
 	issuer, err := a.Document().Active(c.Domain, KindIssuer)
 	if err != nil && a.offline() {
-		return nil, fmt.Errorf("%w: %w", err, held.ErrOffline)
+		return nil, fmt.Errorf("%w: %w", err, ErrOffline)
 	} else if err != nil {
 		return nil, err
 	}
@@ -166,7 +163,7 @@ func Open(ctx context.Context, c Config) (*Keeper, error) {
 	use, err := a.activeOf(ctx, a.Document())
 	switch {
 	case err != nil && issuer.Ended(time.Now()) && a.offline():
-		return nil, fmt.Errorf("%w: %w", err, held.ErrOffline)
+		return nil, fmt.Errorf("%w: %w", err, ErrOffline)
 	case err != nil && issuer.Ended(time.Now()):
 		a.without.Store(&err) // the server was off for longer than its issuer lived; its root may still stand
 		return a, nil
@@ -196,9 +193,9 @@ func load(ctx context.Context, c Config) (*Keeper, error) {
 }
 
 // nothing returns a place for issuers that are opened.
-func (a *Keeper) nothing() *held.Issuers {
+func (a *Keeper) nothing() *Issuers {
 	c := a.config
-	return held.New(held.Config{
+	return NewIssuers(IssuersConfig{
 		Domain: c.Domain, Sealer: c.Sealer, Keys: c.Keys, Log: c.Log, Profiles: c.Profiles, LogID: func() uint32 { return a.LogID() }, May: func() error { return a.MaySign() },
 		Lacks: a.lacksKey, Plugged: c.Plugged != nil,
 	})
@@ -236,7 +233,7 @@ func (a *Keeper) usable(i *ca.Issuer, err error) (*ca.Issuer, error) {
 func (a *Keeper) InUse() *ca.Issuer { return a.issuer.Load() }
 
 // swap puts an issuer to use. Caller has the lock of changes or is alone.
-func (a *Keeper) swap(ctx context.Context, use held.Issuer) {
+func (a *Keeper) swap(ctx context.Context, use KeyedIssuer) {
 	i := use.Issuer
 	a.held.Keep(use)
 	a.inUse.Store(&use)
@@ -290,20 +287,20 @@ func (a *Keeper) letGo(doc *Document) {
 }
 
 // activeOf returns the active issuer of a document, checked: the one in use, if it is that.
-func (a *Keeper) activeOf(ctx context.Context, doc *Document) (held.Issuer, error) {
+func (a *Keeper) activeOf(ctx context.Context, doc *Document) (KeyedIssuer, error) {
 	x, err := doc.Active(a.config.Domain, KindIssuer)
 	if err == nil {
 		err = a.Ours(doc)
 	}
 	if err != nil {
-		return held.Issuer{}, err
+		return KeyedIssuer{}, err
 	}
 	if was := a.inUse.Load(); was != nil && a.held.Is(was.Issuer, doc, x) {
 		return *was, nil
 	}
 	use, err := a.held.Open(ctx, doc, x)
 	if err != nil {
-		return held.Issuer{}, err
+		return KeyedIssuer{}, err
 	}
 	return use, a.held.Check(use.Issuer)
 }
@@ -373,7 +370,7 @@ const warnEvery = time.Hour
 // elsewhere, says that somebody should. It is for the driver.
 func (a *Keeper) mindIssuer(ctx context.Context, now time.Time) {
 	i, doc := a.issuer.Load(), a.Document()
-	next, over := doc.Prepared(a.config.Domain), held.Over(doc, a.config.Domain, now)
+	next, over := doc.Prepared(a.config.Domain), IssuerExpired(doc, a.config.Domain, now)
 	a.failed.Store(nil) // a try may take longer than it takes to ask whether this server is fit
 	var err error
 	switch {
@@ -393,7 +390,7 @@ func (a *Keeper) mindIssuer(ctx context.Context, now time.Time) {
 		return
 	case over:
 		err = a.renew(ctx)
-	case !held.HalfOver(doc, a.config.Domain, now) || a.leaves(doc) && i.NotAfter().Sub(now) >= a.lead(i.Certificate())/2: // else its rotation does not get on
+	case !IssuerHalfExpired(doc, a.config.Domain, now) || a.leaves(doc) && i.NotAfter().Sub(now) >= a.lead(i.Certificate())/2: // else its rotation does not get on
 		return
 	default:
 		err = a.prepare(ctx)
@@ -410,7 +407,7 @@ func (a *Keeper) tell(err error, i *ca.Issuer, now time.Time) {
 	case isWaiting:
 		a.warned = now
 		a.config.Logger.Warn("the next issuer waits", "reason", waits.Error())
-	case !errors.Is(err, held.ErrOffline) || i == nil:
+	case !errors.Is(err, ErrOffline) || i == nil:
 		a.failed.Store(&err)
 		a.config.Logger.Error("issuer not renewed; the old one stays in use", "reason", err.Error())
 	case now.Sub(a.warned) >= warnEvery:
@@ -423,7 +420,7 @@ func (a *Keeper) tell(err error, i *ca.Issuer, now time.Time) {
 // unfit returns why this server could not look after the issuer if it drove: it cannot open the active one, or the last try failed, as
 // where the root's key cannot be opened here. Plugged-in files may lack the active issuer's key, and bring the next one.
 func (a *Keeper) unfit() error {
-	if a.config.Plugged == nil && a.issuer.Load() == nil && !held.Over(a.Document(), a.config.Domain, time.Now()) {
+	if a.config.Plugged == nil && a.issuer.Load() == nil && !IssuerExpired(a.Document(), a.config.Domain, time.Now()) {
 		_, err := a.Issuer()
 		return err
 	}

@@ -1,7 +1,6 @@
 package authority
 
 import (
-	"github.com/chancery-project/chancery/ca/authority/held"
 	"github.com/chancery-project/chancery/ca/document"
 )
 
@@ -17,8 +16,6 @@ type (
 	Key = document.Key
 	// Revocation is a predicate that was revoked.
 	Revocation = document.Revocation
-	// CRLSigner is an issuer that verifiers need a CRL of.
-	CRLSigner = held.CRLSigner
 	// Predicate says which certificates are revoked.
 	Predicate = document.Predicate
 )

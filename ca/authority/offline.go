@@ -9,7 +9,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/authority/held"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent"
@@ -73,7 +72,7 @@ func (a *Keeper) offlineOnly() error {
 // newRequest makes the key and stores the request in place of the one that is open, if any.
 func (a *Keeper) newRequest(ctx context.Context, change changer, actor string, open *document.RequestedIssuer) (Key, error) {
 	c := a.config
-	key, err := held.Generate(ctx, c.Keys, ca.IssuerType(c.KeyType))
+	key, err := GenerateAuthorities(ctx, c.Keys, ca.IssuerType(c.KeyType))
 	if err != nil {
 		return Key{}, err
 	}

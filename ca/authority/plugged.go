@@ -10,9 +10,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/authority/begin"
-	"github.com/chancery-project/chancery/ca/authority/held"
-	"github.com/chancery-project/chancery/ca/authority/swap"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/replica"
@@ -63,15 +60,15 @@ func (a *Keeper) holdSet(set *files.Set) error {
 	if err != nil {
 		return err
 	}
-	issuer, err := begin.Config{Domain: c.Domain, Log: c.Log}.IssuerOf(set, have.Generation(), a.LogID())
+	issuer, err := InitConfig{Domain: c.Domain, Log: c.Log}.IssuerOf(set, have.Generation(), a.LogID())
 	if err != nil {
 		return err
 	}
-	seen, now := swap.History{}, time.Now()
+	seen, now := SwapHistory{}, time.Now()
 	if was := a.seen.Load(); was != nil {
 		seen = was.After(a.newest.Load(), set, now)
 	}
-	if _, err := swap.Judge(a.Document(), c.Domain, set, seen, c.Plugged.Dir, now); err != nil {
+	if _, err := CheckSwap(a.Document(), c.Domain, set, seen, c.Plugged.Dir, now); err != nil {
 		if a.newest.Load() != nil || !a.signsWith(set) {
 			return err
 		}
@@ -83,7 +80,7 @@ func (a *Keeper) holdSet(set *files.Set) error {
 	a.warnWeak(slices.Concat(set.Chain, set.Roots)...)
 	a.seen.Store(&seen)
 	a.newest.Store(set) // before, so that it is not let go
-	a.held.Keep(held.Issuer{Issuer: issuer, Key: set.Key})
+	a.held.Keep(KeyedIssuer{Issuer: issuer, Key: set.Key})
 	return nil
 }
 
@@ -94,17 +91,17 @@ func (a *Keeper) signsWith(set *files.Set) bool {
 	if err != nil {
 		return false
 	}
-	root := a.stateOf(a.Document()).Get(KindRoot, swap.RootID(set))
-	return x.ID == swap.ID(set.Chain[0]) && root != nil
+	root := a.stateOf(a.Document()).Get(KindRoot, FilesRootID(set))
+	return x.ID == CertificateID(set.Chain[0]) && root != nil
 }
 
 // Swap says what the plugged-in files ask for that passed all checks, of the document that there is now. No set: there are none.
-func (a *Keeper) Swap(now time.Time) (*files.Set, swap.Step, error) {
+func (a *Keeper) Swap(now time.Time) (*files.Set, SwapStep, error) {
 	set, seen := a.newest.Load(), a.seen.Load()
 	if set == nil || seen == nil {
-		return nil, swap.Step{}, nil
+		return nil, SwapStep{}, nil
 	}
-	step, err := swap.Judge(a.Document(), a.config.Domain, set, *seen, a.config.Plugged.Dir, now)
+	step, err := CheckSwap(a.Document(), a.config.Domain, set, *seen, a.config.Plugged.Dir, now)
 	return set, step, err
 }
 
@@ -143,7 +140,7 @@ func (a *Keeper) mindPlugged(ctx context.Context, doc *Document, now time.Time) 
 	if current.Equal(cert) && using.ID == id || pki.Renews(current, cert, now) || a.rotates(doc, set) {
 		return nil
 	}
-	if r := a.stateOf(doc).Rotation; r != nil && swap.RootID(set) == r.FromRoot && r.Phase != document.PhasePrepare && r.Phase != document.PhaseDistribute {
+	if r := a.stateOf(doc).Rotation; r != nil && FilesRootID(set) == r.FromRoot && r.Phase != document.PhasePrepare && r.Phase != document.PhaseDistribute {
 		return fmt.Errorf("the files in %s have issuer %s, under root %s, which rotation %s replaces; put the files of issuer %s there", c.Plugged.Dir, id, r.FromRoot, r.ID, using.ID)
 	}
 	if !alone && doc.State(c.Domain).Retired(cert) {
@@ -165,7 +162,7 @@ func (a *Keeper) mindPlugged(ctx context.Context, doc *Document, now time.Time) 
 // rotates reports whether the issuer of files is the one that a rotation leads to, and signs when that says so.
 func (a *Keeper) rotates(doc *Document, set *files.Set) bool {
 	r := a.stateOf(doc).Rotation
-	return r != nil && r.ToRoot != "" && (r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute) && swap.RootID(set) == r.ToRoot
+	return r != nil && r.ToRoot != "" && (r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute) && FilesRootID(set) == r.ToRoot
 }
 
 // preparePlugged has the document prepare the issuer of files, if it does not yet.
@@ -194,10 +191,10 @@ func (a *Keeper) syncFiles(doc *Document, set *files.Set, now time.Time) error {
 		}
 		listed := slices.ContainsFunc(set.Roots, func(r *x509.Certificate) bool { return pki.SameCA(r, cert) })
 		switch {
-		case !listed && !state.RootUsedSince(x.ID, now.Add(-held.MaxTTL(a.config.Profiles))):
+		case !listed && !state.RootUsedSince(x.ID, now.Add(-MaxTTL(a.config.Profiles))):
 			state.DropRoot(x.ID)
 			changed = true
-		case x.State == StateRetiring && x.ID == swap.RootID(set): // an adopted spare root comes into use
+		case x.State == StateRetiring && x.ID == FilesRootID(set): // an adopted spare root comes into use
 			changed = state.Activate(KindRoot, x.ID, now) || changed
 		}
 	}
@@ -239,7 +236,7 @@ func (p Plugged) Check(td trust.Domain, profiles []*ca.Profile) error {
 	if err != nil {
 		return err
 	}
-	issuer, err := begin.Config{Domain: td}.IssuerOf(set, 1, ca.MinLogID)
+	issuer, err := InitConfig{Domain: td}.IssuerOf(set, 1, ca.MinLogID)
 	if err != nil {
 		return err
 	}

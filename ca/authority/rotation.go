@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/authority/held"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 )
@@ -62,7 +61,7 @@ func (a *Keeper) MakeSuccessors(ctx context.Context, rotation string) error {
 		return nil
 	}
 	r := a.stateOf(doc).Rotation
-	root, issuer, made, err := a.held.Successors(ctx, doc, r, held.Lives{KeyType: a.config.KeyType, Root: a.config.RootTTL, Issuer: a.config.IssuerTTL})
+	root, issuer, made, err := a.held.Successors(ctx, doc, r, Lifetimes{KeyType: a.config.KeyType, Root: a.config.RootTTL, Issuer: a.config.IssuerTTL})
 	if err == nil {
 		err = a.addSuccessors(ctx, r, root, issuer)
 	} else {
@@ -117,7 +116,7 @@ func (a *Keeper) isOther(doc *Document, issuer *x509.Certificate) bool {
 
 // dropMade deletes keys from the key store that were made for nothing.
 func (a *Keeper) dropMade(ctx context.Context, made ...Key) {
-	held.DropKeys(ctx, a.config.Keys, a.config.Logger, made...)
+	DropKeys(ctx, a.config.Keys, a.config.Logger, made...)
 }
 
 // Rotatable returns why this server cannot make another root or, under the one that there is, another issuer, and what to do instead;
@@ -127,7 +126,7 @@ func (a *Keeper) Rotatable(kind document.AuthorityKind) error {
 	if a.config.Plugged != nil {
 		dir = a.config.Plugged.Dir
 	}
-	return held.Rotatable(a.Document(), a.config.Domain, kind, dir, a.config.Parented)
+	return CheckRotatable(a.Document(), a.config.Domain, kind, dir, a.config.Parented)
 }
 
 // bounded returns an issuer as it may be used now (decision D4).

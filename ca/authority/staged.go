@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority/held"
 	"github.com/chancery-project/chancery/ca/replica"
 )
 
@@ -33,7 +32,7 @@ func (a *Keeper) announced(ctx context.Context, next *Authority, using *x509.Cer
 
 // lead is how long an issuer is prepared before it signs.
 func (a *Keeper) lead(cert *x509.Certificate) time.Duration {
-	return min(held.MaxTTL(a.config.Profiles), cert.NotAfter.Sub(cert.NotBefore)/6)
+	return min(MaxTTL(a.config.Profiles), cert.NotAfter.Sub(cert.NotBefore)/6)
 }
 
 // prepare makes the next issuer under the active root. Roots being all that verifiers know, nobody needs to learn of it

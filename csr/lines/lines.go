@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/chancery-project/chancery/ca/authority/held"
+	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/trust"
@@ -24,12 +24,12 @@ type Cache struct {
 
 // Call is what a call goes by. It is shared, and immutable.
 type Call struct {
-	pair          *held.Pair
+	pair          *authority.Pair
 	first, second *answers.Chains
 }
 
 // Of returns what calls by a pair go by. The ledger counts those under way: Leave is due for each.
-func (c *Cache) Of(p *held.Pair, l *evidence.Ledger) (*Call, *evidence.Calls) {
+func (c *Cache) Of(p *authority.Pair, l *evidence.Ledger) (*Call, *evidence.Calls) {
 	r := c.last.Load()
 	if r == nil || r.pair != p {
 		r = &Call{pair: p, first: c.first.Of(p.First.Issuer, l)}

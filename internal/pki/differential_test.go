@@ -18,7 +18,6 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/authority/begin"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/pki/pkitest"
@@ -198,7 +197,7 @@ func (s *sample) plugIn(t *testing.T, log *audit.Log) {
 	if s.ours == nil {
 		set = pkitest.Must(files.Read(s.dir, files.CACerts))
 	}
-	signer := pkitest.Must(begin.Config{Domain: td, Log: log}.IssuerOf(set, 1, ca.MinLogID))
+	signer := pkitest.Must(authority.InitConfig{Domain: td, Log: log}.IssuerOf(set, 1, ca.MinLogID))
 	if s.ours == nil {
 		presented = nil
 		for _, c := range signer.Chain() {

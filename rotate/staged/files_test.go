@@ -12,7 +12,6 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/authority/swap"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/rotate/stages"
@@ -99,7 +98,7 @@ func (p *pluggedWorld) expect(when string, phase document.Phase, signs *ca.Creat
 	for _, name := range p.names() {
 		s := p.all[name]
 		s.k.Follow(p.t.Context())
-		if got := p.issues(s); got != swap.ID(signs.Issuer) {
+		if got := p.issues(s); got != authority.CertificateID(signs.Issuer) {
 			p.t.Errorf("%s: %s signs with %s", when, name, got)
 		}
 		if n := len(must(s.k.Document().Bundle(td)).Roots()); n != roots {
@@ -150,7 +149,7 @@ func TestD7PluggedInRootByItsSteps(t *testing.T) {
 		p.goOn("a", 3)
 		p.expect("the first step", document.PhaseDistribute, p.old, 2)
 		r := p.state().Rotation
-		if r.Reason != document.ReasonFiles || r.ToRoot != swap.ID(p.new.Root) || r.FromRoot != swap.ID(p.old.Root) || r.ToIssuer != "" {
+		if r.Reason != document.ReasonFiles || r.ToRoot != authority.CertificateID(p.new.Root) || r.FromRoot != authority.CertificateID(p.old.Root) || r.ToIssuer != "" {
 			t.Errorf("%+v", r)
 		}
 		a.audited(t, `"actor":"files"`, "of the root, reason files")
@@ -191,7 +190,7 @@ func TestD7PluggedInRootByItsSteps(t *testing.T) {
 		p.restart("b") // so that it holds the new key no more
 		p.goOn("a", 5)
 		p.expect("the second step at one", document.PhaseDistribute, p.old, 2)
-		if r := p.state().Rotation; r.ToIssuer != swap.ID(p.new.Issuer) {
+		if r := p.state().Rotation; r.ToIssuer != authority.CertificateID(p.new.Issuer) {
 			t.Errorf("%+v", r)
 		}
 		p.change("b", p.new, p.old.Root, p.new.Root)
@@ -302,7 +301,7 @@ func TestD7IssuerUnderTheSameRootDuringASwap(t *testing.T) {
 		p.change("a", second, p.old.Root, p.new.Root)
 		p.goOn("a", 3)
 		p.expect("renewed", document.PhaseDistribute, second, 2)
-		if r := p.state().Rotation; r.FromIssuer != swap.ID(second.Issuer) || r.ToIssuer != "" {
+		if r := p.state().Rotation; r.FromIssuer != authority.CertificateID(second.Issuer) || r.ToIssuer != "" {
 			t.Errorf("%+v", r)
 		}
 		p.change("a", p.new, p.old.Root, p.new.Root)
@@ -312,7 +311,7 @@ func TestD7IssuerUnderTheSameRootDuringASwap(t *testing.T) {
 		p.change("a", third, p.old.Root, p.new.Root)
 		p.goOn("a", 3)
 		p.expect("renewed again", document.PhaseReissue, third, 2)
-		if r := p.state().Rotation; r.ToIssuer != swap.ID(third.Issuer) {
+		if r := p.state().Rotation; r.ToIssuer != authority.CertificateID(third.Issuer) {
 			t.Errorf("%+v", r)
 		}
 		p.change("a", third, p.new.Root)

@@ -12,7 +12,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/authority/swap"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
@@ -278,17 +277,17 @@ func (m *Manager) files(ctx context.Context, now time.Time) (stages.Evidence, er
 	}
 	m.hint(step.Hint)
 	e.Files = m.rootsInFiles(r, now)
-	if step.Kind == swap.Back {
+	if step.Kind == authority.SwapBack {
 		return e, m.abortByFiles(ctx, r, now)
 	}
-	if step.Kind != swap.Next || r.Phase != document.PhaseDistribute || r.Paused != nil {
+	if step.Kind != authority.SwapNext || r.Phase != document.PhaseDistribute || r.Paused != nil {
 		return e, nil
 	}
 	cert := set.Chain[0]
-	if r.ToIssuer == swap.ID(cert) || r.ToIssuer == "" && !allBut(stages.Gates(a.Document(), td, e, now), stages.GateSuccessor) {
+	if r.ToIssuer == authority.CertificateID(cert) || r.ToIssuer == "" && !allBut(stages.Gates(a.Document(), td, e, now), stages.GateSuccessor) {
 		return e, nil
 	}
-	if err := m.note("files", fmt.Sprintf("rotation %s of the root: the files bring issuer %s", r.ID, swap.ID(cert))); err != nil {
+	if err := m.note("files", fmt.Sprintf("rotation %s of the root: the files bring issuer %s", r.ID, authority.CertificateID(cert))); err != nil {
 		return e, err
 	}
 	return e, a.Drive(ctx, func(next *document.Document) error {
@@ -309,10 +308,10 @@ func (m *Manager) rootsInFiles(r *document.Rotation, now time.Time) (ids []strin
 	set, step, err := m.config.Authority.Swap(now)
 	if set != nil {
 		for _, root := range set.Roots {
-			ids = append(ids, swap.ID(root))
+			ids = append(ids, authority.CertificateID(root))
 		}
 	}
-	if err != nil || step.Kind != swap.Remove {
+	if err != nil || step.Kind != authority.SwapRemove {
 		ids = append(ids, r.FromRoot)
 	}
 	return ids

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority/swap"
+	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/rotate/stages"
@@ -171,7 +171,7 @@ func (m *Manager) begin(ctx context.Context, doc *document.Document, now time.Ti
 		return err
 	}
 	if set != nil {
-		return m.beginByFiles(ctx, doc, step, swap.ID(set.Chain[0]), now)
+		return m.beginByFiles(ctx, doc, step, authority.CertificateID(set.Chain[0]), now)
 	}
 	kind, why := m.due(doc, now)
 	if why == "" {
@@ -188,10 +188,10 @@ func (m *Manager) begin(ctx context.Context, doc *document.Document, now time.Ti
 }
 
 // beginByFiles starts the rotation to a root that was added to plugged-in files. Their issuer is the active one by then.
-func (m *Manager) beginByFiles(ctx context.Context, doc *document.Document, step swap.Step, issuer string, now time.Time) error {
+func (m *Manager) beginByFiles(ctx context.Context, doc *document.Document, step authority.SwapStep, issuer string, now time.Time) error {
 	m.hint(step.Hint)
 	using, err := doc.Active(m.config.Domain, document.KindIssuer)
-	if step.Kind != swap.Add || err != nil || using.ID != issuer {
+	if step.Kind != authority.SwapAdd || err != nil || using.ID != issuer {
 		return err
 	}
 	if !m.starts.isDue(now) {
@@ -205,7 +205,7 @@ func (m *Manager) beginByFiles(ctx context.Context, doc *document.Document, step
 		return next.AddSuccessors(m.config.Domain, nil, &document.Made{Certificate: step.Root}, nil)
 	}), now)
 	if err == nil {
-		m.config.Logger.Info("the issuer files have a root more: a rotation to it begins", "root", swap.ID(step.Root))
+		m.config.Logger.Info("the issuer files have a root more: a rotation to it begins", "root", authority.CertificateID(step.Root))
 	}
 	return err
 }

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/authority/swap"
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
@@ -138,7 +137,7 @@ func (e *exam) plugged(doc *authority.Document, td trust.Domain) []*x509.Certifi
 	if set == nil {
 		return nil
 	}
-	if step, err := swap.Judge(doc, td, set, swap.History{}, dir, e.now); err != nil {
+	if step, err := authority.CheckSwap(doc, td, set, authority.SwapHistory{}, dir, e.now); err != nil {
 		e.found("issuer-files.unusable", checkup.Critical, "issuer files "+dir, "cannot be used: %v", err)
 	} else if step.Hint != "" {
 		e.found("issuer-files.unusable", checkup.Warning, "issuer files "+dir, "should be changed: %s", step.Hint)

@@ -1,9 +1,4 @@
-// Package held owns the issuers of an authority document that a server has opened: each with its key, and with the roots of the
-// document that it was opened for. It makes keys, and certificates of new authorities with them.
-//
-// It refuses an issuer whose leaves would fail a profile's lints. It changes no document, and decides nothing about which issuer is
-// used: that is package authority.
-package held
+package authority
 
 import (
 	"context"
@@ -23,8 +18,14 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Config says what issuers are made of.
-type Config struct {
+// This file owns the issuers of an authority document that a server has opened: each with its key, and with the roots of the
+// document that it was opened for. It makes keys, and certificates of new authorities with them.
+//
+// It refuses an issuer whose leaves would fail a profile's lints. It changes no document, and decides nothing about which issuer is
+// used: that is package authority.
+
+// IssuersConfig says what issuers are made of.
+type IssuersConfig struct {
 	Domain   trust.Domain
 	Sealer   *keys.Sealer
 	Keys     keys.Store // nil: none; keys are sealed into the document
@@ -37,33 +38,33 @@ type Config struct {
 	Plugged bool
 }
 
-// Issuer is an issuer with its key, which package ca hides.
-type Issuer struct {
+// KeyedIssuer is an issuer with its key, which package ca hides.
+type KeyedIssuer struct {
 	*ca.Issuer
 	Key crypto.Signer
 }
 
 // Issuers are those that were opened, by ID; of plugged-in files they are nowhere else. All methods are safe for concurrent use.
 type Issuers struct {
-	config Config
+	config IssuersConfig
 	held   sync.Map // ID -> Issuer
 	// See Bounded; of a migration's two issuers each has its own.
 	cut, cutSecond atomic.Pointer[cut]
 }
 
-// New returns a place for issuers, and nothing in it.
-func New(c Config) *Issuers { return &Issuers{config: c} }
+// NewIssuers returns a place for issuers, and nothing in it.
+func NewIssuers(c IssuersConfig) *Issuers { return &Issuers{config: c} }
 
 // Keep has an issuer at hand from now on.
-func (h *Issuers) Keep(i Issuer) { h.held.Store(i.SKI(), i) }
+func (h *Issuers) Keep(i KeyedIssuer) { h.held.Store(i.SKI(), i) }
 
 // Get returns an issuer that is at hand.
-func (h *Issuers) Get(id string) (Issuer, bool) {
+func (h *Issuers) Get(id string) (KeyedIssuer, bool) {
 	v, ok := h.held.Load(id)
 	if !ok {
-		return Issuer{}, false
+		return KeyedIssuer{}, false
 	}
-	return v.(Issuer), true
+	return v.(KeyedIssuer), true
 }
 
 // LetGo forgets the issuers, and with them the keys, that keep does not name.
@@ -107,11 +108,11 @@ func (h *Issuers) Check(i *ca.Issuer) error {
 
 // Open returns an issuer of a document, whatever its state. One that was opened before is not opened again; of plugged-in
 // files there is no other way.
-func (h *Issuers) Open(ctx context.Context, d *document.Document, x *document.Authority) (Issuer, error) {
+func (h *Issuers) Open(ctx context.Context, d *document.Document, x *document.Authority) (KeyedIssuer, error) {
 	c := h.config
 	chain, err := x.Certificates()
 	if err != nil {
-		return Issuer{}, err
+		return KeyedIssuer{}, err
 	}
 	var key crypto.Signer
 	if have, ok := h.Get(x.ID); ok {
@@ -127,18 +128,18 @@ func (h *Issuers) Open(ctx context.Context, d *document.Document, x *document.Au
 	}
 	if key == nil {
 		if !x.HasKey() {
-			return Issuer{}, c.Lacks(x)
+			return KeyedIssuer{}, c.Lacks(x)
 		}
 		if key, err = x.OpenKey(ctx, c.Domain, c.Sealer, c.Keys); err != nil {
-			return Issuer{}, err
+			return KeyedIssuer{}, err
 		}
 	}
 	bundle, err := d.Bundle(c.Domain)
 	if err != nil {
-		return Issuer{}, err
+		return KeyedIssuer{}, err
 	}
 	issuer, err := ca.NewIssuer(ca.IssuerConfig{Domain: x.DomainOf(bundle.Domain()), Key: key, Chain: chain, Bundle: bundle, LogID: c.LogID(), Log: c.Log})
-	return Issuer{issuer, key}, err
+	return KeyedIssuer{issuer, key}, err
 }
 
 // Try opens and checks an issuer of a document that is to be stored. It is then at hand when the document comes into use. A

@@ -1,4 +1,4 @@
-package held
+package authority
 
 import (
 	"time"
@@ -7,14 +7,14 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Over reports whether no replica can sign with what a document calls active.
-func Over(doc *document.Document, td trust.Domain, now time.Time) bool {
+// IssuerExpired reports whether no replica can sign with what a document calls active.
+func IssuerExpired(doc *document.Document, td trust.Domain, now time.Time) bool {
 	x, err := doc.Active(td, document.KindIssuer)
 	return err != nil || x.Ended(now)
 }
 
-// HalfOver reports whether half of the active issuer's life is over.
-func HalfOver(doc *document.Document, td trust.Domain, now time.Time) bool {
+// IssuerHalfExpired reports whether half of the active issuer's life is over.
+func IssuerHalfExpired(doc *document.Document, td trust.Domain, now time.Time) bool {
 	x, err := doc.Active(td, document.KindIssuer)
 	if err != nil {
 		return false

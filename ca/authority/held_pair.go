@@ -1,4 +1,4 @@
-package held
+package authority
 
 import (
 	"context"
@@ -15,16 +15,16 @@ import (
 // Pair is what a server signs with by one document: the active issuer and, while a migration has two trust domains sign, that of the other
 // one. It is immutable.
 type Pair struct {
-	First  Issuer
-	Second Issuer // its Issuer is nil if there is none
-	Lacks  error  // why there is no second one, if there should be
+	First  KeyedIssuer
+	Second KeyedIssuer // its Issuer is nil if there is none
+	Lacks  error       // why there is no second one, if there should be
 
 	line  trust.Domain
 	state *document.DomainState
 }
 
 // Pair opens what signs beside the active issuer of a document. Who has a pair already gives it along: then its issuers are not checked again.
-func (h *Issuers) Pair(ctx context.Context, d *document.Document, first Issuer, was *Pair) *Pair {
+func (h *Issuers) Pair(ctx context.Context, d *document.Document, first KeyedIssuer, was *Pair) *Pair {
 	line, _ := d.Line(h.config.Domain)
 	p := &Pair{First: first, line: line, state: d.State(line)}
 	x := p.state.Second()
@@ -43,14 +43,14 @@ func (h *Issuers) Pair(ctx context.Context, d *document.Document, first Issuer, 
 		}
 	}
 	if err != nil {
-		p.Second, p.Lacks = Issuer{}, fmt.Errorf("the issuer of trust domain %s, to which identities migrate, cannot be used here: %w", x.DomainOf(line), err)
+		p.Second, p.Lacks = KeyedIssuer{}, fmt.Errorf("the issuer of trust domain %s, to which identities migrate, cannot be used here: %w", x.DomainOf(line), err)
 	}
 	return p
 }
 
-// Alone returns a pair that is one issuer.
-func Alone(i *ca.Issuer) *Pair {
-	return &Pair{First: Issuer{Issuer: i}, line: i.Domain(), state: new(document.DomainState)}
+// SinglePair returns a pair that is one issuer.
+func SinglePair(i *ca.Issuer) *Pair {
+	return &Pair{First: KeyedIssuer{Issuer: i}, line: i.Domain(), state: new(document.DomainState)}
 }
 
 // With returns a pair of the same document with issuers as they may be used now; itself, if they are its own.

@@ -1,4 +1,4 @@
-package held
+package authority
 
 import (
 	"cmp"
@@ -18,8 +18,8 @@ import (
 
 // This file makes keys, and issuers with them.
 
-// Generate makes a key in a key store; without one, in memory, to be sealed into the document.
-func Generate(ctx context.Context, store keys.Store, kt ca.KeyType) (document.Key, error) {
+// GenerateAuthorities makes a key in a key store; without one, in memory, to be sealed into the document.
+func GenerateAuthorities(ctx context.Context, store keys.Store, kt ca.KeyType) (document.Key, error) {
 	if kt == "" {
 		kt = ca.P256
 	}
@@ -85,7 +85,7 @@ func (h *Issuers) NewIssuer(ctx context.Context, d *document.Document, root stri
 	if err != nil {
 		return nil, document.Key{}, err
 	}
-	key, err := Generate(ctx, h.config.Keys, ca.IssuerType(kt))
+	key, err := GenerateAuthorities(ctx, h.config.Keys, ca.IssuerType(kt))
 	if err != nil {
 		return nil, document.Key{}, err
 	}
@@ -93,15 +93,15 @@ func (h *Issuers) NewIssuer(ctx context.Context, d *document.Document, root stri
 	return issuer, key, err
 }
 
-// Lives are what new authorities are like; zero means ca's defaults.
-type Lives struct {
+// Lifetimes are what new authorities are like; zero means ca's defaults.
+type Lifetimes struct {
 	KeyType      ca.KeyType
 	Root, Issuer time.Duration
 }
 
 // Successors makes what a rotation leads to: a root and an issuer under it, or an issuer under the root that is there. After an error, made are
 // the keys that nobody needs.
-func (h *Issuers) Successors(ctx context.Context, d *document.Document, r *document.Rotation, as Lives) (root, issuer *document.Made, made []document.Key, err error) {
+func (h *Issuers) Successors(ctx context.Context, d *document.Document, r *document.Rotation, as Lifetimes) (root, issuer *document.Made, made []document.Key, err error) {
 	c := h.config
 	defer func() {
 		if err != nil {
@@ -113,7 +113,7 @@ func (h *Issuers) Successors(ctx context.Context, d *document.Document, r *docum
 		return nil, &document.Made{Key: key, Certificate: cert}, []document.Key{key}, err
 	}
 	for _, kt := range []ca.KeyType{as.KeyType, ca.IssuerType(as.KeyType)} {
-		key, err := Generate(ctx, c.Keys, kt)
+		key, err := GenerateAuthorities(ctx, c.Keys, kt)
 		made = append(made, key)
 		if err != nil {
 			return nil, nil, made, err

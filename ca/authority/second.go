@@ -1,8 +1,4 @@
-// Package second owns the life of the issuer that signs beside the active one while a migration has two trust domains sign: that may take
-// longer than an issuer lives, so it is followed by another under the same root at half of its life, in the steps of every other.
-//
-// It refuses to decide when a migration gets on: that is for package rotate/stages.
-package second
+package authority
 
 import (
 	"context"
@@ -11,27 +7,31 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/authority/held"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Config says what it works on.
-type Config struct {
+// This file owns the life of the issuer that signs beside the active one while a migration has two trust domains sign: that may take
+// longer than an issuer lives, so it is followed by another under the same root at half of its life, in the steps of every other.
+//
+// It refuses to decide when a migration gets on: that is for package rotate/stages.
+
+// SecondConfig says what it works on.
+type SecondConfig struct {
 	Domain trust.Domain
 	Sealer *keys.Sealer
 	TTL    time.Duration // of issuers
-	Held   *held.Issuers
+	Held   *Issuers
 	Drive  func(context.Context, func(next *document.Document) error) error
 	// Ready reports whether a prepared issuer may follow another one now: everybody has its CRL, or there is no more time.
 	Ready func(next *document.Authority, using *x509.Certificate) (bool, error)
 	Drop  func(context.Context, ...document.Key) // deletes keys that no document names
 }
 
-// Mind does once what is the driver's to do.
-func Mind(ctx context.Context, c Config, doc *document.Document, now time.Time) error {
+// ReconcileSecond does once what is the driver's to do.
+func ReconcileSecond(ctx context.Context, c SecondConfig, doc *document.Document, now time.Time) error {
 	state := doc.State(c.Domain)
 	x, next := state.Second(), state.NextSecond()
 	if x == nil {
@@ -65,7 +65,7 @@ func Mind(ctx context.Context, c Config, doc *document.Document, now time.Time) 
 }
 
 // prepare makes the next one.
-func (c *Config) prepare(ctx context.Context, doc *document.Document, using string) error {
+func (c *SecondConfig) prepare(ctx context.Context, doc *document.Document, using string) error {
 	r := doc.State(c.Domain).Rotation
 	ttl := c.TTL
 	if ttl == 0 {

@@ -1,7 +1,4 @@
-// Package begin owns what the first document of an authority has: a root and an issuer that are made, or what is kept elsewhere and adopted.
-//
-// It refuses roots that have ended or may not sign. It makes a root for `authority init` alone (decision D11).
-package begin
+package authority
 
 import (
 	"context"
@@ -12,7 +9,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/authority/held"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -21,8 +17,12 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Config says what it is made of; see authority.Config.
-type Config struct {
+// This file owns what the first document of an authority has: a root and an issuer that are made, or what is kept elsewhere and adopted.
+//
+// It refuses roots that have ended or may not sign. It makes a root for `authority init` alone (decision D11).
+
+// InitConfig says what it is made of; see authority.Config.
+type InitConfig struct {
 	Domain             trust.Domain
 	Sealer             *keys.Sealer
 	Log                *audit.Log
@@ -32,12 +32,12 @@ type Config struct {
 }
 
 // Create makes a root and an issuer under it.
-func (c Config) Create(ctx context.Context, doc *document.Document, actor string) error {
-	root, err := held.Generate(ctx, c.Keys, c.KeyType)
+func (c InitConfig) Create(ctx context.Context, doc *document.Document, actor string) error {
+	root, err := GenerateAuthorities(ctx, c.Keys, c.KeyType)
 	if err != nil {
 		return err
 	}
-	issuer, err := held.Generate(ctx, c.Keys, ca.IssuerType(c.KeyType))
+	issuer, err := GenerateAuthorities(ctx, c.Keys, ca.IssuerType(c.KeyType))
 	if err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func (c Config) Create(ctx context.Context, doc *document.Document, actor string
 }
 
 // Adopt writes a plugged-in issuer and its unexpired roots into the document, without keys.
-func (c Config) Adopt(doc *document.Document, dir string, layout files.Layout) error {
+func (c InitConfig) Adopt(doc *document.Document, dir string, layout files.Layout) error {
 	set, err := files.Read(dir, layout)
 	if err != nil {
 		return err
@@ -75,7 +75,7 @@ func (c Config) Adopt(doc *document.Document, dir string, layout files.Layout) e
 }
 
 // AdoptRoots writes the roots of a CA that is kept elsewhere into the document. They enter as one generation.
-func (c Config) AdoptRoots(doc *document.Document, roots []*x509.Certificate) error {
+func (c InitConfig) AdoptRoots(doc *document.Document, roots []*x509.Certificate) error {
 	now := time.Now()
 	usable := slices.ContainsFunc(roots, func(r *x509.Certificate) bool { return parent.CheckRoot(r, now) == nil })
 	for i, r := range roots {
@@ -95,7 +95,7 @@ func (c Config) AdoptRoots(doc *document.Document, roots []*x509.Certificate) er
 }
 
 // IssuerOf checks a set as a whole and returns its issuer.
-func (c Config) IssuerOf(set *files.Set, generation uint64, logID uint32) (*ca.Issuer, error) {
+func (c InitConfig) IssuerOf(set *files.Set, generation uint64, logID uint32) (*ca.Issuer, error) {
 	bundle, err := trust.NewBundle(c.Domain, generation, set.Roots)
 	if err != nil {
 		return nil, err

@@ -1,4 +1,4 @@
-package held
+package authority
 
 import (
 	"errors"
@@ -7,22 +7,21 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/authority/swap"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // This file says what cannot be made here, and what to do instead.
 
-// Rotatable returns why no other root can be made here or, under the one that there is, no other issuer, and what to do instead; nil if it can. Plugged
+// CheckRotatable returns why no other root can be made here or, under the one that there is, no other issuer, and what to do instead; nil if it can. Plugged
 // is the folder of plugged-in files, if there is one.
-func Rotatable(d *document.Document, td trust.Domain, kind document.AuthorityKind, plugged string, parented bool) error {
+func CheckRotatable(d *document.Document, td trust.Domain, kind document.AuthorityKind, plugged string, parented bool) error {
 	root, err := d.Active(td, document.KindRoot)
 	switch {
 	case err != nil:
 		return err
 	case plugged != "" && kind == document.KindRoot:
-		return fmt.Errorf("the issuer is plugged in from %s, so its root is rotated by changing the files there, and the server follows: %s", plugged, swap.Steps)
+		return fmt.Errorf("the issuer is plugged in from %s, so its root is rotated by changing the files there, and the server follows: %s", plugged, SwapSteps)
 	case plugged != "":
 		return fmt.Errorf("the issuer is plugged in from %s: put the next one, under the same root, there; it is used once every server and its agents have its CRL", plugged)
 	case root.HasKey():
@@ -37,9 +36,9 @@ func Rotatable(d *document.Document, td trust.Domain, kind document.AuthorityKin
 	return ErrOffline
 }
 
-// Migratable returns why a line cannot be migrated to a trust domain here, and what to do instead; nil if it can. Both domains need a
+// CheckMigratable returns why a line cannot be migrated to a trust domain here, and what to do instead; nil if it can. Both domains need a
 // root whose key lies here (decision D10), and servers below pin the one root of one domain.
-func Migratable(d *document.Document, td, to trust.Domain, plugged string, parented bool, now time.Time) error {
+func CheckMigratable(d *document.Document, td, to trust.Domain, plugged string, parented bool, now time.Time) error {
 	root, err := d.Active(td, document.KindRoot)
 	switch {
 	case err != nil:

@@ -1,9 +1,4 @@
-// Package swap owns what a change of plugged-in files is (decision D7): which of the steps by which a root is replaced, and whether it is
-// time for it.
-//
-// It refuses what would cut off those who do not know the new roots yet: roots and issuing key changed at once, a root that is
-// left out while it is needed. It changes nothing: the document follows by a rotation, whose driver asks here.
-package swap
+package authority
 
 import (
 	"crypto/x509"
@@ -21,38 +16,44 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Steps are those by which a plugged-in root is replaced.
-const Steps = "(1) add the new root to the root file beside the old one, with the same issuing key; (2) when `chancery rotate status` says that everybody has it, " +
+// This file owns what a change of plugged-in files is (decision D7): which of the steps by which a root is replaced, and whether it is
+// time for it.
+//
+// It refuses what would cut off those who do not know the new roots yet: roots and issuing key changed at once, a root that is
+// left out while it is needed. It changes nothing: the document follows by a rotation, whose driver asks here.
+
+// SwapSteps are those by which a plugged-in root is replaced.
+const SwapSteps = "(1) add the new root to the root file beside the old one, with the same issuing key; (2) when `chancery rotate status` says that everybody has it, " +
 	"change issuing certificate and key; (3) when it says that no certificate of the old one is left, take the old root out of the root file"
 
-// Kind is what files ask for.
-type Kind string
+// SwapKind is what files ask for.
+type SwapKind string
 
 // What files ask for, of the document that there is.
 const (
-	None   Kind = ""       // nothing, or another issuer under the same root
-	Add    Kind = "add"    // a root was added: a rotation to it begins
-	Next   Kind = "next"   // the issuer is under the root that a rotation leads to
-	Remove Kind = "remove" // the root that a rotation replaces was left out
-	Back   Kind = "back"   // the root that a rotation leads to was taken back, before anything was signed under it
+	SwapNone   SwapKind = ""       // nothing, or another issuer under the same root
+	SwapAdd    SwapKind = "add"    // a root was added: a rotation to it begins
+	SwapNext   SwapKind = "next"   // the issuer is under the root that a rotation leads to
+	SwapRemove SwapKind = "remove" // the root that a rotation replaces was left out
+	SwapBack   SwapKind = "back"   // the root that a rotation leads to was taken back, before anything was signed under it
 )
 
-// Step is what files ask for, and the root that it is about. Hint says what the files should have instead, where they can be used
+// SwapStep is what files ask for, and the root that it is about. Hint says what the files should have instead, where they can be used
 // nevertheless; it may be empty.
-type Step struct {
-	Kind Kind
+type SwapStep struct {
+	Kind SwapKind
 	Root *x509.Certificate
 	Hint string
 }
 
-// History is what a process saw of its files: when which root came last, and went, while it ran.
-type History struct {
+// SwapHistory is what a process saw of its files: when which root came last, and went, while it ran.
+type SwapHistory struct {
 	came, went map[string]time.Time // by ID
 }
 
 // After returns what was seen once one set has followed another; nil: there was none.
-func (h History) After(before, after *files.Set, now time.Time) History {
-	next := History{map[string]time.Time{}, map[string]time.Time{}}
+func (h SwapHistory) After(before, after *files.Set, now time.Time) SwapHistory {
+	next := SwapHistory{map[string]time.Time{}, map[string]time.Time{}}
 	maps.Copy(next.came, h.came)
 	maps.Copy(next.went, h.went)
 	if before == nil {
@@ -60,26 +61,26 @@ func (h History) After(before, after *files.Set, now time.Time) History {
 	}
 	for _, r := range after.Roots {
 		if !slices.ContainsFunc(before.Roots, r.Equal) {
-			next.came[ID(r)] = now
-			delete(next.went, ID(r))
+			next.came[CertificateID(r)] = now
+			delete(next.went, CertificateID(r))
 		}
 	}
 	for _, r := range before.Roots {
 		if !slices.ContainsFunc(after.Roots, r.Equal) {
-			next.went[ID(r)] = now
-			delete(next.came, ID(r))
+			next.went[CertificateID(r)] = now
+			delete(next.came, CertificateID(r))
 		}
 	}
 	return next
 }
 
-// ID is that of a certificate in the document.
-func ID(c *x509.Certificate) string { return pki.ID(c) }
+// CertificateID is that of a certificate in the document.
+func CertificateID(c *x509.Certificate) string { return pki.ID(c) }
 
-// RootID returns the ID of the root that a set's issuer is under.
-func RootID(set *files.Set) string {
+// FilesRootID returns the ID of the root that a set's issuer is under.
+func FilesRootID(set *files.Set) string {
 	if slices.ContainsFunc(set.Roots, set.Chain[0].Equal) {
-		return ID(set.Chain[0]) // a root that issues itself
+		return CertificateID(set.Chain[0]) // a root that issues itself
 	}
 	return hex.EncodeToString(pki.ParentID(set.Chain[len(set.Chain)-1], set.Roots))
 }
@@ -89,17 +90,17 @@ type judge struct {
 	state          *document.DomainState
 	r              *document.Rotation // that follows files; nil: none does
 	set            *files.Set
-	seen           History
+	seen           SwapHistory
 	dir            string
 	added, missing []*x509.Certificate
 }
 
-// Judge says what a set of files asks for, of the document that there is; seen is the history up to the set. An error says why it
+// CheckSwap says what a set of files asks for, of the document that there is; seen is the history up to the set. An error says why it
 // must not be used, and what to do.
-func Judge(doc *document.Document, td trust.Domain, set *files.Set, seen History, dir string, now time.Time) (Step, error) {
+func CheckSwap(doc *document.Document, td trust.Domain, set *files.Set, seen SwapHistory, dir string, now time.Time) (SwapStep, error) {
 	have, err := doc.Bundle(td)
 	if err != nil {
-		return Step{}, err
+		return SwapStep{}, err
 	}
 	j := &judge{state: doc.Of(td), set: set, seen: seen, dir: dir}
 	if j.r = j.state.Rotation; j.r != nil && j.r.Reason != document.ReasonFiles {
@@ -107,7 +108,7 @@ func Judge(doc *document.Document, td trust.Domain, set *files.Set, seen History
 	}
 	for _, r := range set.Roots {
 		if err := j.state.CheckRenewal(r, now); err != nil {
-			return Step{}, fmt.Errorf("the renewed root %q in %s would break certificates in use: %w; renew it with the "+
+			return SwapStep{}, fmt.Errorf("the renewed root %q in %s would break certificates in use: %w; renew it with the "+
 				"same extensions, or rotate to a root with a new key", r.Subject, dir, err)
 		}
 		if !hasCA(have.Roots(), r) && now.Before(r.NotAfter) {
@@ -122,9 +123,9 @@ func Judge(doc *document.Document, td trust.Domain, set *files.Set, seen History
 	}
 	hints := j.dropOver()
 	if set.RootsImplied && len(have.Roots()) > len(set.Roots) { // it may be in the middle of being written
-		return Step{}, fmt.Errorf("the root file in %s is missing or empty; it must list the roots to keep", dir)
+		return SwapStep{}, fmt.Errorf("the root file in %s is missing or empty; it must list the roots to keep", dir)
 	}
-	step := Step{}
+	step := SwapStep{}
 	switch {
 	case len(j.added) > 0:
 		step, err = j.add(have, now)
@@ -143,9 +144,9 @@ func Judge(doc *document.Document, td trust.Domain, set *files.Set, seen History
 // must not bring them back.
 func (j *judge) dropOver() (hint string) {
 	j.added = slices.DeleteFunc(j.added, func(r *x509.Certificate) bool {
-		over := j.over(ID(r))
+		over := j.over(CertificateID(r))
 		if over != "" {
-			hint = fmt.Sprintf("root %s in %s %s: take it out of the root file", ID(r), j.dir, over)
+			hint = fmt.Sprintf("root %s in %s %s: take it out of the root file", CertificateID(r), j.dir, over)
 		}
 		return over != ""
 	})
@@ -173,20 +174,20 @@ func (j *judge) over(id string) string {
 }
 
 // add is for files with a root that is not in the bundle.
-func (j *judge) add(have *trust.Bundle, now time.Time) (Step, error) {
+func (j *judge) add(have *trust.Bundle, now time.Time) (SwapStep, error) {
 	root := j.added[0]
 	switch {
 	case j.state.Rotation != nil:
-		return Step{}, fmt.Errorf("the root file in %s brings root %s, and rotation %s is under way, in phase %s: add it once that has ended", j.dir, ID(root), j.state.Rotation.ID, j.state.Rotation.Phase)
+		return SwapStep{}, fmt.Errorf("the root file in %s brings root %s, and rotation %s is under way, in phase %s: add it once that has ended", j.dir, CertificateID(root), j.state.Rotation.ID, j.state.Rotation.Phase)
 	case len(j.missing) > 0 || len(j.added) > 1 || len(pki.Paths(j.set.Chain, have.Roots())) == 0:
-		return Step{}, j.refuse()
-	case slices.ContainsFunc(have.Roots(), func(r *x509.Certificate) bool { return ID(r) == ID(root) }):
-		return Step{}, fmt.Errorf("the root %q that %s brings has the key of one that is there: a root that replaces another needs a key of its own", root.Subject, j.dir)
+		return SwapStep{}, j.refuse()
+	case slices.ContainsFunc(have.Roots(), func(r *x509.Certificate) bool { return CertificateID(r) == CertificateID(root) }):
+		return SwapStep{}, fmt.Errorf("the root %q that %s brings has the key of one that is there: a root that replaces another needs a key of its own", root.Subject, j.dir)
 	}
 	if err := parent.CheckRoot(root, now); err != nil {
-		return Step{}, fmt.Errorf("the root %q that %s brings: %w", root.Subject, j.dir, err)
+		return SwapStep{}, fmt.Errorf("the root %q that %s brings: %w", root.Subject, j.dir, err)
 	}
-	return Step{Kind: Add, Root: root}, nil
+	return SwapStep{Kind: SwapAdd, Root: root}, nil
 }
 
 // refuse is the error for what cannot be done safely.
@@ -194,7 +195,7 @@ func (j *judge) refuse() error {
 	names := func(certs []*x509.Certificate) string {
 		var all []string
 		for _, c := range certs {
-			all = append(all, ID(c))
+			all = append(all, CertificateID(c))
 		}
 		if all == nil {
 			return "none"
@@ -203,48 +204,48 @@ func (j *judge) refuse() error {
 	}
 	return fmt.Errorf("the root certificates in %s differ from those of this trust domain (new: %s; missing: %s; the issuer is under root %s) by more than one step: it would "+
 		"cut off every proxy that does not know the new ones yet. To change safely: %s. Put the former files back, and take one step at a time",
-		j.dir, names(j.added), names(j.missing), RootID(j.set), Steps)
+		j.dir, names(j.added), names(j.missing), FilesRootID(j.set), SwapSteps)
 }
 
 // remove is for files without a root that is in the bundle.
-func (j *judge) remove() (Step, error) {
+func (j *judge) remove() (SwapStep, error) {
 	if j.r == nil || len(j.missing) > 1 {
-		return Step{}, j.refuse()
+		return SwapStep{}, j.refuse()
 	}
-	root, id := j.missing[0], ID(j.missing[0])
+	root, id := j.missing[0], CertificateID(j.missing[0])
 	early := j.r.Phase == document.PhasePrepare || j.r.Phase == document.PhaseDistribute
 	switch {
-	case id == j.r.ToRoot && early && RootID(j.set) == j.r.FromRoot:
+	case id == j.r.ToRoot && early && FilesRootID(j.set) == j.r.FromRoot:
 		if j.seen.went[id].After(j.r.Started) {
-			return Step{Kind: Back, Root: root}, nil
+			return SwapStep{Kind: SwapBack, Root: root}, nil
 		}
-		return Step{Hint: fmt.Sprintf("root %s is distributed by rotation %s, and the root file in %s lacks it: add it there, too", id, j.r.ID, j.dir)}, nil
-	case id == j.r.FromRoot && j.r.Phase == document.PhaseReissue && RootID(j.set) == j.r.ToRoot:
-		return Step{Kind: Remove, Root: root}, nil
+		return SwapStep{Hint: fmt.Sprintf("root %s is distributed by rotation %s, and the root file in %s lacks it: add it there, too", id, j.r.ID, j.dir)}, nil
+	case id == j.r.FromRoot && j.r.Phase == document.PhaseReissue && FilesRootID(j.set) == j.r.ToRoot:
+		return SwapStep{Kind: SwapRemove, Root: root}, nil
 	case id == j.r.FromRoot:
-		return Step{}, fmt.Errorf("root %s was left out of the root file in %s too early: rotation %s is in phase %s, and certificates under it are in use. Put it back, and take it out "+
-			"when `chancery rotate status` says that no certificate of it is left; the steps are: %s", id, j.dir, j.r.ID, j.r.Phase, Steps)
+		return SwapStep{}, fmt.Errorf("root %s was left out of the root file in %s too early: rotation %s is in phase %s, and certificates under it are in use. Put it back, and take it out "+
+			"when `chancery rotate status` says that no certificate of it is left; the steps are: %s", id, j.dir, j.r.ID, j.r.Phase, SwapSteps)
 	}
-	return Step{}, j.refuse()
+	return SwapStep{}, j.refuse()
 }
 
 // same is for files with the roots of the bundle.
-func (j *judge) same() (Step, error) {
+func (j *judge) same() (SwapStep, error) {
 	if j.r == nil {
-		return Step{}, nil
+		return SwapStep{}, nil
 	}
-	id, under := ID(j.set.Chain[0]), RootID(j.set)
+	id, under := CertificateID(j.set.Chain[0]), FilesRootID(j.set)
 	switch j.r.Phase {
 	case document.PhasePrepare, document.PhaseDistribute:
 		if under == j.r.ToRoot {
-			return Step{Kind: Next}, nil
+			return SwapStep{Kind: SwapNext}, nil
 		}
 	case document.PhaseActivate, document.PhaseReissue:
 		if under == j.r.FromRoot && id != j.r.FromIssuer {
-			return Step{}, fmt.Errorf("the files in %s have issuer %s under root %s, which rotation %s replaces: put an issuer under root %s there", j.dir, id, under, j.r.ID, j.r.ToRoot)
+			return SwapStep{}, fmt.Errorf("the files in %s have issuer %s under root %s, which rotation %s replaces: put an issuer under root %s there", j.dir, id, under, j.r.ID, j.r.ToRoot)
 		}
 	}
-	return Step{}, nil
+	return SwapStep{}, nil
 }
 
 func hasCA(certs []*x509.Certificate, c *x509.Certificate) bool {
@@ -253,7 +254,7 @@ func hasCA(certs []*x509.Certificate, c *x509.Certificate) bool {
 
 // needs reports whether a root is part of the rotation or is above the active issuer. Others may be removed freely.
 func (j *judge) needs(root *x509.Certificate) bool {
-	id := ID(root)
+	id := CertificateID(root)
 	if r := j.state.Rotation; r != nil && (id == r.FromRoot || id == r.ToRoot) {
 		return true
 	}

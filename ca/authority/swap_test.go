@@ -1,4 +1,4 @@
-package swap
+package authority
 
 import (
 	"crypto/x509"
@@ -50,7 +50,7 @@ func TestD7Judge(t *testing.T) {
 		if phase != "" {
 			s.Rotation = &document.Rotation{
 				ID: "r", Kind: document.KindRoot, Reason: document.ReasonFiles, Phase: phase, Started: now.Add(-time.Hour),
-				FromRoot: ID(one.Root), FromIssuer: ID(one.Issuer), ToRoot: ID(two.Root),
+				FromRoot: CertificateID(one.Root), FromIssuer: CertificateID(one.Issuer), ToRoot: CertificateID(two.Root),
 			}
 		}
 		return d
@@ -63,9 +63,11 @@ func TestD7Judge(t *testing.T) {
 		return s
 	}
 	list := func(all ...*ca.Created) []*ca.Created { return all }
-	saw := func(before, after *files.Set, at time.Time) History { return History{}.After(before, after, at) }
+	saw := func(before, after *files.Set, at time.Time) SwapHistory {
+		return SwapHistory{}.After(before, after, at)
+	}
 	ended := func(outcome string, from, to *ca.Created) document.PastRotation {
-		return document.PastRotation{Rotation: document.Rotation{ID: "p", Kind: document.KindRoot, FromRoot: ID(from.Root), ToRoot: ID(to.Root)}, Ended: now.Add(-time.Minute), Outcome: outcome}
+		return document.PastRotation{Rotation: document.Rotation{ID: "p", Kind: document.KindRoot, FromRoot: CertificateID(from.Root), ToRoot: CertificateID(to.Root)}, Ended: now.Add(-time.Minute), Outcome: outcome}
 	}
 	signing := doc(list(one, three), "")
 	if err := signing.Add(td, document.KindIssuer, document.Key{}, sealer, one.Issuer); err != nil {
@@ -76,17 +78,17 @@ func TestD7Judge(t *testing.T) {
 	for name, c := range map[string]struct {
 		doc  *document.Document
 		set  *files.Set
-		seen History
-		want Kind
+		seen SwapHistory
+		want SwapKind
 		hint string // in the hint
 		bad  string // in the error
 	}{
 		"as it was":                      {doc: doc(list(one), ""), set: set(one, one)},
-		"a root added":                   {doc: doc(list(one), ""), set: set(one, one, two), want: Add},
+		"a root added":                   {doc: doc(list(one), ""), set: set(one, one, two), want: SwapAdd},
 		"two added":                      {doc: doc(list(one), ""), set: set(one, one, two, three), bad: "by more than one step"},
 		"another CA":                     {doc: doc(list(one), ""), set: set(two, two), bad: "(1) add the new root"},
 		"root and key at once":           {doc: doc(list(one), ""), set: set(two, one, two), bad: "by more than one step"},
-		"a spare swapped for another":    {doc: doc(list(one, three), ""), set: set(one, one, two), want: Add},
+		"a spare swapped for another":    {doc: doc(list(one, three), ""), set: set(one, one, two), want: SwapAdd},
 		"a root that has ended":          {doc: doc(list(one), ""), set: set(one, one, short)},
 		"a spare one left out":           {doc: doc(list(one, three), ""), set: set(one, one)},
 		"the one in use left out":        {doc: signing, set: set(three, three), bad: "by more than one step"},
@@ -95,30 +97,30 @@ func TestD7Judge(t *testing.T) {
 		"left out during one by command": {doc: asked, set: set(one, one), bad: "by more than one step"},
 
 		"behind":                          {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one), hint: "add it there, too"},
-		"taken back":                      {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one), seen: saw(set(one, one, two), set(one, one), now), want: Back},
+		"taken back":                      {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one), seen: saw(set(one, one, two), set(one, one), now), want: SwapBack},
 		"taken back before it began":      {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one), seen: saw(set(one, one, two), set(one, one), now.Add(-2*time.Hour)), hint: "add it there, too"},
 		"waiting":                         {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one, two)},
-		"the new issuer":                  {doc: doc(list(one, two), document.PhaseDistribute), set: set(two, one, two), want: Next},
+		"the new issuer":                  {doc: doc(list(one, two), document.PhaseDistribute), set: set(two, one, two), want: SwapNext},
 		"the old root left, too early":    {doc: doc(list(one, two), document.PhaseDistribute), set: set(two, two), bad: "too early"},
 		"and right after it signs":        {doc: doc(list(one, two), document.PhaseActivate), set: set(two, two), bad: "too early"},
 		"behind with the key":             {doc: doc(list(one, two), document.PhaseReissue), set: set(one, one, two)},
 		"another issuer of the old root":  {doc: doc(list(one, two), document.PhaseReissue), set: &files.Set{Chain: []*x509.Certificate{under(t, one, log)}, Roots: set(one, one, two).Roots}, bad: "put an issuer under root"},
 		"waiting for the third step":      {doc: doc(list(one, two), document.PhaseReissue), set: set(two, one, two)},
-		"the third step":                  {doc: doc(list(one, two), document.PhaseReissue), set: set(two, two), want: Remove},
+		"the third step":                  {doc: doc(list(one, two), document.PhaseReissue), set: set(two, two), want: SwapRemove},
 		"the third step with the old key": {doc: doc(list(one, two), document.PhaseReissue), set: set(one, two), bad: "too early"},
 		"the new root left":               {doc: doc(list(one, two), document.PhaseReissue), set: set(two, one), bad: "by more than one step"},
 		"retiring, still in the file":     {doc: doc(list(two), document.PhaseRetire), set: set(two, one, two), hint: "has left the bundle"},
 		"retired, still in the file":      {doc: doc(list(two), "", ended("done", one, two)), set: set(two, one, two), hint: "with rotation p"},
 		"aborted, still in the file":      {doc: doc(list(one), "", ended("aborted", one, two)), set: set(one, one, two), hint: "was aborted"},
-		"aborted, and added again":        {doc: doc(list(one), "", ended("aborted", one, two)), set: set(one, one, two), seen: saw(set(one, one), set(one, one, two), now), want: Add},
+		"aborted, and added again":        {doc: doc(list(one), "", ended("aborted", one, two)), set: set(one, one, two), seen: saw(set(one, one), set(one, one, two), now), want: SwapAdd},
 		"aborted, and added before":       {doc: doc(list(one), "", ended("aborted", one, two)), set: set(one, one, two), seen: saw(set(one, one), set(one, one, two), now.Add(-time.Hour)), hint: "was aborted"},
-		"retired, and another added":      {doc: doc(list(two), "", ended("done", one, two)), set: set(two, one, two, three), want: Add, hint: "with rotation p"},
+		"retired, and another added":      {doc: doc(list(two), "", ended("done", one, two)), set: set(two, one, two, three), want: SwapAdd, hint: "with rotation p"},
 	} {
 		at := now
 		if strings.Contains(name, "ended") {
 			at = now.Add(2 * time.Hour)
 		}
-		step, err := Judge(c.doc, td, c.set, c.seen, "/files", at)
+		step, err := CheckSwap(c.doc, td, c.set, c.seen, "/files", at)
 		switch {
 		case c.bad != "":
 			if err == nil || !strings.Contains(err.Error(), c.bad) || !strings.Contains(err.Error(), "/files") {
@@ -127,7 +129,7 @@ func TestD7Judge(t *testing.T) {
 		case err != nil || step.Kind != c.want || !strings.Contains(step.Hint, c.hint) || c.hint == "" && step.Hint != "":
 			t.Errorf("%s: %+v, %v; want %q with the hint %q", name, step, err, c.want, c.hint)
 		}
-		if step.Kind == Add && (step.Root == nil || ID(step.Root) == ID(one.Root)) {
+		if step.Kind == SwapAdd && (step.Root == nil || CertificateID(step.Root) == CertificateID(one.Root)) {
 			t.Errorf("%s: the root to add is %v", name, step.Root)
 		}
 	}
@@ -156,7 +158,7 @@ func TestD7RootWithTheSameKey(t *testing.T) {
 	if err := d.Add(td, document.KindRoot, document.Key{}, nil, one.Root); err != nil {
 		t.Fatal(err)
 	}
-	_, err := Judge(d, td, &files.Set{Chain: []*x509.Certificate{one.Issuer}, Roots: []*x509.Certificate{one.Root, again.Cert}}, History{}, "/files", time.Now())
+	_, err := CheckSwap(d, td, &files.Set{Chain: []*x509.Certificate{one.Issuer}, Roots: []*x509.Certificate{one.Root, again.Cert}}, SwapHistory{}, "/files", time.Now())
 	if err == nil || !strings.Contains(err.Error(), "needs a key of its own") {
 		t.Errorf("got %v", err)
 	}

@@ -20,7 +20,6 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/ca/revocation/match"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -57,7 +56,7 @@ type Manager struct {
 	mu         sync.Mutex // guards all below; held while CRLs are made
 	version    uint64     // of the document that was looked at last; 0: none yet
 	raw        []byte     // its revocations
-	predicates *match.Predicates
+	predicates *Predicates
 	found      map[string]Certificate // in the own log, by serial
 	resolved   bool                   // the log was read for these predicates,
 	upTo       int64                  // up to this index
@@ -141,7 +140,7 @@ func (m *Manager) look(doc *authority.Document) {
 	if m.predicates != nil && bytes.Equal(raw, m.raw) && m.predicates.Of(names) {
 		return
 	}
-	m.raw, m.predicates = raw, match.Arrange(names, all)
+	m.raw, m.predicates = raw, NewPredicates(names, all)
 	m.forget()
 	m.storeSet(false)
 }
@@ -508,7 +507,7 @@ func (m *Manager) preview(ctx context.Context, r authority.Revocation) (*preview
 		return nil, err
 	}
 	out := new(preview)
-	out.upTo, err = m.scan(ctx, match.Arrange(m.config.Authority.Document().Names(m.config.Domain), []authority.Revocation{r}), 0, now, func(c Certificate) error {
+	out.upTo, err = m.scan(ctx, NewPredicates(m.config.Authority.Document().Names(m.config.Domain), []authority.Revocation{r}), 0, now, func(c Certificate) error {
 		switch {
 		case c.SPIFFEID != "" && document.IdentityPath(c.SPIFFEID) == c.SPIFFEID: // a trust domain alone
 			return fmt.Errorf("serial %s is that of a signing certificate; what hangs on it cannot be revoked one by one: make a new issuer", c.Serial)

@@ -9,7 +9,6 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
-	"github.com/chancery-project/chancery/ca/revocation/match"
 )
 
 // Certificate is one that a revocation means.
@@ -31,7 +30,7 @@ var errNoLog = errors.New("without an issuance log it is not known which certifi
 
 // scan gives each certificate in the log that a predicate means and that was not gone at a time, from an index on, and returns where
 // the log ended.
-func (m *Manager) scan(ctx context.Context, p *match.Predicates, from int64, since time.Time, each func(Certificate) error) (int64, error) {
+func (m *Manager) scan(ctx context.Context, p *Predicates, from int64, since time.Time, each func(Certificate) error) (int64, error) {
 	if m.config.Issuance == nil || len(p.All) == 0 {
 		return 0, nil
 	}

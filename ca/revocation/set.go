@@ -9,7 +9,6 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/revocation/match"
 )
 
 // Set is what is revoked at a moment, for the way of each request. It is immutable; the nil Set is empty.
@@ -18,7 +17,7 @@ type Set struct {
 	serials    map[string]bool              // hex
 	complete   bool                         // false until the issuance log was read after a start
 	behind     map[uint32]bool              // IDs of logs that nobody has searched for all that is revoked
-	predicates *match.Predicates            // by which their certificates are judged
+	predicates *Predicates                  // by which their certificates are judged
 	others     func(*x509.Certificate) bool // see Including
 }
 

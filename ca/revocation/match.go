@@ -1,8 +1,4 @@
-// Package match owns which certificates the revocations in the authority document mean: it judges one certificate at a time, by what
-// the audit log says of it.
-//
-// It refuses to judge the certificates that sign, and the servers' own: those are revoked by other means.
-package match
+package revocation
 
 import (
 	"bytes"
@@ -13,6 +9,11 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/trust"
 )
+
+// This file owns which certificates the revocations in the authority document mean: it judges one certificate at a time, by what
+// the audit log says of it.
+//
+// It refuses to judge the certificates that sign, and the servers' own: those are revoked by other means.
 
 // Predicates are revocations, arranged so that an entry finds its own fast.
 type Predicates struct {
@@ -26,8 +27,8 @@ type Predicates struct {
 	before  int             // of those by time alone, the one with the latest: it means what the others mean; -1: none
 }
 
-// Arrange arranges the revocations of a line of trust domains. An identity that is revoked in one of them is in all.
-func Arrange(line []trust.Domain, all []document.Revocation) *Predicates {
+// NewPredicates arranges the revocations of a line of trust domains. An identity that is revoked in one of them is in all.
+func NewPredicates(line []trust.Domain, all []document.Revocation) *Predicates {
 	p := &Predicates{line: line, All: all, ByID: map[string]int{}, Serials: map[string]int{}, ids: map[string][]int{}, nodes: map[[2]string][]int{}, names: map[string]bool{}, before: -1}
 	for i, r := range all {
 		p.ByID[r.ID] = i

@@ -9,7 +9,6 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/ca/issuelog/tiles"
 )
 
 const compressedSuffix = ".zst"
@@ -38,7 +37,7 @@ func (l *Log) compress(ctx context.Context, end int64) error {
 		return err
 	}
 	for ; l.compressed < end && ctx.Err() == nil; l.compressed++ {
-		name := tiles.BundlePath(l.compressed, tiles.Width)
+		name := BundlePath(l.compressed, TileWidth)
 		data, err := readBounded(l.disk.path(name), MaxBundle)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue

@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-
-	"github.com/chancery-project/chancery/ca/issuelog/tiles"
 )
 
 // A journal holds what is not in the tree yet, as frames; each was written as one before the next one was begun. There are two
@@ -80,7 +78,7 @@ func ReadJournal(f io.ReadSeeker, each func(index int64, entry []byte) error) er
 		payload = p
 		offset += int64(headerBytes + len(p))
 		for i := range int64(count) {
-			entry, rest, ok := tiles.CutEntry(p)
+			entry, rest, ok := CutEntry(p)
 			if !ok {
 				return fmt.Errorf("%w: entry %d does not fit its frame", errDamaged, first+i)
 			}

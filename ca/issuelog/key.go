@@ -17,7 +17,6 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/ca/issuelog/tiles"
 )
 
 // Files beside the tiles.
@@ -62,7 +61,7 @@ func Create(dir, name string) (publicKey string, err error) {
 	if err := d.replace(publicFile, []byte(public+"\n")); err != nil {
 		return "", err
 	}
-	_, err = writeCheckpoint(d, signer, new(tiles.Tree))
+	_, err = writeCheckpoint(d, signer, new(TileTree))
 	return public, err
 }
 
@@ -142,7 +141,7 @@ type Checkpoint struct {
 	Note   string // as signed
 }
 
-func writeCheckpoint(d *disk, signer note.Signer, t *tiles.Tree) ([]byte, error) {
+func writeCheckpoint(d *disk, signer note.Signer, t *TileTree) ([]byte, error) {
 	root := t.Root()
 	text := fmt.Sprintf("%s\n%d\n%s\n", signer.Name(), t.Size, base64.StdEncoding.EncodeToString(root[:]))
 	signed, err := note.Sign(&note.Note{Text: text}, signer)

@@ -22,7 +22,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/ca/issuelog/tiles"
 )
 
 // sequenceEvery is the time from one checkpoint to the next while entries come in.
@@ -53,9 +52,9 @@ type Log struct {
 	maintaining sync.Mutex // guards compressed; held by Maintain
 	compressed  int64      // the next bundle to compress
 
-	sequencing sync.Mutex  // guards tree; held while entries go into it. Taken before mu.
-	tree       *tiles.Tree // as of the checkpoint on disk
-	restarted  bool        // while Open runs: the machine was restarted since the log was last opened
+	sequencing sync.Mutex // guards tree; held while entries go into it. Taken before mu.
+	tree       *TileTree  // as of the checkpoint on disk
+	restarted  bool       // while Open runs: the machine was restarted since the log was last opened
 }
 
 // Config says where a log is.
@@ -328,7 +327,7 @@ func (l *Log) recover() error {
 }
 
 // load reads the right edge of the tree that the checkpoint on disk names.
-func (l *Log) load() (*tiles.Tree, error) {
+func (l *Log) load() (*TileTree, error) {
 	data, err := ReadSmall(l.disk.path(CheckpointFile))
 	if err != nil {
 		return nil, err
@@ -349,36 +348,36 @@ func (l *Log) load() (*tiles.Tree, error) {
 }
 
 // loadTree reads the right edge of a tree of a size.
-func loadTree(dir string, size int64) (*tiles.Tree, error) {
-	t := &tiles.Tree{Size: size}
+func loadTree(dir string, size int64) (*TileTree, error) {
+	t := &TileTree{Size: size}
 	for level := 0; size>>(8*level) > 0; level++ {
-		width := int(size >> (8 * level) % tiles.Width)
+		width := int(size >> (8 * level) % TileWidth)
 		t.Levels = append(t.Levels, nil)
 		if width == 0 {
 			continue
 		}
-		name := tiles.Path(level, t.Tile(level), width)
-		data, err := readBounded(filepath.Join(dir, name), tiles.Width*tlog.HashSize)
+		name := TilePath(level, t.Tile(level), width)
+		data, err := readBounded(filepath.Join(dir, name), TileWidth*tlog.HashSize)
 		if err != nil {
 			return nil, err
 		}
-		if t.Levels[level], err = tiles.DecodeHashes(data, width); err != nil {
+		if t.Levels[level], err = DecodeHashes(data, width); err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 	}
-	if size%tiles.Width == 0 {
+	if size%TileWidth == 0 {
 		return t, nil
 	}
-	name := tiles.BundlePath(t.Tile(0), int(size%tiles.Width))
+	name := BundlePath(t.Tile(0), int(size%TileWidth))
 	var err error
 	if t.Bundle, err = readBounded(filepath.Join(dir, name), MaxBundle); err != nil {
 		return nil, err
 	}
 	rest := t.Bundle
 	for i, h := range t.Levels[0] {
-		entry, r, ok := tiles.CutEntry(rest)
+		entry, r, ok := CutEntry(rest)
 		if !ok || tlog.RecordHash(entry) != h {
-			return nil, fmt.Errorf("%s: entry %d is not the one that the tree has", name, t.Tile(0)*tiles.Width+int64(i))
+			return nil, fmt.Errorf("%s: entry %d is not the one that the tree has", name, t.Tile(0)*TileWidth+int64(i))
 		}
 		rest = r
 	}
@@ -453,31 +452,31 @@ func (l *Log) setAside(journal *durable.File, damage error, size int64) error {
 }
 
 // append adds an entry, and writes each bundle and tile that it fills.
-func (w *writer) append(t *tiles.Tree, entry []byte) error {
+func (w *writer) append(t *TileTree, entry []byte) error {
 	t.Bundle = append(t.Bundle, byte(len(entry)>>8), byte(len(entry)))
 	t.Bundle = append(t.Bundle, entry...)
 	return t.Add(tlog.RecordHash(entry), func(level int, n int64, hashes []tlog.Hash) error {
 		if level == 0 {
-			if err := w.write(tiles.BundlePath(n, tiles.Width), t.Bundle); err != nil {
+			if err := w.write(BundlePath(n, TileWidth), t.Bundle); err != nil {
 				return err
 			}
 			t.Bundle = t.Bundle[:0]
 		}
-		return w.write(tiles.Path(level, n, tiles.Width), tiles.EncodeHashes(hashes))
+		return w.write(TilePath(level, n, TileWidth), EncodeHashes(hashes))
 	})
 }
 
 // writeEdge writes the tiles and the bundle that are not full.
-func (w *writer) writeEdge(t *tiles.Tree) error {
+func (w *writer) writeEdge(t *TileTree) error {
 	for level, hashes := range t.Levels {
 		if len(hashes) > 0 {
-			if err := w.write(tiles.Path(level, t.Tile(level), len(hashes)), tiles.EncodeHashes(hashes)); err != nil {
+			if err := w.write(TilePath(level, t.Tile(level), len(hashes)), EncodeHashes(hashes)); err != nil {
 				return err
 			}
 		}
 	}
-	if n := t.Size % tiles.Width; n > 0 {
-		return w.write(tiles.BundlePath(t.Tile(0), int(n)), t.Bundle)
+	if n := t.Size % TileWidth; n > 0 {
+		return w.write(BundlePath(t.Tile(0), int(n)), t.Bundle)
 	}
 	return nil
 }
@@ -485,9 +484,9 @@ func (w *writer) writeEdge(t *tiles.Tree) error {
 // prune removes partial tiles that the checkpoint does not need any more, from the tree of an older size on.
 func (l *Log) prune(old int64) {
 	for level := 0; l.tree.Size>>(8*level) > 0; level++ {
-		l.pruneFrom(func(n int64) string { return tiles.Path(level, n, tiles.Width) }, old>>(8*(level+1)), l.tree.Tile(level), int(l.tree.Size>>(8*level)%tiles.Width))
+		l.pruneFrom(func(n int64) string { return TilePath(level, n, TileWidth) }, old>>(8*(level+1)), l.tree.Tile(level), int(l.tree.Size>>(8*level)%TileWidth))
 	}
-	l.pruneFrom(func(n int64) string { return tiles.BundlePath(n, tiles.Width) }, old/tiles.Width, l.tree.Tile(0), int(l.tree.Size%tiles.Width))
+	l.pruneFrom(func(n int64) string { return BundlePath(n, TileWidth) }, old/TileWidth, l.tree.Tile(0), int(l.tree.Size%TileWidth))
 }
 
 // pruneFrom removes the partial forms of the tiles from number first on, up to last, but for one of the given width.

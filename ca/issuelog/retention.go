@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/ca/issuelog/tiles"
 )
 
 // ArchiveDir holds one checkpoint per day. Every checkpoint in it stays verifiable, whoever put it there.
@@ -45,7 +44,7 @@ func (l *Log) Maintain(ctx context.Context, r Retention, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	end := head.Size / tiles.Width
+	end := head.Size / TileWidth
 	l.compressed = max(l.compressed, p.Entries)
 	if r.Entries > 0 {
 		err = l.expire(ctx, p, end, r, now)
@@ -77,9 +76,9 @@ func (l *Log) archived(before time.Time) (needed map[int64]bool, full int64, err
 		if err != nil {
 			continue // not a checkpoint of this log
 		}
-		needed[c.Size/tiles.Width] = true
+		needed[c.Size/TileWidth] = true
 		if day, err := time.Parse(time.DateOnly, f.Name()); err == nil && day.AddDate(0, 0, 1).Before(before) {
-			full = max(full, c.Size/tiles.Width)
+			full = max(full, c.Size/TileWidth)
 		}
 	}
 	return needed, full, nil
@@ -102,13 +101,13 @@ func (l *Log) expire(ctx context.Context, p *Pruned, end int64, r Retention, now
 	}
 	dropHashes := func(n int64) {
 		if p.Lacks(n) && !needed[n] {
-			p.Last = append(p.Last, tiles.Path(0, n, tiles.Width))
+			p.Last = append(p.Last, TilePath(0, n, TileWidth))
 		}
 	}
 	for n, expiry := range p.Kept {
 		if expiry.Before(expired) {
 			delete(p.Kept, n)
-			p.Last = append(p.Last, tiles.BundlePath(n, tiles.Width))
+			p.Last = append(p.Last, BundlePath(n, TileWidth))
 			if n < p.Hashes {
 				dropHashes(n)
 			}
@@ -143,15 +142,15 @@ func (l *Log) remove(names []string) error {
 
 // ages returns when the last entry of a full bundle was written, and when the last of its certificates expires.
 func (l *Log) ages(n int64) (written, expiry time.Time, err error) {
-	path := l.disk.path(tiles.BundlePath(n, tiles.Width))
+	path := l.disk.path(BundlePath(n, TileWidth))
 	data, err := readBounded(path, MaxBundle)
 	if errors.Is(err, fs.ErrNotExist) {
 		data, err = ReadCompressed(path)
 	}
-	for i := 0; err == nil && i < tiles.Width; i++ {
+	for i := 0; err == nil && i < TileWidth; i++ {
 		var raw []byte
 		var e *Entry
-		raw, data, _ = tiles.CutEntry(data)
+		raw, data, _ = CutEntry(data)
 		if e, err = DecodeEntry(raw); err != nil {
 			break
 		}

@@ -15,7 +15,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/ca/issuelog/tiles"
 )
 
 // Found is an entry with its place in the log.
@@ -48,7 +47,7 @@ func (r *Reader) Search(ctx context.Context, q Query, each func(Found) error) er
 		found []Found
 		err   error
 	}
-	first := q.From / tiles.Width
+	first := q.From / issuelog.TileWidth
 	search := func(n int64) result {
 		found, err := r.searchBundle(first+n, needle, &q)
 		return result{found, err}
@@ -64,7 +63,7 @@ func (r *Reader) Search(ctx context.Context, q Query, each func(Found) error) er
 }
 
 func (r *Reader) searchBundle(n int64, needle []byte, q *Query) (found []Found, err error) {
-	name := tiles.BundlePath(n, r.width(n))
+	name := issuelog.BundlePath(n, r.width(n))
 	data, err := r.entries(n)
 	if err == errPruned {
 		return nil, nil
@@ -75,8 +74,8 @@ func (r *Reader) searchBundle(n int64, needle []byte, q *Query) (found []Found, 
 		return nil, nil
 	}
 	for i := range r.width(n) {
-		index := n*tiles.Width + int64(i)
-		raw, rest, ok := tiles.CutEntry(data)
+		index := n*issuelog.TileWidth + int64(i)
+		raw, rest, ok := issuelog.CutEntry(data)
 		if !ok {
 			return found, fmt.Errorf("%s/%s: entry %d goes beyond its end", r.Dir, name, index)
 		}
@@ -103,7 +102,7 @@ func (r *Reader) IndexOf(t time.Time) (int64, error) {
 		if failed != nil {
 			return true
 		}
-		name := tiles.BundlePath(int64(n), r.width(int64(n)))
+		name := issuelog.BundlePath(int64(n), r.width(int64(n)))
 		data, err := r.entries(int64(n))
 		if err == errPruned {
 			return true // its age is unknown, and bundles before it may have been kept
@@ -111,7 +110,7 @@ func (r *Reader) IndexOf(t time.Time) (int64, error) {
 			failed = fmt.Errorf("%s/%s: %w", r.Dir, name, err)
 			return true
 		}
-		raw, _, ok := tiles.CutEntry(data)
+		raw, _, ok := issuelog.CutEntry(data)
 		e, err := issuelog.DecodeEntry(raw)
 		if !ok || err != nil {
 			failed = fmt.Errorf("%s/%s: its first entry does not decode: %w", r.Dir, name, err)
@@ -119,7 +118,7 @@ func (r *Reader) IndexOf(t time.Time) (int64, error) {
 		}
 		return !e.Time.Before(t)
 	})
-	return max(0, int64(n)-1) * tiles.Width, failed
+	return max(0, int64(n)-1) * issuelog.TileWidth, failed
 }
 
 // Proof shows that the entries of one serial are in the log, to whoever has the log's public key.

@@ -13,7 +13,6 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/ca/issuelog/tiles"
 )
 
 // Reader reads a log from its folder, also while a server writes to it. What it returns is checked only where its
@@ -61,9 +60,9 @@ func OpenReader(dir, publicKey string) (*Reader, error) {
 func (r *Reader) readEdge() bool {
 	r.edge = map[string][]byte{}
 	size := r.Checkpoint.Size
-	names := []string{tiles.BundlePath(size/tiles.Width, int(size%tiles.Width))}
+	names := []string{issuelog.BundlePath(size/issuelog.TileWidth, int(size%issuelog.TileWidth))}
 	for level := 0; size>>(8*level) > 0; level++ {
-		names = append(names, tiles.Path(level, size>>(8*(level+1)), int(size>>(8*level)%tiles.Width)))
+		names = append(names, issuelog.TilePath(level, size>>(8*(level+1)), int(size>>(8*level)%issuelog.TileWidth)))
 	}
 	complete := true
 	for _, name := range names {
@@ -127,7 +126,7 @@ func (r *Reader) entries(n int64) ([]byte, error) {
 	if r.isPruned(lacks) {
 		return nil, errPruned
 	}
-	return r.readPrunable(tiles.BundlePath(n, r.width(n)), lacks)
+	return r.readPrunable(issuelog.BundlePath(n, r.width(n)), lacks)
 }
 
 func readBounded(path string, most int64) ([]byte, error) {
@@ -149,9 +148,13 @@ func readBounded(path string, most int64) ([]byte, error) {
 }
 
 // bundles returns the number of bundles, and width the number of entries in one of them.
-func (r *Reader) bundles() int64 { return (r.Checkpoint.Size + tiles.Width - 1) / tiles.Width }
+func (r *Reader) bundles() int64 {
+	return (r.Checkpoint.Size + issuelog.TileWidth - 1) / issuelog.TileWidth
+}
 
-func (r *Reader) width(n int64) int { return int(min(tiles.Width, r.Checkpoint.Size-n*tiles.Width)) }
+func (r *Reader) width(n int64) int {
+	return int(min(issuelog.TileWidth, r.Checkpoint.Size-n*issuelog.TileWidth))
+}
 
 // hashes returns a reader of the tree's hashes that verifies what it reads against the checkpoint.
 func (r *Reader) hashes() tlog.HashReader {
@@ -166,7 +169,7 @@ func (tileReader) Height() int { return 8 }
 func (t tileReader) ReadTiles(wanted []tlog.Tile) ([][]byte, error) {
 	var all [][]byte
 	for _, x := range wanted {
-		name := tiles.Path(x.L, x.N, x.W)
+		name := issuelog.TilePath(x.L, x.N, x.W)
 		data, err := t.r.read(name)
 		if err == nil && len(data) != x.W*tlog.HashSize {
 			err = fmt.Errorf("it has %d bytes; %d hashes are %d", len(data), x.W, x.W*tlog.HashSize)

@@ -16,7 +16,6 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/ca/issuelog/tiles"
 )
 
 // Config says what Log holds a log to.
@@ -74,7 +73,7 @@ type verifier struct {
 
 	// Two trees are built: of the entries, and of the hashes in tiles of level 0. Where they differ, the one whose root is
 	// the checkpoint's says which file was changed.
-	entries, hashes tiles.Tree
+	entries, hashes issuelog.TileTree
 	differing       []difference
 	earlierRoot     tlog.Hash
 	ledger          ledger
@@ -153,10 +152,10 @@ type bundle struct {
 // readBundle reads a bundle and its tile of level 0. It is called from many goroutines.
 func (r *Reader) readBundle(n int64) bundle {
 	width := r.width(n)
-	b := bundle{file: tiles.BundlePath(n, width), tile: tiles.Path(0, n, width)}
+	b := bundle{file: issuelog.BundlePath(n, width), tile: issuelog.TilePath(0, n, width)}
 	tile, err := r.readPrunable(b.tile, func(p *issuelog.Pruned) bool { return n < p.Hashes && p.Lacks(n) })
 	if err == nil {
-		b.hashes, err = tiles.DecodeHashes(tile, width)
+		b.hashes, err = issuelog.DecodeHashes(tile, width)
 	}
 	b.tileErr = err
 	data, err := r.entries(n)
@@ -167,7 +166,7 @@ func (r *Reader) readBundle(n int64) bundle {
 		return b
 	}
 	for range width {
-		entry, rest, ok := tiles.CutEntry(data)
+		entry, rest, ok := issuelog.CutEntry(data)
 		if !ok {
 			b.facts = append(b.facts, fact{serial: guessSerial(data), problem: "its length goes beyond the end of the file"})
 			return b
@@ -194,7 +193,7 @@ func (v *verifier) take(n int64, b bundle) {
 	}
 	var upperE, upperH []upper
 	for i := range v.r.width(n) {
-		index := n*tiles.Width + int64(i)
+		index := n*issuelog.TileWidth + int64(i)
 		var f fact
 		known := i < len(b.facts) && b.facts[i].hashed
 		if i < len(b.facts) {
@@ -244,7 +243,7 @@ type upper struct {
 	hashes []tlog.Hash
 }
 
-func collect(into *[]upper) tiles.Full {
+func collect(into *[]upper) issuelog.FullTile {
 	return func(level int, n int64, hashes []tlog.Hash) error {
 		if level > 0 {
 			*into = append(*into, upper{level, n, hashes})
@@ -256,11 +255,11 @@ func collect(into *[]upper) tiles.Full {
 // checkUpper compares tiles above level 0 with what both trees say that they hold.
 func (v *verifier) checkUpper(entries, hashes []upper) {
 	for i, e := range entries {
-		name := tiles.Path(e.level, e.n, len(e.hashes))
+		name := issuelog.TilePath(e.level, e.n, len(e.hashes))
 		data, err := v.r.read(name)
 		var have []tlog.Hash
 		if err == nil {
-			have, err = tiles.DecodeHashes(data, len(e.hashes))
+			have, err = issuelog.DecodeHashes(data, len(e.hashes))
 		}
 		if err != nil {
 			v.find(Finding{File: name, Index: -1, Problem: err.Error()})
@@ -269,7 +268,7 @@ func (v *verifier) checkUpper(entries, hashes []upper) {
 		for k, h := range have {
 			if h != e.hashes[k] && h != hashes[i].hashes[k] {
 				span := int64(1) << (8 * e.level)
-				first := (e.n*tiles.Width + int64(k)) * span
+				first := (e.n*issuelog.TileWidth + int64(k)) * span
 				v.find(Finding{File: name, Index: -1, Problem: fmt.Sprintf("hash %d is not that of entries %d to %d", k, first, first+span-1)})
 			}
 		}

@@ -1,8 +1,4 @@
-// Package tiles owns the shape of a tiled Merkle tree as C2SP tlog-tiles has it: hashes in tiles of 256, entries in bundles
-// of 256, their paths, and the right edge of a tree, which is all that is needed to append to it.
-//
-// It refuses to know what entries say, and where files lie.
-package tiles
+package issuelog
 
 import (
 	"crypto/sha256"
@@ -13,41 +9,46 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-// Width is the number of hashes in a full tile, and of entries in a full bundle (C2SP tlog-tiles).
-const Width = 256
+// This file owns the shape of a tiled Merkle tree as C2SP tlog-tiles has it: hashes in tiles of 256, entries in bundles
+// of 256, their paths, and the right edge of a tree, which is all that is needed to append to it.
+//
+// It refuses to know what entries say, and where files lie.
 
-// Tree is the right edge of a Merkle tree (RFC 6962): all that is needed to append to it.
-type Tree struct {
+// TileWidth is the number of hashes in a full tile, and of entries in a full bundle (C2SP tlog-tiles).
+const TileWidth = 256
+
+// TileTree is the right edge of a Merkle tree (RFC 6962): all that is needed to append to it.
+type TileTree struct {
 	Size   int64
 	Levels [][]tlog.Hash // by level, the hashes in its last tile, which is not full
 	Bundle []byte        // the entries in the last bundle, which is not full
 }
 
-// Full is told of each tile that an append has filled.
-type Full func(level int, n int64, hashes []tlog.Hash) error
+// FullTile is told of each tile that an append has filled.
+type FullTile func(level int, n int64, hashes []tlog.Hash) error
 
 // Add appends the hash of a leaf.
-func (t *Tree) Add(h tlog.Hash, full Full) error {
+func (t *TileTree) Add(h tlog.Hash, full FullTile) error {
 	t.Size++
 	return t.add(0, h, full)
 }
 
 // AddTile appends a full tile of leaves by their root hash. The size must be a multiple of Width.
-func (t *Tree) AddTile(h tlog.Hash, full Full) error {
+func (t *TileTree) AddTile(h tlog.Hash, full FullTile) error {
 	if len(t.Levels) == 0 {
 		t.Levels = append(t.Levels, nil)
 	}
-	t.Size += Width
+	t.Size += TileWidth
 	return t.add(1, h, full)
 }
 
-func (t *Tree) add(level int, h tlog.Hash, full Full) error {
+func (t *TileTree) add(level int, h tlog.Hash, full FullTile) error {
 	for ; ; level++ {
 		if level == len(t.Levels) {
 			t.Levels = append(t.Levels, nil)
 		}
 		t.Levels[level] = append(t.Levels[level], h)
-		if len(t.Levels[level]) < Width {
+		if len(t.Levels[level]) < TileWidth {
 			return nil
 		}
 		if err := full(level, t.Tile(level)-1, t.Levels[level]); err != nil {
@@ -59,7 +60,7 @@ func (t *Tree) add(level int, h tlog.Hash, full Full) error {
 }
 
 // Tile returns the number of the last tile of a level.
-func (t *Tree) Tile(level int) int64 { return t.Size >> (8 * (level + 1)) }
+func (t *TileTree) Tile(level int) int64 { return t.Size >> (8 * (level + 1)) }
 
 // perfect returns the root of a tree whose size is a power of two.
 func perfect(hashes []tlog.Hash) tlog.Hash {
@@ -73,7 +74,7 @@ func perfect(hashes []tlog.Hash) tlog.Hash {
 }
 
 // Root returns the hash of the whole tree: its perfect subtrees joined, the smallest first.
-func (t *Tree) Root() tlog.Hash {
+func (t *TileTree) Root() tlog.Hash {
 	var root tlog.Hash
 	have := false
 	for _, hs := range t.Levels {
@@ -95,8 +96,8 @@ func (t *Tree) Root() tlog.Hash {
 }
 
 // Clone returns a tree that can grow by itself.
-func (t *Tree) Clone() *Tree {
-	c := &Tree{Size: t.Size, Bundle: slices.Clone(t.Bundle)}
+func (t *TileTree) Clone() *TileTree {
+	c := &TileTree{Size: t.Size, Bundle: slices.Clone(t.Bundle)}
 	for _, hs := range t.Levels {
 		c.Levels = append(c.Levels, slices.Clone(hs))
 	}
@@ -114,14 +115,14 @@ func number(n int64) string {
 
 // partial is added to the path of a tile or bundle that is not full.
 func partial(width int) string {
-	if width == Width {
+	if width == TileWidth {
 		return ""
 	}
 	return fmt.Sprintf(".p/%d", width)
 }
 
-// Path returns the path of a tile with a number of hashes.
-func Path(level int, n int64, width int) string {
+// TilePath returns the path of a tile with a number of hashes.
+func TilePath(level int, n int64, width int) string {
 	return fmt.Sprintf("tile/%d/%s%s", level, number(n), partial(width))
 }
 

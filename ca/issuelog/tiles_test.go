@@ -1,4 +1,4 @@
-package tiles_test
+package issuelog_test
 
 import (
 	"encoding/binary"
@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/chancery-project/chancery/ca/issuelog/tiles"
+	"github.com/chancery-project/chancery/ca/issuelog"
 )
 
 // reference is the same tree by package tlog, with all hashes in memory.
@@ -28,7 +28,7 @@ func (r *reference) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 // TestTreeIsThatOfTlog adds 140,000 leaves, through two levels of full tiles, and compares root and tiles with package tlog's.
 func TestTreeIsThatOfTlog(t *testing.T) {
 	var r reference
-	tree := new(tiles.Tree)
+	tree := new(issuelog.TileTree)
 	rng := rand.New(rand.NewPCG(3, 4))
 	root := func() {
 		want, err := tlog.TreeHash(r.size, &r)
@@ -45,11 +45,11 @@ func TestTreeIsThatOfTlog(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if string(tiles.EncodeHashes(hashes)) != string(want) {
+		if string(issuelog.EncodeHashes(hashes)) != string(want) {
 			t.Fatalf("tile %d/%d is not tlog's", level, n)
 		}
-		if path := strings.Replace(x.Path(), "tile/8/", "tile/", 1); path != tiles.Path(level, n, len(hashes)) {
-			t.Fatalf("path %s, want %s", tiles.Path(level, n, len(hashes)), path)
+		if path := strings.Replace(x.Path(), "tile/8/", "tile/", 1); path != issuelog.TilePath(level, n, len(hashes)) {
+			t.Fatalf("path %s, want %s", issuelog.TilePath(level, n, len(hashes)), path)
 		}
 	}
 	root()
@@ -84,11 +84,11 @@ func TestTreeIsThatOfTlog(t *testing.T) {
 
 func TestPaths(t *testing.T) {
 	for got, want := range map[string]string{
-		tiles.Path(0, 0, 256):          "tile/0/000",
-		tiles.Path(0, 999, 1):          "tile/0/999.p/1",
-		tiles.Path(1, 1000, 256):       "tile/1/x001/000",
-		tiles.BundlePath(1234067, 256): "tile/entries/x001/x234/067",
-		tiles.BundlePath(1234067, 17):  "tile/entries/x001/x234/067.p/17",
+		issuelog.TilePath(0, 0, 256):      "tile/0/000",
+		issuelog.TilePath(0, 999, 1):      "tile/0/999.p/1",
+		issuelog.TilePath(1, 1000, 256):   "tile/1/x001/000",
+		issuelog.BundlePath(1234067, 256): "tile/entries/x001/x234/067",
+		issuelog.BundlePath(1234067, 17):  "tile/entries/x001/x234/067.p/17",
 	} {
 		if got != want {
 			t.Errorf("got %s, want %s", got, want)

@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/csr/handshakes"
 	"github.com/chancery-project/chancery/csr/others"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -57,7 +57,7 @@ type Server struct {
 // Health says NOT_SERVING until SetReady.
 func NewServer(s *Service, own func() *trust.Identity, more ...*grpc.ServiceDesc) *Server {
 	g := grpc.NewServer(
-		grpc.Creds(handshakes.Bound(s.credentials(own), handshakes.Config{Refused: s.metrics.handshakes.Inc})),
+		grpc.Creds(admission.LimitHandshakes(s.credentials(own), admission.HandshakeConfig{Refused: s.metrics.handshakes.Inc})),
 		grpc.MaxRecvMsgSize(maxMessage),
 		grpc.MaxHeaderListSize(maxHeaders),
 		grpc.MaxConcurrentStreams(maxStreams),

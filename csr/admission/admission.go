@@ -26,8 +26,6 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
-
-	"github.com/chancery-project/chancery/csr/turns"
 )
 
 // Defaults of Config.
@@ -75,7 +73,7 @@ type Admission struct {
 	mu       sync.Mutex // guards all below
 	inFlight int
 	queued   int
-	waiting  *turns.Queue[chan bool] // each is told once: true when it gets the slot, false when it gives way
+	waiting  *Queue[chan bool] // each is told once: true when it gets the slot, false when it gives way
 	pace     pace
 }
 
@@ -90,7 +88,7 @@ func New(c Config) *Admission {
 	if c.MaxWait <= 0 {
 		c.MaxWait = DefaultMaxWait
 	}
-	a := &Admission{config: c, identity: limiters{rate: c.PerIdentity}, node: limiters{rate: c.PerNode}, waiting: turns.New[chan bool]()}
+	a := &Admission{config: c, identity: limiters{rate: c.PerIdentity}, node: limiters{rate: c.PerNode}, waiting: NewQueue[chan bool]()}
 	if c.Global.PerSecond > 0 {
 		a.global = c.Global.limiter()
 	}
@@ -157,7 +155,7 @@ func (a *Admission) patienceOf(ctx context.Context) time.Duration {
 	return a.config.MaxWait
 }
 
-func (a *Admission) wait(ctx context.Context, item *turns.Item[chan bool]) error {
+func (a *Admission) wait(ctx context.Context, item *Item[chan bool]) error {
 	patience := a.patienceOf(ctx)
 	timer := time.NewTimer(patience)
 	defer timer.Stop()

@@ -12,8 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/csr/signers"
-	"github.com/chancery-project/chancery/csr/turns"
 	"github.com/chancery-project/chancery/internal/kube"
 )
 
@@ -55,7 +55,7 @@ type request struct {
 	refusal *signers.Refusal // final, but not written yet
 	since   time.Time
 	tries   int
-	at      *turns.Item[*request] // in the queue
+	at      *admission.Item[*request] // in the queue
 	working bool
 	again   *time.Timer // until the next try
 	err     error       // of the last try
@@ -72,7 +72,7 @@ type line struct {
 
 	mu       sync.Mutex // guards the rest
 	requests map[string]*request
-	queue    *turns.Queue[*request]
+	queue    *admission.Queue[*request]
 	news     chan struct{} // there may be something in the queue
 	over     bool          // some did not fit
 	restart  func()        // follows anew
@@ -102,7 +102,7 @@ func (l *line) reset() {
 			r.again.Stop()
 		}
 	}
-	l.requests, l.queue, l.over = map[string]*request{}, turns.New[*request](), false
+	l.requests, l.queue, l.over = map[string]*request{}, admission.NewQueue[*request](), false
 	l.news = make(chan struct{}, workers)
 }
 

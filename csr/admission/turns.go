@@ -1,4 +1,14 @@
-// Package turns owns the order in which requests are served when there are more than can be: keys take turns, and within a
+package admission
+
+import (
+	"container/heap"
+	"iter"
+	"math/rand/v2"
+	"slices"
+	"time"
+)
+
+// This file owns the order in which requests are served when there are more than can be: keys take turns, and within a
 // round the one that is due first comes first.
 //
 // There are two levels of keys: nodes, and identities on a node. In each round a node that has something waiting is served
@@ -8,15 +18,6 @@
 // of the one turn before which hours are left to others.
 //
 // It refuses nothing: how much may wait is its user's to say; it names who should give way.
-package turns
-
-import (
-	"container/heap"
-	"iter"
-	"math/rand/v2"
-	"slices"
-	"time"
-)
 
 // maxServed bounds how many keys are remembered to have had their turn. Beyond it the round counts as over: with so many,
 // nobody waits much longer because one of them is served twice.
@@ -42,8 +43,8 @@ type Item[T any] struct {
 	place          int // in all
 }
 
-// New returns an empty queue.
-func New[T any]() *Queue[T] { return &Queue[T]{} }
+// NewQueue returns an empty queue.
+func NewQueue[T any]() *Queue[T] { return &Queue[T]{} }
 
 // Nodes returns how many nodes have items.
 func (q *Queue[T]) Nodes() int { return len(q.nodes.order) }

@@ -1,4 +1,4 @@
-package handshakes
+package admission
 
 import (
 	"errors"
@@ -48,7 +48,7 @@ type world struct {
 	wait sync.WaitGroup
 }
 
-func newWorld(c Config, takes time.Duration) *world {
+func newWorld(c HandshakeConfig, takes time.Duration) *world {
 	w := &world{}
 	w.shaker = &shaker{takes: takes, order: func(stage, name byte) {
 		w.mu.Lock()
@@ -56,7 +56,7 @@ func newWorld(c Config, takes time.Duration) *world {
 		w.did = append(w.did, string([]byte{name, '1' + stage}))
 	}}
 	c.Refused = func() { w.refused.Add(1) }
-	w.bound = Bound(w.shaker, c)
+	w.bound = LimitHandshakes(w.shaker, c)
 	return w
 }
 
@@ -76,7 +76,7 @@ func (w *world) shake(result *error) net.Conn {
 // No more are computed at a time than there are places, however many come, and all that come in time are.
 func TestD19HandshakesAtOnceAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(Config{AtOnce: 3, MaxWait: time.Minute}, 10*time.Millisecond)
+		w := newWorld(HandshakeConfig{AtOnce: 3, MaxWait: time.Minute}, 10*time.Millisecond)
 		begun := time.Now()
 		for range 30 {
 			c := w.shake(nil)
@@ -93,7 +93,7 @@ func TestD19HandshakesAtOnceAreBounded(t *testing.T) {
 // Who connects and says nothing, or stops in the middle, takes no place.
 func TestD19SilentConnectionsTakeNoPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(Config{AtOnce: 1}, time.Millisecond)
+		w := newWorld(HandshakeConfig{AtOnce: 1}, time.Millisecond)
 		var silent []net.Conn
 		for i := range 20 {
 			c := w.shake(nil)
@@ -134,7 +134,7 @@ func wantFree(t *testing.T, w *world, places int) {
 // A handshake that was begun goes on before new ones are begun, and is never sent away; a new one is, when its time is over.
 func TestD19WhatWasBegunComesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(Config{AtOnce: 1, MaxWait: 2 * time.Second}, 3*time.Second)
+		w := newWorld(HandshakeConfig{AtOnce: 1, MaxWait: 2 * time.Second}, 3*time.Second)
 		errs := make([]error, 3)
 		a := w.shake(&errs[0])
 		a.Write([]byte("a"))
@@ -190,7 +190,7 @@ func TestD19BegunBeforeNew(t *testing.T) {
 
 // No place is held once a handshake has failed, and clones share the places.
 func TestFailedHandshakesGiveTheirPlaceBack(t *testing.T) {
-	w := newWorld(Config{AtOnce: 1}, 0)
+	w := newWorld(HandshakeConfig{AtOnce: 1}, 0)
 	w.TransportCredentials = credentials.NewTLS(nil) // for Clone
 	for range 3 {
 		var err error

@@ -1,14 +1,4 @@
-// Package handshakes owns when the server computes for connections that come: about as many TLS handshakes at a time as there
-// are processors, those that were begun before those that are new.
-//
-// A handshake costs more than the certificate that is then asked for. When thousands of agents connect at once, as after an
-// outage, and all handshakes go on side by side, each takes as long as all of them: the callers give up before theirs is done,
-// all that was computed is thrown away, and they come again. So a new one waits in line before anything is computed for it, and
-// is sent away, which costs next to nothing, while its caller still has the patience to come again or to go elsewhere.
-//
-// It refuses connections that have waited too long. A place is held only while there is something to compute, never while the
-// other side is waited for: who connects and says nothing keeps nobody from it.
-package handshakes
+package admission
 
 import (
 	"container/list"
@@ -21,27 +11,38 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// DefaultMaxWait is how long a connection waits for its handshake to be begun: less than agents wait for one (csr/client:
+// This file owns when the server computes for connections that come: about as many TLS handshakes at a time as there
+// are processors, those that were begun before those that are new.
+//
+// A handshake costs more than the certificate that is then asked for. When thousands of agents connect at once, as after an
+// outage, and all handshakes go on side by side, each takes as long as all of them: the callers give up before theirs is done,
+// all that was computed is thrown away, and they come again. So a new one waits in line before anything is computed for it, and
+// is sent away, which costs next to nothing, while its caller still has the patience to come again or to go elsewhere.
+//
+// It refuses connections that have waited too long. A place is held only while there is something to compute, never while the
+// other side is waited for: who connects and says nothing keeps nobody from it.
+
+// DefaultHandshakeWait is how long a connection waits for its handshake to be begun: less than agents wait for one (csr/client:
 // connectTime).
-const DefaultMaxWait = 2 * time.Second
+const DefaultHandshakeWait = 2 * time.Second
 
 // errBusy is why a connection was closed.
 var errBusy = errors.New("too many handshakes at once: this one was not begun in time")
 
-// Config says how many at a time.
-type Config struct {
+// HandshakeConfig says how many at a time.
+type HandshakeConfig struct {
 	AtOnce  int           // that are computed; 0 = as many as there are processors for Go
 	MaxWait time.Duration // before one is begun; 0 = DefaultMaxWait
 	Refused func()        // told of each that was sent away; nil = nobody
 }
 
-// Bound returns credentials whose handshakes, as a server, are bounded.
-func Bound(inner credentials.TransportCredentials, c Config) credentials.TransportCredentials {
+// LimitHandshakes returns credentials whose handshakes, as a server, are bounded.
+func LimitHandshakes(inner credentials.TransportCredentials, c HandshakeConfig) credentials.TransportCredentials {
 	if c.AtOnce <= 0 {
 		c.AtOnce = runtime.GOMAXPROCS(0)
 	}
 	if c.MaxWait <= 0 {
-		c.MaxWait = DefaultMaxWait
+		c.MaxWait = DefaultHandshakeWait
 	}
 	if c.Refused == nil {
 		c.Refused = func() {}
@@ -52,7 +53,7 @@ func Bound(inner credentials.TransportCredentials, c Config) credentials.Transpo
 type bound struct {
 	credentials.TransportCredentials
 	line   *line
-	config Config
+	config HandshakeConfig
 }
 
 // Clone returns credentials that share the bound.

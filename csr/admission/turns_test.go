@@ -1,4 +1,4 @@
-package turns
+package admission
 
 import (
 	"fmt"
@@ -88,7 +88,7 @@ func (m *model) remove(item *Item[int]) {
 func TestQueueAgainstModel(t *testing.T) {
 	for seed := range uint64(300) {
 		rnd := rand.New(rand.NewPCG(seed, 2))
-		q, m := New[int](), newModel()
+		q, m := NewQueue[int](), newModel()
 		var in []*Item[int]
 		for step := range 300 {
 			switch rnd.IntN(5) {
@@ -146,7 +146,7 @@ func TestWhatIsDueFirstComesFirstWithinARound(t *testing.T) {
 		{"urgency does not give a second turn", "a/x@1 a/y@1 a/z@1 b/x@9", "a/x@1 b/x@9 a/y@1 a/z@1"},
 		{"nor within a node", "a/x@1 a/x@1 a/x@2 a/y@9", "a/x@1 a/y@9 a/x@1 a/x@2"},
 	} {
-		q := New[string]()
+		q := NewQueue[string]()
 		for _, s := range strings.Fields(tc.in) {
 			var node, identity string
 			var due int
@@ -165,7 +165,7 @@ func TestWhatIsDueFirstComesFirstWithinARound(t *testing.T) {
 // all; and the many that do so take one each before whoever waits is served.
 func TestWhoAsksAgainAtOnceDoesNotShutOutOthers(t *testing.T) {
 	for _, greedy := range []int{1, 10, 100} {
-		q := New[string]()
+		q := NewQueue[string]()
 		for i := range greedy {
 			q.Push(fmt.Sprint("greedy-", i), "x", start, "greedy")
 		}
@@ -184,7 +184,7 @@ func TestWhoAsksAgainAtOnceDoesNotShutOutOthers(t *testing.T) {
 }
 
 func TestServedKeysAreBounded(t *testing.T) {
-	q := New[string]()
+	q := NewQueue[string]()
 	q.Push("patient", "x", start.Add(time.Hour), "patient")
 	for i := range 3 * maxServed {
 		q.Push(fmt.Sprint(i), "x", start, "")
@@ -203,7 +203,7 @@ func TestServedKeysAreBounded(t *testing.T) {
 // Who leaves a full queue is of a node that has far more there than the one who comes, however soon that is due; else he is one
 // of those due last. Nobody leaves for who is due later.
 func TestD19WhoGivesWay(t *testing.T) {
-	q := New[int]()
+	q := NewQueue[int]()
 	at := func(s int) time.Time { return start.Add(time.Duration(s) * time.Second) }
 	if item := q.GivesWay("a", at(0)); item != nil {
 		t.Errorf("%+v leaves an empty queue", item)

@@ -13,7 +13,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/csr/agents/policies"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -53,7 +52,7 @@ type Config struct {
 	// server with a source told them stands: servers get it in their configs one after the other.
 	Naming func(service string) (ids []string, known bool)
 	// Policies has the policies that count for a workload followed, for the agents that ask for them; nil: they are told nothing, likewise.
-	Policies policies.Source
+	Policies PolicySource
 	// Ledger is told what agents say of their consumers; nil: nobody is.
 	Ledger  *evidence.Ledger
 	Logger  *slog.Logger // nil for none
@@ -68,7 +67,7 @@ type Hub struct {
 	ending chan struct{} // closed by Close
 	end    sync.Once     // of ending
 	naming naming
-	desk   *policies.Desk
+	desk   *PolicyRegistry
 	told   atomic.Pointer[func(trust.Domain)] // of unknown authorities; nil for nobody
 
 	mu      sync.Mutex // guards all below
@@ -121,7 +120,7 @@ type stream struct {
 	untold   map[*service]struct{} // of these, those of which there is something new to say
 	left     bool
 
-	policies *policies.Stream
+	policies *PolicyStream
 
 	node Node
 	pods *chanceryv1.NodePods // waiting to be sent
@@ -147,7 +146,7 @@ func New(c Config) *Hub {
 		naming: naming{
 			of: c.Naming, warn: c.Logger.Warn, seldom: rate.Sometimes{Interval: time.Minute}, all: map[string]*service{}, byPlace: map[string]int{},
 		},
-		desk: policies.New(policies.Config{Follow: c.Policies.Follow, At: c.Policies.At, Logger: c.Logger}),
+		desk: NewPolicyRegistry(PolicyConfig{Follow: c.Policies.Follow, At: c.Policies.At, Logger: c.Logger}),
 	}
 	if c.Metrics != nil {
 		h.register(c.Metrics)
@@ -193,7 +192,7 @@ func (h *Hub) SVIDs() int {
 func (h *Hub) Ledger() *evidence.Ledger { return h.config.Ledger }
 
 // Policies returns what agents say of the policies of their workloads.
-func (h *Hub) Policies() []policies.Report { return h.desk.Reports() }
+func (h *Hub) Policies() []PolicyReport { return h.desk.Reports() }
 
 // Again has agents say how they are, also those of which nothing has changed: they are sent what they have, and acknowledge it once
 // more. It happens with the next PushCheckpoints, as seldom as that pushes anything.

@@ -7,7 +7,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/csr/agents/policies"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 )
@@ -17,7 +16,7 @@ import (
 func TestPoliciesGoToThoseWhoAsk(t *testing.T) {
 	h, connect := start(t)
 	a := attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files")
-	h.desk = policies.New(policies.Config{Follow: func(w policy.Workload) policies.Followed { return a.Follow(w) }})
+	h.desk = NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription { return a.Follow(w) }})
 	a.Ready("files")
 	publish(t, h, crl("1"))
 	one, none := connect("spiffe://td/ns/foo/sa/web"), connect("none")

@@ -18,7 +18,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/csr/agents/policies"
 	"github.com/chancery-project/chancery/csr/evidence"
 )
 
@@ -199,7 +198,7 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	if err := evidence.Check(m.GetConsumers(), time.Now()); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
-	if err := cmp.Or(checkServices(m.GetServices()), checkDomains(m), policies.Check(m.GetWorkloads())); err != nil {
+	if err := cmp.Or(checkServices(m.GetServices()), checkDomains(m), CheckWorkloads(m.GetWorkloads())); err != nil {
 		return err
 	}
 	words := m.GetNotEnforcing()

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/ca/document"
-	agents "github.com/chancery-project/chancery/csr/agents/policies"
+	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/internal/server/policies/files"
 	"github.com/chancery-project/chancery/internal/server/policies/former"
 	"github.com/chancery-project/chancery/internal/server/policies/intake"
@@ -56,7 +56,7 @@ type Desk struct {
 	texts    map[string][]intake.Read // of files, by path; of the goroutine of files
 	readers  []*reader
 	book     readings.Book
-	reports  func() []agents.Report
+	reports  func() []agents.PolicyReport
 	hook     *webhook // nil without
 	mesh     meshes
 	twice    atomic.Pointer[[]string] // objects of files that are there twice
@@ -74,7 +74,7 @@ func (p *Place) Open(env Env) (*Desk, error) {
 	if p == nil {
 		return nil, nil
 	}
-	d := &Desk{env: env, place: p, texts: map[string][]intake.Read{}, reports: func() []agents.Report { return nil }}
+	d := &Desk{env: env, place: p, texts: map[string][]intake.Read{}, reports: func() []agents.PolicyReport { return nil }}
 	if err := d.openMesh(); err != nil {
 		return nil, err
 	}
@@ -106,15 +106,15 @@ func (p *Place) Open(env Env) (*Desk, error) {
 }
 
 // Follow says what counts for a workload, for agents; empty where the config has no policies.
-func (d *Desk) Follow() agents.Source {
+func (d *Desk) Follow() agents.PolicySource {
 	if d == nil {
-		return agents.Source{}
+		return agents.PolicySource{}
 	}
-	return agents.Source{Follow: func(w policy.Workload) agents.Followed { return d.attacher.Follow(w) }, At: d.book.At}
+	return agents.PolicySource{Follow: func(w policy.Workload) agents.PolicySubscription { return d.attacher.Follow(w) }, At: d.book.At}
 }
 
 // Reported says what agents say of their policies. It is set before Run.
-func (d *Desk) Reported(reports func() []agents.Report) {
+func (d *Desk) Reported(reports func() []agents.PolicyReport) {
 	if d != nil {
 		d.reports = reports
 	}

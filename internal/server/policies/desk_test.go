@@ -18,7 +18,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	agents "github.com/chancery-project/chancery/csr/agents/policies"
+	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/policies/files"
 	"github.com/chancery-project/chancery/internal/server/policies/former"
@@ -44,7 +44,7 @@ type world struct {
 	dir string
 	doc atomic.Pointer[document.Document]
 	reg *prometheus.Registry
-	sub agents.Followed
+	sub agents.PolicySubscription
 }
 
 func (w *world) write(name, text string) {
@@ -344,8 +344,8 @@ func TestReached(t *testing.T) {
 	w := newWorld(t, &Config{}, map[string]string{"a.yaml": strictMesh + authorization("shop", "web", "DENY", "td/a") + authorization("other", "x", "DENY", "td/a")})
 	w.run()
 	set := w.until("the set", func(s *policy.Set) bool { return s != nil })
-	w.reports = func() []agents.Report {
-		return []agents.Report{
+	w.reports = func() []agents.PolicyReport {
+		return []agents.PolicyReport{
 			{Agent: "a", Set: set, Acknowledged: set.Generation, Consumers: 1},
 			{Agent: "b", Workload: set.Workload, Set: set, Rejections: []*chanceryv1.PolicyRejection{{Resource: "chancery.http.deny", Why: "no such filter"}}},
 			{Agent: "c"},

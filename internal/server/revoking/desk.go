@@ -34,7 +34,6 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/csr/agents/policies"
 	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/server/siblings"
@@ -59,7 +58,7 @@ type Config struct {
 	// Naming says who may serve a service, for agents; nil: they are told nothing. See agents.Config.
 	Naming func(service string) (ids []string, known bool)
 	// Policies has the policies of a workload followed, for agents; nil: they are told nothing, likewise.
-	Policies policies.Source
+	Policies agents.PolicySource
 	// Siblings are the other CAs under the same roots. Their last good CRLs are kept in SiblingsDir.
 	Siblings    []siblings.Config
 	SiblingsDir string

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"sync"
 
-	agents "github.com/chancery-project/chancery/csr/agents/policies"
+	"github.com/chancery-project/chancery/csr/agents"
 )
 
 // Book keeps them. The zero value is empty. Its methods are safe for concurrent use, but for Follow, which comes before.
@@ -32,7 +32,7 @@ type lastReadings struct {
 
 // Follow adds a cluster. failing names the kinds that cannot be read now.
 func (b *Book) Follow(cluster string, failing func() []string) {
-	if len(b.names) == agents.MaxReadings/agents.Kinds {
+	if len(b.names) == agents.MaxReadings/agents.PolicyKinds {
 		return // policies of more clusters count, and agents do not compare them
 	}
 	if b.failing == nil {

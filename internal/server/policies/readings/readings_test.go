@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	agents "github.com/chancery-project/chancery/csr/agents/policies"
+	"github.com/chancery-project/chancery/csr/agents"
 )
 
 func nothing() {}
@@ -86,7 +86,7 @@ func TestMostClusters(t *testing.T) {
 	for i := range 200 {
 		name := fmt.Sprint("c", i)
 		b.Follow(name, func() []string { return nil })
-		for k := range agents.Kinds {
+		for k := range agents.PolicyKinds {
 			b.Tell(name)(fmt.Sprint("k", k), "1", true, nothing)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	agents "github.com/chancery-project/chancery/csr/agents/policies"
+	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -28,7 +28,7 @@ type Reach struct {
 }
 
 // Reached says of each object what agents say of the sets that it is in.
-func Reached(reports []agents.Report) map[policy.Ref]*Reach {
+func Reached(reports []agents.PolicyReport) map[policy.Ref]*Reach {
 	all := map[policy.Ref]*Reach{}
 	for _, r := range reports {
 		if r.Set == nil {
@@ -55,7 +55,7 @@ func Reached(reports []agents.Report) map[policy.Ref]*Reach {
 }
 
 // rejections are those of what was compiled. That a set is older says nothing of its objects.
-func rejections(r *agents.Report) []*chanceryv1.PolicyRejection {
+func rejections(r *agents.PolicyReport) []*chanceryv1.PolicyRejection {
 	if len(r.Newer) > 0 {
 		return nil
 	}
@@ -80,8 +80,8 @@ func refsOf(s *policy.Set) map[policy.Ref]bool {
 }
 
 // Rejected returns how many workloads have proxies that reject what was compiled, and the first of these.
-func Rejected(reports []agents.Report) (n uint32, some []string) {
-	return named(reports, func(r *agents.Report) string {
+func Rejected(reports []agents.PolicyReport) (n uint32, some []string) {
+	return named(reports, func(r *agents.PolicyReport) string {
 		all := rejections(r)
 		if len(all) == 0 {
 			return ""
@@ -91,14 +91,14 @@ func Rejected(reports []agents.Report) (n uint32, some []string) {
 }
 
 // Older returns how many workloads have agents that keep newer policies than they were sent, and the first of these.
-func Older(reports []agents.Report) (n uint32, some []string) {
-	return named(reports, func(r *agents.Report) string {
+func Older(reports []agents.PolicyReport) (n uint32, some []string) {
+	return named(reports, func(r *agents.PolicyReport) string {
 		if len(r.Newer) == 0 {
 			return ""
 		}
 		k := r.Newer[0]
 		text := fmt.Sprintf("it keeps what another server read of %s in cluster %s up to revision %d", k.GetKind(), k.GetCluster(), k.GetRevision())
-		switch read, ok := agents.Of(r.Read, k); {
+		switch read, ok := agents.SubscribedWorkload(r.Read, k); {
 		case !ok:
 		case read.Failing:
 			text += fmt.Sprintf(", and refuses what this server read up to %d, which cannot read them now", read.Revision)
@@ -110,7 +110,7 @@ func Older(reports []agents.Report) (n uint32, some []string) {
 }
 
 // named counts the workloads of which there is something to say, and says it of the first by name.
-func named(reports []agents.Report, say func(*agents.Report) string) (n uint32, some []string) {
+func named(reports []agents.PolicyReport, say func(*agents.PolicyReport) string) (n uint32, some []string) {
 	words := map[string]string{}
 	for i := range reports {
 		r := &reports[i]

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	agents "github.com/chancery-project/chancery/csr/agents/policies"
+	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -19,7 +19,7 @@ func TestOlderIsNoRejection(t *testing.T) {
 	read := func(failing bool) []agents.Reading {
 		return []agents.Reading{{Cluster: "east", Kind: "AuthorizationPolicy", Revision: 100, Failing: failing}}
 	}
-	all := []agents.Report{
+	all := []agents.PolicyReport{
 		{Agent: "x", Workload: policy.Workload{Namespace: "shop", Name: "c"}, Set: set, Acknowledged: 3, Consumers: 1, Rejections: word},
 		{Agent: "x", Workload: policy.Workload{Namespace: "shop", Name: "b"}, Set: set, Newer: newer, Read: read(true), Rejections: word},
 		{Agent: "x", Workload: policy.Workload{Namespace: "shop", Name: "a"}, Set: set, Newer: newer, Read: read(false), Rejections: word},

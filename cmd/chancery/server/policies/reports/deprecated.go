@@ -4,7 +4,7 @@
 package reports
 
 import (
-	agents "github.com/chancery-project/chancery/csr/agents/policies"
+	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/internal/server/policies/reports"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -13,17 +13,17 @@ import (
 type Reach = reports.Reach
 
 // Deprecated: Reached is not supported API.
-func Reached(value []agents.Report) map[policy.Ref]*Reach {
+func Reached(value []agents.PolicyReport) map[policy.Ref]*Reach {
 	return reports.Reached(value)
 }
 
 // Deprecated: Rejected is not supported API.
-func Rejected(value []agents.Report) (n uint32, some []string) {
+func Rejected(value []agents.PolicyReport) (n uint32, some []string) {
 	return reports.Rejected(value)
 }
 
 // Deprecated: Older is not supported API.
-func Older(value []agents.Report) (n uint32, some []string) {
+func Older(value []agents.PolicyReport) (n uint32, some []string) {
 	return reports.Older(value)
 }
 

@@ -1,4 +1,4 @@
-package policies
+package agents
 
 import (
 	"fmt"
@@ -24,13 +24,13 @@ import (
 type world struct {
 	t        *testing.T
 	attacher *attach.Attacher
-	desk     *Desk
+	desk     *PolicyRegistry
 	log      strings.Builder
 }
 
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, attacher: attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files")}
-	w.desk = New(Config{Follow: func(x policy.Workload) Followed { return w.attacher.Follow(x) }, Logger: slog.New(slog.NewTextHandler(&w.log, nil))})
+	w.desk = NewPolicyRegistry(PolicyConfig{Follow: func(x policy.Workload) PolicySubscription { return w.attacher.Follow(x) }, Logger: slog.New(slog.NewTextHandler(&w.log, nil))})
 	return w
 }
 
@@ -53,14 +53,14 @@ func workload(key, app, name string) *chanceryv1.PolicyWorkload {
 
 // agent is one stream.
 type agent struct {
-	*Stream
+	*PolicyStream
 	t    *testing.T
 	news int
 }
 
 func (w *world) open(place string) *agent {
 	a := &agent{t: w.t}
-	a.Stream = w.desk.Open("spiffe://td/ns/foo/sa/sa", "192.0.2.1:1", place, func() { a.news++ }) // with the desk's lock
+	a.PolicyStream = w.desk.Open("spiffe://td/ns/foo/sa/sa", "192.0.2.1:1", place, func() { a.news++ }) // with the desk's lock
 	return a
 }
 
@@ -208,7 +208,7 @@ func TestReports(t *testing.T) {
 			t.Errorf("what is taken is still rejected: %+v", all)
 		}
 		// A server without policies says nothing, and follows nothing.
-		mute := New(Config{}).Open("a", "", "a", func() { t.Error("there is news") })
+		mute := NewPolicyRegistry(PolicyConfig{}).Open("a", "", "a", func() { t.Error("there is news") })
 		mute.Ask([]*chanceryv1.PolicyWorkload{say})
 		eq(t, "parts", len(mute.Parts()), 0)
 		mute.Close()
@@ -266,7 +266,7 @@ func TestReplicasShareBytes(t *testing.T) {
 }
 
 // What is too large is not sent, and said; what does not fit into one message comes with the next.
-func TestBounds(t *testing.T) {
+func TestPoliciesBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		big := func(app string, values int) policy.Object {
@@ -322,7 +322,7 @@ func TestBounds(t *testing.T) {
 				}
 				all = append(all, x)
 			}
-			if err := Check(all); err != nil {
+			if err := CheckWorkloads(all); err != nil {
 				t.Fatal(err)
 			}
 			b := w.open("crowded")
@@ -331,7 +331,7 @@ func TestBounds(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute) // warnings are seldom
 		b := heavy(0)
-		if n := w.desk.byPlace["crowded"]; n > maxPlaceBytes || n < maxPlaceBytes/2 {
+		if n := w.desk.byPlace["crowded"]; n > policiesMaxPlaceBytes || n < policiesMaxPlaceBytes/2 {
 			t.Errorf("one place has %d bytes", n)
 		}
 		if !strings.Contains(w.log.String(), "there is room for") {
@@ -349,10 +349,10 @@ func TestCheck(t *testing.T) {
 		w.Gateway = `{"name":"gw","class":"istio","waypoint":true,"services":[{"kind":"Service","name":"web"}]}`
 		return w
 	}
-	if err := Check([]*chanceryv1.PolicyWorkload{good(), workload("", "a", "b")}); err == nil {
+	if err := CheckWorkloads([]*chanceryv1.PolicyWorkload{good(), workload("", "a", "b")}); err == nil {
 		t.Error("an empty key is taken")
 	}
-	if err := Check([]*chanceryv1.PolicyWorkload{good()}); err != nil {
+	if err := CheckWorkloads([]*chanceryv1.PolicyWorkload{good()}); err != nil {
 		t.Error(err)
 	}
 	labels := map[string]string{}
@@ -367,7 +367,7 @@ func TestCheck(t *testing.T) {
 		{func(w *chanceryv1.PolicyWorkload) { w.Namespace = "" }, "namespace"},
 		{func(w *chanceryv1.PolicyWorkload) { w.Namespace = "a/b" }, "namespace"},
 		{func(w *chanceryv1.PolicyWorkload) { w.ServiceAccount = "a b" }, "service account"},
-		{func(w *chanceryv1.PolicyWorkload) { w.Name = strings.Repeat("n", maxWord+1) }, "name"},
+		{func(w *chanceryv1.PolicyWorkload) { w.Name = strings.Repeat("n", policiesMaxWord+1) }, "name"},
 		{func(w *chanceryv1.PolicyWorkload) { w.Labels = labels }, "65 labels"},
 		{func(w *chanceryv1.PolicyWorkload) { w.Labels = map[string]string{"": "v"} }, "label"},
 		{func(w *chanceryv1.PolicyWorkload) {
@@ -386,15 +386,15 @@ func TestCheck(t *testing.T) {
 	} {
 		w := good()
 		c.change(w)
-		err := Check([]*chanceryv1.PolicyWorkload{w})
+		err := CheckWorkloads([]*chanceryv1.PolicyWorkload{w})
 		if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("got %v; want it to name %s", err, c.want)
 		}
 	}
-	if err := Check([]*chanceryv1.PolicyWorkload{good(), good()}); err == nil || !strings.Contains(err.Error(), "once") {
+	if err := CheckWorkloads([]*chanceryv1.PolicyWorkload{good(), good()}); err == nil || !strings.Contains(err.Error(), "once") {
 		t.Errorf("a key twice gives %v", err)
 	}
-	if err := Check(make([]*chanceryv1.PolicyWorkload, maxWorkloads+1)); err == nil {
+	if err := CheckWorkloads(make([]*chanceryv1.PolicyWorkload, maxWorkloads+1)); err == nil {
 		t.Error("too many workloads are taken")
 	}
 	if got, err := read(good()); err != nil || got.Gateway.Services[0].Name != "web" || !maps.Equal(got.Labels, good().Labels) {

@@ -1,4 +1,4 @@
-package policies
+package agents
 
 import (
 	"fmt"
@@ -17,20 +17,20 @@ import (
 	"github.com/chancery-project/chancery/policy/attach"
 )
 
-// book is how far a source was read.
-type book struct {
+// policiesBook is how far a source was read.
+type policiesBook struct {
 	mu  sync.Mutex // guards all
 	all []Reading
 }
 
-func (b *book) at(look func()) []Reading {
+func (b *policiesBook) at(look func()) []Reading {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	look()
 	return slices.Clone(b.all)
 }
 
-func (b *book) read(revision uint64, failing bool, change func()) {
+func (b *policiesBook) read(revision uint64, failing bool, change func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	change()
@@ -60,13 +60,13 @@ func (a *agent) said() string {
 // read, or the cluster cannot be read any more, or can be again; and to nobody else.
 func TestSetsSayHowFarWasRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &book{}
+		b := &policiesBook{}
 		attacher := attach.New(policy.Mesh{TrustDomains: []string{"td"}})
-		desk := New(Config{Follow: func(w policy.Workload) Followed { return attacher.Follow(w) }, At: b.at})
+		desk := NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription { return attacher.Follow(w) }, At: b.at})
 		attacher.Replace("cluster east", nil)
 		open := func() *agent {
 			a := &agent{t: t}
-			a.Stream = desk.Open("spiffe://td/ns/foo/sa/sa", "192.0.2.1:1", "a", func() { a.news++ })
+			a.PolicyStream = desk.Open("spiffe://td/ns/foo/sa/sa", "192.0.2.1:1", "a", func() { a.news++ })
 			return a
 		}
 		one, other := open(), open()
@@ -75,7 +75,7 @@ func TestSetsSayHowFarWasRead(t *testing.T) {
 			if w.Newer = newer; len(newer) > 0 {
 				w.Rejections = []*chanceryv1.PolicyRejection{{Why: "older"}}
 			}
-			if err := Check([]*chanceryv1.PolicyWorkload{w}); err != nil {
+			if err := CheckWorkloads([]*chanceryv1.PolicyWorkload{w}); err != nil {
 				t.Fatal(err)
 			}
 			a.Ask([]*chanceryv1.PolicyWorkload{w})
@@ -95,7 +95,7 @@ func TestSetsSayHowFarWasRead(t *testing.T) {
 
 		ask(one, knows)
 		r := desk.Reports()
-		i := slices.IndexFunc(r, func(r Report) bool { return len(r.Newer) > 0 })
+		i := slices.IndexFunc(r, func(r PolicyReport) bool { return len(r.Newer) > 0 })
 		if len(r) != 2 || i < 0 || r[i].Newer[0].GetRevision() != 300 || r[i].Read[0].Revision != 100 {
 			t.Errorf("the reports are %+v", r)
 		}
@@ -129,9 +129,9 @@ func TestSetsSayHowFarWasRead(t *testing.T) {
 
 // TestSetAndReadingAreOfOneMoment: whatever changes meanwhile, a set with n policies is said to be read up to n.
 func TestSetAndReadingAreOfOneMoment(t *testing.T) {
-	b := &book{}
+	b := &policiesBook{}
 	attacher := attach.New(policy.Mesh{TrustDomains: []string{"td"}})
-	desk := New(Config{Follow: func(w policy.Workload) Followed { return attacher.Follow(w) }, At: b.at})
+	desk := NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription { return attacher.Follow(w) }, At: b.at})
 	attacher.Replace("cluster east", nil)
 	b.read(0, false, func() {})
 	woken := make(chan struct{}, 1)
@@ -176,12 +176,12 @@ func TestReadingsAreChecked(t *testing.T) {
 		"too many":     slices.Repeat([]*chanceryv1.PolicyReading{{Cluster: "c", Kind: "k"}}, MaxReadings+1),
 		"no cluster":   {{Kind: "k"}},
 		"no kind":      {{Cluster: "c"}},
-		"long cluster": {{Cluster: strings.Repeat("c", maxWord+1), Kind: "k"}},
+		"long cluster": {{Cluster: strings.Repeat("c", policiesMaxWord+1), Kind: "k"}},
 		"long kind":    {{Cluster: "c", Kind: strings.Repeat("k", maxKind+1)}},
 	} {
 		w := workload("k", "web", "web-1")
 		w.Newer = newer
-		if err := Check([]*chanceryv1.PolicyWorkload{w}); status.Code(err) != codes.InvalidArgument {
+		if err := CheckWorkloads([]*chanceryv1.PolicyWorkload{w}); status.Code(err) != codes.InvalidArgument {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

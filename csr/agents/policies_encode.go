@@ -1,4 +1,4 @@
-package policies
+package agents
 
 import (
 	"fmt"
@@ -13,8 +13,8 @@ import (
 
 const maxSet = 3 << 20 // bytes of one set
 
-// encoded is a set as it is sent to all workloads that differ by name alone. It lives while somebody is sent it.
-type encoded struct {
+// policiesEncoded is a set as it is sent to all workloads that differ by name alone. It lives while somebody is sent it.
+type policiesEncoded struct {
 	set  *policy.Set
 	data []byte
 }
@@ -22,7 +22,7 @@ type encoded struct {
 var seed = maphash.MakeSeed()
 
 // encode returns a set as agents get it: without the name of the pod, so that replicas share the bytes. Caller holds mu.
-func (d *Desk) encode(set *policy.Set) (*encoded, error) {
+func (d *PolicyRegistry) encode(set *policy.Set) (*policiesEncoded, error) {
 	key := hashOf(set)
 	if e := d.cache[key].Value(); e != nil && sameButName(e.set, set) {
 		return e, nil
@@ -37,9 +37,9 @@ func (d *Desk) encode(set *policy.Set) (*encoded, error) {
 		return nil, fmt.Errorf("%d bytes of policies count for it; at most %d can be sent", len(data), maxSet)
 	}
 	if len(d.cache) > 2*len(d.entries)+64 {
-		maps.DeleteFunc(d.cache, func(_ uint64, p weak.Pointer[encoded]) bool { return p.Value() == nil })
+		maps.DeleteFunc(d.cache, func(_ uint64, p weak.Pointer[policiesEncoded]) bool { return p.Value() == nil })
 	}
-	e := &encoded{set, data}
+	e := &policiesEncoded{set, data}
 	d.cache[key] = weak.Make(e)
 	return e, nil
 }

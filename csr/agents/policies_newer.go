@@ -1,4 +1,4 @@
-package policies
+package agents
 
 import (
 	"fmt"
@@ -13,7 +13,7 @@ import (
 // Bounds of what is said of how far policies were read.
 const (
 	MaxReadings = 300
-	Kinds       = 3 // of policies, so that a hundred clusters have room
+	PolicyKinds = 3 // of policies, so that a hundred clusters have room
 	maxKind     = 63
 )
 
@@ -27,8 +27,8 @@ type Reading struct {
 	Failing       bool // they cannot be read now
 }
 
-// Of returns the one that is of the same kind and cluster as what an agent knows.
-func Of(all []Reading, n *chanceryv1.PolicyReading) (Reading, bool) {
+// SubscribedWorkload returns the one that is of the same kind and cluster as what an agent knows.
+func SubscribedWorkload(all []Reading, n *chanceryv1.PolicyReading) (Reading, bool) {
 	i := slices.IndexFunc(all, func(r Reading) bool { return r.Cluster == n.GetCluster() && r.Kind == n.GetKind() })
 	if i < 0 {
 		return Reading{}, false
@@ -56,14 +56,14 @@ func checkReadings(all []*chanceryv1.PolicyReading) error {
 		return fmt.Errorf("it says of %d clusters and kinds how far they were read; at most %d are read", n, MaxReadings)
 	}
 	for _, r := range all {
-		if c, k := len(r.GetCluster()), len(r.GetKind()); c == 0 || c > maxWord || k == 0 || k > maxKind {
-			return fmt.Errorf("it says how far a cluster was read whose name has %d bytes, of a kind of %d; expected 1 to %d, and 1 to %d", c, k, maxWord, maxKind)
+		if c, k := len(r.GetCluster()), len(r.GetKind()); c == 0 || c > policiesMaxWord || k == 0 || k > maxKind {
+			return fmt.Errorf("it says how far a cluster was read whose name has %d bytes, of a kind of %d; expected 1 to %d, and 1 to %d", c, k, policiesMaxWord, maxKind)
 		}
 	}
 	return nil
 }
 
-func sizeOf(all []*chanceryv1.PolicyReading) (n int) {
+func policiesSizeOf(all []*chanceryv1.PolicyReading) (n int) {
 	for _, r := range all {
 		n += 100 + len(r.GetCluster()) + len(r.GetKind())
 	}
@@ -72,7 +72,7 @@ func sizeOf(all []*chanceryv1.PolicyReading) (n int) {
 
 // current looks up what counts now for those that are about to be told, and returns how far had been read then: what is said of the one must be
 // true of the other. Caller holds mu.
-func (d *Desk) current(items []*item) []Reading {
+func (d *PolicyRegistry) current(items []*item) []Reading {
 	if d.config.At == nil || !slices.ContainsFunc(items, func(it *item) bool { return it.untold }) {
 		return nil
 	}
@@ -88,7 +88,7 @@ func (d *Desk) current(items []*item) []Reading {
 }
 
 // await has a set sent again that was refused as older, once more was read. Caller holds mu.
-func (d *Desk) await(it *item) {
+func (d *PolicyRegistry) await(it *item) {
 	if len(it.newer) > 0 && d.config.At != nil && !d.waiting {
 		d.waiting = true
 		go d.look()
@@ -96,14 +96,14 @@ func (d *Desk) await(it *item) {
 }
 
 // look looks for more to have been read, until nobody waits for it.
-func (d *Desk) look() {
+func (d *PolicyRegistry) look() {
 	for d.again() {
 		time.Sleep(lookAgain)
 	}
 }
 
 // again has sets sent again of which there is more to say than that they are older, and reports whether anybody waits still.
-func (d *Desk) again() bool {
+func (d *PolicyRegistry) again() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.waiting = false
@@ -127,7 +127,7 @@ func (d *Desk) again() bool {
 type stand struct{ known, reaches, failing bool }
 
 func standing(read []Reading, n *chanceryv1.PolicyReading) stand {
-	r, ok := Of(read, n)
+	r, ok := SubscribedWorkload(read, n)
 	if !ok {
 		return stand{}
 	}

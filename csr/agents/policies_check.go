@@ -1,4 +1,4 @@
-package policies
+package agents
 
 import (
 	"errors"
@@ -15,20 +15,20 @@ import (
 
 // Bounds of what an agent says.
 const (
-	maxWorkloads  = 1000
-	maxKey        = 320
-	maxWord       = 253
-	maxLabels     = 64
-	maxLabelKey   = 253 + 1 + 63
-	maxLabelValue = 63
-	maxGateway    = 64 << 10
+	maxWorkloads    = 1000
+	maxKey          = 320
+	policiesMaxWord = 253
+	maxLabels       = 64
+	maxLabelKey     = 253 + 1 + 63
+	maxLabelValue   = 63
+	maxGateway      = 64 << 10
 
 	maxRejections = 5
 	maxWhy        = 1000
 )
 
-// Check reports what is wrong with what an agent says of its workloads.
-func Check(said []*chanceryv1.PolicyWorkload) error {
+// CheckWorkloads reports what is wrong with what an agent says of its workloads.
+func CheckWorkloads(said []*chanceryv1.PolicyWorkload) error {
 	if n := len(said); n > maxWorkloads {
 		return status.Errorf(codes.InvalidArgument, "policies of %d workloads are asked for; at most %d can be", n, maxWorkloads)
 	}
@@ -50,11 +50,11 @@ func check(w *chanceryv1.PolicyWorkload) error {
 		return status.Errorf(codes.InvalidArgument, "workload %.80q: "+format, append([]any{w.GetKey()}, args...)...)
 	}
 	if !isName(w.GetNamespace()) {
-		return wrong("namespace %.80q; expected 1 to %d printable letters without /", w.GetNamespace(), maxWord)
+		return wrong("namespace %.80q; expected 1 to %d printable letters without /", w.GetNamespace(), policiesMaxWord)
 	}
 	for _, word := range []struct{ field, value string }{{"service account", w.GetServiceAccount()}, {"name", w.GetName()}} {
 		if word.value != "" && !isName(word.value) {
-			return wrong("%s %.80q; expected at most %d printable letters without /", word.field, word.value, maxWord)
+			return wrong("%s %.80q; expected at most %d printable letters without /", word.field, word.value, policiesMaxWord)
 		}
 	}
 	if n := len(w.GetLabels()); n > maxLabels {
@@ -84,7 +84,7 @@ func check(w *chanceryv1.PolicyWorkload) error {
 }
 
 func isName(s string) bool {
-	return s != "" && len(s) <= maxWord && strings.IndexFunc(s, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '/' }) < 0
+	return s != "" && len(s) <= policiesMaxWord && strings.IndexFunc(s, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '/' }) < 0
 }
 
 // read returns the workload that an agent means.

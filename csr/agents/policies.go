@@ -1,8 +1,4 @@
-// Package policies owns which workloads the agents of the Sync streams ask policies for, what each was sent, and what became of it there.
-//
-// It refuses to tell an agent of workloads that are not of its own identity or node, and more than it has room for, of one stream, of one place and in all. What agents report is their word: nothing is decided by it. It
-// says nothing while its source knows nothing, so that what an agent was told before stands (decision D26).
-package policies
+package agents
 
 import (
 	"encoding/json"
@@ -24,16 +20,21 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file owns which workloads the agents of the Sync streams ask policies for, what each was sent, and what became of it there.
+//
+// It refuses to tell an agent of workloads that are not of its own identity or node, and more than it has room for, of one stream, of one place and in all. What agents report is their word: nothing is decided by it. It
+// says nothing while its source knows nothing, so that what an agent was told before stands (decision D26).
+
 // Bounds.
 const (
-	maxAll        = 100_000  // workloads of all streams,
-	maxAllBytes   = 64 << 20 // and what they and what is said of them take
-	maxPlaceBytes = maxAllBytes / 8
-	maxMessage    = 4 << 20 // and of one message
+	maxAll                = 100_000  // workloads of all streams,
+	maxAllBytes           = 64 << 20 // and what they and what is said of them take
+	policiesMaxPlaceBytes = maxAllBytes / 8
+	maxMessage            = 4 << 20 // and of one message
 )
 
-// Followed is what counts for one workload, change by change.
-type Followed interface {
+// PolicySubscription is what counts for one workload, change by change.
+type PolicySubscription interface {
 	// Set returns what counts now, with its generation, and a channel that is closed once that is something else. The set is nil while the source
 	// does not know yet. It does not block, and is asked again after each change.
 	Set() (set *policy.Set, generation uint64, changed <-chan struct{})
@@ -41,24 +42,24 @@ type Followed interface {
 	Close()
 }
 
-// Config is what a Desk is made of.
-type Config struct {
+// PolicyConfig is what a Desk is made of.
+type PolicyConfig struct {
 	// Follow has a workload followed. It may be asked for two of the same content. Nil: nobody is told anything, so that what another server told
 	// stands.
-	Follow func(policy.Workload) Followed
+	Follow func(policy.Workload) PolicySubscription
 	// At calls look while nothing changes that sets are made of, and returns how far that had been read then; nil where that is not known. May be nil.
 	At     func(look func()) []Reading
 	Logger *slog.Logger // nil: nothing is logged
 }
 
-// Source is a Config without what is the desk's own.
-type Source struct {
-	Follow func(policy.Workload) Followed
+// PolicySource is a Config without what is the desk's own.
+type PolicySource struct {
+	Follow func(policy.Workload) PolicySubscription
 	At     func(look func()) []Reading
 }
 
-// Report is what is known of one workload of one agent that is connected.
-type Report struct {
+// PolicyReport is what is known of one workload of one agent that is connected.
+type PolicyReport struct {
 	Agent, Remote string // as it authenticated, and from where
 	Workload      policy.Workload
 	// Set is what the agent was sent last; nil if nothing.
@@ -73,24 +74,24 @@ type Report struct {
 	Read  []Reading
 }
 
-// Desk knows the workloads of all streams. Its methods are safe for concurrent use.
-type Desk struct {
-	config Config
+// PolicyRegistry knows the workloads of all streams. Its methods are safe for concurrent use.
+type PolicyRegistry struct {
+	config PolicyConfig
 	seldom rate.Sometimes // of warnings
 
 	mu      sync.Mutex // guards all below, and what is said to belong to it
 	entries map[string]*entry
-	streams map[*Stream]struct{} // with at least one workload
-	all     int                  // workloads of all streams,
-	bytes   int                  // and what they take
-	byPlace map[string]int       // of these, by place
-	waiting bool                 // somebody looks for more to have been read
-	cache   map[uint64]weak.Pointer[encoded]
+	streams map[*PolicyStream]struct{} // with at least one workload
+	all     int                        // workloads of all streams,
+	bytes   int                        // and what they take
+	byPlace map[string]int             // of these, by place
+	waiting bool                       // somebody looks for more to have been read
+	cache   map[uint64]weak.Pointer[policiesEncoded]
 }
 
-// Stream is one agent that is connected.
-type Stream struct {
-	desk                 *Desk
+// PolicyStream is one agent that is connected.
+type PolicyStream struct {
+	desk                 *PolicyRegistry
 	agent, remote, place string
 	news                 func()
 
@@ -102,7 +103,7 @@ type Stream struct {
 // item is one workload of one stream. Its fields belong to the desk's lock.
 type item struct {
 	key        string
-	stream     *Stream
+	stream     *PolicyStream
 	entry      *entry
 	sent       *policy.Set // last; nil before
 	read       []Reading   // then
@@ -120,31 +121,31 @@ type entry struct {
 	name     string // all of the workload
 	gateway  string // as it was asked for
 	workload policy.Workload
-	followed Followed    // nil before it is
-	set      *policy.Set // nil while nothing is known
+	followed PolicySubscription // nil before it is
+	set      *policy.Set        // nil while nothing is known
 	items    []*item
 	gone     chan struct{} // closed when nobody asks any more
 }
 
-// New returns a desk that nobody has asked yet.
-func New(c Config) *Desk {
+// NewPolicyRegistry returns a desk that nobody has asked yet.
+func NewPolicyRegistry(c PolicyConfig) *PolicyRegistry {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Desk{
-		config: c, seldom: rate.Sometimes{Interval: time.Minute}, entries: map[string]*entry{}, streams: map[*Stream]struct{}{}, byPlace: map[string]int{},
-		cache: map[uint64]weak.Pointer[encoded]{},
+	return &PolicyRegistry{
+		config: c, seldom: rate.Sometimes{Interval: time.Minute}, entries: map[string]*entry{}, streams: map[*PolicyStream]struct{}{}, byPlace: map[string]int{},
+		cache: map[uint64]weak.Pointer[policiesEncoded]{},
 	}
 }
 
 // Open takes a stream in; agent is the ID that it has proved. news is called whenever Parts may have something; it must not block, nor call the desk. Place is what bounds what the
 // stream may ask.
-func (d *Desk) Open(agent, remote, place string, news func()) *Stream {
-	return &Stream{desk: d, agent: agent, remote: remote, place: place, news: news}
+func (d *PolicyRegistry) Open(agent, remote, place string, news func()) *PolicyStream {
+	return &PolicyStream{desk: d, agent: agent, remote: remote, place: place, news: news}
 }
 
 // Close forgets a stream.
-func (s *Stream) Close() {
+func (s *PolicyStream) Close() {
 	d := s.desk
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -156,7 +157,7 @@ func (s *Stream) Close() {
 }
 
 // Ask takes over what an agent says of its workloads, which Check has found right.
-func (s *Stream) Ask(said []*chanceryv1.PolicyWorkload) {
+func (s *PolicyStream) Ask(said []*chanceryv1.PolicyWorkload) {
 	d := s.desk
 	if d.config.Follow == nil {
 		return
@@ -211,7 +212,7 @@ func (e *entry) is(w *chanceryv1.PolicyWorkload) bool {
 }
 
 // own reports whether a workload is of the identity that an agent has proved: who may talk to others is nobody else's business.
-func (s *Stream) own(w *chanceryv1.PolicyWorkload) error {
+func (s *PolicyStream) own(w *chanceryv1.PolicyWorkload) error {
 	if w.GetPodUid() != "" {
 		return nil // describePod found it on the agent's node
 	}
@@ -227,7 +228,7 @@ func (s *Stream) own(w *chanceryv1.PolicyWorkload) error {
 }
 
 // add has a workload followed for a stream. Caller holds mu.
-func (d *Desk) add(s *Stream, w *chanceryv1.PolicyWorkload) (*item, error) {
+func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*item, error) {
 	if err := s.own(w); err != nil {
 		return nil, err
 	}
@@ -240,8 +241,8 @@ func (d *Desk) add(s *Stream, w *chanceryv1.PolicyWorkload) (*item, error) {
 		return nil, err
 	}
 	it := &item{key: strings.Clone(w.GetKey()), stream: s, bytes: 2*len(name) + len(w.GetKey()) + 400}
-	if d.all >= maxAll || d.bytes+it.bytes > maxAllBytes || d.byPlace[s.place]+it.bytes > maxPlaceBytes {
-		return nil, fmt.Errorf("there is room for %d workloads, and for %d bytes of those of one node or address", maxAll, maxPlaceBytes)
+	if d.all >= maxAll || d.bytes+it.bytes > maxAllBytes || d.byPlace[s.place]+it.bytes > policiesMaxPlaceBytes {
+		return nil, fmt.Errorf("there is room for %d workloads, and for %d bytes of those of one node or address", maxAll, policiesMaxPlaceBytes)
 	}
 	e := d.entries[string(name)]
 	if e == nil {
@@ -261,7 +262,7 @@ func (d *Desk) add(s *Stream, w *chanceryv1.PolicyWorkload) (*item, error) {
 	return it, nil
 }
 
-func (d *Desk) count(s *Stream, more int) {
+func (d *PolicyRegistry) count(s *PolicyStream, more int) {
 	d.bytes += more
 	if d.byPlace[s.place] += more; d.byPlace[s.place] == 0 {
 		delete(d.byPlace, s.place)
@@ -269,7 +270,7 @@ func (d *Desk) count(s *Stream, more int) {
 }
 
 // release forgets one workload of a stream. Caller holds mu.
-func (d *Desk) release(it *item) {
+func (d *PolicyRegistry) release(it *item) {
 	e := it.entry
 	if e.items = slices.DeleteFunc(e.items, func(x *item) bool { return x == it }); len(e.items) == 0 {
 		delete(d.entries, e.name)
@@ -280,7 +281,7 @@ func (d *Desk) release(it *item) {
 }
 
 // report takes over what became of a set. Caller holds mu.
-func (d *Desk) report(it *item, w *chanceryv1.PolicyWorkload) {
+func (d *PolicyRegistry) report(it *item, w *chanceryv1.PolicyWorkload) {
 	it.taken, it.consumers = 0, w.GetConsumers()
 	if g := w.GetAcknowledged(); it.sent != nil && g <= it.sent.Generation {
 		it.taken = g
@@ -292,8 +293,8 @@ func (d *Desk) report(it *item, w *chanceryv1.PolicyWorkload) {
 	for _, r := range it.rejections {
 		size -= 100 + len(r.GetResource()) + len(r.GetConsumer()) + len(r.GetWhy())
 	}
-	size += sizeOf(w.GetNewer()) - sizeOf(it.newer)
-	if d.bytes+size > maxAllBytes || d.byPlace[it.stream.place]+size > maxPlaceBytes {
+	size += policiesSizeOf(w.GetNewer()) - policiesSizeOf(it.newer)
+	if d.bytes+size > maxAllBytes || d.byPlace[it.stream.place]+size > policiesMaxPlaceBytes {
 		return
 	}
 	it.rejections, it.newer = w.GetRejections(), w.GetNewer()
@@ -303,7 +304,7 @@ func (d *Desk) report(it *item, w *chanceryv1.PolicyWorkload) {
 }
 
 // watch follows a workload until nobody asks for it any more.
-func (d *Desk) watch(e *entry) {
+func (d *PolicyRegistry) watch(e *entry) {
 	followed := d.config.Follow(e.workload)
 	defer followed.Close()
 	d.mu.Lock()
@@ -321,7 +322,7 @@ func (d *Desk) watch(e *entry) {
 }
 
 // take has streams told of a set.
-func (d *Desk) take(e *entry, set *policy.Set) {
+func (d *PolicyRegistry) take(e *entry, set *policy.Set) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if set == nil {
@@ -337,7 +338,7 @@ func (d *Desk) take(e *entry, set *policy.Set) {
 }
 
 // Parts returns what a stream has not been told yet, each a part of an update. What does not fit into one message comes with the next.
-func (s *Stream) Parts() mem.BufferSlice {
+func (s *PolicyStream) Parts() mem.BufferSlice {
 	d := s.desk
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -377,7 +378,7 @@ const (
 )
 
 // headOf returns what comes before a set in an update.
-func headOf(key string, set *encoded, readings []byte) []byte {
+func headOf(key string, set *policiesEncoded, readings []byte) []byte {
 	inner := protowire.AppendString(protowire.AppendTag(nil, fieldKey, protowire.BytesType), key)
 	inner = protowire.AppendVarint(protowire.AppendTag(inner, fieldGeneration, protowire.VarintType), set.set.Generation)
 	inner = append(inner, readings...)
@@ -387,13 +388,13 @@ func headOf(key string, set *encoded, readings []byte) []byte {
 }
 
 // Reports returns what is known of each workload of each agent.
-func (d *Desk) Reports() []Report {
+func (d *PolicyRegistry) Reports() []PolicyReport {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	out := make([]Report, 0, d.all)
+	out := make([]PolicyReport, 0, d.all)
 	for s := range d.streams {
 		for _, it := range s.items {
-			out = append(out, Report{
+			out = append(out, PolicyReport{
 				Agent: s.agent, Remote: s.remote, Workload: it.entry.workload, Set: it.sent, Trouble: it.trouble, Acknowledged: it.taken,
 				Consumers: int(it.consumers), Rejections: it.rejections, Newer: it.newer, Read: it.read,
 			})

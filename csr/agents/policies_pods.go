@@ -1,4 +1,4 @@
-package policies
+package agents
 
 import (
 	"encoding/json"
@@ -10,7 +10,7 @@ import (
 )
 
 // SetPods sets the pods whose policies a node agent may request. They must be sorted by UID.
-func (s *Stream) SetPods(pods []*chanceryv1.NodePod) {
+func (s *PolicyStream) SetPods(pods []*chanceryv1.NodePod) {
 	s.desk.mu.Lock()
 	defer s.desk.mu.Unlock()
 	s.pods = pods
@@ -18,7 +18,7 @@ func (s *Stream) SetPods(pods []*chanceryv1.NodePod) {
 
 // describePod overwrites the agent's description of a workload with that of its pod. It returns false if the pod is
 // not on the agent's node. The caller holds the desk's lock.
-func (s *Stream) describePod(w *chanceryv1.PolicyWorkload) bool {
+func (s *PolicyStream) describePod(w *chanceryv1.PolicyWorkload) bool {
 	i, found := slices.BinarySearchFunc(s.pods, w.GetPodUid(), func(p *chanceryv1.NodePod, uid string) int {
 		return strings.Compare(p.GetUid(), uid)
 	})

@@ -23,7 +23,6 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/answers"
-	"github.com/chancery-project/chancery/csr/others"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -133,7 +132,7 @@ func TestD6AnswersCarryTheSignedBundle(t *testing.T) {
 
 // TestBoundOfOpenMethods: strangers' calls of GetBundle are bounded, and keep neither health out nor those who are known.
 func TestBoundOfOpenMethods(t *testing.T) {
-	held, begun := make(chan struct{}), make(chan struct{}, others.Max)
+	held, begun := make(chan struct{}), make(chan struct{}, csr.MaxPublicCalls)
 	var s signing
 	w := newWorld(t, s.in, func(w *world, c *csr.Config) {
 		own := w.issuer.Load().Bundle()
@@ -145,14 +144,14 @@ func TestBoundOfOpenMethods(t *testing.T) {
 		}})
 	})
 	conn := w.dial(nil)
-	done := make(chan error, others.Max)
-	for range others.Max {
+	done := make(chan error, csr.MaxPublicCalls)
+	for range csr.MaxPublicCalls {
 		go func() {
 			_, err := chanceryv1.NewIssuanceClient(conn).GetBundle(w.t.Context(), &chanceryv1.GetBundleRequest{})
 			done <- err
 		}()
 	}
-	for range others.Max {
+	for range csr.MaxPublicCalls {
 		<-begun
 	}
 	if _, err := chanceryv1.NewIssuanceClient(w.dial(nil)).GetBundle(t.Context(), &chanceryv1.GetBundleRequest{}); status.Code(err) != codes.ResourceExhausted {
@@ -166,7 +165,7 @@ func TestBoundOfOpenMethods(t *testing.T) {
 		t.Errorf("health: %v", err)
 	}
 	close(held)
-	for range others.Max {
+	for range csr.MaxPublicCalls {
 		if err := <-done; err != nil {
 			t.Error(err)
 		}

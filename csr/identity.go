@@ -8,7 +8,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/answers"
-	"github.com/chancery-project/chancery/csr/lines"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -23,7 +22,7 @@ type grant struct {
 // identity returns the ID to issue, by what, and its attestation: the caller's own, or, for a node agent, that of a pod on its
 // node (ImpersonatedIdentity, decisions D16 to D18). The caller's own comes in the trust domain that a migration's plan gives it; one that was
 // asked for by name over Istio's API, or by a node agent, as it was asked for or not at all.
-func (s *Service) identity(ctx context.Context, call *lines.Call, c caller, a ask) (grant, *Denial) {
+func (s *Service) identity(ctx context.Context, call *IssuerCall, c caller, a ask) (grant, *Denial) {
 	if a.identity == "" && a.pod == "" {
 		return planned(call, c.ID, &c.attestation)
 	}
@@ -57,7 +56,7 @@ func (s *Service) identity(ctx context.Context, call *lines.Call, c caller, a as
 }
 
 // planned returns an identity in the trust domain in which it gets its certificates now.
-func planned(call *lines.Call, id trust.ID, att *ca.Attestation) (grant, *Denial) {
+func planned(call *IssuerCall, id trust.ID, att *ca.Attestation) (grant, *Denial) {
 	by, as, err := call.For(id)
 	if err != nil {
 		return grant{}, notReady(err)
@@ -66,7 +65,7 @@ func planned(call *lines.Call, id trust.ID, att *ca.Attestation) (grant, *Denial
 }
 
 // exactly returns an identity as it is, or a denial that says what to ask for (decision D17).
-func exactly(call *lines.Call, id trust.ID, att *ca.Attestation) (grant, *Denial) {
+func exactly(call *IssuerCall, id trust.ID, att *ca.Attestation) (grant, *Denial) {
 	by, denied, err := call.As(id)
 	switch {
 	case err != nil:

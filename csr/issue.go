@@ -22,7 +22,6 @@ import (
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/csr/evidence"
-	"github.com/chancery-project/chancery/csr/lines"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -77,7 +76,7 @@ type Service struct {
 	anonymous   *rate.Limiter // of those that anybody on the network can cause
 	unlogged    refusalCounts
 	faults      *rate.Limiter // of audit records on faults of ours
-	chains      lines.Cache
+	chains      IssuerCache
 	bundles     *answers.Bundles
 	tainted     func(*x509.Certificate) bool
 	revocations func() *revocation.Set
@@ -171,7 +170,7 @@ type ask struct {
 }
 
 // issue decides on one request of an authenticated caller and has it signed, by the issuer of the call.
-func (s *Service) issue(ctx context.Context, call *lines.Call, c caller, a ask) (*answers.Chains, *ca.Certificate, trust.ID, *Denial) {
+func (s *Service) issue(ctx context.Context, call *IssuerCall, c caller, a ask) (*answers.Chains, *ca.Certificate, trust.ID, *Denial) {
 	if d := s.admit(ctx, c); d != nil {
 		return nil, nil, trust.ID{}, d
 	}

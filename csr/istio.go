@@ -12,7 +12,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/csr/lines"
 )
 
 const apiIstio = agents.Istio
@@ -58,7 +57,7 @@ func (s *Service) createCertificate(ctx context.Context, read func(proto.Message
 	return nil, istioError(c, asked, d)
 }
 
-func (s *Service) istioChain(ctx context.Context, call *lines.Call, c caller, r *istio.IstioCertificateRequest) ([]string, *Denial) {
+func (s *Service) istioChain(ctx context.Context, call *IssuerCall, c caller, r *istio.IstioCertificateRequest) ([]string, *Denial) {
 	ttl, err := ca.Seconds(r.GetValidityDuration())
 	if err != nil {
 		return nil, &Denial{Code: codes.InvalidArgument, Reason: ReasonLifetime, Detail: err.Error()}

@@ -10,7 +10,6 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/csr/evidence"
-	"github.com/chancery-project/chancery/csr/lines"
 )
 
 // method describes a unary call whose handler decides when the request is read. gRPC's own unary handlers are given a
@@ -32,9 +31,9 @@ func method(name string, handle func(ctx context.Context, read func(proto.Messag
 
 // begin takes the snapshot that a call is answered from, for leaf, chain and bundle (invariant 6), and finds out who calls. What it
 // returns has to be left, also with a denial.
-func (s *Service) begin(ctx context.Context) (*lines.Call, caller, *Denial) {
+func (s *Service) begin(ctx context.Context) (*IssuerCall, caller, *Denial) {
 	var err error
-	r := evidence.Enter(s.ledger, func() (*lines.Call, *evidence.Calls) {
+	r := evidence.Enter(s.ledger, func() (*IssuerCall, *evidence.Calls) {
 		var pair *authority.Pair
 		if pair, err = s.issuers(); err != nil {
 			return nil, nil

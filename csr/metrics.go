@@ -4,8 +4,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/chancery-project/chancery/csr/tally"
 )
 
 // Metrics counts what the endpoint does. Labels have few values: api (istio, native), authenticator (token, mtls,
@@ -15,13 +13,13 @@ type Metrics struct {
 	deniedUnlogged prometheus.Counter
 	panics         prometheus.Counter
 	handshakes     prometheus.Counter // refused
-	recent         *tally.Tally
+	recent         *Tally
 }
 
 // NewMetrics registers the metrics of the CSR endpoint.
 func NewMetrics(r prometheus.Registerer) *Metrics {
 	m := &Metrics{
-		recent: tally.New(),
+		recent: NewTally(),
 		requests: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "chancery_csr_request_seconds", Help: "Time to answer a certificate request, by API, authenticator and outcome.",
 			Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, 1, 5},
@@ -49,4 +47,4 @@ func (m *Metrics) observe(api, authenticator, outcome string, took time.Duration
 }
 
 // Recent counts the outcomes of requests, ok or a reason constant.
-func (m *Metrics) Recent() *tally.Tally { return m.recent }
+func (m *Metrics) Recent() *Tally { return m.recent }

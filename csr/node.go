@@ -7,7 +7,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/csr/lines"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -27,7 +26,7 @@ const noNodeAgents = "the cluster does not support node agents"
 
 // podIdentity authorizes a node agent's request for one pod. The certificate is bound to that pod and follows a
 // migration's plan, as if the pod had requested it.
-func (s *Service) podIdentity(ctx context.Context, call *lines.Call, c caller, id trust.ID, uid string) (grant, *Denial) {
+func (s *Service) podIdentity(ctx context.Context, call *IssuerCall, c caller, id trust.ID, uid string) (grant, *Denial) {
 	namespace, account, ok := id.Workload()
 	if !ok || id.Reserved() {
 		return grant{}, notAllowed("%s is not a workload's identity", id)

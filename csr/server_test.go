@@ -20,7 +20,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/others"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -239,7 +238,7 @@ func TestBoundOfStrangersMessages(t *testing.T) {
 		return err
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	for i := range others.Max {
+	for i := range csr.MaxPublicCalls {
 		if err := open(ctx); err != nil {
 			t.Fatalf("call %d: %v", i, err)
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/csr"
 	queue "github.com/chancery-project/chancery/csr/admission"
-	"github.com/chancery-project/chancery/csr/issuers"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admission"
 	"github.com/chancery-project/chancery/internal/server/clusters"
@@ -43,7 +43,7 @@ type Settings struct {
 	lifetimes   *lifetimes.Lifetimes
 	rotation    rotating.Times
 	parent      *parents.Place // nil without one
-	grants      map[trust.ID]issuers.Grant
+	grants      map[trust.ID]csr.DownstreamGrant
 	admission   queue.Config
 	connections connections.Times
 	minTLS      uint16

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/csr/issuers"
+	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -275,8 +275,8 @@ func required(fields map[string]string) error {
 }
 
 // ParseServers checks the group `issuers`.
-func ParseServers(all []ServerConfig, td trust.Domain) (map[trust.ID]issuers.Grant, error) {
-	grants := map[trust.ID]issuers.Grant{}
+func ParseServers(all []ServerConfig, td trust.Domain) (map[trust.ID]csr.DownstreamGrant, error) {
+	grants := map[trust.ID]csr.DownstreamGrant{}
 	for i, c := range all {
 		field := fmt.Sprintf("issuers[%d]", i)
 		id, err := trust.ParseID(c.Identity)
@@ -299,7 +299,7 @@ func ParseServers(all []ServerConfig, td trust.Domain) (map[trust.ID]issuers.Gra
 		if c.PathLength < 0 || c.PathLength > maxPathLen {
 			return nil, fmt.Errorf("%s.pathLength: %d is not between 0 and %d", field, c.PathLength, maxPathLen)
 		}
-		grants[id] = issuers.Grant{MaxLifetime: d, PathLen: c.PathLength}
+		grants[id] = csr.DownstreamGrant{MaxLifetime: d, PathLen: c.PathLength}
 	}
 	return grants, nil
 }

@@ -22,7 +22,6 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/csr/client/source"
-	"github.com/chancery-project/chancery/csr/issuers"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
@@ -145,16 +144,16 @@ func (p *Place) CheckRoots(roots []*x509.Certificate) error {
 
 // Below describes the API by which servers below get issuers; none if the config lists nobody. A server that could not
 // sign them is an error.
-func Below(service *csr.Service, td trust.Domain, a *authority.Keeper, grants map[trust.ID]issuers.Grant) ([]*grpc.ServiceDesc, error) {
+func Below(service *csr.Service, td trust.Domain, a *authority.Keeper, grants map[trust.ID]csr.DownstreamGrant) ([]*grpc.ServiceDesc, error) {
 	if len(grants) == 0 {
 		return nil, nil
 	}
 	if err := a.SignsIssuers(); err != nil {
 		return nil, fmt.Errorf("issuers: %w", err)
 	}
-	of := map[trust.ID]issuers.Grant{}
+	of := map[trust.ID]csr.DownstreamGrant{}
 	for id, g := range grants { // as the config names the trust domain
 		of[id.WithDomain(td)] = g
 	}
-	return []*grpc.ServiceDesc{issuers.Describe(service, issuers.Config{Domain: td, Present: a.Present, Grants: of, Sign: signer{td, a}.sign})}, nil
+	return []*grpc.ServiceDesc{csr.DownstreamService(service, csr.DownstreamConfig{Domain: td, Present: a.Present, Grants: of, Sign: signer{td, a}.sign})}, nil
 }

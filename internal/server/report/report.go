@@ -24,7 +24,7 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/csr/tally"
+	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -40,7 +40,7 @@ type Config struct {
 	Authority   *authority.Keeper
 	Health      *keys.Health
 	Own         func() *trust.Identity
-	Recent      *tally.Tally
+	Recent      *csr.Tally
 	Log         *audit.Log
 	Notes       *adminsocket.Notes
 	AuditLog    string // its file

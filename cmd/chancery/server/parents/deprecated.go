@@ -8,7 +8,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/issuers"
 	"github.com/chancery-project/chancery/internal/server/parents"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -46,7 +45,7 @@ func Parse(c *Config) (*Place, error) {
 }
 
 // Deprecated: ParseServers is not supported API.
-func ParseServers(all []ServerConfig, td trust.Domain) (map[trust.ID]issuers.Grant, error) {
+func ParseServers(all []ServerConfig, td trust.Domain) (map[trust.ID]csr.DownstreamGrant, error) {
 	return parents.ParseServers(all, td)
 }
 
@@ -57,6 +56,6 @@ type Env = parents.Env
 type Renewer = parents.Renewer
 
 // Deprecated: Below is not supported API.
-func Below(service *csr.Service, td trust.Domain, a *authority.Keeper, grants map[trust.ID]issuers.Grant) ([]*grpc.ServiceDesc, error) {
+func Below(service *csr.Service, td trust.Domain, a *authority.Keeper, grants map[trust.ID]csr.DownstreamGrant) ([]*grpc.ServiceDesc, error) {
 	return parents.Below(service, td, a, grants)
 }

@@ -1,4 +1,4 @@
-package tally
+package csr
 
 import (
 	"sync"
@@ -9,24 +9,24 @@ import (
 
 func TestCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := New()
+		c := NewTally()
 		if got := c.Counts(); len(got) != 0 {
 			t.Errorf("a new tally has %v", got)
 		}
 		for i, step := range []struct {
 			after time.Duration
 			add   int
-			want  Count // after it
+			want  TallyCount // after it
 		}{
-			{0, 3, Count{3, 3, 3}},
-			{30 * time.Second, 2, Count{5, 5, 5}},
-			{29 * time.Second, 0, Count{5, 5, 5}}, // 59 s after the first
-			{2 * time.Second, 0, Count{2, 5, 5}},
-			{time.Minute, 1, Count{1, 6, 6}},
-			{57 * time.Minute, 4, Count{4, 10, 10}},
-			{2 * time.Minute, 0, Count{0, 5, 10}},  // the first minute is out of the hour
-			{2 * time.Hour, 0, Count{0, 0, 10}},    // longer than either window
-			{30 * time.Second, 1, Count{1, 1, 11}}, // and its slots are used again
+			{0, 3, TallyCount{3, 3, 3}},
+			{30 * time.Second, 2, TallyCount{5, 5, 5}},
+			{29 * time.Second, 0, TallyCount{5, 5, 5}}, // 59 s after the first
+			{2 * time.Second, 0, TallyCount{2, 5, 5}},
+			{time.Minute, 1, TallyCount{1, 6, 6}},
+			{57 * time.Minute, 4, TallyCount{4, 10, 10}},
+			{2 * time.Minute, 0, TallyCount{0, 5, 10}},  // the first minute is out of the hour
+			{2 * time.Hour, 0, TallyCount{0, 0, 10}},    // longer than either window
+			{30 * time.Second, 1, TallyCount{1, 1, 11}}, // and its slots are used again
 		} {
 			time.Sleep(step.after)
 			for range step.add {
@@ -37,7 +37,7 @@ func TestCounts(t *testing.T) {
 			}
 		}
 		c.Add("BUSY")
-		if got := c.Counts(); len(got) != 2 || got["BUSY"] != (Count{1, 1, 1}) || got["ok"].Total != 11 {
+		if got := c.Counts(); len(got) != 2 || got["BUSY"] != (TallyCount{1, 1, 1}) || got["ok"].Total != 11 {
 			t.Errorf("two outcomes: %v", got)
 		}
 	})
@@ -46,7 +46,7 @@ func TestCounts(t *testing.T) {
 // TestEverySecondCounts holds the sums against what was added, second by second, over more than an hour.
 func TestEverySecondCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := New()
+		c := NewTally()
 		for s := 1; s <= 4000; s++ {
 			c.Add("ok")
 			got := c.Counts()["ok"]
@@ -61,7 +61,7 @@ func TestEverySecondCounts(t *testing.T) {
 }
 
 func TestConcurrent(t *testing.T) {
-	c := New()
+	c := NewTally()
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
@@ -78,7 +78,7 @@ func TestConcurrent(t *testing.T) {
 }
 
 func BenchmarkAdd(b *testing.B) {
-	c := New()
+	c := NewTally()
 	b.RunParallel(func(pb *testing.PB) {
 		for pb.Next() {
 			c.Add("ok")

@@ -1,13 +1,14 @@
-// Package tally owns counts of the recent past: how often each of a few outcomes was met in the last minute, in the last hour
-// and in all.
-//
-// It refuses to be a time series: what is older than an hour is known as a total only. For more there are the metrics.
-package tally
+package csr
 
 import (
 	"sync"
 	"time"
 )
+
+// This file owns counts of the recent past: how often each of a few outcomes was met in the last minute, in the last hour
+// and in all.
+//
+// It refuses to be a time series: what is older than an hour is known as a total only. For more there are the metrics.
 
 // slots is the number of parts of a window: seconds of a minute, minutes of an hour.
 const slots = 60
@@ -20,24 +21,24 @@ type Tally struct {
 	counts map[string]*count
 }
 
-// Count is how often an outcome was met.
-type Count struct {
+// TallyCount is how often an outcome was met.
+type TallyCount struct {
 	Minute, Hour, Total uint64 // the minute is exact to a second, the hour to a minute
 }
 
 type count struct {
 	total            uint64
-	seconds, minutes window
+	seconds, minutes tallyWindow
 }
 
-// window is a ring of slots, each of which counts one unit of time.
-type window struct {
+// tallyWindow is a ring of slots, each of which counts one unit of time.
+type tallyWindow struct {
 	slots  [slots]uint64
 	newest int64 // unit of time that was counted last
 }
 
-// New returns a tally that has counted nothing.
-func New() *Tally { return &Tally{begun: time.Now(), counts: map[string]*count{}} }
+// NewTally returns a tally that has counted nothing.
+func NewTally() *Tally { return &Tally{begun: time.Now(), counts: map[string]*count{}} }
 
 // Add counts an outcome.
 func (t *Tally) Add(outcome string) {
@@ -57,26 +58,26 @@ func (t *Tally) Add(outcome string) {
 }
 
 // Counts returns all outcomes that were ever met.
-func (t *Tally) Counts() map[string]Count {
+func (t *Tally) Counts() map[string]TallyCount {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := int64(time.Since(t.begun) / time.Second)
-	out := map[string]Count{}
+	out := map[string]TallyCount{}
 	for name, c := range t.counts {
-		out[name] = Count{c.seconds.sum(s), c.minutes.sum(s / 60), c.total}
+		out[name] = TallyCount{c.seconds.sum(s), c.minutes.sum(s / 60), c.total}
 	}
 	return out
 }
 
 // slot empties the slots of the units that have passed since the last one, up to now.
-func (w *window) slot(now int64) {
+func (w *tallyWindow) slot(now int64) {
 	for u := max(w.newest+1, now-slots+1); u <= now; u++ {
 		w.slots[u%slots] = 0
 	}
 	w.newest = now
 }
 
-func (w *window) sum(now int64) (n uint64) {
+func (w *tallyWindow) sum(now int64) (n uint64) {
 	w.slot(now)
 	for _, c := range w.slots {
 		n += c

@@ -1,8 +1,4 @@
-// Package others owns the bound on calls that are for anybody: of gRPC's own services, health and reflection, and of methods that do
-// not exist, whose messages gRPC reads before it asks us, or without asking; and of those methods of ours that are open.
-//
-// It refuses nothing of our other methods: who calls them is known before a message is read.
-package others
+package csr
 
 import (
 	"context"
@@ -14,13 +10,18 @@ import (
 	"google.golang.org/grpc/tap"
 )
 
-// Max is how many such calls may be under way in a server, and how many of open methods.
-const Max = 64
+// This file owns the bound on calls that are for anybody: of gRPC's own services, health and reflection, and of methods that do
+// not exist, whose messages gRPC reads before it asks us, or without asking; and of those methods of ours that are open.
+//
+// It refuses nothing of our other methods: who calls them is known before a message is read.
 
-// Bound bounds all calls but those of our services, and among these those of the methods that are open to anybody. The latter are
+// MaxPublicCalls is how many such calls may be under way in a server, and how many of open methods.
+const MaxPublicCalls = 64
+
+// LimitPublicCalls bounds all calls but those of our services, and among these those of the methods that are open to anybody. The latter are
 // counted apart, so that neither keeps the other out.
-func Bound(open []string, ours ...string) tap.ServerInHandle {
-	slots, opened := make(chan struct{}, Max), make(chan struct{}, Max)
+func LimitPublicCalls(open []string, ours ...string) tap.ServerInHandle {
+	slots, opened := make(chan struct{}, MaxPublicCalls), make(chan struct{}, MaxPublicCalls)
 	return func(ctx context.Context, info *tap.Info) (context.Context, error) {
 		if slices.Contains(open, info.FullMethodName) {
 			return take(ctx, opened, "%d calls of this method are under way; try again later")
@@ -41,6 +42,6 @@ func take(ctx context.Context, slots chan struct{}, full string) (context.Contex
 		context.AfterFunc(ctx, func() { <-slots })
 		return ctx, nil
 	default:
-		return nil, status.Errorf(codes.ResourceExhausted, full, Max)
+		return nil, status.Errorf(codes.ResourceExhausted, full, MaxPublicCalls)
 	}
 }

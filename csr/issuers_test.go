@@ -1,4 +1,4 @@
-package issuers_test
+package csr_test
 
 import (
 	"context"
@@ -36,28 +36,20 @@ import (
 	"github.com/chancery-project/chancery/ca/parent"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/issuers"
 	"github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/trust"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 var (
-	td       = must(trust.ParseDomain("cluster.local"))
-	east     = must(trust.WorkloadID(td, "chancery", "east"))
-	deep     = must(trust.WorkloadID(td, "chancery", "deep"))
-	web      = must(trust.WorkloadID(td, "foo", "web"))
-	tokenKey = must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	issuersTd = must(trust.ParseDomain("cluster.local"))
+	east      = must(trust.WorkloadID(issuersTd, "chancery", "east"))
+	deep      = must(trust.WorkloadID(issuersTd, "chancery", "deep"))
+	web       = must(trust.WorkloadID(issuersTd, "foo", "web"))
+	tokenKey  = must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 )
 
-// world is a real server that signs issuers of two others.
-type world struct {
+// issuersWorld is a real server that signs issuers of two others.
+type issuersWorld struct {
 	t       *testing.T
 	made    *ca.Created
 	root    *ca.Issuer
@@ -70,16 +62,16 @@ type world struct {
 	revoked atomic.Pointer[revocation.Set]
 }
 
-func newWorld(t *testing.T) *world {
+func issuersNewWorld(t *testing.T) *issuersWorld {
 	t.Helper()
 	dir := t.TempDir()
-	w := &world{t: t, logPath: filepath.Join(dir, "audit.jsonl")}
+	w := &issuersWorld{t: t, logPath: filepath.Join(dir, "audit.jsonl")}
 	w.log = must(audit.Open(w.logPath))
 	t.Cleanup(func() { w.log.Close() })
-	w.made = must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID + 1, Log: w.log}))
-	w.roots = must(trust.NewBundle(td, 1, []*x509.Certificate{w.made.Root}))
+	w.made = must(ca.Create(t.Context(), ca.CreateConfig{Domain: issuersTd, LogID: ca.MinLogID + 1, Log: w.log}))
+	w.roots = must(trust.NewBundle(issuersTd, 1, []*x509.Certificate{w.made.Root}))
 	newIssuer := func(key crypto.Signer, cert *x509.Certificate) *ca.Issuer {
-		return must(ca.NewIssuer(ca.IssuerConfig{Domain: td, Key: key, Chain: []*x509.Certificate{cert}, Bundle: w.roots, LogID: ca.MinLogID + 1, Log: w.log}))
+		return must(ca.NewIssuer(ca.IssuerConfig{Domain: issuersTd, Key: key, Chain: []*x509.Certificate{cert}, Bundle: w.roots, LogID: ca.MinLogID + 1, Log: w.log}))
 	}
 	w.root, w.issuer = newIssuer(w.made.RootKey, w.made.Root), newIssuer(w.made.IssuerKey, w.made.Issuer)
 	jwks := filepath.Join(dir, "jwks.json")
@@ -90,12 +82,12 @@ func newWorld(t *testing.T) *world {
 	cluster := must(kube.New(kube.Config{Name: "Kubernetes", Issuer: "https://k8s.test", Audiences: []string{"chancery"}, JWKSFile: jwks}))
 	service := must(csr.NewService(csr.Config{
 		Revocations: w.revoked.Load,
-		Domain:      td, Issuer: func() (*ca.Issuer, error) { return w.issuer, nil }, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
+		Domain:      issuersTd, Issuer: func() (*ca.Issuer, error) { return w.issuer, nil }, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
 		Clusters: map[string]csr.ClusterConfig{"Kubernetes": {Cluster: cluster}},
 		Log:      w.log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.DiscardHandler), Metrics: csr.NewMetrics(prometheus.NewRegistry()),
 	}))
-	own := w.identity(trust.SystemID(td, "server"), ca.ServerProfile())
-	desc := issuers.Describe(service, issuers.Config{Domain: td, Sign: w.sign, Grants: map[trust.ID]issuers.Grant{
+	own := w.identity(trust.SystemID(issuersTd, "server"), ca.ServerProfile())
+	desc := csr.DownstreamService(service, csr.DownstreamConfig{Domain: issuersTd, Sign: w.sign, Grants: map[trust.ID]csr.DownstreamGrant{
 		east: {MaxLifetime: 24 * time.Hour}, deep: {MaxLifetime: time.Hour, PathLen: 2},
 	}})
 	s := csr.NewServer(service, func() *trust.Identity { return own }, desc)
@@ -113,7 +105,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-func (w *world) sign(ctx context.Context, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester) ([]*x509.Certificate, error) {
+func (w *issuersWorld) sign(ctx context.Context, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester) ([]*x509.Certificate, error) {
 	if w.fails != nil {
 		return nil, w.fails
 	}
@@ -121,7 +113,7 @@ func (w *world) sign(ctx context.Context, pub crypto.PublicKey, terms ca.IssuerT
 	return []*x509.Certificate{cert}, err
 }
 
-func (w *world) identity(id trust.ID, p *ca.Profile) *trust.Identity {
+func (w *issuersWorld) identity(id trust.ID, p *ca.Profile) *trust.Identity {
 	key := must(ca.GenerateKey(ca.P256))
 	r := ca.Request{ID: id, PublicKey: key.Public()}
 	if !id.Reserved() {
@@ -131,7 +123,7 @@ func (w *world) identity(id trust.ID, p *ca.Profile) *trust.Identity {
 	return must(trust.NewIdentity(id, []*x509.Certificate{must(x509.ParseCertificate(made.DER)), w.made.Issuer}, key, w.roots, time.Now()))
 }
 
-func token(id trust.ID) string {
+func issuersToken(id trust.ID) string {
 	ns, sa, _ := id.Workload()
 	signer := must(jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: tokenKey, KeyID: "k"}}, nil))
 	now := time.Now()
@@ -144,8 +136,8 @@ func token(id trust.ID) string {
 }
 
 // call asks as whoever the token says, showing own, if that is not nil.
-func (w *world) call(token string, own *trust.Identity, r *chanceryv1.SignIssuerRequest) ([]*x509.Certificate, error) {
-	tls := trust.ClientTLS(trust.SystemID(td, "server"), trust.Only(w.roots), func() *trust.Identity { return own })
+func (w *issuersWorld) call(token string, own *trust.Identity, r *chanceryv1.SignIssuerRequest) ([]*x509.Certificate, error) {
+	tls := trust.ClientTLS(trust.SystemID(issuersTd, "server"), trust.Only(w.roots), func() *trust.Identity { return own })
 	conn := must(grpc.NewClient(w.addr, grpc.WithTransportCredentials(credentials.NewTLS(tls))))
 	defer conn.Close()
 	ctx := w.t.Context()
@@ -163,7 +155,7 @@ func (w *world) call(token string, own *trust.Identity, r *chanceryv1.SignIssuer
 	return chain, nil
 }
 
-func newCSR(key crypto.Signer) []byte { return must(parent.Request(td, key)) }
+func issuersNewCSR(key crypto.Signer) []byte { return must(parent.Request(issuersTd, key)) }
 
 func reasonOf(err error) string {
 	for _, d := range status.Convert(err).Details() {
@@ -176,7 +168,7 @@ func reasonOf(err error) string {
 
 // Who is listed gets an issuer that passes every check on their side, with what the config allows, whatever they ask for.
 func TestD20ListedCallersGetWhatTheirGrantSays(t *testing.T) {
-	w := newWorld(t)
+	w := issuersNewWorld(t)
 	key := must(ca.GenerateKey(ca.P256))
 	for _, c := range []struct {
 		who     trust.ID
@@ -188,11 +180,11 @@ func TestD20ListedCallersGetWhatTheirGrantSays(t *testing.T) {
 		{east, -time.Hour, 24 * time.Hour, 0}, {east, time.Nanosecond, ca.MinTTL, 0}, {deep, 5 * time.Hour, time.Hour, 2},
 	} {
 		begun := time.Now()
-		chain, err := w.call(token(c.who), nil, &chanceryv1.SignIssuerRequest{Csr: newCSR(key), Lifetime: durationpb.New(c.asked)})
+		chain, err := w.call(issuersToken(c.who), nil, &chanceryv1.SignIssuerRequest{Csr: issuersNewCSR(key), Lifetime: durationpb.New(c.asked)})
 		if err != nil {
 			t.Fatalf("%s, %s: %v", c.who, c.asked, err)
 		}
-		if _, err := parent.Check(td, key.Public(), chain, w.roots, time.Now()); err != nil {
+		if _, err := parent.Check(issuersTd, key.Public(), chain, w.roots, time.Now()); err != nil {
 			t.Error(err)
 		}
 		if life := chain[0].NotAfter.Sub(begun); life > c.life+time.Minute || life < c.life-2*time.Second || chain[0].MaxPathLen != c.pathLen {
@@ -207,11 +199,11 @@ func TestD20ListedCallersGetWhatTheirGrantSays(t *testing.T) {
 
 // Nobody gets an issuer by default: not a workload, not by a certificate, not without anything. Nothing is signed then.
 func TestNobodyElseGetsAnIssuer(t *testing.T) {
-	w := newWorld(t)
+	w := issuersNewWorld(t)
 	profile := must(ca.NewProfile("workload", ca.ProfileConfig{}))
-	request := newCSR(must(ca.GenerateKey(ca.P256)))
+	request := issuersNewCSR(must(ca.GenerateKey(ca.P256)))
 	svid := w.identity(east, profile)
-	good, bad := token(east), token(web) // the claims of one under the signature of the other
+	good, bad := issuersToken(east), issuersToken(web) // the claims of one under the signature of the other
 	forged := good[:strings.LastIndex(good, ".")] + bad[strings.LastIndex(bad, "."):]
 	intents := func() int { return strings.Count(string(must(os.ReadFile(w.logPath))), `"event":"intent"`) }
 	before := intents()
@@ -221,14 +213,14 @@ func TestNobodyElseGetsAnIssuer(t *testing.T) {
 		code   codes.Code
 		reason string
 	}{
-		"a workload":                     {token(web), nil, codes.PermissionDenied, csr.ReasonIdentity},
+		"a workload":                     {issuersToken(web), nil, codes.PermissionDenied, csr.ReasonIdentity},
 		"the listed one's certificate":   {"", svid, codes.PermissionDenied, csr.ReasonNoCredential},
 		"nobody":                         {"", nil, codes.Unauthenticated, csr.ReasonNoCredential},
 		"a bad token":                    {forged, nil, codes.Unauthenticated, csr.ReasonTokenSignature},
 		"a bad token beside an SVID":     {forged, svid, codes.PermissionDenied, csr.ReasonNoCredential},
-		"another account":                {token(must(trust.WorkloadID(td, "chancery", "east2"))), nil, codes.PermissionDenied, csr.ReasonIdentity},
-		"the server's own identity":      {"", w.identity(trust.SystemID(td, "server"), ca.ServerProfile()), codes.Unauthenticated, csr.ReasonSVID},
-		"a workload, beside listed SVID": {token(web), svid, codes.PermissionDenied, csr.ReasonIdentity},
+		"another account":                {issuersToken(must(trust.WorkloadID(issuersTd, "chancery", "east2"))), nil, codes.PermissionDenied, csr.ReasonIdentity},
+		"the server's own identity":      {"", w.identity(trust.SystemID(issuersTd, "server"), ca.ServerProfile()), codes.Unauthenticated, csr.ReasonSVID},
+		"a workload, beside listed SVID": {issuersToken(web), svid, codes.PermissionDenied, csr.ReasonIdentity},
 	} {
 		if name == "the server's own identity" {
 			before++ // made for this test
@@ -249,27 +241,27 @@ func TestNobodyElseGetsAnIssuer(t *testing.T) {
 
 // A listed identity that is revoked gets no issuer until it is restored, though its token is good.
 func TestRevokedServerGetsNoIssuer(t *testing.T) {
-	w := newWorld(t)
-	r := &chanceryv1.SignIssuerRequest{Csr: newCSR(must(ca.GenerateKey(ca.P256)))}
+	w := issuersNewWorld(t)
+	r := &chanceryv1.SignIssuerRequest{Csr: issuersNewCSR(must(ca.GenerateKey(ca.P256)))}
 	w.revoked.Store(revocation.NewSet([]string{east.String()}, nil, true))
-	if _, err := w.call(token(east), nil, r); status.Code(err) != codes.PermissionDenied || reasonOf(err) != csr.ReasonRevoked {
+	if _, err := w.call(issuersToken(east), nil, r); status.Code(err) != codes.PermissionDenied || reasonOf(err) != csr.ReasonRevoked {
 		t.Errorf("got %v", err)
 	}
 	w.revoked.Store(nil)
-	if _, err := w.call(token(east), nil, r); err != nil {
+	if _, err := w.call(issuersToken(east), nil, r); err != nil {
 		t.Errorf("restored: %v", err)
 	}
 }
 
 // Of a CSR only the key counts, and it must be possessed; names other than the trust domain's URI are refused (invariant 2).
 func TestInvariant2OfACSROnlyTheKeyCounts(t *testing.T) {
-	w := newWorld(t)
+	w := issuersNewWorld(t)
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	request := func(template x509.CertificateRequest) []byte {
 		return must(x509.CreateCertificateRequest(rand.Reader, &template, key))
 	}
 	uri := func(s string) []*url.URL { return []*url.URL{must(url.Parse(s))} }
-	broken := newCSR(key)
+	broken := issuersNewCSR(key)
 	broken[len(broken)-1] ^= 1
 	for name, c := range map[string]struct {
 		der    []byte
@@ -284,14 +276,14 @@ func TestInvariant2OfACSROnlyTheKeyCounts(t *testing.T) {
 		"another domain":  {request(x509.CertificateRequest{URIs: uri("spiffe://other")}), nil, csr.ReasonCSR},
 		"a DNS name":      {request(x509.CertificateRequest{DNSNames: []string{"a.example"}}), nil, csr.ReasonCSR},
 		"a small key":     {smallKeyCSR, nil, csr.ReasonCSR},
-		"D20: overflow":   {newCSR(key), &durationpb.Duration{Seconds: 1 << 61}, csr.ReasonLifetime},
+		"D20: overflow":   {issuersNewCSR(key), &durationpb.Duration{Seconds: 1 << 61}, csr.ReasonLifetime},
 	} {
-		_, err := w.call(token(east), nil, &chanceryv1.SignIssuerRequest{Csr: c.der, Lifetime: c.life})
+		_, err := w.call(issuersToken(east), nil, &chanceryv1.SignIssuerRequest{Csr: c.der, Lifetime: c.life})
 		if status.Code(err) != codes.InvalidArgument || reasonOf(err) != c.reason {
 			t.Errorf("%s: %v (%s)", name, err, reasonOf(err))
 		}
 	}
-	chain, err := w.call(token(east), nil, &chanceryv1.SignIssuerRequest{Csr: request(x509.CertificateRequest{})})
+	chain, err := w.call(issuersToken(east), nil, &chanceryv1.SignIssuerRequest{Csr: request(x509.CertificateRequest{})})
 	if err != nil || len(chain[0].URIs) != 1 || chain[0].URIs[0].String() != "spiffe://cluster.local" || !chain[0].IsCA {
 		t.Errorf("a CSR without names: %v", err)
 	}
@@ -302,8 +294,8 @@ var smallKeyCSR = must(x509.CreateCertificateRequest(rand.Reader, &x509.Certific
 
 // Faults of the signing server are told as such, without details.
 func TestFaultsOfTheSigner(t *testing.T) {
-	w := newWorld(t)
-	r := &chanceryv1.SignIssuerRequest{Csr: newCSR(must(ca.GenerateKey(ca.P256)))}
+	w := issuersNewWorld(t)
+	r := &chanceryv1.SignIssuerRequest{Csr: issuersNewCSR(must(ca.GenerateKey(ca.P256)))}
 	for _, c := range []struct {
 		err  error
 		code codes.Code
@@ -312,14 +304,14 @@ func TestFaultsOfTheSigner(t *testing.T) {
 		{fmt.Errorf("%w: of no kind", ca.ErrKey), codes.InvalidArgument},
 	} {
 		w.fails = c.err
-		_, err := w.call(token(east), nil, r)
+		_, err := w.call(issuersToken(east), nil, r)
 		if status.Code(err) != c.code || strings.Contains(err.Error(), "/secret/path") {
 			t.Errorf("%v became %v", c.err, err)
 		}
 	}
 	w.fails = nil
 	w.log.Close() // invariant 10
-	if _, err := w.call(token(east), nil, r); status.Code(err) != codes.Unavailable {
+	if _, err := w.call(issuersToken(east), nil, r); status.Code(err) != codes.Unavailable {
 		t.Errorf("without an audit log: %v", err)
 	}
 }

@@ -25,7 +25,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/csr/client/anchor"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -132,7 +131,7 @@ func TestD6RotationSleptThrough(t *testing.T) {
 	agent := func(file string, s *signing, roots ...*x509.Certificate) *client.Client {
 		c := before.config()
 		c.Servers, c.Logger, c.RootsAt = []string{s.addr}, slog.New(slog.NewTextHandler(&log, nil)), "serverRoots, roots.pem"
-		c.Anchor = must(anchor.Open(anchor.Config{File: file, Domain: td, Logger: c.Logger}))
+		c.Anchor = must(client.OpenAnchor(client.AnchorConfig{File: file, Domain: td, Logger: c.Logger}))
 		if len(roots) > 0 {
 			c.Roots = func() ([]*x509.Certificate, error) { return roots, nil }
 		}
@@ -192,7 +191,7 @@ func pinned(t *testing.T, w *world, key ed25519.PrivateKey) string {
 	file := filepath.Join(t.TempDir(), "bundle")
 	c := w.config()
 	c.Servers = []string{w.newSigning(key, 1, w.made.Root).addr}
-	c.Anchor = must(anchor.Open(anchor.Config{File: file, Domain: td}))
+	c.Anchor = must(client.OpenAnchor(client.AnchorConfig{File: file, Domain: td}))
 	wantIssued(t, client.New(c))
 	return file
 }
@@ -324,7 +323,7 @@ func TestD4AnswersOfAServerThatIsBehind(t *testing.T) {
 	w := newWorld(t)
 	next, key := w.authority(), bundleKey()
 	ahead, behind, other := w.newSigning(key, 2, w.made.Root, next.Root), w.newSigning(key, 1, w.made.Root), w.newSigning(key, 1, w.made.Root)
-	kept := must(anchor.Open(anchor.Config{File: filepath.Join(t.TempDir(), "bundle"), Domain: td}))
+	kept := must(client.OpenAnchor(client.AnchorConfig{File: filepath.Join(t.TempDir(), "bundle"), Domain: td}))
 	agent := func(all ...*signing) *client.Client {
 		c := w.config()
 		c.Anchor, c.Servers = kept, nil
@@ -364,7 +363,7 @@ func TestD13AgentLeavesAServerThatStaysBehind(t *testing.T) {
 	a, b := w.newSigning(key, 1, w.made.Root), w.newSigning(key, 1, w.made.Root)
 	c := w.config()
 	c.Servers = []string{a.addr, b.addr}
-	c.Anchor = must(anchor.Open(anchor.Config{Domain: td}))
+	c.Anchor = must(client.OpenAnchor(client.AnchorConfig{Domain: td}))
 	agent := w.startSync(client.Behind(c, 200*time.Millisecond))
 	push := func(st *syncStream, s *signing, version uint64, number int64) *chanceryv1.SyncRequest {
 		u := w.update(version, number)

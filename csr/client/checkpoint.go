@@ -3,15 +3,13 @@ package client
 import (
 	"maps"
 	"slices"
-
-	"github.com/chancery-project/chancery/csr/client/checkpoint"
 )
 
 // maxLogs bounds how many issuance logs are kept in mind.
 const maxLogs = 100
 
 // logs are the last checkpoints of issuance logs, by origin.
-type logs map[string]*checkpoint.Checkpoint
+type logs map[string]*Checkpoint
 
 // seen returns what is known of logs now. What the server says in answer to a call that starts now may not be older;
 // answers to calls that are under way may, for they overtake each other.
@@ -37,7 +35,7 @@ func (c *Client) seeCheckpoints(texts []string, known logs) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i, text := range texts {
-		next, err := checkpoint.Parse(text)
+		next, err := ParseCheckpoint(text)
 		if err != nil {
 			c.alarm("malformed", "a checkpoint of an issuance log cannot be read", "reason", err.Error())
 			continue
@@ -65,9 +63,9 @@ func (c *Client) seeCheckpoints(texts []string, known logs) {
 
 // isContradicted reports, with an alarm, whether a checkpoint contradicts one that came before it, or one that came
 // meanwhile. Of the server's own log none is older than what came before.
-func (c *Client) isContradicted(next, before, meanwhile *checkpoint.Checkpoint, own bool) bool {
+func (c *Client) isContradicted(next, before, meanwhile *Checkpoint, own bool) bool {
 	for _, o := range []struct {
-		*checkpoint.Checkpoint
+		*Checkpoint
 		before bool
 	}{{before, own}, {meanwhile, false}} {
 		if o.Checkpoint == nil {

@@ -29,12 +29,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/csr/client/anchor"
-	"github.com/chancery-project/chancery/csr/client/foreign"
-	"github.com/chancery-project/chancery/csr/client/naming"
-	"github.com/chancery-project/chancery/csr/client/servers"
-	"github.com/chancery-project/chancery/csr/client/source"
-	"github.com/chancery-project/chancery/csr/client/standing"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -57,9 +51,9 @@ type Config struct {
 	Current  func() *trust.Identity                    // the SVID to show to the server; nil result = none
 	Logger   *slog.Logger                              // nil = nothing is logged
 	Metrics  *Metrics                                  // nil = nothing is counted
-	Anchor   *anchor.Anchor                            // what is kept over restarts; nil = nothing is
-	Foreign  *foreign.Domains                          // likewise, of foreign trust domains; nil = they are nobody's business
-	Naming   *naming.Table                             // which services are asked for; nil = none
+	Anchor   *Anchor                                   // what is kept over restarts; nil = nothing is
+	Foreign  *Federation                               // likewise, of foreign trust domains; nil = they are nobody's business
+	Naming   *NamingTable                              // which services are asked for; nil = none
 	Policies Policies                                  // likewise, of which workloads; nil = none
 	Agent    []byte                                    // 16 bytes, which name the table of consumers; nil = none is kept
 	RootsAt  string                                    // what to call the place of Roots in a message
@@ -79,8 +73,8 @@ type Policies interface {
 // Client asks for certificates. It is safe for concurrent use.
 type Client struct {
 	config  Config
-	servers servers.Servers
-	line    standing.Line
+	servers Servers
+	line    ActiveConnection
 	batches batchQueue
 
 	mu          sync.Mutex               // guards all below
@@ -100,9 +94,9 @@ func New(c Config) *Client {
 		c.Metrics = NewMetrics(nil)
 	}
 	if c.Anchor == nil {
-		c.Anchor, _ = anchor.Open(anchor.Config{Domain: c.Domain, Logger: c.Logger}) // in memory there is nothing to fail
+		c.Anchor, _ = OpenAnchor(AnchorConfig{Domain: c.Domain, Logger: c.Logger}) // in memory there is nothing to fail
 	}
-	return &Client{config: c, servers: servers.Servers{Names: c.Servers, Resolver: c.Resolver}, last: c.Anchor.Bundle()}
+	return &Client{config: c, servers: Servers{Names: c.Servers, Resolver: c.Resolver}, last: c.Anchor.Bundle()}
 }
 
 // Refused is the server's refusal of a request.
@@ -177,7 +171,7 @@ func (c *Client) token(ctx context.Context, haveSVID bool) (string, error) {
 	}
 	token, err := c.config.Token(ctx)
 	if err == nil {
-		if end, ok := source.Expiry(token); ok && time.Now().After(end) {
+		if end, ok := TokenExpiry(token); ok && time.Now().After(end) {
 			err = fmt.Errorf("the token ended at %s; is it still being refreshed?", end.UTC().Format(time.RFC3339))
 		}
 	}
@@ -225,7 +219,7 @@ func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificat
 	if r := result.GetRefusal(); r != nil {
 		return nil, nil, &Refused{codes.Code(r.GetCode()), r.GetReason(), r.GetMessage(), r.GetRetryAfter().AsDuration()}
 	}
-	chain, err := anchor.Certificates(result.GetCertificate().GetChain())
+	chain, err := ParseCertificates(result.GetCertificate().GetChain())
 	if err != nil {
 		return nil, nil, fmt.Errorf("reading certificate: %w", err)
 	}

@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/csr/client/servers"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -28,7 +27,7 @@ const (
 )
 
 // dial makes a connection to a server that shows what own is. Why a server could not be verified is left in untrusted.
-func (c *Client) dial(a servers.Address, own *trust.Identity, untrusted *atomic.Pointer[servers.Untrusted]) (*grpc.ClientConn, error) {
+func (c *Client) dial(a Address, own *trust.Identity, untrusted *atomic.Pointer[Untrusted]) (*grpc.ClientConn, error) {
 	bundle, err := c.serverBundle()
 	if err != nil {
 		return nil, err
@@ -38,22 +37,22 @@ func (c *Client) dial(a servers.Address, own *trust.Identity, untrusted *atomic.
 		config.NextProtos = []string{"h2", chanceryv1.ALPNFollowsBundle}
 	}
 	config.VerifyConnection = func(cs tls.ConnectionState) error {
-		err := servers.Verify(cs.PeerCertificates, bundle)
-		if servers.MayBeTrusted(err, cs.PeerCertificates, bundle) {
-			untrusted.Store(&servers.Untrusted{Cause: err, File: c.config.RootsAt})
+		err := VerifyServer(cs.PeerCertificates, bundle)
+		if MayBeTrusted(err, cs.PeerCertificates, bundle) {
+			untrusted.Store(&Untrusted{Cause: err, File: c.config.RootsAt})
 		}
 		return err
 	}
 	return c.open(a, config)
 }
 
-func (c *Client) open(a servers.Address, config *tls.Config) (*grpc.ClientConn, error) {
+func (c *Client) open(a Address, config *tls.Config) (*grpc.ClientConn, error) {
 	target, options := "passthrough:///"+a.Addr, []grpc.DialOption{grpc.WithNoProxy(), grpc.WithAuthority(a.Name),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 			return (&net.Dialer{Timeout: connectTime}).DialContext(ctx, "tcp", addr) // an address may drop all packets
 		}),
 	}
-	if servers.ViaProxy(a.Name) {
+	if ViaProxy(a.Name) {
 		target, options = a.Name, nil
 	}
 	conn, err := grpc.NewClient(target, append(options, grpc.WithReadBufferSize(bufferSize), grpc.WithWriteBufferSize(bufferSize),
@@ -89,7 +88,7 @@ func (c *Client) serverBundle() (*trust.Bundle, error) {
 	if last == nil {
 		return trust.NewBundle(c.config.Domain, 0, roots)
 	}
-	bundle, err := servers.Join(c.config.Domain, last, roots)
+	bundle, err := JoinRoots(c.config.Domain, last, roots)
 	if err != nil {
 		return nil, err
 	}
@@ -99,7 +98,7 @@ func (c *Client) serverBundle() (*trust.Bundle, error) {
 // recover asks a server that could not be verified for the bundle, and reports whether it has brought new roots, by the word of the
 // pinned key. Where none is pinned yet the server may be one of another trust domain of the line: see introduce. The server is told nothing:
 // neither a token nor a certificate is shown to it.
-func (c *Client) recover(ctx context.Context, a servers.Address, cause error) bool {
+func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 	pinned := c.config.Anchor.Pinned()
 	if _, unknown := errors.AsType[x509.UnknownAuthorityError](cause); unknown && !pinned { // it says that it is of the configured domain
 		return false
@@ -137,7 +136,7 @@ func (c *Client) recover(ctx context.Context, a servers.Address, cause error) bo
 }
 
 // fetchBundle asks a server for the bundle and tells it nothing.
-func (c *Client) fetchBundle(ctx context.Context, a servers.Address, verify func(tls.ConnectionState) error) (*chanceryv1.SignedBundle, error) {
+func (c *Client) fetchBundle(ctx context.Context, a Address, verify func(tls.ConnectionState) error) (*chanceryv1.SignedBundle, error) {
 	ctx, cancel := context.WithTimeout(metadata.NewOutgoingContext(ctx, metadata.MD{}), fetchTime)
 	defer cancel()
 	conn, err := c.open(a, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true, VerifyConnection: verify})
@@ -151,14 +150,14 @@ func (c *Client) fetchBundle(ctx context.Context, a servers.Address, verify func
 // introduce pins the bundle key of a server of another trust domain than the configured one. In a migration servers take the next domain's name
 // while agents that come anew may still be told the old one, or have been told the next one already. The configured roots vouch for the server, as
 // for one of the configured domain; and its bundle has to say that both domains are of one authority, with roots that vouch for just this server.
-func (c *Client) introduce(ctx context.Context, a servers.Address) error {
+func (c *Client) introduce(ctx context.Context, a Address) error {
 	roots, err := c.config.Roots()
 	if err != nil {
 		return err
 	}
 	var shown atomic.Pointer[tls.ConnectionState]
 	signed, err := c.fetchBundle(ctx, a, func(cs tls.ConnectionState) error {
-		err := servers.VerifyAny(cs.PeerCertificates, roots)
+		err := VerifyAnyServer(cs.PeerCertificates, roots)
 		if err == nil {
 			shown.Store(&cs)
 		}
@@ -167,5 +166,5 @@ func (c *Client) introduce(ctx context.Context, a servers.Address) error {
 	if err != nil {
 		return err
 	}
-	return c.config.Anchor.Introduce(signed, func(b *trust.Bundle) error { return servers.Verify(shown.Load().PeerCertificates, b) })
+	return c.config.Anchor.Introduce(signed, func(b *trust.Bundle) error { return VerifyServer(shown.Load().PeerCertificates, b) })
 }

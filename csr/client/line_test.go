@@ -12,9 +12,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/csr/client/anchor"
-	"github.com/chancery-project/chancery/csr/client/foreign"
-	"github.com/chancery-project/chancery/csr/client/naming"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -33,7 +30,7 @@ func migrated(generation uint64, next *x509.Certificate, old ...*x509.Certificat
 func lineAgent(t *testing.T, w *world, key ed25519.PrivateKey, s *signing) client.Config {
 	c := w.config()
 	c.Servers = []string{s.addr}
-	c.Anchor = must(anchor.Open(anchor.Config{File: pinned(t, w, key), Domain: td}))
+	c.Anchor = must(client.OpenAnchor(client.AnchorConfig{File: pinned(t, w, key), Domain: td}))
 	return c
 }
 
@@ -122,7 +119,7 @@ func TestD15AFirstContactDuringAMigration(t *testing.T) {
 			config.Roots = func() ([]*x509.Certificate, error) {
 				return []*x509.Certificate{before.made.Root, after.made.Root}, nil
 			}
-			config.Anchor = must(anchor.Open(anchor.Config{Domain: td}))
+			config.Anchor = must(client.OpenAnchor(client.AnchorConfig{Domain: td}))
 			if c.want == "" {
 				a := before.startSync(config)
 				st := s.next(t)
@@ -152,8 +149,8 @@ func TestD6ForeignDomainsAndNamingOverSync(t *testing.T) {
 	key := bundleKey()
 	s := w.newSigning(key, 1, w.made.Root)
 	c := lineAgent(t, w, key, s)
-	c.Foreign = foreign.Open(foreign.Config{File: filepath.Join(t.TempDir(), "federation"), Anchor: c.Anchor})
-	c.Naming = naming.Open(naming.Config{})
+	c.Foreign = client.OpenFederation(client.FederationConfig{File: filepath.Join(t.TempDir(), "federation"), Anchor: c.Anchor})
+	c.Naming = client.OpenNaming(client.NamingConfig{})
 	a := w.startSync(c)
 	st := s.next(t)
 	if r := st.request(); len(r.GetServices()) != 0 || r.GetReads() != 1 {

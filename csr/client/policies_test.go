@@ -12,7 +12,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/csr/client/policies"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -27,9 +26,9 @@ func TestPoliciesOverSync(t *testing.T) {
 	c.Servers, c.Current = []string{addr}, func() *trust.Identity { return own }
 	var mu sync.Mutex
 	var enforced *policy.Set
-	state, changed := policies.State{Consumers: 1}, make(chan struct{})
+	state, changed := client.PolicyState{Consumers: 1}, make(chan struct{})
 	workload := policy.Workload{Namespace: "foo", ServiceAccount: "web", Labels: map[string]string{"app": "web"}}
-	table := policies.Open(policies.Config{
+	table := client.OpenPolicies(client.PolicyConfig{
 		Workload: workload,
 		Enforce: func(s *policy.Set) (uint64, error) {
 			mu.Lock()
@@ -37,7 +36,7 @@ func TestPoliciesOverSync(t *testing.T) {
 			enforced = s
 			return s.Generation, nil
 		},
-		State: func() (policies.State, <-chan struct{}) {
+		State: func() (client.PolicyState, <-chan struct{}) {
 			mu.Lock()
 			defer mu.Unlock()
 			return state, changed
@@ -117,7 +116,7 @@ func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
 	workload := policy.Workload{Namespace: "foo", ServiceAccount: "web"}
 	var mode policy.Mode
 	var mu sync.Mutex // guards mode
-	table := policies.Open(policies.Config{
+	table := client.OpenPolicies(client.PolicyConfig{
 		Workload: workload,
 		Enforce: func(s *policy.Set) (uint64, error) {
 			mu.Lock()
@@ -125,7 +124,7 @@ func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
 			mode = s.Peer.Mode
 			return s.Generation, nil
 		},
-		State: func() (policies.State, <-chan struct{}) { return policies.State{}, nil },
+		State: func() (client.PolicyState, <-chan struct{}) { return client.PolicyState{}, nil },
 	})
 	c.Policies = table
 	agent := w.startSync(client.Behind(c, 200*time.Millisecond), own)
@@ -142,7 +141,7 @@ func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
 	}
 	st, at := nextOf(t, a, b)
 	say(st, policy.Strict, up(105))
-	until := func(what string, is func(policies.Status) bool) {
+	until := func(what string, is func(client.PolicyStatus) bool) {
 		t.Helper()
 		for end := time.Now().Add(20 * time.Second); !is(table.Status()); time.Sleep(5 * time.Millisecond) {
 			if time.Now().After(end) {
@@ -150,7 +149,7 @@ func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
 			}
 		}
 	}
-	until("it is taken", func(s policies.Status) bool { return s.Said })
+	until("it is taken", func(s client.PolicyStatus) bool { return s.Said })
 	st.end <- status.Error(codes.Unavailable, "stopping")
 	stale, to := nextOf(t, a, b)
 	if to == at {
@@ -176,5 +175,5 @@ func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
 	}
 	mu.Unlock()
 	say(last, policy.Disable)
-	until("it is taken", func(s policies.Status) bool { return s.Said && s.Set.Peer.Mode == policy.Disable })
+	until("it is taken", func(s client.PolicyStatus) bool { return s.Said && s.Set.Peer.Mode == policy.Disable })
 }

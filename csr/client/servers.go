@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/csr/client/servers"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -83,7 +82,7 @@ func (c *Client) askAll(ctx context.Context, own *trust.Identity, do func(contex
 		if err == nil || !elsewhere(err) {
 			return err
 		}
-		failed = append(failed, servers.Failure{Who: a.String(), Err: err})
+		failed = append(failed, Failure{Who: a.String(), Err: err})
 		if ctx.Err() != nil {
 			break
 		}
@@ -93,7 +92,7 @@ func (c *Client) askAll(ctx context.Context, own *trust.Identity, do func(contex
 
 // turn is the place of a server in a call.
 type turn struct {
-	to   servers.Address
+	to   Address
 	last bool
 	left int // servers that were not tried, this one included
 	all  int // servers
@@ -116,16 +115,16 @@ func (t turn) answer(ctx context.Context) (context.Context, context.CancelFunc) 
 }
 
 // try has one server do something. If no known root vouches for it, it is asked for roots that do.
-func (c *Client) try(ctx context.Context, a servers.Address, own *trust.Identity, t turn, do func(context.Context, *grpc.ClientConn, turn) error) error {
+func (c *Client) try(ctx context.Context, a Address, own *trust.Identity, t turn, do func(context.Context, *grpc.ClientConn, turn) error) error {
 	err := c.tryOnce(ctx, a, own, t, do)
-	if u, is := errors.AsType[*servers.Untrusted](err); is && c.recover(ctx, a, u.Cause) {
+	if u, is := errors.AsType[*Untrusted](err); is && c.recover(ctx, a, u.Cause) {
 		err = c.tryOnce(ctx, a, own, t, do)
 	}
 	return err
 }
 
-func (c *Client) tryOnce(ctx context.Context, a servers.Address, own *trust.Identity, t turn, do func(context.Context, *grpc.ClientConn, turn) error) error {
-	var untrusted atomic.Pointer[servers.Untrusted]
+func (c *Client) tryOnce(ctx context.Context, a Address, own *trust.Identity, t turn, do func(context.Context, *grpc.ClientConn, turn) error) error {
+	var untrusted atomic.Pointer[Untrusted]
 	conn := c.takeKept(a, own)
 	if conn == nil {
 		var err error
@@ -140,7 +139,7 @@ func (c *Client) tryOnce(ctx context.Context, a servers.Address, own *trust.Iden
 	err := do(ctx, conn, t)
 	if u := untrusted.Load(); u != nil && err != nil {
 		conn.Close()
-		return &servers.Untrusted{Err: err, Cause: u.Cause, File: u.File}
+		return &Untrusted{Err: err, Cause: u.Cause, File: u.File}
 	}
 	if r, ok := errors.AsType[*Refused](err); ok && r.Code == codes.ResourceExhausted && t.last && t.left == t.all {
 		c.keep(kept{a, own, conn})

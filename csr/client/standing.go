@@ -7,7 +7,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
-	"github.com/chancery-project/chancery/csr/client/standing"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -19,7 +18,7 @@ type showing struct {
 
 // standing returns the connection of the stream, if the server asked over it for the SVID in use to be replaced; else nil. Without a
 // token the certificate that a connection shows says who calls: there it may be an older one.
-func (c *Client) standing(who showing) *standing.Connection {
+func (c *Client) standing(who showing) *Connection {
 	if who.own == nil || who.token == "" {
 		return nil
 	}
@@ -32,7 +31,7 @@ func (c *Client) standing(who showing) *standing.Connection {
 
 // overStanding has the server of the stream do something over that connection. It settles the matter if there is an answer that
 // another connection would not change; else the call goes on as if nothing had been tried, and that server comes last.
-func (c *Client) overStanding(ctx context.Context, s *standing.Connection, do func(context.Context, *grpc.ClientConn, turn) error) (settled bool, err error) {
+func (c *Client) overStanding(ctx context.Context, s *Connection, do func(context.Context, *grpc.ClientConn, turn) error) (settled bool, err error) {
 	// Where there are others, a server that hangs holds the call up for no longer than one that takes no connection.
 	most := connectTime
 	if s.Only {

@@ -24,7 +24,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/csr/client/standing"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -215,7 +214,7 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 				silence.Stop()
 				connected.Inc()
 				defer connected.Dec()
-				w.leave = c.line.Join(&standing.Connection{To: t.to, Only: t.all == 1, Conn: conn})
+				w.leave = c.line.Join(&Connection{To: t.to, Only: t.all == 1, Conn: conn})
 				defer w.leave()
 				if s.Connected != nil {
 					s.Connected()

@@ -12,10 +12,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/csr/client/anchor"
-	"github.com/chancery-project/chancery/csr/client/foreign"
-	"github.com/chancery-project/chancery/csr/client/naming"
-	"github.com/chancery-project/chancery/csr/client/source"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
@@ -47,14 +43,14 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 		return err
 	}
 	defer table.Close()
-	named := naming.Open(naming.Config{File: s.Bundle + endNaming, Logger: logger})
+	named := client.OpenNaming(client.NamingConfig{File: s.Bundle + endNaming, Logger: logger})
 	var server *sds.Server
 	config := KeeperConfig{
 		Client: client.Config{
 			Servers: s.Addresses(), Domain: s.domain, Cluster: s.Cluster, ID: s.id, TTL: s.ttl,
-			Roots: source.RootsFile(s.ServerRoots), RootsAt: "serverRoots, " + s.ServerRoots,
-			Token: source.TokenFile(s.TokenFile), Metrics: client.NewMetrics(registry), Anchor: pinned, Naming: named,
-			Foreign: foreign.Open(foreign.Config{File: s.Bundle + endFederation, Anchor: pinned, Logger: logger}),
+			Roots: client.RootsFile(s.ServerRoots), RootsAt: "serverRoots, " + s.ServerRoots,
+			Token: client.TokenFile(s.TokenFile), Metrics: client.NewMetrics(registry), Anchor: pinned, Naming: named,
+			Foreign: client.OpenFederation(client.FederationConfig{File: s.Bundle + endFederation, Anchor: pinned, Logger: logger}),
 		},
 		Logger: logger, Observe: CountRenewals(registry), Table: table,
 		NotEnforcing: func() []string { return NotEnforcing(server.Streams()) },
@@ -97,8 +93,8 @@ func (s *Settings) newMode(c KeeperConfig, reg prometheus.Registerer) (mode, err
 }
 
 // open reads what is kept over restarts.
-func (s *Settings) open(logger *slog.Logger) (*consumers.Table, *anchor.Anchor, error) {
-	kept, err := anchor.Open(anchor.Config{File: s.Bundle, Domain: s.domain, Logger: logger})
+func (s *Settings) open(logger *slog.Logger) (*consumers.Table, *client.Anchor, error) {
+	kept, err := client.OpenAnchor(client.AnchorConfig{File: s.Bundle, Domain: s.domain, Logger: logger})
 	if err != nil {
 		return nil, nil, s.wrong(fmt.Errorf("bundle: %w", err))
 	}

@@ -22,8 +22,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/csr/client/anchor"
-	"github.com/chancery-project/chancery/csr/client/shelf"
 	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds/view"
@@ -41,7 +39,7 @@ const (
 // svidCache keeps SVIDs, their keys, and the roots and CRLs in one encrypted file, so that a restarted agent can serve
 // without a server. A cache that cannot be used is ignored.
 type svidCache struct {
-	file   *shelf.File
+	file   *client.CacheFile
 	sealer *keys.Sealer
 	// entries returns what to save, and a channel that is closed when it changes.
 	entries func() ([]cacheEntry, <-chan struct{})
@@ -79,7 +77,7 @@ func openCache(c *CacheConfig, logger *slog.Logger) (*svidCache, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cache.keyFile: %w", err)
 	}
-	return &svidCache{sealer: sealer, file: &shelf.File{
+	return &svidCache{sealer: sealer, file: &client.CacheFile{
 		Path: c.File, Logger: logger, Useless: "ignoring the SVID cache", Lost: "cannot write the SVID cache",
 	}}, nil
 }
@@ -112,7 +110,7 @@ func (e *cacheEntry) restore(k *Keeper, bundle *trust.Bundle) {
 	if len(e.Chain) == 0 {
 		return
 	}
-	chain, chainErr := anchor.Certificates(e.Chain)
+	chain, chainErr := client.ParseCertificates(e.Chain)
 	key, keyErr := x509.ParsePKCS8PrivateKey(e.Key)
 	err := errors.Join(chainErr, keyErr)
 	if signer, ok := key.(crypto.Signer); ok && err == nil {

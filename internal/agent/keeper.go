@@ -14,8 +14,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/csr/client/foreign"
-	"github.com/chancery-project/chancery/csr/client/naming"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
@@ -31,8 +29,8 @@ type Keeper struct {
 	notEnforcing func() []string
 	table        *consumers.Table // nil: none is kept
 	pinned       func() bool
-	foreign      *foreign.Domains          // nil: nothing is known of foreign trust domains
-	naming       *naming.Table             // nil: nothing is asked for
+	foreign      *client.Federation        // nil: nothing is known of foreign trust domains
+	naming       *client.NamingTable       // nil: nothing is asked for
 	streams      func() []sds.StreamStatus // of whoever is served; nil: they name nothing
 
 	mu    sync.Mutex        // guards all below

@@ -34,7 +34,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/csr/client/source"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/test/apiserver"
@@ -253,7 +252,7 @@ func (s *nodeSite) checkAuthorization(agent, web, db, remote *corev1.Pod) {
 	claimed := new(claimedPolicies)
 	as := func(p *corev1.Pod) *client.Client {
 		return client.New(client.Config{
-			Servers: []string{s.listen}, Domain: idOfPod(p).Domain(), Roots: source.RootsFile(s.dir + "/roots.pem"), Policies: claimed,
+			Servers: []string{s.listen}, Domain: idOfPod(p).Domain(), Roots: client.RootsFile(s.dir + "/roots.pem"), Policies: claimed,
 			Token: func(ctx context.Context) (string, error) { return s.api.PodToken(ctx, p) },
 		})
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/chancery-project/chancery/csr/client/naming"
+	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/view"
 	"github.com/chancery-project/chancery/trust"
@@ -131,7 +131,7 @@ func (v *views) warn(next *sds.View) {
 
 // services passes on which services are asked for, but for those that the config has.
 type services struct {
-	table  *naming.Table
+	table  *client.NamingTable
 	config map[string][]trust.ID
 }
 

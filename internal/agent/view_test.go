@@ -19,9 +19,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/csr/client/anchor"
-	"github.com/chancery-project/chancery/csr/client/foreign"
-	"github.com/chancery-project/chancery/csr/client/naming"
+	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/trust"
@@ -42,13 +40,13 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 	own, next, other := rootOf(t, log, "own.test"), rootOf(t, log, "next.test"), rootOf(t, log, "other.test")
 	_, key, err := ed25519.GenerateKey(nil)
 	must(key, err)
-	kept := must(anchor.Open(anchor.Config{Domain: domainOf("own.test")}))
+	kept := must(client.OpenAnchor(client.AnchorConfig{Domain: domainOf("own.test")}))
 	signed := trust.SignBundle(key, must(proto.Marshal(&chanceryv1.Bundle{TrustDomain: "own.test", Generation: 1, Roots: [][]byte{own.Raw}})))
 	must(kept.Take(nil, &chanceryv1.SignedBundle{Bundle: signed.Bundle, Signature: signed.Signature, Key: signed.Key}))
 	var said bytes.Buffer
 	config := map[string][]trust.ID{"foo/fixed": {must(trust.ParseID("spiffe://own.test/fixed"))}}
 	k := &Keeper{
-		logger: slog.New(slog.NewTextHandler(&said, nil)), foreign: foreign.Open(foreign.Config{Anchor: kept}), naming: naming.Open(naming.Config{}),
+		logger: slog.New(slog.NewTextHandler(&said, nil)), foreign: client.OpenFederation(client.FederationConfig{Anchor: kept}), naming: client.OpenNaming(client.NamingConfig{}),
 		Keeper: rotate.NewKeeper(rotate.KeeperConfig{ID: must(trust.ParseID("spiffe://own.test/web")), Logger: slog.New(slog.DiscardHandler)}),
 	}
 	source := SourceOf(k, config)

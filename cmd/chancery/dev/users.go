@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/csr/client/anchor"
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/agent/rules"
 	"github.com/chancery-project/chancery/sds"
@@ -115,7 +114,7 @@ func (u *users) member(uid uint32) (*member, error) {
 	c.Token = func(context.Context) (string, error) { return u.tokens.token(account) }
 	m := new(member)
 	if u.files != "" {
-		if c.Anchor, err = anchor.Open(anchor.Config{File: fmt.Sprintf("%s.bundle.%d", u.files, uid), Domain: domain, Logger: u.logger}); err != nil {
+		if c.Anchor, err = client.OpenAnchor(client.AnchorConfig{File: fmt.Sprintf("%s.bundle.%d", u.files, uid), Domain: domain, Logger: u.logger}); err != nil {
 			return nil, err
 		}
 		if m.table, err = consumers.Open(consumers.Config{File: fmt.Sprintf("%s.consumers.%d", u.files, uid), Logger: u.logger}); err != nil {

@@ -23,9 +23,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
-	"github.com/chancery-project/chancery/csr/client/anchor"
-	"github.com/chancery-project/chancery/csr/client/servers"
-	"github.com/chancery-project/chancery/csr/client/source"
+	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -120,7 +118,7 @@ func claimsOf(token string) (*claims, error) {
 
 func (e *agentExam) checkToken(ctx context.Context) {
 	subject := "token " + e.agent.TokenFile
-	token, err := source.TokenFile(e.agent.TokenFile)(ctx)
+	token, err := client.TokenFile(e.agent.TokenFile)(ctx)
 	if errors.Is(err, fs.ErrPermission) {
 		e.unchecked(subject, err)
 		return
@@ -163,7 +161,7 @@ func judgeToken(subject string, c *claims, id trust.ID, now time.Time) (all []ch
 // checkServer looks whether the servers prove to be those that the agent would talk to. One of several that cannot be reached
 // is a warning: the agent asks another.
 func (e *agentExam) checkServer(ctx context.Context) {
-	roots, err := source.RootsFile(e.agent.ServerRoots)()
+	roots, err := client.RootsFile(e.agent.ServerRoots)()
 	subject := "roots " + e.agent.ServerRoots
 	if errors.Is(err, fs.ErrPermission) {
 		e.unchecked(subject, err)
@@ -178,7 +176,7 @@ func (e *agentExam) checkServer(ctx context.Context) {
 		return
 	}
 	// What the agent has learned since counts beside the file, as it does for the agent: other roots, and other trust domains of a migration.
-	if kept, err := anchor.Open(anchor.Config{File: e.agent.Bundle, Domain: e.agent.Domain()}); err == nil {
+	if kept, err := client.OpenAnchor(client.AnchorConfig{File: e.agent.Bundle, Domain: e.agent.Domain()}); err == nil {
 		e.kept = kept.Bundle()
 	}
 	unreachable := map[string]string{} // by address, why
@@ -211,13 +209,13 @@ func (e *agentExam) tryServer(ctx context.Context, addr string, bundle *trust.Bu
 	want := trust.SystemID(e.agent.Domain(), "server")
 	config := trust.ClientTLS(want, trust.Only(bundle), func() *trust.Identity { return nil })
 	config.VerifyConnection = func(cs tls.ConnectionState) error {
-		if e.kept != nil && servers.Verify(cs.PeerCertificates, e.kept) == nil {
-			if why := servers.VerifyAny(cs.PeerCertificates, bundle.Roots()); why != nil {
+		if e.kept != nil && client.VerifyServer(cs.PeerCertificates, e.kept) == nil {
+			if why := client.VerifyAnyServer(cs.PeerCertificates, bundle.Roots()); why != nil {
 				e.found("roots.outdated", checkup.Warning, "roots "+e.agent.ServerRoots, "do not vouch for server %s: %v", addr, why)
 			}
 			return nil
 		}
-		return servers.Verify(cs.PeerCertificates, bundle)
+		return client.VerifyServer(cs.PeerCertificates, bundle)
 	}
 	config.NextProtos = []string{"h2"}
 	switch err := tls.Client(conn, config).HandshakeContext(ctx); {

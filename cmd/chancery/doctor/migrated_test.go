@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/csr/client/anchor"
+	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -79,7 +79,7 @@ socket: socket/agent.sock
 	signed := trust.SignBundle(key, data)
 	domain, err := trust.ParseDomain("cluster.local")
 	p.must(err)
-	kept, err := anchor.Open(anchor.Config{File: p.path("socket/agent.sock.bundle"), Domain: domain})
+	kept, err := client.OpenAnchor(client.AnchorConfig{File: p.path("socket/agent.sock.bundle"), Domain: domain})
 	p.must(err)
 	if _, err := kept.Take(nil, &chanceryv1.SignedBundle{Bundle: signed.Bundle, Signature: signed.Signature, Key: signed.Key}); err != nil {
 		t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/csr/client/policies"
+	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/extauthz"
@@ -22,21 +22,21 @@ import (
 
 // Rules are the policies of one workload.
 type Rules struct {
-	Table    *policies.Table
+	Table    *client.PolicyTable
 	enforced *rbac.Workload
 }
 
 // New returns the policies of a workload. What was kept in the file counts at once.
 func New(file string, w policy.Workload, logger *slog.Logger) *Rules {
 	r := &Rules{enforced: rbac.NewWorkload(logger)}
-	r.Table = policies.Open(policies.Config{File: file, Workload: w, Enforce: r.enforced.Enforce, State: r.state, Logger: logger})
+	r.Table = client.OpenPolicies(client.PolicyConfig{File: file, Workload: w, Enforce: r.enforced.Enforce, State: r.state, Logger: logger})
 	return r
 }
 
 // state is what has become of the policies that are enforced.
-func (r *Rules) state() (policies.State, <-chan struct{}) {
+func (r *Rules) state() (client.PolicyState, <-chan struct{}) {
 	is, changed := r.enforced.State()
-	s := policies.State{Taken: is.Taken, Consumers: is.Consumers}
+	s := client.PolicyState{Taken: is.Taken, Consumers: is.Consumers}
 	for _, x := range is.Rejections {
 		s.Rejections = append(s.Rejections, &chanceryv1.PolicyRejection{Resource: x.Resource, Consumer: x.Consumer, Why: x.Why})
 	}
@@ -121,7 +121,7 @@ func (r *Rules) String() string {
 
 // Collectors are of what is known of some workloads.
 func Collectors(all func() []*Rules) []prometheus.Collector {
-	gauge := func(name, help string, read func(policies.Status) int) prometheus.Collector {
+	gauge := func(name, help string, read func(client.PolicyStatus) int) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "chancery_agent_policy_" + name, Help: help}, func() float64 {
 			n := 0
 			for _, r := range all() {
@@ -137,11 +137,11 @@ func Collectors(all func() []*Rules) []prometheus.Collector {
 		return 0
 	}
 	return []prometheus.Collector{
-		gauge("unknown", "Workloads of which no policies are known: everything is denied there.", func(s policies.Status) int { return is(s.Set == nil) }),
-		gauge("unconfirmed", "Workloads whose policies were kept from before, and not confirmed by the server of the open stream.", func(s policies.Status) int { return is(s.Set != nil && !s.Said) }),
-		gauge("refused", "Workloads of which the last word of a server was refused; the policies before stand.", func(s policies.Status) int { return is(s.Refused != nil) }),
-		gauge("older", "Workloads of which the last word of a server was refused as it is older than that of another one.", func(s policies.Status) int { return is(s.Older) }),
-		gauge("consumers", "Processes that have filters of policies.", func(s policies.Status) int { return s.State.Consumers }),
-		gauge("rejections", "Filters of the policies in force that a proxy has rejected, as far as they are shown (at most 5 of a workload).", func(s policies.Status) int { return len(s.State.Rejections) }),
+		gauge("unknown", "Workloads of which no policies are known: everything is denied there.", func(s client.PolicyStatus) int { return is(s.Set == nil) }),
+		gauge("unconfirmed", "Workloads whose policies were kept from before, and not confirmed by the server of the open stream.", func(s client.PolicyStatus) int { return is(s.Set != nil && !s.Said) }),
+		gauge("refused", "Workloads of which the last word of a server was refused; the policies before stand.", func(s client.PolicyStatus) int { return is(s.Refused != nil) }),
+		gauge("older", "Workloads of which the last word of a server was refused as it is older than that of another one.", func(s client.PolicyStatus) int { return is(s.Older) }),
+		gauge("consumers", "Processes that have filters of policies.", func(s client.PolicyStatus) int { return s.State.Consumers }),
+		gauge("rejections", "Filters of the policies in force that a proxy has rejected, as far as they are shown (at most 5 of a workload).", func(s client.PolicyStatus) int { return len(s.State.Rejections) }),
 	}
 }

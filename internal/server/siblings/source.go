@@ -20,7 +20,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/csr/client/servers"
+	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -225,7 +225,7 @@ func (s *source) fetch(ctx context.Context, last *Lists) (_ *Lists, digest []byt
 				if err != nil {
 					return err
 				}
-				return servers.VerifyAny(cs.PeerCertificates, b.All())
+				return client.VerifyAnyServer(cs.PeerCertificates, b.All())
 			},
 		})))
 		if err != nil {

@@ -14,8 +14,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/csr/client/anchor"
-	"github.com/chancery-project/chancery/csr/client/source"
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/test/bench/parts"
@@ -173,7 +171,7 @@ func play(ctx context.Context, dir string) error {
 		p.domain, err = trust.ParseDomain(parts.TrustDomain)
 	}
 	if err == nil {
-		p.roots, err = source.RootsFile(p.share.Roots)()
+		p.roots, err = client.RootsFile(p.share.Roots)()
 	}
 	if err != nil {
 		return fmt.Errorf("reading what to play: %w", err)
@@ -218,7 +216,7 @@ func (p *player) agent(ctx context.Context, i int) error {
 		return err
 	}
 	defer table.Close()
-	kept, err := anchor.Open(anchor.Config{Domain: p.domain, Logger: logger})
+	kept, err := client.OpenAnchor(client.AnchorConfig{Domain: p.domain, Logger: logger})
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,4 @@
-// Package source owns the files that an agent reads for each call: its token, and the roots of the server. Both are replaced in place
-// by others, so nothing of them is kept. It refuses files that are too large, or have nothing in them.
-package source
+package client
 
 import (
 	"context"
@@ -16,6 +14,9 @@ import (
 
 	"github.com/chancery-project/chancery/trust"
 )
+
+// This file owns the files that an agent reads for each call: its token, and the roots of the server. Both are replaced in place
+// by others, so nothing of them is kept. It refuses files that are too large, or have nothing in them.
 
 const maxToken = 16 << 10 // bytes of a token file
 
@@ -62,8 +63,8 @@ func readBounded(path string, most int) ([]byte, error) {
 	return data, err
 }
 
-// Expiry reads a JWT's exp without verifying anything; only the server's verdict counts.
-func Expiry(token string) (time.Time, bool) {
+// TokenExpiry reads a JWT's exp without verifying anything; only the server's verdict counts.
+func TokenExpiry(token string) (time.Time, bool) {
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {
 		return time.Time{}, false

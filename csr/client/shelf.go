@@ -1,8 +1,4 @@
-// Package shelf owns a file that an agent keeps for its next start: how it is read, and how it is written when there is something else.
-//
-// It refuses to fail an agent for it: what cannot be read is as good as nothing, and what cannot be written counts in memory. It is said in the
-// log, not again and again.
-package shelf
+package client
 
 import (
 	"errors"
@@ -14,8 +10,13 @@ import (
 	"github.com/chancery-project/chancery/internal/strictjson"
 )
 
-// File is one. It is safe for concurrent use.
-type File struct {
+// This file owns a file that an agent keeps for its next start: how it is read, and how it is written when there is something else.
+//
+// It refuses to fail an agent for it: what cannot be read is as good as nothing, and what cannot be written counts in memory. It is said in the
+// log, not again and again.
+
+// CacheFile is one. It is safe for concurrent use.
+type CacheFile struct {
 	Path   string // empty: in memory alone
 	Logger *slog.Logger
 	// Useless is what is said when it cannot be read, Lost when it cannot be written.
@@ -26,7 +27,7 @@ type File struct {
 }
 
 // Read has what the file holds parsed: at most one byte more than most, so that parse can tell. Nothing is said of a file that is not there.
-func (f *File) Read(most int, parse func([]byte) error) {
+func (f *CacheFile) Read(most int, parse func([]byte) error) {
 	if f.Path == "" {
 		return
 	}
@@ -40,7 +41,7 @@ func (f *File) Read(most int, parse func([]byte) error) {
 }
 
 // Write replaces what the file holds, and reports whether it has it now.
-func (f *File) Write(encode func() ([]byte, error)) bool {
+func (f *CacheFile) Write(encode func() ([]byte, error)) bool {
 	if f.Path == "" {
 		return true
 	}

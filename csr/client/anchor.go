@@ -1,9 +1,4 @@
-// Package anchor owns what an agent trusts a trust domain by, over restarts: the bundle key that it pinned at its first contact, and
-// the newest bundle that this key has signed (decision D6). From then on no server, and nobody who poses as one, can change the roots.
-//
-// It refuses a bundle without that signature, and one that is older than what it has; and it never pins a key by the word of a
-// connection that was not verified.
-package anchor
+package client
 
 import (
 	"bytes"
@@ -27,6 +22,12 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file owns what an agent trusts a trust domain by, over restarts: the bundle key that it pinned at its first contact, and
+// the newest bundle that this key has signed (decision D6). From then on no server, and nobody who poses as one, can change the roots.
+//
+// It refuses a bundle without that signature, and one that is older than what it has; and it never pins a key by the word of a
+// connection that was not verified.
+
 const (
 	format = 1
 	// maxLeft bounds the roots that are remembered because they left the bundle.
@@ -34,8 +35,8 @@ const (
 	maxFile = 2*trust.MaxSignedBundle + 64<<10
 )
 
-// Config says where an anchor lies.
-type Config struct {
+// AnchorConfig says where an anchor lies.
+type AnchorConfig struct {
 	File   string // empty: in memory alone
 	Domain trust.Domain
 	Logger *slog.Logger // nil: nothing is logged
@@ -43,7 +44,7 @@ type Config struct {
 
 // Anchor is what an agent trusts. It is safe for concurrent use.
 type Anchor struct {
-	config Config
+	config AnchorConfig
 
 	mu     sync.Mutex // guards all below
 	key    ed25519.PublicKey
@@ -64,9 +65,9 @@ type content struct {
 	Left [][]byte `json:"left,omitempty"`
 }
 
-// Open reads what was kept. What cannot be read, or does not verify, is as good as nothing: the key is pinned anew at the next
+// OpenAnchor reads what was kept. What cannot be read, or does not verify, is as good as nothing: the key is pinned anew at the next
 // contact with a server that verifies.
-func Open(c Config) (*Anchor, error) {
+func OpenAnchor(c AnchorConfig) (*Anchor, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -124,15 +125,15 @@ func (a *Anchor) read(s trust.SignedBundle) (*trust.Bundle, error) {
 	if err := proto.Unmarshal(s.Bundle, &b); err != nil {
 		return nil, fmt.Errorf("reading signed bundle: %w", err)
 	}
-	return Parse(a.config.Domain, &b)
+	return ParseBundle(a.config.Domain, &b)
 }
 
 // maxKin bounds the other trust domains of an authority.
 const maxKin = 100
 
-// Parse reads a bundle with its kin. The domain must be one of these: a migration makes another one the first.
-func Parse(domain trust.Domain, b *chanceryv1.Bundle) (*trust.Bundle, error) {
-	roots, err := Certificates(b.GetRoots())
+// ParseBundle reads a bundle with its kin. The domain must be one of these: a migration makes another one the first.
+func ParseBundle(domain trust.Domain, b *chanceryv1.Bundle) (*trust.Bundle, error) {
+	roots, err := ParseCertificates(b.GetRoots())
 	if err != nil {
 		return nil, fmt.Errorf("reading bundle: %w", err)
 	}
@@ -172,7 +173,7 @@ func parseKin(b *chanceryv1.Bundle) ([]*trust.Bundle, error) {
 		}
 		var roots []*x509.Certificate
 		if len(k.GetRoots()) > 0 { // a former domain has none
-			if roots, err = Certificates(k.GetRoots()); err != nil {
+			if roots, err = ParseCertificates(k.GetRoots()); err != nil {
 				return nil, fmt.Errorf("kin %s: %w", d, err)
 			}
 		}
@@ -185,8 +186,8 @@ func parseKin(b *chanceryv1.Bundle) ([]*trust.Bundle, error) {
 	return out, nil
 }
 
-// Certificates reads those of an answer, DER each: at least one, and no more than a bundle or a chain may have.
-func Certificates(ders [][]byte) ([]*x509.Certificate, error) {
+// ParseCertificates reads those of an answer, DER each: at least one, and no more than a bundle or a chain may have.
+func ParseCertificates(ders [][]byte) ([]*x509.Certificate, error) {
 	if len(ders) == 0 || len(ders) > trust.MaxCertificates {
 		return nil, fmt.Errorf("%d certificates; expected 1 to %d", len(ders), trust.MaxCertificates)
 	}
@@ -215,7 +216,7 @@ func (a *Anchor) Take(plain *chanceryv1.Bundle, signed *chanceryv1.SignedBundle)
 		if a.key != nil {
 			return nil, fmt.Errorf("the bundle is not signed; it should be, by the key %s, as those before were%s", trust.KeyFingerprint(a.key), a.remedy())
 		}
-		bundle, err := Parse(a.config.Domain, plain)
+		bundle, err := ParseBundle(a.config.Domain, plain)
 		if err == nil && bundle.Domain() != a.config.Domain {
 			return nil, fmt.Errorf("the server answered with the bundle of %q; expected %s, since nothing signs that it has taken its place", bundle.Domain(), a.config.Domain)
 		}

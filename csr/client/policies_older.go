@@ -1,4 +1,4 @@
-package policies
+package client
 
 import (
 	"cmp"
@@ -138,7 +138,7 @@ type waits struct {
 
 // compare returns why a set is older than what is enforced; nil if it is not. What says the same is not older, however far it was read: a server that has
 // seen nothing new for long may have read less far than one that has just begun. mu is held.
-func (t *Table) compare(set *policy.Set, said []*chanceryv1.PolicyReading) *older {
+func (t *PolicyTable) compare(set *policy.Set, said []*chanceryv1.PolicyReading) *older {
 	if t.set == nil {
 		return nil
 	}
@@ -157,7 +157,7 @@ func (t *Table) compare(set *policy.Set, said []*chanceryv1.PolicyReading) *olde
 }
 
 // wait keeps a set that is older until the server says something else, or its time has come; then it returns false. mu is held.
-func (t *Table) wait(s *chanceryv1.PolicySet, why *older) bool {
+func (t *PolicyTable) wait(s *chanceryv1.PolicySet, why *older) bool {
 	now := time.Now()
 	from := now
 	switch {
@@ -179,7 +179,7 @@ func (t *Table) wait(s *chanceryv1.PolicySet, why *older) bool {
 }
 
 // end is when the set that waits is taken though it is older; zero for never. mu is held.
-func (t *Table) end() time.Time {
+func (t *PolicyTable) end() time.Time {
 	if t.older == nil || t.older.from.IsZero() {
 		return time.Time{}
 	}
@@ -187,7 +187,7 @@ func (t *Table) end() time.Time {
 }
 
 // stopWaiting drops the set that waits, if there is one; the time that it has waited counts for the next. mu is held.
-func (t *Table) stopWaiting() {
+func (t *PolicyTable) stopWaiting() {
 	if t.older != nil && !t.older.from.IsZero() {
 		t.waited += time.Since(t.older.from)
 	}
@@ -195,7 +195,7 @@ func (t *Table) stopWaiting() {
 }
 
 // relent takes the set that waits once its time has come, until ctx ends.
-func (t *Table) relent(ctx context.Context) {
+func (t *PolicyTable) relent(ctx context.Context) {
 	for {
 		t.mu.Lock()
 		end := t.end()
@@ -219,7 +219,7 @@ func (t *Table) relent(ctx context.Context) {
 }
 
 // Older reports whether what the server of the moment says is refused since another one has read more.
-func (t *Table) Older() bool {
+func (t *PolicyTable) Older() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.older != nil

@@ -1,4 +1,4 @@
-package policies
+package client
 
 import (
 	"context"
@@ -34,7 +34,7 @@ func failing(cluster string, revision uint64) *chanceryv1.PolicyReading {
 }
 
 // hear has a server say a set that was read so far.
-func (t *Table) hear(x *testing.T, s *policy.Set, read ...*chanceryv1.PolicyReading) {
+func (t *PolicyTable) hear(x *testing.T, s *policy.Set, read ...*chanceryv1.PolicyReading) {
 	x.Helper()
 	data, err := s.Encode()
 	if err != nil {
@@ -44,7 +44,7 @@ func (t *Table) hear(x *testing.T, s *policy.Set, read ...*chanceryv1.PolicyRead
 }
 
 // told is what the server is told of a refusal.
-func (t *Table) told() string {
+func (t *PolicyTable) told() string {
 	w := t.asked()
 	var out []string
 	for _, r := range w.GetNewer() {
@@ -182,7 +182,7 @@ func TestOlderGrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := &lockedLog{}
 		p := newProxies()
-		n := Open(Config{Workload: web, Enforce: p.enforce, State: p.get, Logger: slog.New(slog.NewTextHandler(log, nil))})
+		n := OpenPolicies(PolicyConfig{Workload: web, Enforce: p.enforce, State: p.get, Logger: slog.New(slog.NewTextHandler(log, nil))})
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- n.Run(ctx) }()

@@ -1,4 +1,4 @@
-package naming
+package client
 
 import (
 	"context"
@@ -26,7 +26,7 @@ func unknown(name string) *chanceryv1.ServiceIdentities {
 }
 
 // text is what is known.
-func (t *Table) text() string {
+func (t *NamingTable) text() string {
 	known, _ := t.Known()
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(known)) {
@@ -39,12 +39,12 @@ func (t *Table) text() string {
 	return strings.Join(out, " ")
 }
 
-func (t *Table) askedFor() string {
+func (t *NamingTable) askedFor() string {
 	asked, _ := t.Asked()
 	return strings.Join(asked, " ")
 }
 
-func (t *Table) take(x *testing.T, want string, all ...*chanceryv1.ServiceIdentities) {
+func (t *NamingTable) take(x *testing.T, want string, all ...*chanceryv1.ServiceIdentities) {
 	x.Helper()
 	was := t.text()
 	_, changed := t.Known()
@@ -64,7 +64,7 @@ func (t *Table) take(x *testing.T, want string, all ...*chanceryv1.ServiceIdenti
 	}
 }
 
-func hold(x *testing.T, t *Table, names ...string) {
+func hold(x *testing.T, t *NamingTable, names ...string) {
 	x.Helper()
 	for _, name := range names {
 		if err := t.Hold(name); err != nil {
@@ -77,7 +77,7 @@ func hold(x *testing.T, t *Table, names ...string) {
 // read.
 func TestD26TheLastWordStands(t *testing.T) {
 	var log strings.Builder
-	n := Open(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	n := OpenNaming(NamingConfig{Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	hold(t, n, "foo/web", "foo/api")
 	n.take(t, "", said("foo/other", "spiffe://td/a")) // nobody asks for that
 	n.take(t, "foo/web=spiffe://td/a,spiffe://td/b", said("foo/web", "spiffe://td/a", "spiffe://td/b"))
@@ -103,7 +103,7 @@ func TestD26TheLastWordStands(t *testing.T) {
 // A service is asked for from the moment that somebody wants it until a while after the last one does; many at once are told in one.
 func TestWhatIsAskedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := Open(Config{})
+		n := OpenNaming(NamingConfig{})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go n.Run(ctx)
@@ -144,7 +144,7 @@ func TestWhatIsAskedFor(t *testing.T) {
 // Whoever wants a service again at the moment at which it is forgotten has what is known of it: servers, who are not asked anew, would not say it again.
 func TestAServiceIsWantedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := Open(Config{})
+		n := OpenNaming(NamingConfig{})
 		hold(t, n, "foo/a", "foo/b")
 		n.askedFor()
 		n.Take([]*chanceryv1.ServiceIdentities{said("foo/a", "spiffe://td/a"), said("foo/b", "spiffe://td/b")})
@@ -176,7 +176,7 @@ func TestAServiceIsWantedAgain(t *testing.T) {
 
 func TestThereIsRoomForSoMany(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := Open(Config{})
+		n := OpenNaming(NamingConfig{})
 		for i := range maxServices {
 			hold(t, n, fmt.Sprintf("foo/%04d", i))
 			time.Sleep(time.Millisecond)
@@ -204,7 +204,7 @@ func TestThereIsRoomForSoMany(t *testing.T) {
 // TestD26TheLastWordIsKept over restarts, and asked for anew.
 func TestD26TheLastWordIsKept(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "naming")
-	n := Open(Config{File: file})
+	n := OpenNaming(NamingConfig{File: file})
 	hold(t, n, "foo/web", "foo/none", "foo/silent")
 	n.take(t, "foo/none= foo/web=spiffe://td/a", said("foo/web", "spiffe://td/a"), unknown("foo/none"))
 	n.save()
@@ -212,7 +212,7 @@ func TestD26TheLastWordIsKept(t *testing.T) {
 	if err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the file: %v, %v", info, err)
 	}
-	n = Open(Config{File: file})
+	n = OpenNaming(NamingConfig{File: file})
 	if n.text() != "foo/none= foo/web=spiffe://td/a" || n.askedFor() != "foo/none foo/web" {
 		t.Errorf("after a restart known is %q, asked for %q", n.text(), n.askedFor())
 	}
@@ -225,16 +225,16 @@ func TestD26TheLastWordIsKept(t *testing.T) {
 			t.Fatal(err)
 		}
 		var log strings.Builder
-		n := Open(Config{File: file, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		n := OpenNaming(NamingConfig{File: file, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		if n.text() != "" || n.askedFor() != "" || !strings.Contains(log.String(), "is of no use") {
 			t.Errorf("%.40q is taken: %q, %s", bad, n.text(), &log)
 		}
 	}
 }
 
-// TestFaultsOfTheFile: whatever fails, the file has the word before or the new one.
-func TestFaultsOfTheFile(t *testing.T) {
-	in := func(dir string) *Table { return Open(Config{File: filepath.Join(dir, "naming")}) }
+// TestNamingFaultsOfTheFile: whatever fails, the file has the word before or the new one.
+func TestNamingFaultsOfTheFile(t *testing.T) {
+	in := func(dir string) *NamingTable { return OpenNaming(NamingConfig{File: filepath.Join(dir, "naming")}) }
 	one := func(n int, mode durabletest.Mode) int {
 		dir := t.TempDir()
 		x := in(dir)
@@ -264,17 +264,17 @@ func TestFaultsOfTheFile(t *testing.T) {
 	}
 }
 
-func FuzzParse(f *testing.F) {
+func FuzzNamingParse(f *testing.F) {
 	f.Add([]byte(`{"format":1,"services":[{"name":"foo/web","identities":["spiffe://td/a"]},{"name":"foo/none","identities":[]}]}`))
 	f.Add([]byte(`{"format":1}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		n := Open(Config{})
+		n := OpenNaming(NamingConfig{})
 		if n.parse(data) != nil {
 			return
 		}
 		known, _ := n.Known()
 		for name, ids := range known {
-			if !Valid(name) || ids == nil || len(ids) > maxIdentities {
+			if !ValidService(name) || ids == nil || len(ids) > maxIdentities {
 				t.Errorf("%q: %v", name, ids)
 			}
 		}

@@ -1,4 +1,4 @@
-package anchor
+package client
 
 import (
 	"crypto/ecdsa"
@@ -62,7 +62,7 @@ func sign(key ed25519.PrivateKey, b *chanceryv1.Bundle) *chanceryv1.SignedBundle
 func open(t *testing.T, dir string) (*Anchor, *strings.Builder) {
 	t.Helper()
 	log := new(strings.Builder)
-	return must(Open(Config{File: filepath.Join(dir, "bundle"), Domain: td, Logger: slog.New(slog.NewTextHandler(log, nil))})), log
+	return must(OpenAnchor(AnchorConfig{File: filepath.Join(dir, "bundle"), Domain: td, Logger: slog.New(slog.NewTextHandler(log, nil))})), log
 }
 
 // TestD6OncePinned: from the first signed bundle on its key alone changes the roots, also after a restart.
@@ -221,7 +221,7 @@ func TestD10TheLine(t *testing.T) {
 	}
 	with := func(b *chanceryv1.Bundle, kin ...*chanceryv1.DomainRoots) *chanceryv1.Bundle { b.Kin = kin; return b }
 	file := filepath.Join(t.TempDir(), "bundle")
-	open := func() *Anchor { return must(Open(Config{File: file, Domain: old})) }
+	open := func() *Anchor { return must(OpenAnchor(AnchorConfig{File: file, Domain: old})) }
 	a := open()
 	first := bundle(1, r1)
 	first.TrustDomain = "old"
@@ -267,12 +267,12 @@ func TestD10TheLine(t *testing.T) {
 
 func FuzzParse(f *testing.F) {
 	dir := f.TempDir()
-	a := must(Open(Config{File: filepath.Join(dir, "bundle"), Domain: td}))
+	a := must(OpenAnchor(AnchorConfig{File: filepath.Join(dir, "bundle"), Domain: td}))
 	must(a.Take(nil, sign(newKey(), bundle(1, newRoot("one")))))
 	f.Add(must(os.ReadFile(filepath.Join(dir, "bundle"))))
 	f.Add([]byte(`{"format":1}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		a := &Anchor{config: Config{Domain: td}}
+		a := &Anchor{config: AnchorConfig{Domain: td}}
 		if a.parse(data) == nil && (a.bundle == nil || a.signed.Verify(a.key) != nil) {
 			t.Errorf("%q is taken", data)
 		}

@@ -1,4 +1,4 @@
-package servers
+package client
 
 import (
 	"crypto/x509"
@@ -10,9 +10,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Verify checks that a certificate is a server's of any of the authority's trust domains (decision D15): a migration gives it that of the
+// VerifyServer checks that a certificate is a server's of any of the authority's trust domains (decision D15): a migration gives it that of the
 // next one.
-func Verify(chain []*x509.Certificate, b *trust.Bundle) error {
+func VerifyServer(chain []*x509.Certificate, b *trust.Bundle) error {
 	id, _, err := trust.Verify(chain, b.Of, time.Now())
 	if err != nil {
 		return fmt.Errorf("verifying server: %w", err)
@@ -23,8 +23,8 @@ func Verify(chain []*x509.Certificate, b *trust.Bundle) error {
 	return nil
 }
 
-// VerifyAny is Verify for a server of whatever trust domain, under roots of which it is not known for which domains they vouch.
-func VerifyAny(chain []*x509.Certificate, roots []*x509.Certificate) error {
+// VerifyAnyServer is Verify for a server of whatever trust domain, under roots of which it is not known for which domains they vouch.
+func VerifyAnyServer(chain []*x509.Certificate, roots []*x509.Certificate) error {
 	if len(chain) == 0 {
 		return errors.New("verifying server: it shows no certificate")
 	}
@@ -36,7 +36,7 @@ func VerifyAny(chain []*x509.Certificate, roots []*x509.Certificate) error {
 	if err != nil {
 		return err
 	}
-	return Verify(chain, b)
+	return VerifyServer(chain, b)
 }
 
 // MayBeTrusted reports whether a newer bundle might vouch for a certificate that Verify has refused: no root does, or it is a server's of a
@@ -52,9 +52,9 @@ func MayBeTrusted(err error, chain []*x509.Certificate, b *trust.Bundle) bool {
 	return wrong == nil && b.Of(id.Domain()) == nil && id == trust.SystemID(id.Domain(), "server")
 }
 
-// Join returns the roots of the newest bundle with those of a file. That does not say for which domain its roots vouch: for the configured
+// JoinRoots returns the roots of the newest bundle with those of a file. That does not say for which domain its roots vouch: for the configured
 // one, unless the bundle has nothing of that any more; then for the one that has taken its place.
-func Join(configured trust.Domain, newest *trust.Bundle, file []*x509.Certificate) (*trust.Bundle, error) {
+func JoinRoots(configured trust.Domain, newest *trust.Bundle, file []*x509.Certificate) (*trust.Bundle, error) {
 	td := configured
 	if b := newest.Of(td); b == nil || len(b.Roots()) == 0 {
 		td = newest.Domain()

@@ -1,7 +1,4 @@
-// Package checkpoint owns what can be told of an issuance log by its checkpoints alone: what one says, and whether two contradict each other.
-//
-// It refuses to vouch for one: agents do not hold the keys of logs.
-package checkpoint
+package client
 
 import (
 	"encoding/base64"
@@ -13,6 +10,10 @@ import (
 
 	"golang.org/x/mod/sumdb/note"
 )
+
+// This file owns what can be told of an issuance log by its checkpoints alone: what one says, and whether two contradict each other.
+//
+// It refuses to vouch for one: agents do not hold the keys of logs.
 
 const maxBytes = 4 << 10 // of one
 
@@ -27,8 +28,8 @@ type Checkpoint struct {
 	keys []uint32 // hashes of the keys by which the origin signed
 }
 
-// Parse reads a checkpoint.
-func Parse(text string) (*Checkpoint, error) {
+// ParseCheckpoint reads a checkpoint.
+func ParseCheckpoint(text string) (*Checkpoint, error) {
 	if len(text) > maxBytes {
 		return nil, fmt.Errorf("it has %d bytes; at most %d are read", len(text), maxBytes)
 	}

@@ -1,4 +1,4 @@
-package anchor
+package client
 
 import (
 	"crypto/x509"
@@ -52,7 +52,7 @@ func (a *Anchor) Introduce(signed *chanceryv1.SignedBundle, vouches func(*trust.
 	if err := proto.Unmarshal(signed.GetBundle(), &plain); err != nil {
 		return fmt.Errorf("reading signed bundle: %w", err)
 	}
-	bundle, err := Parse(a.config.Domain, &plain)
+	bundle, err := ParseBundle(a.config.Domain, &plain)
 	if err != nil {
 		return err
 	}

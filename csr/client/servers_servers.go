@@ -1,7 +1,4 @@
-// Package servers owns where the servers are that a call may go to, and in which order it tries them.
-//
-// It refuses to remember what it was told by a name for longer than a call, and to give up on a server for good.
-package servers
+package client
 
 import (
 	"cmp"
@@ -17,6 +14,10 @@ import (
 	"sync"
 	"time"
 )
+
+// This file owns where the servers are that a call may go to, and in which order it tries them.
+//
+// It refuses to remember what it was told by a name for longer than a call, and to give up on a server for good.
 
 const (
 	// lookupTime bounds the lookup of all names; once there is one address, others are waited for no longer than lookupMore.

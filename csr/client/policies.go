@@ -1,9 +1,4 @@
-// Package policies owns which workload an agent asks its servers to send policies for, what became of those that came, and the last good ones, over
-// restarts (decision D26).
-//
-// It refuses to take silence for a word: what was said stands until something else is said. It refuses what is of another workload, what cannot be
-// read, what whoever enforces it cannot, and what is older than what another server has said; and says so to the servers.
-package policies
+package client
 
 import (
 	"context"
@@ -20,94 +15,99 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/csr/client/shelf"
 	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/policy"
 )
 
+// This file owns which workload an agent asks its servers to send policies for, what became of those that came, and the last good ones, over
+// restarts (decision D26).
+//
+// It refuses to take silence for a word: what was said stands until something else is said. It refuses what is of another workload, what cannot be
+// read, what whoever enforces it cannot, and what is older than what another server has said; and says so to the servers.
+
 const (
-	format        = 1
-	maxFile       = policy.MaxSetBytes + 64<<10
-	maxRejections = 5    // as servers read them,
-	maxWhy        = 1000 // bytes
-	maxResource   = 320
+	policiesFormat  = 1
+	policiesMaxFile = policy.MaxSetBytes + 64<<10
+	maxRejections   = 5    // as servers read them,
+	maxWhy          = 1000 // bytes
+	maxResource     = 320
 	// sayEvery is how often at most it is said what has become of policies: a rollout is many changes.
 	sayEvery = 250 * time.Millisecond
-	// saveEvery is how often the file is written at most.
-	saveEvery = time.Second
+	// policiesSaveEvery is how often the file is written at most.
+	policiesSaveEvery = time.Second
 )
 
-// State is what has become of the policies that are enforced.
-type State struct {
+// PolicyState is what has become of the policies that are enforced.
+type PolicyState struct {
 	// Taken is what Enforce returned for the newest policies that all who enforce them have; 0 if there are none.
 	Taken      uint64
 	Consumers  int
 	Rejections []*chanceryv1.PolicyRejection // of the newest policies; their generation is filled in
 }
 
-// Config says whose policies they are.
-type Config struct {
+// PolicyConfig says whose policies they are.
+type PolicyConfig struct {
 	File     string // empty: in memory alone
 	Workload policy.Workload
 	// Enforce has policies enforced, and returns a number that grows, for State. An error refuses them: those before stand.
 	Enforce func(*policy.Set) (number uint64, err error)
 	// State returns what has become of them, and a channel that is closed when that is something else. It does not block.
-	State  func() (State, <-chan struct{})
+	State  func() (PolicyState, <-chan struct{})
 	Logger *slog.Logger // nil: nothing is logged
 }
 
-// Table is safe for concurrent use.
-type Table struct {
-	config Config
-	file   *shelf.File
+// PolicyTable is safe for concurrent use.
+type PolicyTable struct {
+	config PolicyConfig
+	file   *CacheFile
 
 	mu       sync.Mutex // guards all below
 	workload policy.Workload
 	key      string
-	set      *policy.Set   // that is enforced; nil for none
-	number   uint64        // that Enforce gave it
-	ours     bool          // it came from the server that is talked to
-	taken    uint64        // generation, of that server, that all have; 0 for none
-	refused  *Refused      // what came last, if it was; nil if it was not
-	asks     chan struct{} // closed when something else is to be said
-	known    readings      // of the set, and of those before
-	older    *waits        // what came last, if it was refused as older; else nil
-	waited   time.Duration // of olderGrace, before older.from
-	waits    chan struct{} // full when older is something else
-	dirty    bool          // the file lacks something
-	wake     chan struct{} // full when Run should look
+	set      *policy.Set    // that is enforced; nil for none
+	number   uint64         // that Enforce gave it
+	ours     bool           // it came from the server that is talked to
+	taken    uint64         // generation, of that server, that all have; 0 for none
+	refused  *PolicyRefused // what came last, if it was; nil if it was not
+	asks     chan struct{}  // closed when something else is to be said
+	known    readings       // of the set, and of those before
+	older    *waits         // what came last, if it was refused as older; else nil
+	waited   time.Duration  // of olderGrace, before older.from
+	waits    chan struct{}  // full when older is something else
+	dirty    bool           // the file lacks something
+	wake     chan struct{}  // full when Run should look
 }
 
-// Refused is a set that was refused, and why.
-type Refused struct {
+// PolicyRefused is a set that was refused, and why.
+type PolicyRefused struct {
 	Generation uint64
 	Why        string
 }
 
-// file is what is kept.
-type file struct {
+// policiesFile is what is kept.
+type policiesFile struct {
 	Format   int             `json:"format"`
 	Set      json.RawMessage `json:"set"`
 	Readings []reading       `json:"readings,omitempty"` // how far it was read, at the least
 }
 
-// Open reads what was kept, and has it enforced. What cannot be read, or is of another workload, is as good as nothing.
-func Open(c Config) *Table {
+// OpenPolicies reads what was kept, and has it enforced. What cannot be read, or is of another workload, is as good as nothing.
+func OpenPolicies(c PolicyConfig) *PolicyTable {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	t := &Table{config: c, asks: make(chan struct{}), wake: make(chan struct{}, 1), waits: make(chan struct{}, 1)}
+	t := &PolicyTable{config: c, asks: make(chan struct{}), wake: make(chan struct{}, 1), waits: make(chan struct{}, 1)}
 	t.workload, t.key = c.Workload, keyOf(c.Workload)
-	t.file = &shelf.File{
+	t.file = &CacheFile{
 		Path: c.File, Logger: c.Logger, Useless: "the policies that were kept are of no use; until a server says which count, everything is denied",
 		Lost: "the policies that count cannot be kept: after a restart those before would count",
 	}
-	t.file.Read(maxFile, t.load)
+	t.file.Read(policiesMaxFile, t.load)
 	return t
 }
 
 // load has what was kept enforced.
-func (t *Table) load(data []byte) error {
+func (t *PolicyTable) load(data []byte) error {
 	set, known, err := t.parse(data)
 	if err != nil {
 		return err
@@ -119,9 +119,9 @@ func (t *Table) load(data []byte) error {
 }
 
 // parse reads a file, strictly.
-func (t *Table) parse(data []byte) (*policy.Set, readings, error) {
-	var c file
-	if err := strictjson.Kept(data, maxFile, format, &c, &c.Format); err != nil {
+func (t *PolicyTable) parse(data []byte) (*policy.Set, readings, error) {
+	var c policiesFile
+	if err := strictjson.Kept(data, policiesMaxFile, policiesFormat, &c, &c.Format); err != nil {
 		return nil, nil, err
 	}
 	known, err := keptReadings(c.Readings)
@@ -133,7 +133,7 @@ func (t *Table) parse(data []byte) (*policy.Set, readings, error) {
 }
 
 // read reads a set, which must be for the own workload.
-func (t *Table) read(data []byte) (*policy.Set, error) {
+func (t *PolicyTable) read(data []byte) (*policy.Set, error) {
 	set, err := policy.DecodeSet(data)
 	if err != nil {
 		return nil, err
@@ -161,7 +161,7 @@ func keyOf(w policy.Workload) string {
 }
 
 // SetWorkload says that the workload has other labels. What is enforced stands until a server has said what counts for it now.
-func (t *Table) SetWorkload(w policy.Workload) {
+func (t *PolicyTable) SetWorkload(w policy.Workload) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.workload.Name == w.Name && t.key == keyOf(w) {
@@ -172,27 +172,27 @@ func (t *Table) SetWorkload(w policy.Workload) {
 }
 
 // Leave says that the server is talked to no longer. What is enforced stands; the generations of the next server are its own.
-func (t *Table) Leave() {
+func (t *PolicyTable) Leave() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.forget()
 }
 
 // forget drops what is known of the server's last word. mu is held.
-func (t *Table) forget() {
+func (t *PolicyTable) forget() {
 	t.ours, t.taken, t.refused = false, 0, nil
 	t.stopWaiting()
 	t.tell()
 }
 
 // tell has the server told. mu is held.
-func (t *Table) tell() {
+func (t *PolicyTable) tell() {
 	close(t.asks)
 	t.asks = make(chan struct{})
 }
 
 // Asked returns what is asked for and what has become of it, and a channel that is closed when that is something else.
-func (t *Table) Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
+func (t *PolicyTable) Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
 	state, _ := t.config.State()
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -214,18 +214,18 @@ func (t *Table) Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
 		generation = t.set.Generation
 	}
 	if r := t.refused; r != nil {
-		w.Rejections = append(w.Rejections, &chanceryv1.PolicyRejection{Generation: r.Generation, Consumer: "the agent", Why: clip(r.Why, maxWhy)})
+		w.Rejections = append(w.Rejections, &chanceryv1.PolicyRejection{Generation: r.Generation, Consumer: "the agent", Why: policiesClip(r.Why, maxWhy)})
 	}
 	for _, r := range state.Rejections[:min(len(state.Rejections), maxRejections-len(w.Rejections))] {
 		w.Rejections = append(w.Rejections, &chanceryv1.PolicyRejection{
-			Generation: generation, Resource: clip(r.GetResource(), maxResource), Consumer: clip(r.GetConsumer(), maxResource), Why: clip(r.GetWhy(), maxWhy),
+			Generation: generation, Resource: policiesClip(r.GetResource(), maxResource), Consumer: policiesClip(r.GetConsumer(), maxResource), Why: policiesClip(r.GetWhy(), maxWhy),
 		})
 	}
 	return []*chanceryv1.PolicyWorkload{w}, t.asks
 }
 
 // settle notes which generation all who enforce policies have, and returns it. mu is held.
-func (t *Table) settle(s *State) uint64 {
+func (t *PolicyTable) settle(s *PolicyState) uint64 {
 	switch {
 	case s.Taken == 0: // somebody has none, or there is nobody
 		t.taken = 0
@@ -236,7 +236,7 @@ func (t *Table) settle(s *State) uint64 {
 }
 
 // Take takes over what a server says.
-func (t *Table) Take(all []*chanceryv1.PolicySet) {
+func (t *PolicyTable) Take(all []*chanceryv1.PolicySet) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, s := range all {
@@ -245,7 +245,7 @@ func (t *Table) Take(all []*chanceryv1.PolicySet) {
 }
 
 // take takes a set, or refuses it. mu is held.
-func (t *Table) take(s *chanceryv1.PolicySet) {
+func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 	if s.GetKey() != t.key { // that was a while ago
 		return
 	}
@@ -291,7 +291,7 @@ func (t *Table) take(s *chanceryv1.PolicySet) {
 }
 
 // refuse notes why a set is not taken. mu is held.
-func (t *Table) refuse(generation uint64, err error) {
+func (t *PolicyTable) refuse(generation uint64, err error) {
 	if !asOlder(err) {
 		t.stopWaiting() // the server has said something else since
 	}
@@ -302,7 +302,7 @@ func (t *Table) refuse(generation uint64, err error) {
 		}
 		t.config.Logger.Log(context.Background(), level, "policies that a server says are refused; those before stand", "generation", generation, "reason", err.Error())
 	}
-	t.refused = &Refused{generation, err.Error()}
+	t.refused = &PolicyRefused{generation, err.Error()}
 }
 
 // same reports whether two sets differ by nothing but their generation.
@@ -312,26 +312,26 @@ func same(a, b *policy.Set) bool {
 	return reflect.DeepEqual(&x, &y)
 }
 
-// Status is what is known, for people.
-type Status struct {
+// PolicyStatus is what is known, for people.
+type PolicyStatus struct {
 	Workload policy.Workload
-	Set      *policy.Set // nil: nothing is known
-	Said     bool        // by the server that is talked to now
-	Refused  *Refused    // nil: the last word was taken
-	Older    bool        // it was refused as older
-	State    State
+	Set      *policy.Set    // nil: nothing is known
+	Said     bool           // by the server that is talked to now
+	Refused  *PolicyRefused // nil: the last word was taken
+	Older    bool           // it was refused as older
+	State    PolicyState
 }
 
 // Status returns what is known.
-func (t *Table) Status() Status {
+func (t *PolicyTable) Status() PolicyStatus {
 	state, _ := t.config.State()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return Status{Workload: t.workload, Set: t.set, Said: t.ours, Refused: t.refused, Older: t.older != nil, State: state}
+	return PolicyStatus{Workload: t.workload, Set: t.set, Said: t.ours, Refused: t.refused, Older: t.older != nil, State: state}
 }
 
 // Run keeps the file, and has servers told what becomes of policies, until ctx ends.
-func (t *Table) Run(ctx context.Context) error {
+func (t *PolicyTable) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for changed := (<-chan struct{})(nil); ctx.Err() == nil; pause(ctx, sayEvery, changed) {
@@ -344,7 +344,7 @@ func (t *Table) Run(ctx context.Context) error {
 	wg.Go(func() { t.relent(ctx) })
 	for ctx.Err() == nil {
 		t.save()
-		pause(ctx, saveEvery, t.wake)
+		pause(ctx, policiesSaveEvery, t.wake)
 	}
 	wg.Wait()
 	t.save()
@@ -365,12 +365,12 @@ func pause(ctx context.Context, d time.Duration, signal <-chan struct{}) {
 }
 
 // save writes the file if it lacks something. What cannot be written counts in memory, and is tried again.
-func (t *Table) save() {
+func (t *PolicyTable) save() {
 	t.mu.Lock()
 	set, known, dirty := t.set, t.known, t.dirty
 	t.dirty = false
 	t.mu.Unlock()
-	if !dirty || t.file.Write(func() ([]byte, error) { return encode(set, known) }) {
+	if !dirty || t.file.Write(func() ([]byte, error) { return policiesEncode(set, known) }) {
 		return
 	}
 	t.mu.Lock()
@@ -380,19 +380,19 @@ func (t *Table) save() {
 }
 
 // look has Run save what there is. mu is held.
-func (t *Table) look() {
+func (t *PolicyTable) look() {
 	select {
 	case t.wake <- struct{}{}:
 	default:
 	}
 }
 
-func encode(set *policy.Set, known readings) ([]byte, error) {
+func policiesEncode(set *policy.Set, known readings) ([]byte, error) {
 	data, err := set.Encode()
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(&file{format, data, known.list()})
+	return json.Marshal(&policiesFile{policiesFormat, data, known.list()})
 }
 
-func clip(s string, n int) string { return strings.ToValidUTF8(s[:min(len(s), n)], "") }
+func policiesClip(s string, n int) string { return strings.ToValidUTF8(s[:min(len(s), n)], "") }

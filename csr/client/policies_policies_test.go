@@ -1,4 +1,4 @@
-package policies
+package client
 
 import (
 	"context"
@@ -25,7 +25,7 @@ type proxies struct {
 	mu      sync.Mutex
 	set     *policy.Set
 	number  uint64
-	state   State
+	state   PolicyState
 	changed chan struct{}
 	refuse  string // the name of a policy that cannot be enforced
 }
@@ -48,13 +48,13 @@ func (p *proxies) enforce(s *policy.Set) (uint64, error) {
 	return p.number, nil
 }
 
-func (p *proxies) get() (State, <-chan struct{}) {
+func (p *proxies) get() (PolicyState, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.state, p.changed
 }
 
-func (p *proxies) say(s State) {
+func (p *proxies) say(s PolicyState) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.state = s
@@ -62,12 +62,12 @@ func (p *proxies) say(s State) {
 	p.changed = make(chan struct{})
 }
 
-func (p *proxies) open(file string, w policy.Workload, log *strings.Builder) *Table {
-	c := Config{File: file, Workload: w, Enforce: p.enforce, State: p.get}
+func (p *proxies) open(file string, w policy.Workload, log *strings.Builder) *PolicyTable {
+	c := PolicyConfig{File: file, Workload: w, Enforce: p.enforce, State: p.get}
 	if log != nil {
 		c.Logger = slog.New(slog.NewTextHandler(log, nil))
 	}
-	return Open(c)
+	return OpenPolicies(c)
 }
 
 // enforced is which policies count.
@@ -93,7 +93,7 @@ func setFor(w policy.Workload, generation uint64, names ...string) *policy.Set {
 	return s
 }
 
-func (t *Table) say(x *testing.T, s *policy.Set) {
+func (t *PolicyTable) say(x *testing.T, s *policy.Set) {
 	x.Helper()
 	data, err := s.Encode()
 	if err != nil {
@@ -102,7 +102,7 @@ func (t *Table) say(x *testing.T, s *policy.Set) {
 	t.Take([]*chanceryv1.PolicySet{{Key: t.asked().GetKey(), Generation: s.Generation, Set: data}})
 }
 
-func (t *Table) asked() *chanceryv1.PolicyWorkload {
+func (t *PolicyTable) asked() *chanceryv1.PolicyWorkload {
 	all, _ := t.Asked()
 	return all[0]
 }
@@ -114,9 +114,9 @@ func eq[T comparable](t *testing.T, what string, got, want T) {
 	}
 }
 
-// TestD26TheLastWordStands: also over a restart; of what was never said nothing is known; what cannot be read or enforced changes nothing, and is
+// TestPoliciesD26TheLastWordStands: also over a restart; of what was never said nothing is known; what cannot be read or enforced changes nothing, and is
 // said to the server; and what was kept for another workload does not count.
-func TestD26TheLastWordStands(t *testing.T) {
+func TestPoliciesD26TheLastWordStands(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "bundle.policies")
 	var log strings.Builder
 	p := newProxies()
@@ -191,16 +191,16 @@ func TestAcknowledgements(t *testing.T) {
 	n := p.open("", web, nil)
 	n.say(t, setFor(web, 5, "a"))
 	eq(t, "before anybody has it", n.asked().GetAcknowledged(), 0)
-	p.say(State{Taken: 1, Consumers: 2})
+	p.say(PolicyState{Taken: 1, Consumers: 2})
 	eq(t, "when all have it", n.asked().GetAcknowledged(), 5)
 	eq(t, "consumers", n.asked().GetConsumers(), 2)
 	n.say(t, setFor(web, 6, "b"))
 	eq(t, "before the next one is taken", n.asked().GetAcknowledged(), 5)
-	p.say(State{Taken: 1, Consumers: 2, Rejections: []*chanceryv1.PolicyRejection{{Resource: "r", Consumer: "c", Why: strings.Repeat("w", 2000)}}})
+	p.say(PolicyState{Taken: 1, Consumers: 2, Rejections: []*chanceryv1.PolicyRejection{{Resource: "r", Consumer: "c", Why: strings.Repeat("w", 2000)}}})
 	if r := n.asked().GetRejections(); len(r) != 1 || r[0].GetGeneration() != 6 || len(r[0].GetWhy()) != maxWhy {
 		t.Errorf("rejections are %v", r)
 	}
-	p.say(State{Taken: 2, Consumers: 2})
+	p.say(PolicyState{Taken: 2, Consumers: 2})
 	eq(t, "then", n.asked().GetAcknowledged(), 6)
 
 	n.Leave() // another server, with its own generations
@@ -211,7 +211,7 @@ func TestAcknowledgements(t *testing.T) {
 	n.Leave()
 	n.say(t, setFor(web, 2, "c"))
 	eq(t, "which says something else", n.asked().GetAcknowledged(), 0)
-	p.say(State{})
+	p.say(PolicyState{})
 	eq(t, "when nobody is left", n.asked().GetAcknowledged(), 0)
 }
 
@@ -276,7 +276,7 @@ func TestRun(t *testing.T) {
 		told := 0
 		for i := range 100 { // within a second
 			_, changed := n.Asked()
-			p.say(State{Taken: uint64(i), Consumers: 1})
+			p.say(PolicyState{Taken: uint64(i), Consumers: 1})
 			time.Sleep(10 * time.Millisecond)
 			select {
 			case <-changed:
@@ -288,7 +288,7 @@ func TestRun(t *testing.T) {
 			t.Errorf("within a second it is told %d times", told)
 		}
 		_, changed := n.Asked()
-		p.say(State{Taken: 1, Consumers: 77})
+		p.say(PolicyState{Taken: 1, Consumers: 77})
 		<-changed
 		eq(t, "the last state is told", n.asked().GetConsumers(), 77)
 		n.say(t, setFor(web, 2, "b"))
@@ -302,8 +302,8 @@ func TestRun(t *testing.T) {
 	})
 }
 
-// TestFaultsOfTheFile: whatever fails, the file has the policies before or the new ones.
-func TestFaultsOfTheFile(t *testing.T) {
+// TestPoliciesFaultsOfTheFile: whatever fails, the file has the policies before or the new ones.
+func TestPoliciesFaultsOfTheFile(t *testing.T) {
 	kept := func(dir string) string {
 		p := newProxies()
 		p.open(filepath.Join(dir, "policies"), web, nil)
@@ -341,7 +341,7 @@ func TestFaultsOfTheFile(t *testing.T) {
 }
 
 // Whatever lies in the file is refused, or is a set for the own workload.
-func FuzzParse(f *testing.F) {
+func FuzzPoliciesParse(f *testing.F) {
 	data, err := setFor(web, 1, "a").Encode()
 	if err != nil {
 		f.Fatal(err)

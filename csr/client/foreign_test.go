@@ -1,54 +1,26 @@
-package foreign
+package client
 
 import (
-	"crypto/ecdsa"
 	"crypto/ed25519"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/big"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/durable/durabletest"
-	"github.com/chancery-project/chancery/csr/client/anchor"
 	"github.com/chancery-project/chancery/trust"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
-func newRoot(name string) *x509.Certificate {
-	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
-	x := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
-	}
-	return must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, x, x, key.Public(), key))))
-}
-
-func newKey() ed25519.PrivateKey {
-	_, key, err := ed25519.GenerateKey(rand.Reader)
-	return must(key, err)
-}
-
 // pinned is an anchor that has pinned a key, of a domain that was another one before.
-func pinned(key ed25519.PrivateKey) *anchor.Anchor {
-	a := must(anchor.Open(anchor.Config{Domain: must(trust.ParseDomain("old.test"))}))
+func pinned(key ed25519.PrivateKey) *Anchor {
+	a := must(OpenAnchor(AnchorConfig{Domain: must(trust.ParseDomain("old.test"))}))
 	b := &chanceryv1.Bundle{TrustDomain: "new.test", Generation: 1, Roots: [][]byte{newRoot("own").Raw}, Kin: []*chanceryv1.DomainRoots{{TrustDomain: "old.test"}}}
 	s := trust.SignBundle(key, must(proto.Marshal(b)))
 	must(a.Take(nil, &chanceryv1.SignedBundle{Bundle: s.Bundle, Signature: s.Signature, Key: s.Key}))
@@ -63,12 +35,12 @@ func foreignBundle(td string, sequence uint64, roots ...*x509.Certificate) *chan
 	return b
 }
 
-func sign(key ed25519.PrivateKey, own string, version uint64, bundles ...*chanceryv1.ForeignBundle) *chanceryv1.SignedFederation {
+func foreignSign(key ed25519.PrivateKey, own string, version uint64, bundles ...*chanceryv1.ForeignBundle) *chanceryv1.SignedFederation {
 	s := trust.SignFederation(key, must(proto.Marshal(&chanceryv1.Federation{TrustDomain: own, Version: version, Bundles: bundles})))
 	return &chanceryv1.SignedFederation{Federation: s.Federation, Signature: s.Signature, Key: s.Key}
 }
 
-func (d *Domains) text() string {
+func (d *Federation) text() string {
 	all, _ := d.Bundles()
 	var out []string
 	for _, b := range all {
@@ -80,8 +52,8 @@ func (d *Domains) text() string {
 // TestD6WhatIsSaidOfForeignDomains counts by the pinned key alone, over restarts, and never goes back.
 func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 	key := newKey()
-	c := Config{File: filepath.Join(t.TempDir(), "federation"), Anchor: pinned(key)}
-	d := Open(c)
+	c := FederationConfig{File: filepath.Join(t.TempDir(), "federation"), Anchor: pinned(key)}
+	d := OpenFederation(c)
 	a, b := newRoot("a"), newRoot("b")
 	take := func(m *chanceryv1.SignedFederation, want string) {
 		t.Helper()
@@ -117,57 +89,59 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 		_, older = errors.AsType[*trust.Older](err)
 		return older
 	}
-	take(sign(key, "new.test", 5, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0")
-	take(sign(key, "new.test", 5, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0")
-	take(sign(key, "new.test", 3, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // another server has looked earlier
-	take(sign(key, "old.test", 4, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // and before the migration ended
-	if !refused(sign(key, "new.test", 4, foreignBundle("a.test", 1, a)), "version 5 was there before") {
+	take(foreignSign(key, "new.test", 5, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0")
+	take(foreignSign(key, "new.test", 5, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0")
+	take(foreignSign(key, "new.test", 3, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // another server has looked earlier
+	take(foreignSign(key, "old.test", 4, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // and before the migration ended
+	if !refused(foreignSign(key, "new.test", 4, foreignBundle("a.test", 1, a)), "version 5 was there before") {
 		t.Error("a server that is behind is a liar")
 	}
-	if refused(sign(key, "new.test", 5, foreignBundle("a.test", 1, a)), "two words on foreign trust domains of version 5") {
+	if refused(foreignSign(key, "new.test", 5, foreignBundle("a.test", 1, a)), "two words on foreign trust domains of version 5") {
 		t.Error("two words of one version are nothing")
 	}
 	for want, m := range map[string]*chanceryv1.SignedFederation{
-		"pinned is":                      sign(newKey(), "new.test", 9, foreignBundle("a.test", 2, b)),
-		"none of the own trust domains":  sign(key, "other.test", 9),
-		"trust domain is empty":          sign(key, "", 9),
-		"expected the order":             sign(key, "new.test", 9, foreignBundle("b.test", 1, b), foreignBundle("a.test", 1, a)),
-		"each once":                      sign(key, "new.test", 9, foreignBundle("b.test", 1, b), foreignBundle("b.test", 1, a)),
-		"occurs twice":                   sign(key, "new.test", 9, foreignBundle("a.test", 1, a, a)),
-		"has the character 'A'":          sign(key, "new.test", 9, foreignBundle("A.test", 1, a)),
-		"roots of a.test: x509":          sign(key, "new.test", 9, &chanceryv1.ForeignBundle{TrustDomain: "a.test", Roots: [][]byte{{1}}}),
-		"101 trust domains; at most 100": sign(key, "new.test", 9, make([]*chanceryv1.ForeignBundle, 101)...),
+		"pinned is":                      foreignSign(newKey(), "new.test", 9, foreignBundle("a.test", 2, b)),
+		"none of the own trust domains":  foreignSign(key, "other.test", 9),
+		"trust domain is empty":          foreignSign(key, "", 9),
+		"expected the order":             foreignSign(key, "new.test", 9, foreignBundle("b.test", 1, b), foreignBundle("a.test", 1, a)),
+		"each once":                      foreignSign(key, "new.test", 9, foreignBundle("b.test", 1, b), foreignBundle("b.test", 1, a)),
+		"occurs twice":                   foreignSign(key, "new.test", 9, foreignBundle("a.test", 1, a, a)),
+		"has the character 'A'":          foreignSign(key, "new.test", 9, foreignBundle("A.test", 1, a)),
+		"roots of a.test: x509":          foreignSign(key, "new.test", 9, &chanceryv1.ForeignBundle{TrustDomain: "a.test", Roots: [][]byte{{1}}}),
+		"101 trust domains; at most 100": foreignSign(key, "new.test", 9, make([]*chanceryv1.ForeignBundle, 101)...),
 		"it is empty":                    {},
 	} {
 		refused(m, want)
 	}
-	take(sign(key, "new.test", 6, foreignBundle("a.test", 2, a, b)), "a.test/2/2")
-	d = Open(c) // the same after a restart
+	take(foreignSign(key, "new.test", 6, foreignBundle("a.test", 2, a, b)), "a.test/2/2")
+	d = OpenFederation(c) // the same after a restart
 	if d.text() != "a.test/2/2" {
 		t.Errorf("after a restart known is %q", d.text())
 	}
-	refused(sign(key, "new.test", 5, foreignBundle("a.test", 1, a)), "version 6 was there before")
-	take(sign(key, "new.test", 7), "") // federation has ended
-	if d = Open(c); d.text() != "" {
+	refused(foreignSign(key, "new.test", 5, foreignBundle("a.test", 1, a)), "version 6 was there before")
+	take(foreignSign(key, "new.test", 7), "") // federation has ended
+	if d = OpenFederation(c); d.text() != "" {
 		t.Errorf("after a restart known is %q", d.text())
 	}
 
 	var log strings.Builder
 	c.Anchor, c.Logger = pinned(newKey()), slog.New(slog.NewTextHandler(&log, nil))
-	if d = Open(c); d.word != nil || !strings.Contains(log.String(), "is of no use") {
+	if d = OpenFederation(c); d.word != nil || !strings.Contains(log.String(), "is of no use") {
 		t.Errorf("what another key has signed counts; the log has %s", &log)
 	}
-	c.Anchor = must(anchor.Open(anchor.Config{Domain: must(trust.ParseDomain("old.test"))}))
-	if err := Open(Config{Anchor: c.Anchor}).Take(sign(key, "new.test", 8)); err == nil || !strings.Contains(err.Error(), "no bundle key is pinned") {
+	c.Anchor = must(OpenAnchor(AnchorConfig{Domain: must(trust.ParseDomain("old.test"))}))
+	if err := OpenFederation(FederationConfig{Anchor: c.Anchor}).Take(foreignSign(key, "new.test", 8)); err == nil || !strings.Contains(err.Error(), "no bundle key is pinned") {
 		t.Errorf("without a pinned key: %v", err)
 	}
 }
 
-// TestFaultsOfTheFile: whatever fails, the file has the word before or the new one, and what counts is the new one.
-func TestFaultsOfTheFile(t *testing.T) {
+// TestForeignFaultsOfTheFile: whatever fails, the file has the word before or the new one, and what counts is the new one.
+func TestForeignFaultsOfTheFile(t *testing.T) {
 	key := newKey()
-	kept, first, second := pinned(key), sign(key, "new.test", 1), sign(key, "new.test", 2, foreignBundle("a.test", 1, newRoot("a")))
-	in := func(dir string) *Domains { return Open(Config{File: filepath.Join(dir, "federation"), Anchor: kept}) }
+	kept, first, second := pinned(key), foreignSign(key, "new.test", 1), foreignSign(key, "new.test", 2, foreignBundle("a.test", 1, newRoot("a")))
+	in := func(dir string) *Federation {
+		return OpenFederation(FederationConfig{File: filepath.Join(dir, "federation"), Anchor: kept})
+	}
 	one := func(n int, mode durabletest.Mode) int {
 		dir := t.TempDir()
 		d := in(dir)
@@ -200,18 +174,18 @@ func TestFaultsOfTheFile(t *testing.T) {
 	}
 }
 
-func FuzzParse(f *testing.F) {
+func FuzzForeignParse(f *testing.F) {
 	key := newKey()
 	kept := pinned(key)
 	dir := f.TempDir()
-	d := Open(Config{File: filepath.Join(dir, "federation"), Anchor: kept})
-	if err := d.Take(sign(key, "new.test", 1, foreignBundle("a.test", 1, newRoot("a")))); err != nil {
+	d := OpenFederation(FederationConfig{File: filepath.Join(dir, "federation"), Anchor: kept})
+	if err := d.Take(foreignSign(key, "new.test", 1, foreignBundle("a.test", 1, newRoot("a")))); err != nil {
 		f.Fatal(err)
 	}
 	f.Add(must(os.ReadFile(filepath.Join(dir, "federation"))))
 	f.Add([]byte(`{"format":1}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		d := &Domains{config: Config{Anchor: kept}}
+		d := &Federation{config: FederationConfig{Anchor: kept}}
 		if d.parse(data) == nil && (d.word == nil || d.signed.Verify(kept.Key()) != nil) {
 			t.Errorf("%q is taken", data)
 		}
@@ -225,7 +199,7 @@ func FuzzFederation(f *testing.F) {
 	f.Add(must(proto.Marshal(&chanceryv1.Federation{TrustDomain: "new.test", Version: 1, Bundles: []*chanceryv1.ForeignBundle{foreignBundle("a.test", 1, newRoot("a"))}})))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s := trust.SignFederation(key, data)
-		d := Open(Config{Anchor: kept})
+		d := OpenFederation(FederationConfig{Anchor: kept})
 		if d.Take(&chanceryv1.SignedFederation{Federation: s.Federation, Signature: s.Signature, Key: s.Key}) != nil {
 			return
 		}

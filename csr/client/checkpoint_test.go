@@ -1,4 +1,4 @@
-package checkpoint
+package client
 
 import (
 	"encoding/base64"
@@ -6,7 +6,7 @@ import (
 )
 
 // Whatever a server calls a checkpoint makes an error or one that does not contradict itself.
-func FuzzParse(f *testing.F) {
+func FuzzCheckpointParse(f *testing.F) {
 	root := base64.StdEncoding.EncodeToString(make([]byte, 32))
 	for _, text := range []string{
 		"log.test/one\n4\n" + root + "\n\n\u2014 log.test/one p03RzT8DFeUz\n", "log.test/one\n0\n" + root + "\nmore\n\n\u2014 other AAAAAAAA\n\u2014 log.test/one AAAAAAAA\n",
@@ -15,7 +15,7 @@ func FuzzParse(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		c, err := Parse(text)
+		c, err := ParseCheckpoint(text)
 		if err != nil {
 			return
 		}

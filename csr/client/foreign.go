@@ -1,9 +1,4 @@
-// Package foreign owns what an agent knows of foreign trust domains, over restarts: the newest word on them that the pinned bundle key has
-// signed (decision D6).
-//
-// It refuses what has another signature, what is of another authority, and what is older than what it has; all of it, where a part is
-// wrong. Whether a foreign domain has become one of the own it does not judge.
-package foreign
+package client
 
 import (
 	"bytes"
@@ -16,29 +11,33 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/csr/client/anchor"
-	"github.com/chancery-project/chancery/csr/client/shelf"
 	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file owns what an agent knows of foreign trust domains, over restarts: the newest word on them that the pinned bundle key has
+// signed (decision D6).
+//
+// It refuses what has another signature, what is of another authority, and what is older than what it has; all of it, where a part is
+// wrong. Whether a foreign domain has become one of the own it does not judge.
+
 const (
-	format     = 1
-	maxDomains = 100
-	maxFile    = 2*trust.MaxSignedFederation + 64<<10
+	foreignFormat  = 1
+	maxDomains     = 100
+	foreignMaxFile = 2*trust.MaxSignedFederation + 64<<10
 )
 
-// Config says where it lies.
-type Config struct {
-	File   string         // empty: in memory alone
-	Anchor *anchor.Anchor // whose key counts, and which domains are the own ones
-	Logger *slog.Logger   // nil: nothing is logged
+// FederationConfig says where it lies.
+type FederationConfig struct {
+	File   string       // empty: in memory alone
+	Anchor *Anchor      // whose key counts, and which domains are the own ones
+	Logger *slog.Logger // nil: nothing is logged
 }
 
-// Domains are the bundles of foreign trust domains. They are safe for concurrent use.
-type Domains struct {
-	config Config
-	file   *shelf.File
+// Federation are the bundles of foreign trust domains. They are safe for concurrent use.
+type Federation struct {
+	config FederationConfig
+	file   *CacheFile
 
 	mu      sync.Mutex // guards all below
 	signed  trust.SignedFederation
@@ -62,25 +61,25 @@ type file struct {
 	Key        []byte `json:"key"`
 }
 
-// Open reads what was kept. What cannot be read, or does not verify by the pinned key, is as good as nothing: foreign domains are trusted
+// OpenFederation reads what was kept. What cannot be read, or does not verify by the pinned key, is as good as nothing: foreign domains are trusted
 // again once a server has said so.
-func Open(c Config) *Domains {
+func OpenFederation(c FederationConfig) *Federation {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	d := &Domains{config: c, changed: make(chan struct{})}
-	d.file = &shelf.File{
+	d := &Federation{config: c, changed: make(chan struct{})}
+	d.file = &CacheFile{
 		Path: c.File, Logger: c.Logger, Useless: "what was kept of foreign trust domains is of no use; they are trusted again once a server has said so",
 		Lost: "what is known of foreign trust domains cannot be kept: after a restart what was before would count",
 	}
-	d.file.Read(maxFile, d.parse)
+	d.file.Read(foreignMaxFile, d.parse)
 	return d
 }
 
 // parse takes a file over, strictly.
-func (d *Domains) parse(data []byte) error {
+func (d *Federation) parse(data []byte) error {
 	var c file
-	if err := strictjson.Kept(data, maxFile, format, &c, &c.Format); err != nil {
+	if err := strictjson.Kept(data, foreignMaxFile, foreignFormat, &c, &c.Format); err != nil {
 		return err
 	}
 	s := trust.SignedFederation{Federation: c.Federation, Signature: c.Signature, Key: c.Key}
@@ -93,7 +92,7 @@ func (d *Domains) parse(data []byte) error {
 }
 
 // read verifies what was said, and reads it.
-func (d *Domains) read(s trust.SignedFederation) (*word, error) {
+func (d *Federation) read(s trust.SignedFederation) (*word, error) {
 	if err := s.Verify(d.config.Anchor.Key()); err != nil {
 		return nil, err
 	}
@@ -132,7 +131,7 @@ func parse(m *chanceryv1.Federation) ([]*trust.Bundle, error) {
 		if i > 0 && td.String() <= out[i-1].Domain().String() {
 			return nil, fmt.Errorf("%s comes after %s; expected the order of their names, each once", td, out[i-1].Domain())
 		}
-		roots, err := anchor.Certificates(b.GetRoots())
+		roots, err := ParseCertificates(b.GetRoots())
 		if len(b.GetRoots()) == 0 {
 			err = nil // nothing of the domain is trusted
 		}
@@ -149,7 +148,7 @@ func parse(m *chanceryv1.Federation) ([]*trust.Bundle, error) {
 }
 
 // Take takes over what a server says. A *trust.Older is the error of a server that knows less than one before.
-func (d *Domains) Take(m *chanceryv1.SignedFederation) error {
+func (d *Federation) Take(m *chanceryv1.SignedFederation) error {
 	s := trust.SignedFederation{Federation: m.GetFederation(), Signature: m.GetSignature(), Key: m.GetKey()}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -182,14 +181,14 @@ func (d *Domains) Take(m *chanceryv1.SignedFederation) error {
 
 // save writes the file if it lacks something. What cannot be written counts in memory, and is tried again with the next update that
 // comes. mu is held.
-func (d *Domains) save() {
+func (d *Federation) save() {
 	d.dirty = d.dirty && !d.file.Write(func() ([]byte, error) {
-		return json.Marshal(&file{Format: format, Federation: d.signed.Federation, Signature: d.signed.Signature, Key: d.signed.Key})
+		return json.Marshal(&file{Format: foreignFormat, Federation: d.signed.Federation, Signature: d.signed.Signature, Key: d.signed.Key})
 	})
 }
 
 // Bundles returns the bundles of all foreign domains, in the order of their names, and a channel that is closed when there are others.
-func (d *Domains) Bundles() ([]*trust.Bundle, <-chan struct{}) {
+func (d *Federation) Bundles() ([]*trust.Bundle, <-chan struct{}) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.word == nil {

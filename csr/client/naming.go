@@ -1,8 +1,4 @@
-// Package naming owns which services an agent asks its servers for, and the last good word on who may serve each, over restarts.
-//
-// It refuses to take silence for a word: what was said stands until something else is said, and of what was never said it says nothing. It
-// refuses what a server says that cannot be read, for the service that it is about.
-package naming
+package client
 
 import (
 	"context"
@@ -17,17 +13,21 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/csr/client/shelf"
 	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file owns which services an agent asks its servers for, and the last good word on who may serve each, over restarts.
+//
+// It refuses to take silence for a word: what was said stands until something else is said, and of what was never said it says nothing. It
+// refuses what a server says that cannot be read, for the service that it is about.
+
 const (
-	format        = 1
+	namingFormat  = 1
 	maxServices   = 2000 // as servers read them
 	maxService    = 320
 	maxIdentities = 1000
-	maxFile       = 16 << 20
+	namingMaxFile = 16 << 20
 	// gather is how long what is asked for is gathered: a proxy that starts asks for hundreds of services at once.
 	gather = 20 * time.Millisecond
 	// linger is how long a service is asked for that nobody wants any more.
@@ -36,16 +36,16 @@ const (
 	saveEvery = time.Second
 )
 
-// Config says where a table lies.
-type Config struct {
+// NamingConfig says where a table lies.
+type NamingConfig struct {
 	File   string       // empty: in memory alone
 	Logger *slog.Logger // nil: nothing is logged
 }
 
-// Table is safe for concurrent use.
-type Table struct {
-	config Config
-	file   *shelf.File
+// NamingTable is safe for concurrent use.
+type NamingTable struct {
+	config NamingConfig
+	file   *CacheFile
 
 	mu      sync.Mutex // guards all below
 	all     map[string]*entry
@@ -67,8 +67,8 @@ type entry struct {
 	gone  bool      // until they are asked without it
 }
 
-// file is what is kept.
-type file struct {
+// namingFile is what is kept.
+type namingFile struct {
 	Format   int       `json:"format"`
 	Services []service `json:"services"`
 }
@@ -78,26 +78,26 @@ type service struct {
 	Identities []string `json:"identities"` // none: nobody may serve it
 }
 
-// Open reads what was kept. What cannot be read is as good as nothing: proxies wait for a server's word.
-func Open(c Config) *Table {
+// OpenNaming reads what was kept. What cannot be read is as good as nothing: proxies wait for a server's word.
+func OpenNaming(c NamingConfig) *NamingTable {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	t := &Table{
+	t := &NamingTable{
 		config: c, all: map[string]*entry{}, asks: make(chan struct{}), changed: make(chan struct{}), known: map[string][]trust.ID{}, refused: map[string]string{},
 	}
-	t.file = &shelf.File{
+	t.file = &CacheFile{
 		Path: c.File, Logger: c.Logger, Useless: "what was kept of who may serve services is of no use; who asks for them waits for a server's word",
 		Lost: "what is known of who may serve services cannot be kept: after a restart what was before would count",
 	}
-	t.file.Read(maxFile, t.parse)
+	t.file.Read(namingMaxFile, t.parse)
 	return t
 }
 
 // parse takes a file over, strictly.
-func (t *Table) parse(data []byte) error {
-	var c file
-	if err := strictjson.Kept(data, maxFile, format, &c, &c.Format); err != nil {
+func (t *NamingTable) parse(data []byte) error {
+	var c namingFile
+	if err := strictjson.Kept(data, namingMaxFile, namingFormat, &c, &c.Format); err != nil {
 		return err
 	}
 	if n := len(c.Services); n > maxServices {
@@ -123,7 +123,7 @@ func (t *Table) parse(data []byte) error {
 
 // read checks what is said of a service.
 func read(name string, identities []string) ([]trust.ID, error) {
-	if !Valid(name) {
+	if !ValidService(name) {
 		return nil, fmt.Errorf("service %.80q: a name is NAMESPACE/NAME", name)
 	}
 	if n := len(identities); n > maxIdentities {
@@ -140,16 +140,16 @@ func read(name string, identities []string) ([]trust.ID, error) {
 	return ids, nil
 }
 
-// Valid reports whether a text can be the name of a service, NAMESPACE/NAME.
-func Valid(name string) bool {
+// ValidService reports whether a text can be the name of a service, NAMESPACE/NAME.
+func ValidService(name string) bool {
 	ns, rest, ok := strings.Cut(name, "/")
 	return ok && len(name) <= maxService && ns != "" && rest != "" &&
 		strings.IndexFunc(ns+rest, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '/' }) < 0
 }
 
 // Hold has a service asked for, until Drop is called as often.
-func (t *Table) Hold(name string) error {
-	if !Valid(name) {
+func (t *NamingTable) Hold(name string) error {
+	if !ValidService(name) {
 		return fmt.Errorf("service %.80q: a name is NAMESPACE/NAME", name)
 	}
 	t.mu.Lock()
@@ -172,7 +172,7 @@ func (t *Table) Hold(name string) error {
 }
 
 // Drop takes a Hold back that gave no error.
-func (t *Table) Drop(name string) {
+func (t *NamingTable) Drop(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e := t.all[name]; e != nil {
@@ -183,7 +183,7 @@ func (t *Table) Drop(name string) {
 }
 
 // makeRoom forgets the service that nobody has wanted for longest. mu is held.
-func (t *Table) makeRoom() bool {
+func (t *NamingTable) makeRoom() bool {
 	oldest := ""
 	for name, e := range t.all {
 		if e.holds == 0 && !e.gone && (oldest == "" || e.idle.Before(t.all[oldest].idle)) {
@@ -199,7 +199,7 @@ func (t *Table) makeRoom() bool {
 
 // forget forgets services: one that servers are asked for once they are asked without it. Whoever wants it again before that would not be told
 // what they have said already. mu is held.
-func (t *Table) forget(names ...string) {
+func (t *NamingTable) forget(names ...string) {
 	known := maps.Clone(t.known)
 	for _, name := range names {
 		if e := t.all[name]; e.asked {
@@ -216,7 +216,7 @@ func (t *Table) forget(names ...string) {
 }
 
 // set makes others known. mu is held.
-func (t *Table) set(known map[string][]trust.ID) {
+func (t *NamingTable) set(known map[string][]trust.ID) {
 	if maps.EqualFunc(known, t.known, slices.Equal) {
 		return
 	}
@@ -226,7 +226,7 @@ func (t *Table) set(known map[string][]trust.ID) {
 }
 
 // ask has servers told, a little later, that something else is asked for. mu is held.
-func (t *Table) ask() {
+func (t *NamingTable) ask() {
 	if t.asked = nil; t.waiting {
 		return
 	}
@@ -242,7 +242,7 @@ func (t *Table) ask() {
 
 // Asked returns the services that are asked for, in order, and a channel that is closed when they have changed. Callers must not change
 // them.
-func (t *Table) Asked() ([]string, <-chan struct{}) {
+func (t *NamingTable) Asked() ([]string, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.asked == nil {
@@ -252,7 +252,7 @@ func (t *Table) Asked() ([]string, <-chan struct{}) {
 }
 
 // look makes the list of what is asked for. mu is held.
-func (t *Table) look() {
+func (t *NamingTable) look() {
 	var gone []string
 	t.asked = make([]string, 0, len(t.all))
 	for name, e := range t.all {
@@ -279,14 +279,14 @@ func (t *Table) look() {
 
 // Known returns who may serve each service of which anything was said: nobody where the list is empty; and a channel that is closed when
 // that has changed. Callers must not change it.
-func (t *Table) Known() (map[string][]trust.ID, <-chan struct{}) {
+func (t *NamingTable) Known() (map[string][]trust.ID, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.known, t.changed
 }
 
 // Take takes over what a server says of some services. What is unknown nobody may serve.
-func (t *Table) Take(all []*chanceryv1.ServiceIdentities) {
+func (t *NamingTable) Take(all []*chanceryv1.ServiceIdentities) {
 	if len(all) == 0 {
 		return
 	}
@@ -316,7 +316,7 @@ func (t *Table) Take(all []*chanceryv1.ServiceIdentities) {
 }
 
 // Run keeps the file, and forgets what nobody wants any more, until ctx ends.
-func (t *Table) Run(ctx context.Context) error {
+func (t *NamingTable) Run(ctx context.Context) error {
 	ticker := time.NewTicker(saveEvery)
 	defer ticker.Stop()
 	for {
@@ -331,7 +331,7 @@ func (t *Table) Run(ctx context.Context) error {
 	}
 }
 
-func (t *Table) sweep(now time.Time) {
+func (t *NamingTable) sweep(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var idle []string
@@ -346,7 +346,7 @@ func (t *Table) sweep(now time.Time) {
 }
 
 // save writes the file if it lacks something.
-func (t *Table) save() {
+func (t *NamingTable) save() {
 	t.mu.Lock()
 	known, dirty := t.known, t.dirty
 	if dirty && t.leaving > 0 {
@@ -368,7 +368,7 @@ func (t *Table) save() {
 
 // encode writes what is known, as far as it would be read.
 func encode(known map[string][]trust.ID) ([]byte, error) {
-	c := file{Format: format, Services: []service{}}
+	c := namingFile{Format: namingFormat, Services: []service{}}
 	size := 0
 	for _, name := range slices.Sorted(maps.Keys(known)) {
 		s := service{Name: name, Identities: []string{}}
@@ -376,7 +376,7 @@ func encode(known map[string][]trust.ID) ([]byte, error) {
 			s.Identities = append(s.Identities, id.String())
 			size += len(id.String()) + 4
 		}
-		if size += len(name) + 64; size > maxFile { // it would not be read
+		if size += len(name) + 64; size > namingMaxFile { // it would not be read
 			break
 		}
 		c.Services = append(c.Services, s)

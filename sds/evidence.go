@@ -11,8 +11,6 @@ import (
 
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/sds/consumers"
-	"github.com/chancery-project/chancery/sds/secret"
-	"github.com/chancery-project/chancery/sds/view"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -176,7 +174,7 @@ func (s *Server) waits(sub *subscription, v *View, d due) bool {
 	root, now := pki.ParentID(d.id.Chain[len(d.id.Chain)-1], roots), time.Now()
 	lacks := false
 	sameRoot := len(d.chain) > 0 && bytes.Equal(pki.ParentID(d.chain[len(d.chain)-1], roots), root) // an ordinary renewal
-	if !sameRoot && view.HasRoot(v.Own(), root) {
+	if !sameRoot && HasRoot(v.Own(), root) {
 		for _, o := range s.siblings(sub) {
 			lacks = lacks || o.lacks(v, root)
 		}
@@ -198,7 +196,7 @@ func (s *Server) waits(sub *subscription, v *View, d due) bool {
 	waited := now.Sub(e.since)
 	works := waited < patience // of what was sent before the agent was started nothing is known
 	if d.chain != nil {
-		works = view.StillWorks(d.chain, v.Own(), now)
+		works = StillWorks(d.chain, v.Own(), now)
 	}
 	args := []any{"node", sub.node, "uid", sub.peer.UID, "resource", clip(d.name, maxNodeID), "root", fmt.Sprintf("%x", root)}
 	switch {
@@ -217,7 +215,7 @@ func (sub *subscription) lacks(v *View, root []byte) bool {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	for name, e := range sub.names {
-		if v.TrustsOwn(name) && e.sent != nil && e.acked.Version != "" && !view.HasRoot(e.trusts, root) {
+		if v.TrustsOwn(name) && e.sent != nil && e.acked.Version != "" && !HasRoot(e.trusts, root) {
 			return true
 		}
 	}
@@ -232,9 +230,9 @@ func (s *Server) observe(sub *subscription, v *View) {
 	sub.mu.Lock()
 	o.Node = sub.node
 	for name, e := range sub.names {
-		k := view.KindOf(name)
+		k := KindOf(name)
 		narrowed := v.Narrowed(name) // what was acknowledged of it before stands, and is behind
-		svid, context := k == view.KindDefault || k == view.KindIdentity, v.TrustsOwn(name) || narrowed
+		svid, context := k == KindDefault || k == KindIdentity, v.TrustsOwn(name) || narrowed
 		switch {
 		case !svid && !context:
 			continue
@@ -289,7 +287,7 @@ func (s *Server) entered(sub *subscription, v *View) bool {
 	}
 	var all []consumers.SVID
 	for _, id := range v.Identities {
-		all = append(all, svidOf(view.WorkloadName(id), view.WorkloadVersion(id), id))
+		all = append(all, svidOf(WorkloadName(id), WorkloadVersion(id), id))
 	}
 	err := sub.consumer.Hand(context.Background(), all)
 	if err == nil {
@@ -315,7 +313,7 @@ func (s *Server) delivered(sub *subscription, version string, v *View) {
 	sub.mu.Lock()
 	e := sub.names[sub.api]
 	if e == nil || e.sent.Version != version {
-		e = &entry{sent: &secret.Resource{Name: sub.api, Version: version}}
+		e = &entry{sent: &Secret{Name: sub.api, Version: version}}
 		sub.names[sub.api] = e
 	}
 	e.current = v.Generation
@@ -329,7 +327,7 @@ func (s *Server) delivered(sub *subscription, version string, v *View) {
 	}
 	if sub.api == APIX509SVID {
 		for _, id := range v.Identities {
-			o.SVIDs[view.WorkloadName(id)] = view.WorkloadVersion(id)
+			o.SVIDs[WorkloadName(id)] = WorkloadVersion(id)
 		}
 	}
 	sub.consumer.See(o)

@@ -14,7 +14,6 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 
 	"github.com/chancery-project/chancery/sds/consumers"
-	"github.com/chancery-project/chancery/sds/view"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -64,9 +63,9 @@ func answer(t *testing.T, v *View, name string) string {
 	t.Helper()
 	a := v.Answer(nil, name)
 	switch a.Standing {
-	case view.Unknown:
+	case AnswerUnknown:
 		return "unknown"
-	case view.Pending:
+	case AnswerPending:
 		return "pending"
 	}
 	if a.Identity != nil {
@@ -273,7 +272,7 @@ func TestD5ALeafOfTheOtherDomainWaits(t *testing.T) {
 		"by the other's root": {forged(t, next, "spiffe://old.test/ns/foo/sa/web"), both, false},
 		"nothing":             {web, nil, false},
 	} {
-		if view.StillWorks(c.id.Chain, c.b, now) != c.want {
+		if StillWorks(c.id.Chain, c.b, now) != c.want {
 			t.Errorf("%s: it works: %v", name, !c.want)
 		}
 	}

@@ -32,7 +32,6 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"github.com/chancery-project/chancery/sds/secret"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -688,7 +687,7 @@ func TestSharedMarshalling(t *testing.T) {
 	box := newBox(&View{Identities: []*trust.Identity{ca.identity("/a")}, Bundles: []*trust.Bundle{ca.bundle()}})
 	s, err := NewServer(Config{Attest: box.attest})
 	must(t, err)
-	var made []*secret.Resource
+	var made []*Secret
 	for range 2 {
 		sub := &subscription{api: APIDelta, names: make(map[string]*entry)}
 		_, err := sub.replace(s, []string{"default", "ALL"})

@@ -13,8 +13,6 @@ import (
 	rpcstatus "google.golang.org/genproto/googleapis/rpc/status"
 
 	"github.com/chancery-project/chancery/internal/xds"
-	"github.com/chancery-project/chancery/sds/secret"
-	"github.com/chancery-project/chancery/sds/view"
 )
 
 // typeURL is the one type of resource that is served.
@@ -59,7 +57,7 @@ func (s *secretService) StreamSecrets(stream secretv3.SecretDiscoveryService_Str
 		asked = false
 		s.cfg.Metrics.pushes.WithLabelValues(sub.api).Inc()
 		return stream.Send(&discoveryv3.DiscoveryResponse{
-			VersionInfo: secret.VersionOf(d.full),
+			VersionInfo: SecretVersionOf(d.full),
 			Resources:   secretsOf(d.full),
 			TypeUrl:     typeURL,
 			Nonce:       sub.launch(d.full, v),
@@ -94,7 +92,7 @@ func (s *secretService) DeltaSecrets(stream secretv3.SecretDiscoveryService_Delt
 				return nil
 			}
 			resp := &discoveryv3.DeltaDiscoveryResponse{
-				SystemVersionInfo: secret.VersionOf(d.full),
+				SystemVersionInfo: SecretVersionOf(d.full),
 				TypeUrl:           typeURL,
 				RemovedResources:  append(d.removed, d.absent...),
 				Nonce:             sub.launch(d.changed, v),
@@ -134,7 +132,7 @@ func (s *secretService) FetchSecrets(ctx context.Context, r *discoveryv3.Discove
 	if len(d.full) == 0 && len(d.absent) == 0 {
 		return nil, status.Error(codes.Unavailable, "nothing has been issued to this caller yet; try again")
 	}
-	return &discoveryv3.DiscoveryResponse{VersionInfo: secret.VersionOf(d.full), Resources: secretsOf(d.full), TypeUrl: typeURL}, nil
+	return &discoveryv3.DiscoveryResponse{VersionInfo: SecretVersionOf(d.full), Resources: secretsOf(d.full), TypeUrl: typeURL}, nil
 }
 
 func checkType(got string) error {
@@ -144,7 +142,7 @@ func checkType(got string) error {
 	return status.Errorf(codes.InvalidArgument, "type_url is %.200q; this service has only %q", got, typeURL)
 }
 
-func secretsOf(rs []*secret.Resource) []*anypb.Any {
+func secretsOf(rs []*Secret) []*anypb.Any {
 	out := make([]*anypb.Any, len(rs))
 	for i, r := range rs {
 		out[i] = r.Packed
@@ -181,7 +179,7 @@ func (s *Server) settle(sub *subscription, nonce string, e *rpcstatus.Status) bo
 		names := make([]string, len(items))
 		for i, it := range items {
 			names[i] = it.name
-			s.cfg.Metrics.nacks.WithLabelValues(string(view.KindOf(it.name))).Inc()
+			s.cfg.Metrics.nacks.WithLabelValues(string(KindOf(it.name))).Inc()
 		}
 		s.cfg.Logger.Warn("proxy rejected secrets", "node", sub.nodeID(), "uid", sub.peer.UID, "resources", names, "reason", *message)
 	}
@@ -190,7 +188,7 @@ func (s *Server) settle(sub *subscription, nonce string, e *rpcstatus.Status) bo
 
 func (s *Server) reportAbsent(sub *subscription, names []string) {
 	for _, n := range names {
-		s.cfg.Metrics.unknown.WithLabelValues(string(view.KindOf(n))).Inc()
+		s.cfg.Metrics.unknown.WithLabelValues(string(KindOf(n))).Inc()
 		s.cfg.Logger.Info("unknown resource asked for", "node", sub.nodeID(), "uid", sub.peer.UID, "resource", clip(n, 256))
 	}
 }

@@ -23,8 +23,6 @@ import (
 	"github.com/chancery-project/chancery/internal/xds"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sds/files"
-	"github.com/chancery-project/chancery/sds/holds"
-	"github.com/chancery-project/chancery/sds/secret"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -45,7 +43,7 @@ type Config struct {
 	Consumers func(Peer) *consumers.Table
 
 	// Services is told which services are asked for by name; see View.Asks. May be nil.
-	Services holds.Services
+	Services Services
 
 	// Pods attributes connections to pods, in node mode. Optional.
 	Pods *socket.Pods
@@ -64,8 +62,8 @@ type Service interface{ Register(grpc.ServiceRegistrar) }
 type Server struct {
 	cfg   Config
 	files *files.Watcher
-	holds holds.Holds
-	cache secret.Cache
+	holds Subscriptions
+	cache SecretCache
 
 	wakes    xds.Hub       // what SDS streams wait on for changes of their views
 	stopping chan struct{} // closed when Run's context ends; streams end then
@@ -96,7 +94,7 @@ func NewServer(cfg Config) (*Server, error) {
 	s := &Server{
 		cfg:      cfg,
 		files:    f,
-		holds:    holds.Holds{Files: f, Services: cfg.Services, Logger: cfg.Logger},
+		holds:    Subscriptions{Files: f, Services: cfg.Services, Logger: cfg.Logger},
 		stopping: make(chan struct{}),
 		ran:      make(chan struct{}, 1),
 		streams:  make(map[*subscription]struct{}),

@@ -13,8 +13,6 @@ import (
 
 	"github.com/chancery-project/chancery/internal/xds"
 	"github.com/chancery-project/chancery/sds/consumers"
-	"github.com/chancery-project/chancery/sds/secret"
-	"github.com/chancery-project/chancery/sds/view"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -38,7 +36,7 @@ const (
 type subscription struct {
 	api   string
 	peer  Peer
-	pod   *view.Pod // nil outside node mode
+	pod   *Pod // nil outside node mode
 	since time.Time
 	pump  *xds.Pump[*View] // nil for a single answer
 
@@ -60,11 +58,11 @@ type subscription struct {
 
 // entry is one name of a subscription.
 type entry struct {
-	explicit bool             // asked for by name, not only through the wildcard
-	held     bool             // its files, or its service, are held
-	told     bool             // the stream has been told that the name is unknown
-	sent     *secret.Resource // last sent; nil before that and once it has been removed
-	current  uint64           // newest view generation in which sent was the content of the name
+	explicit bool    // asked for by name, not only through the wildcard
+	held     bool    // its files, or its service, are held
+	told     bool    // the stream has been told that the name is unknown
+	sent     *Secret // last sent; nil before that and once it has been removed
+	current  uint64  // newest view generation in which sent was the content of the name
 	acked    Confirmed
 
 	rejected string              // the client's words about what it was sent last, if it did not take that
@@ -84,11 +82,11 @@ type item struct {
 
 // difference is what a stream should be told about a view.
 type difference struct {
-	settled bool               // some name holds something or never will; the others' turn has yet to come
-	full    []*secret.Resource // all that the stream's names hold now
-	changed []*secret.Resource // those of full that the stream does not have yet
-	removed []string           // names that held something and hold nothing any more
-	absent  []string           // names asked for that hold nothing, told for the first time
+	settled bool      // some name holds something or never will; the others' turn has yet to come
+	full    []*Secret // all that the stream's names hold now
+	changed []*Secret // those of full that the stream does not have yet
+	removed []string  // names that held something and hold nothing any more
+	absent  []string  // names asked for that hold nothing, told for the first time
 }
 
 func (d *difference) empty() bool {
@@ -168,7 +166,7 @@ func (sub *subscription) update(s *Server, subscribe, unsubscribe []string, init
 		e := sub.add(s, name)
 		e.explicit, e.told = true, false
 		if e.sent != nil { // subscribed to again: sent again, for the client may have forgotten it
-			e.sent = &secret.Resource{Name: name, Packed: e.sent.Packed}
+			e.sent = &Secret{Name: name, Packed: e.sent.Packed}
 		}
 		if len(sub.names) > maxNames {
 			return status.Errorf(codes.InvalidArgument, "stream subscribes to more than %d resource names", maxNames)
@@ -179,9 +177,9 @@ func (sub *subscription) update(s *Server, subscribe, unsubscribe []string, init
 	}
 	for name, version := range initial {
 		if e := sub.names[name]; e != nil {
-			e.sent, e.acked.Version = &secret.Resource{Name: name, Version: version}, version
+			e.sent, e.acked.Version = &Secret{Name: name, Version: version}, version
 		} else if sub.wildcard && len(sub.names) < maxNames && len(name) <= maxNameLen {
-			sub.add(s, name).sent = &secret.Resource{Name: name, Version: version}
+			sub.add(s, name).sent = &Secret{Name: name, Version: version}
 		}
 	}
 	return nil
@@ -251,10 +249,10 @@ func (s *Server) compare(sub *subscription, v *View) difference {
 		e := sub.names[name]
 		a := v.Answer(s.files, name)
 		if sub.keep[name] {
-			a.Standing = view.Pending
+			a.Standing = AnswerPending
 		}
 		r := s.currentOf(sub.api, e, name, a)
-		d.settled = d.settled || a.Standing != view.Pending
+		d.settled = d.settled || a.Standing != AnswerPending
 		switch {
 		case r != nil:
 			d.full = append(d.full, r)
@@ -271,7 +269,7 @@ func (s *Server) compare(sub *subscription, v *View) difference {
 			if r.Version == a.Version && e.acked.Version == r.Version {
 				e.acked.Generation, e.trusts = v.Generation, v.Own()
 			}
-		case a.Standing != view.Unknown:
+		case a.Standing != AnswerUnknown:
 		case e.sent != nil:
 			e.sent, e.acked, e.told = nil, Confirmed{}, true
 			d.removed = append(d.removed, name)
@@ -287,21 +285,21 @@ func (s *Server) compare(sub *subscription, v *View) difference {
 }
 
 // currentOf returns what a name should hold now; nil means nothing.
-func (s *Server) currentOf(api string, e *entry, name string, a view.Answer) *secret.Resource {
-	var has *secret.Resource // sent on this stream, not remembered by its client from an earlier one
+func (s *Server) currentOf(api string, e *entry, name string, a Answer) *Secret {
+	var has *Secret // sent on this stream, not remembered by its client from an earlier one
 	if e.sent != nil && e.sent.Packed != nil {
 		has = e.sent
 	}
 	switch {
-	case a.Standing == view.Pending:
+	case a.Standing == AnswerPending:
 		return has
-	case a.Standing == view.Unknown:
+	case a.Standing == AnswerUnknown:
 		// Only what this stream was sent is taken back so: an agent that has just started may not know every bundle
 		// yet that its clients remember.
-		if has == nil || !view.KindOf(name).Validates() || has.Version == view.NobodyVersion && api == APIDelta {
+		if has == nil || !KindOf(name).Validates() || has.Version == NobodyVersion && api == APIDelta {
 			return nil
 		}
-		a = view.NobodyAnswer
+		a = NobodyAnswer
 	}
 	if has != nil && has.Version == a.Version {
 		return has
@@ -315,7 +313,7 @@ func (s *Server) currentOf(api string, e *entry, name string, a view.Answer) *se
 }
 
 // launch gives a response its nonce and remembers what was in it.
-func (sub *subscription) launch(sent []*secret.Resource, v *View) (nonce string) {
+func (sub *subscription) launch(sent []*Secret, v *View) (nonce string) {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	items := make([]item, 0, len(sent))

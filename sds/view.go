@@ -5,20 +5,6 @@ import (
 	"net"
 
 	"github.com/chancery-project/chancery/sds/socket"
-	"github.com/chancery-project/chancery/sds/view"
-)
-
-// View is all that one caller may see at one moment. It is immutable (invariant 6).
-type View = view.View
-
-// Names of resources that every caller may ask for, and prefixes of families of names.
-const (
-	NameDefault    = view.NameDefault
-	NameRoots      = view.NameRoots
-	NameAll        = view.NameAll
-	PrefixService  = view.PrefixService
-	PrefixFileCert = view.PrefixFileCert
-	PrefixFileRoot = view.PrefixFileRoot
 )
 
 // Source yields a caller's current view and a channel that is closed once there is a newer one. It does not block,

@@ -8,8 +8,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-
-	"github.com/chancery-project/chancery/sds/view"
 )
 
 // workloadService is the SPIFFE Workload API, X.509 profile. Each message on a stream is the full state, sent only
@@ -26,12 +24,12 @@ const HeaderKeysInMemory = "chancery-keys-in-memory"
 // FetchX509SVID streams the caller's SVIDs. A caller to whom nothing has been issued yet waits; one that had SVIDs
 // and loses the last of them gets PermissionDenied (Workload API section 4.1).
 func (s *workloadService) FetchX509SVID(_ *workload.X509SVIDRequest, stream workload.SpiffeWorkloadAPI_FetchX509SVIDServer) error {
-	return deliver(s.Server, stream, APIX509SVID, view.SVIDVersion, view.SVIDResponse)
+	return deliver(s.Server, stream, APIX509SVID, SVIDVersion, SVIDResponse)
 }
 
 // FetchX509Bundles streams the bundles of all trust domains that the caller may verify.
 func (s *workloadService) FetchX509Bundles(_ *workload.X509BundlesRequest, stream workload.SpiffeWorkloadAPI_FetchX509BundlesServer) error {
-	return deliver(s.Server, stream, APIX509Bundles, view.BundlesVersion, view.BundlesResponse)
+	return deliver(s.Server, stream, APIX509Bundles, BundlesVersion, BundlesResponse)
 }
 
 // deliver sends the message that render makes of the view whenever its version changes; version is empty while there

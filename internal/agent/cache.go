@@ -24,7 +24,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/rotate"
-	"github.com/chancery-project/chancery/sds/view"
+	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -150,7 +150,7 @@ func (c *svidCache) save() <-chan struct{} {
 func (c *svidCache) encode(entries []cacheEntry) (_ []byte, err error) {
 	for i := range entries {
 		if e := &entries[i]; e.id != nil {
-			e.Chain, e.Received = view.RawOf(e.id.Chain), e.id.ReceivedAt
+			e.Chain, e.Received = sds.RawOf(e.id.Chain), e.id.ReceivedAt
 			if e.Key, err = x509.MarshalPKCS8PrivateKey(e.id.Key); err != nil {
 				return nil, err
 			}

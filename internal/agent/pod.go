@@ -11,7 +11,6 @@ import (
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds"
-	"github.com/chancery-project/chancery/sds/view"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -89,7 +88,7 @@ func (n *node) addPod(ctx context.Context, e cacheEntry) {
 	ctx, cancel := context.WithCancel(ctx)
 	p.ctx, p.evict = ctx, func() { cancel(); close(evicted) }
 	v := newViews(p.Keeper, n.settings.naming)
-	v.evicted, v.view.Pod = evicted, &view.Pod{Name: p.name}
+	v.evicted, v.view.Pod = evicted, &sds.Pod{Name: p.name}
 	for _, dir := range n.settings.Files {
 		v.view.Pod.Dirs = append(v.view.Pod.Dirs, filepath.Join(dir, spec.Namespace, spec.ServiceAccount))
 	}

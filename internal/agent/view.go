@@ -8,7 +8,6 @@ import (
 
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/sds"
-	"github.com/chancery-project/chancery/sds/view"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -53,7 +52,7 @@ func (v *views) current() (*sds.View, <-chan struct{}) {
 	defer v.mu.Unlock()
 	select {
 	case <-v.evicted:
-		return &sds.View{Pod: &view.Pod{Name: v.view.Pod.Name}}, nil
+		return &sds.View{Pod: &sds.Pod{Name: v.view.Pod.Name}}, nil
 	default:
 	}
 	k := v.keeper

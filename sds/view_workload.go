@@ -1,4 +1,4 @@
-package view
+package sds
 
 import (
 	"bytes"
@@ -10,7 +10,6 @@ import (
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
 
 	"github.com/chancery-project/chancery/internal/pki"
-	"github.com/chancery-project/chancery/sds/secret"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -28,14 +27,14 @@ func SVIDVersion(v *View) string {
 		parts = append(parts, RawOf(id.Chain)...)
 		parts = AppendCRLs(append(parts, v.BundleOf(id).DER()), v.BundleOf(id))
 	}
-	return secret.Version("svids", append(parts, []byte(BundlesVersion(v)))...)
+	return SecretVersion("svids", append(parts, []byte(BundlesVersion(v)))...)
 }
 
 // SVIDResponse is what FetchX509SVID sends.
 func SVIDResponse(v *View) (*workload.X509SVIDResponse, error) {
 	resp := &workload.X509SVIDResponse{FederatedBundles: make(map[string][]byte), Crl: crlsOf(v)}
 	for _, b := range v.trusted() {
-		resp.FederatedBundles[b.Domain().URI()] = trust.ConcatDER(secret.RootsOf(b))
+		resp.FederatedBundles[b.Domain().URI()] = trust.ConcatDER(RootsOf(b))
 	}
 	for i, id := range v.Identities {
 		key, err := x509.MarshalPKCS8PrivateKey(id.Key)
@@ -47,7 +46,7 @@ func SVIDResponse(v *View) (*workload.X509SVIDResponse, error) {
 			SpiffeId:    id.ID.String(),
 			X509Svid:    trust.ConcatDER(id.Chain),
 			X509SvidKey: key,
-			Bundle:      trust.ConcatDER(secret.RootsOf(own)),
+			Bundle:      trust.ConcatDER(RootsOf(own)),
 			Hint:        v.Hint(i),
 		})
 		delete(resp.FederatedBundles, own.Domain().URI())
@@ -73,14 +72,14 @@ func BundlesVersion(v *View) string {
 	for _, b := range v.trusted() {
 		parts = AppendCRLs(append(parts, []byte(b.Domain().URI()), b.DER()), b)
 	}
-	return secret.Version("bundles", parts...)
+	return SecretVersion("bundles", parts...)
 }
 
 // BundlesResponse is what FetchX509Bundles sends.
 func BundlesResponse(v *View) (*workload.X509BundlesResponse, error) {
 	resp := &workload.X509BundlesResponse{Bundles: make(map[string][]byte, len(v.Bundles)), Crl: crlsOf(v)}
 	for _, b := range v.trusted() {
-		resp.Bundles[b.Domain().URI()] = trust.ConcatDER(secret.RootsOf(b))
+		resp.Bundles[b.Domain().URI()] = trust.ConcatDER(RootsOf(b))
 	}
 	return resp, nil
 }
@@ -91,7 +90,7 @@ func WorkloadName(id *trust.Identity) string { return "x509:" + id.ID.String() }
 
 // WorkloadVersion is the version of such an SVID.
 func WorkloadVersion(id *trust.Identity) string {
-	return secret.Version("identity", RawOf(id.Chain)...)
+	return SecretVersion("identity", RawOf(id.Chain)...)
 }
 
 // HasRoot reports whether a bundle, or one of its kin, has the root with a subject key identifier.

@@ -1,4 +1,4 @@
-package secret
+package sds
 
 import (
 	"errors"
@@ -18,12 +18,12 @@ func TestEmptyBundleTrustsNobody(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	roots := Roots(nil, nil, nil).GetValidationContext().GetTrustedCa().GetInlineBytes()
+	roots := RootsSecret(nil, nil, nil).GetValidationContext().GetTrustedCa().GetInlineBytes()
 	certs, err := trust.ParseCertificates(roots) // Envoy verifies nothing if trusted_ca is empty
 	if err != nil || len(certs) != 1 || !certs[0].IsCA {
 		t.Fatalf("roots of an empty bundle: %v, %v", certs, err)
 	}
-	all, err := RootsByDomain([]*trust.Bundle{empty}, nil)
+	all, err := RootsByDomainSecret([]*trust.Bundle{empty}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,9 +37,9 @@ func TestEmptyBundleTrustsNobody(t *testing.T) {
 }
 
 func TestCacheMakesOnce(t *testing.T) {
-	var c Cache
+	var c SecretCache
 	made := 0
-	build := func() (*tlsv3.Secret, error) { made++; return Nobody(), nil }
+	build := func() (*tlsv3.Secret, error) { made++; return NobodySecret(), nil }
 	first, err := c.Get("a", "1", build)
 	if err != nil {
 		t.Fatal(err)
@@ -65,7 +65,7 @@ func TestCacheMakesOnce(t *testing.T) {
 func TestVersionSeparatesParts(t *testing.T) {
 	seen := make(map[string]bool)
 	for _, v := range []string{
-		Version("x", []byte("ab"), []byte("c")), Version("x", []byte("a"), []byte("bc")), Version("x", []byte("abc")), Version("y", []byte("abc")), Version("x"),
+		SecretVersion("x", []byte("ab"), []byte("c")), SecretVersion("x", []byte("a"), []byte("bc")), SecretVersion("x", []byte("abc")), SecretVersion("y", []byte("abc")), SecretVersion("x"),
 	} {
 		if seen[v] || len(v) != 32 {
 			t.Errorf("version %q occurs twice or has the wrong length", v)

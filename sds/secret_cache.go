@@ -1,4 +1,4 @@
-package secret
+package sds
 
 import (
 	"crypto/sha256"
@@ -14,24 +14,24 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// Resource is one secret under one name, ready for the wire. It is immutable.
-type Resource struct {
+// Secret is one secret under one name, ready for the wire. It is immutable.
+type Secret struct {
 	Name, Version string
 	Packed        *anypb.Any
 }
 
-// Cache shares resources between streams: each is marshalled once, and lives as long as somebody holds it. The zero
+// SecretCache shares resources between streams: each is marshalled once, and lives as long as somebody holds it. The zero
 // value is ready; its methods are safe for concurrent use.
-type Cache struct {
+type SecretCache struct {
 	mu sync.Mutex // guards made; held while a resource is made, so that it is made once
 	// made is keyed by the content's version and not by pointers, which would keep old private keys in memory.
-	made map[cacheKey]weak.Pointer[Resource]
+	made map[cacheKey]weak.Pointer[Secret]
 }
 
 type cacheKey struct{ name, version string }
 
 // Get returns the resource of this name and version, which build makes where there is none. build sets no name.
-func (c *Cache) Get(name, version string, build func() (*tlsv3.Secret, error)) (*Resource, error) {
+func (c *SecretCache) Get(name, version string, build func() (*tlsv3.Secret, error)) (*Secret, error) {
 	key := cacheKey{name, version}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -47,16 +47,16 @@ func (c *Cache) Get(name, version string, build func() (*tlsv3.Secret, error)) (
 	if err != nil {
 		return nil, err
 	}
-	r := &Resource{name, version, packed}
+	r := &Secret{name, version, packed}
 	if c.made == nil {
-		c.made = make(map[cacheKey]weak.Pointer[Resource])
+		c.made = make(map[cacheKey]weak.Pointer[Secret])
 	}
 	c.made[key] = weak.Make(r)
 	runtime.AddCleanup(r, c.forget, key)
 	return r, nil
 }
 
-func (c *Cache) forget(key cacheKey) {
+func (c *SecretCache) forget(key cacheKey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.made[key].Value() == nil {
@@ -64,10 +64,10 @@ func (c *Cache) forget(key cacheKey) {
 	}
 }
 
-// Version names content by its hash, so that a version survives a restart of the agent and a proxy that comes
+// SecretVersion names content by its hash, so that a version survives a restart of the agent and a proxy that comes
 // back is not sent what it has. The layout number changes when the same inputs are rendered differently. Private keys
 // are left out: the certificate stands for its key, and versions are logged.
-func Version(what string, parts ...[]byte) string {
+func SecretVersion(what string, parts ...[]byte) string {
 	const layout = "1:"
 	h := sha256.New()
 	io.WriteString(h, layout+what)
@@ -80,8 +80,8 @@ func Version(what string, parts ...[]byte) string {
 	return hex.EncodeToString(h.Sum(nil)[:16])
 }
 
-// VersionOf names a set of resources by their names and versions.
-func VersionOf(rs []*Resource) string {
+// SecretVersionOf names a set of resources by their names and versions.
+func SecretVersionOf(rs []*Secret) string {
 	if len(rs) == 1 {
 		return rs[0].Version
 	}

@@ -1,4 +1,4 @@
-package view
+package sds
 
 import (
 	"crypto/x509"
@@ -8,7 +8,6 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 
 	"github.com/chancery-project/chancery/sds/files"
-	"github.com/chancery-project/chancery/sds/secret"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -73,26 +72,26 @@ func (k Kind) Validates() bool {
 	return false
 }
 
-// Standing is what a name means in a view.
-type Standing int
+// AnswerState is what a name means in a view.
+type AnswerState int
 
 const (
-	Unknown Standing = iota // no such resource for this caller
-	Pending                 // its turn comes: nothing has been issued yet, so a proxy is left to wait rather than told no
-	Known
+	AnswerUnknown AnswerState = iota // no such resource for this caller
+	AnswerPending                    // its turn comes: nothing has been issued yet, so a proxy is left to wait rather than told no
+	AnswerKnown
 )
 
 // Answer is what a view holds under a name. The version is that of the content, computed from public inputs without
 // making the resource, so that streams can compare before anything is marshalled.
 type Answer struct {
-	Standing Standing
+	Standing AnswerState
 	Version  string
 	Build    func() (*tlsv3.Secret, error)
 	Identity *trust.Identity // whose chain and key it is; nil for all else
 }
 
 func known(version string, build func() (*tlsv3.Secret, error)) Answer {
-	return Answer{Standing: Known, Version: version, Build: build}
+	return Answer{Standing: AnswerKnown, Version: version, Build: build}
 }
 
 // Answer looks a name up. Files are taken from the watcher.
@@ -103,11 +102,11 @@ func (v *View) Answer(f *files.Watcher, name string) Answer {
 			return identityAnswer(id)
 		}
 		if len(v.Identities) == 0 {
-			return Answer{Standing: Pending}
+			return Answer{Standing: AnswerPending}
 		}
 	case KindRoots, KindDomain, KindAll, KindService:
 		if v.Own() == nil {
-			return Answer{Standing: Pending}
+			return Answer{Standing: AnswerPending}
 		}
 		return contextAnswer(v, k, name)
 	case KindFileCert, KindFileRoot:
@@ -139,8 +138,8 @@ func (v *View) identity(name string) *trust.Identity {
 }
 
 func identityAnswer(id *trust.Identity) Answer {
-	a := known(secret.Version("identity", RawOf(id.Chain)...), func() (*tlsv3.Secret, error) {
-		return secret.Certificate(id.Chain, id.Key)
+	a := known(SecretVersion("identity", RawOf(id.Chain)...), func() (*tlsv3.Secret, error) {
+		return CertificateSecret(id.Chain, id.Key)
 	})
 	a.Identity = id
 	return a
@@ -221,7 +220,7 @@ func (v *View) servedBy(ids []trust.ID) (p parties) {
 func serviceAnswer(v *View, service string) Answer {
 	ids, known := v.Naming[service]
 	if _, is := IsService(PrefixService + service); !known && v.Asks && is {
-		return Answer{Standing: Pending}
+		return Answer{Standing: AnswerPending}
 	}
 	if !known {
 		return Answer{}
@@ -273,8 +272,8 @@ func rootsAnswer(roots []*x509.Certificate, crls *trust.CRLs, peers []string) An
 		parts = append(parts, []byte("san:"+p))
 	}
 	parts = appendCRLs(parts, crls)
-	return known(secret.Version("roots", parts...), func() (*tlsv3.Secret, error) {
-		return secret.Roots(roots, crls, peers), nil
+	return known(SecretVersion("roots", parts...), func() (*tlsv3.Secret, error) {
+		return RootsSecret(roots, crls, peers), nil
 	})
 }
 
@@ -304,8 +303,8 @@ func spiffeAnswer(bundles []*trust.Bundle, peers []string) Answer {
 	for _, p := range peers {
 		parts = append(parts, []byte("san:"+p))
 	}
-	return known(secret.Version("all", parts...), func() (*tlsv3.Secret, error) {
-		return secret.RootsByDomain(sorted, peers)
+	return known(SecretVersion("all", parts...), func() (*tlsv3.Secret, error) {
+		return RootsByDomainSecret(sorted, peers)
 	})
 }
 
@@ -319,11 +318,11 @@ func fileAnswer(f *files.Watcher, name string) Answer {
 	if c == nil {
 		return Answer{}
 	}
-	return known(secret.Version("file", c.Certificates), func() (*tlsv3.Secret, error) {
+	return known(SecretVersion("file", c.Certificates), func() (*tlsv3.Secret, error) {
 		if c.Key == nil {
-			return secret.RootsPEM(c.Certificates), nil
+			return RootsPEMSecret(c.Certificates), nil
 		}
-		return secret.CertificatePEM(c.Certificates, c.Key), nil
+		return CertificatePEMSecret(c.Certificates, c.Key), nil
 	})
 }
 
@@ -343,7 +342,7 @@ const NobodyVersion = "nobody"
 // NobodyAnswer is what a validation context becomes when its roots or its name go. Envoy ignores the removal of a
 // secret, over delta as over state of the world, and would go on trusting the last roots it got; so it is first sent
 // a context that no certificate satisfies, and only then told that the name is gone.
-var NobodyAnswer = known(NobodyVersion, func() (*tlsv3.Secret, error) { return secret.Nobody(), nil })
+var NobodyAnswer = known(NobodyVersion, func() (*tlsv3.Secret, error) { return NobodySecret(), nil })
 
 // RawOf returns the DER bytes of certificates.
 func RawOf(certs []*x509.Certificate) [][]byte {

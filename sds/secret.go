@@ -1,8 +1,4 @@
-// Package secret writes identities and bundles as Envoy secrets: TLS certificates and validation contexts.
-//
-// It refuses to write a validation context that would accept anybody: where there are no roots it writes one that
-// nothing can verify against.
-package secret
+package sds
 
 import (
 	"crypto"
@@ -24,28 +20,33 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Certificate returns a chain, leaf first and without the root, and its key.
-func Certificate(chain []*x509.Certificate, key crypto.Signer) (*tlsv3.Secret, error) {
+// This file writes identities and bundles as Envoy secrets: TLS certificates and validation contexts.
+//
+// It refuses to write a validation context that would accept anybody: where there are no roots it writes one that
+// nothing can verify against.
+
+// CertificateSecret returns a chain, leaf first and without the root, and its key.
+func CertificateSecret(chain []*x509.Certificate, key crypto.Signer) (*tlsv3.Secret, error) {
 	keyPEM, err := trust.EncodeKey(key)
 	if err != nil {
 		return nil, err
 	}
-	return CertificatePEM(trust.EncodeCertificates(chain...), keyPEM), nil
+	return CertificatePEMSecret(trust.EncodeCertificates(chain...), keyPEM), nil
 }
 
-// CertificatePEM returns a chain and its key that are in PEM already.
-func CertificatePEM(chain, key []byte) *tlsv3.Secret {
+// CertificatePEMSecret returns a chain and its key that are in PEM already.
+func CertificatePEMSecret(chain, key []byte) *tlsv3.Secret {
 	return &tlsv3.Secret{Type: &tlsv3.Secret_TlsCertificate{TlsCertificate: &tlsv3.TlsCertificate{
 		CertificateChain: inline(chain),
 		PrivateKey:       inline(key),
 	}}}
 }
 
-// Roots returns a validation context with roots and CRLs and, where peers must have one of certain identities, a URI matcher for each.
+// RootsSecret returns a validation context with roots and CRLs and, where peers must have one of certain identities, a URI matcher for each.
 //
 // Envoy looks up leaves only: for issuers it would want a CRL of the root, whose key may be offline. And it refuses all
 // leaves of an issuer without a CRL once there is any, so there is either one for each or none (decision D22).
-func Roots(roots []*x509.Certificate, crls *trust.CRLs, peers []string) *tlsv3.Secret {
+func RootsSecret(roots []*x509.Certificate, crls *trust.CRLs, peers []string) *tlsv3.Secret {
 	c := &tlsv3.CertificateValidationContext{TrustedCa: inline(trust.EncodeCertificates(orNobody(roots)...)), MatchTypedSubjectAltNames: matchers(peers)}
 	if crls := crls.PEM(); len(crls) > 0 {
 		c.Crl, c.OnlyVerifyLeafCertCrl = inline(crls), true
@@ -64,16 +65,16 @@ func matchers(peers []string) (out []*tlsv3.SubjectAltNameMatcher) {
 	return out
 }
 
-// RootsPEM returns a validation context with roots that are in PEM already; there must be at least one.
-func RootsPEM(roots []byte) *tlsv3.Secret {
+// RootsPEMSecret returns a validation context with roots that are in PEM already; there must be at least one.
+func RootsPEMSecret(roots []byte) *tlsv3.Secret {
 	return validation(&tlsv3.CertificateValidationContext{TrustedCa: inline(roots)})
 }
 
-// RootsByDomain returns Envoy's SPIFFE validator, which verifies each peer against the roots of the peer's own domain
+// RootsByDomainSecret returns Envoy's SPIFFE validator, which verifies each peer against the roots of the peer's own domain
 // and no other. A flat pool of all roots would let any domain vouch for the identities of another (decision D24). It takes
 // no CRLs: Envoy's SPIFFE validator ignores them, and one that is sent would only look as if it worked (decision D23). Where peers must have
 // one of certain identities, it has a URI matcher for each.
-func RootsByDomain(bundles []*trust.Bundle, peers []string) (*tlsv3.Secret, error) {
+func RootsByDomainSecret(bundles []*trust.Bundle, peers []string) (*tlsv3.Secret, error) {
 	cfg := new(tlsv3.SPIFFECertValidatorConfig)
 	for _, b := range bundles {
 		cfg.TrustDomains = append(cfg.TrustDomains, &tlsv3.SPIFFECertValidatorConfig_TrustDomain{
@@ -91,8 +92,8 @@ func RootsByDomain(bundles []*trust.Bundle, peers []string) (*tlsv3.Secret, erro
 	}), nil
 }
 
-// Nobody returns a validation context that no certificate satisfies.
-func Nobody() *tlsv3.Secret { return RootsPEM(trust.EncodeCertificates(nobody())) }
+// NobodySecret returns a validation context that no certificate satisfies.
+func NobodySecret() *tlsv3.Secret { return RootsPEMSecret(trust.EncodeCertificates(nobody())) }
 
 // RootsOf returns a bundle's roots for a client. An empty bundle means that nothing of the domain is trusted (Trust
 // Domain and Bundle, section 4), but Envoy takes an empty trusted_ca as leave to verify nothing, and go-spiffe drops

@@ -1,8 +1,4 @@
-// Package view owns what one caller may see at one moment, and what each name that it may ask for means in that: an answer with
-// the version of its content.
-//
-// It refuses to answer with a validation context that would accept anybody, and knows of no streams.
-package view
+package sds
 
 import (
 	"path/filepath"
@@ -11,6 +7,11 @@ import (
 
 	"github.com/chancery-project/chancery/trust"
 )
+
+// This file owns what one caller may see at one moment, and what each name that it may ask for means in that: an answer with
+// the version of its content.
+//
+// It refuses to answer with a validation context that would accept anybody, and knows of no streams.
 
 // View is all that one caller may see at one moment. It is immutable (invariant 6).
 type View struct {

@@ -1,7 +1,5 @@
 package policy
 
-import "github.com/chancery-project/chancery/policy/rules"
-
 // What Decide says. The words are fixed, so that a decision allocates nothing; Explain has names and fields.
 const (
 	whyPlain       = "plain text, and the port takes mTLS only"
@@ -25,7 +23,7 @@ func (e *Effective) Decide(q Query) Decision {
 	if d, denied := transport(&q, mode, from); denied {
 		return d
 	}
-	var f rules.Facts
+	var f Facts
 	if !f.Read(&q, e.world(&q, mode)) {
 		return Decision{Outcome: Denied, Rule: -1, Why: whyPath}
 	}
@@ -62,9 +60,9 @@ func (e *Effective) Decide(q Query) Decision {
 }
 
 // world returns what counts for how a query looks. To a port of TCP whose mTLS is off nobody shows an identity; ztunnel knows no such mode.
-func (e *Effective) world(q *Query, mode Mode) rules.World {
+func (e *Effective) world(q *Query, mode Mode) RuleScope {
 	m := &e.set.Mesh
-	return rules.World{Paths: m.Paths, Domains: m.TrustDomains, Foreign: m.Foreign, NoIdentity: mode == Disable && q.Capability != Ztunnel}
+	return RuleScope{Paths: m.Paths, Domains: m.TrustDomains, Foreign: m.Foreign, NoIdentity: mode == Disable && q.Capability != Ztunnel}
 }
 
 // normalize fills the capability in: a request is one of HTTP. An enforcer of connections has no request.

@@ -3,8 +3,6 @@ package policy
 import (
 	"fmt"
 	"slices"
-
-	"github.com/chancery-project/chancery/policy/rules"
 )
 
 // Trace is a decision with all that led to it.
@@ -50,7 +48,7 @@ func (e *Effective) Explain(q Query) Trace {
 	t.Mode, t.ModeFrom = e.Mode(q.Destination.Port())
 	v := e.ready(q.Capability)
 	t.Problems = e.view(q.Capability).problems
-	var f rules.Facts
+	var f Facts
 	taken := f.Read(&q, e.world(&q, t.Mode))
 	if q.Request != nil && f.Path() != q.Request.Path {
 		t.Path = f.Path()
@@ -64,7 +62,7 @@ func (e *Effective) Explain(q Query) Trace {
 }
 
 // try asks all rules.
-func (t *Trace) try(v *ready, f *rules.Facts) {
+func (t *Trace) try(v *ready, f *Facts) {
 	for _, action := range []Action{Custom, Audit, Deny, Allow} {
 		for i, p := range v.policies {
 			if p.Action != action {

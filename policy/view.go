@@ -3,8 +3,6 @@ package policy
 import (
 	"fmt"
 	"strings"
-
-	"github.com/chancery-project/chancery/policy/rules"
 )
 
 // Enforced is a policy as one kind of enforcer sees it: aliases of trust domains expanded, and without what it cannot express (decision D27).
@@ -241,13 +239,13 @@ func newView(e *Effective, c Capability) *view {
 // ready are the rules of a view, made ready to decide.
 type ready struct {
 	policies []*Enforced
-	custom   rules.Layer
-	unasked  rules.Layer // of Custom whose provider cannot be asked: denied
-	deny     rules.Layer
-	allow    rules.Layer
+	custom   RuleLayer
+	unasked  RuleLayer // of Custom whose provider cannot be asked: denied
+	deny     RuleLayer
+	allow    RuleLayer
 	allows   int // ALLOW policies, also those without rules that are left
 	// compiled are the rules of each policy, for Explain.
-	compiled [][]rules.Compiled
+	compiled [][]CompiledRules
 }
 
 func newReady(v *view) *ready {
@@ -265,9 +263,9 @@ func newReady(v *view) *ready {
 // add files a policy under what it does. Those of a dry run decide nothing.
 func (r *ready) add(i int) {
 	p := r.policies[i]
-	compiled := make([]rules.Compiled, len(p.Rules))
+	compiled := make([]CompiledRules, len(p.Rules))
 	for j, x := range p.Rules {
-		if compiled[j] = rules.Compile(i, x.Index, x.Rule); p.Broken != "" {
+		if compiled[j] = CompileRules(i, x.Index, x.Rule); p.Broken != "" {
 			compiled[j].Index = -1
 		}
 	}

@@ -1,11 +1,9 @@
-package rules
+package policy
 
 import (
 	"net/netip"
 	"slices"
 	"strings"
-
-	"github.com/chancery-project/chancery/policy/paths"
 )
 
 // Facts are what a query says, made ready to be looked at. It lives on the stack of a decision.
@@ -31,9 +29,9 @@ type Facts struct {
 
 const scheme = "spiffe://"
 
-// World is what of a mesh counts for how a query looks.
-type World struct {
-	Paths paths.Normalization
+// RuleScope is what of a mesh counts for how a query looks.
+type RuleScope struct {
+	Paths PathNormalization
 	// Domains are the trust domains that peers can be of.
 	Domains, Foreign []string
 	// NoIdentity: the peer's ID was not seen, also if the query has one.
@@ -41,7 +39,7 @@ type World struct {
 }
 
 // Read takes what rules look at out of a query. It is false if no proxy takes such a path.
-func (f *Facts) Read(q *Query, w World) bool {
+func (f *Facts) Read(q *Query, w RuleScope) bool {
 	f.query = *q
 	f.serverName = lower(q.Peer.ServerName)
 	f.source, f.remote = q.Peer.Source.Unmap(), q.Peer.Remote.Unmap()
@@ -63,7 +61,7 @@ func (f *Facts) Read(q *Query, w World) bool {
 	f.headers = q.Request.Headers
 	f.host = lower(q.Request.Host)
 	var ok bool
-	f.path, ok = paths.Normalize(q.Request.Path, w.Paths)
+	f.path, ok = NormalizePath(q.Request.Path, w.Paths)
 	return ok
 }
 
@@ -149,8 +147,8 @@ func compileValues(f Field, values []Value) valueSet {
 	return s
 }
 
-// Compiled is a rule made ready.
-type Compiled struct {
+// CompiledRules is a rule made ready.
+type CompiledRules struct {
 	Policy int // whose it is, as the caller numbers them
 	Index  int // in the policy
 	from   [][]condition
@@ -158,9 +156,9 @@ type Compiled struct {
 	when   []condition
 }
 
-// Compile makes a rule ready, which Check takes.
-func Compile(policy, index int, r Rule) Compiled {
-	return Compiled{Policy: policy, Index: index, from: compileClauses(r.From), to: compileClauses(r.To), when: compileClause(r.When)}
+// CompileRules makes a rule ready, which Check takes.
+func CompileRules(policy, index int, r Rule) CompiledRules {
+	return CompiledRules{Policy: policy, Index: index, from: compileClauses(r.From), to: compileClauses(r.To), when: compileClause(r.When)}
 }
 
 func compileClauses(cs []Clause) [][]condition {
@@ -184,7 +182,7 @@ func compileClause(c Clause) []condition {
 }
 
 // Matches reports whether a query matches the rule.
-func (r *Compiled) Matches(f *Facts) bool {
+func (r *CompiledRules) Matches(f *Facts) bool {
 	return some(r.from, f) && some(r.to, f) && every(r.when, f)
 }
 
@@ -294,7 +292,7 @@ func (v *Value) fits(t string) bool {
 	case Present:
 		return t != ""
 	case Template:
-		return paths.Fits(v.Text, t)
+		return FitsTemplate(v.Text, t)
 	}
 	return false
 }

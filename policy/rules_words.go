@@ -1,4 +1,4 @@
-package rules
+package policy
 
 import (
 	"fmt"
@@ -8,7 +8,7 @@ import (
 )
 
 // Fails says which fields of a rule do not match; no words if all do.
-func (r *Compiled) Fails(f *Facts) ([]string, string) {
+func (r *CompiledRules) Fails(f *Facts) ([]string, string) {
 	var fields, words []string
 	add := func(c *condition) {
 		at := c.match.At

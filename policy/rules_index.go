@@ -1,4 +1,4 @@
-package rules
+package policy
 
 import (
 	"maps"
@@ -7,10 +7,10 @@ import (
 	"strings"
 )
 
-// Layer is all rules of one action, in the order of their policies. Of many rules, a query is compared with those alone that it may match: a rule is
+// RuleLayer is all rules of one action, in the order of their policies. Of many rules, a query is compared with those alone that it may match: a rule is
 // filed under what one of its fields must be, so that a query finds it by what it has there. Rules without such a field are compared always.
-type Layer struct {
-	rules []Compiled
+type RuleLayer struct {
+	rules []CompiledRules
 	// by is nil where rules are few.
 	by *index
 }
@@ -43,10 +43,10 @@ type networks struct {
 }
 
 // Add puts rules at the end.
-func (l *Layer) Add(rules ...Compiled) { l.rules = append(l.rules, rules...) }
+func (l *RuleLayer) Add(rules ...CompiledRules) { l.rules = append(l.rules, rules...) }
 
 // Build makes the layer ready, after all rules were added.
-func (l *Layer) Build() {
+func (l *RuleLayer) Build() {
 	if len(l.rules) <= fewRules {
 		return
 	}
@@ -107,7 +107,7 @@ type key struct {
 }
 
 // keys returns what a field must be one of for the rule to match; none if it may be anything.
-func (r *Compiled) keys(f Field) []key {
+func (r *CompiledRules) keys(f Field) []key {
 	if keys := clauseKeys(r.when, f); keys != nil {
 		return keys
 	}
@@ -232,7 +232,7 @@ func lengths(m map[string][]int32) []int {
 }
 
 // First returns the first rule that matches; nil if none does.
-func (l *Layer) First(f *Facts) *Compiled {
+func (l *RuleLayer) First(f *Facts) *CompiledRules {
 	best := len(l.rules)
 	if l.by == nil || f.odd {
 		for i := range l.rules {
@@ -275,7 +275,7 @@ func (l *Layer) First(f *Facts) *Compiled {
 }
 
 // among returns the first of some rules that matches and comes before best; best if none does.
-func (l *Layer) among(rules []int32, best int, f *Facts) int {
+func (l *RuleLayer) among(rules []int32, best int, f *Facts) int {
 	for _, i := range rules {
 		if int(i) >= best {
 			break
@@ -287,7 +287,7 @@ func (l *Layer) among(rules []int32, best int, f *Facts) int {
 	return best
 }
 
-func (l *Layer) text(t *texts, s string, best int, f *Facts) int {
+func (l *RuleLayer) text(t *texts, s string, best int, f *Facts) int {
 	if len(t.exact) > 0 {
 		best = l.among(t.exact[s], best, f)
 	}
@@ -306,7 +306,7 @@ func (l *Layer) text(t *texts, s string, best int, f *Facts) int {
 	return best
 }
 
-func (l *Layer) address(n *networks, a netip.Addr, best int, f *Facts) int {
+func (l *RuleLayer) address(n *networks, a netip.Addr, best int, f *Facts) int {
 	for _, bits := range n.bits {
 		if p, err := a.Prefix(bits); err == nil { // an address of the other family has not so many bits, or none
 			best = l.among(n.by[p], best, f)

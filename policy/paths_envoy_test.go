@@ -1,4 +1,4 @@
-package paths_test
+package policy_test
 
 import (
 	"bufio"
@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/policy/paths"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -41,14 +41,14 @@ func envoyPaths() []string {
 // TestEnvoyNormalizesTheSame sends paths through a real Envoy with each path normalisation of the mesh, and compares what it makes of them.
 func TestEnvoyNormalizesTheSame(t *testing.T) {
 	envoy := process.Tool(t, "envoy")
-	hows := map[paths.Normalization]map[string]any{
-		paths.None:        {"normalize_path": false},
-		paths.Base:        {"normalize_path": true},
-		paths.Merge:       {"normalize_path": true, "merge_slashes": true},
-		paths.DecodeMerge: {"normalize_path": true, "merge_slashes": true, "path_with_escaped_slashes_action": "UNESCAPE_AND_FORWARD"},
+	hows := map[policy.PathNormalization]map[string]any{
+		policy.PathNone:        {"normalize_path": false},
+		policy.PathBase:        {"normalize_path": true},
+		policy.PathMerge:       {"normalize_path": true, "merge_slashes": true},
+		policy.PathDecodeMerge: {"normalize_path": true, "merge_slashes": true, "path_with_escaped_slashes_action": "UNESCAPE_AND_FORWARD"},
 	}
 	var listeners []any
-	addresses := make(map[paths.Normalization]string)
+	addresses := make(map[policy.PathNormalization]string)
 	for how, options := range hows {
 		port, err := process.FreePort()
 		if err != nil {
@@ -81,7 +81,7 @@ func TestEnvoyNormalizesTheSame(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s %q: %v\n%s", how, path, err, p.LogTail(10))
 			}
-			want, taken := paths.Normalize(path, how)
+			want, taken := policy.NormalizePath(path, how)
 			got, _, _ = strings.Cut(got, "?")
 			switch {
 			case !ok && !taken:

@@ -1,34 +1,35 @@
-// Package paths owns what proxies do to the paths of requests before policies look at them, and the templates that paths are compared with. It
-// refuses paths that a proxy answers with 400.
-package paths
+package policy
 
 import "strings"
 
-// Normalization is what a proxy does to paths before it looks at them.
-type Normalization string
+// This file owns what proxies do to the paths of requests before policies look at them, and the templates that paths are compared with. It
+// refuses paths that a proxy answers with 400.
+
+// PathNormalization is what a proxy does to paths before it looks at them.
+type PathNormalization string
 
 // Path normalisations, as Istio's mesh option pathNormalization has them; the default is Base.
 const (
-	None        Normalization = "NONE"
-	Base        Normalization = "BASE" // RFC 3986: dot segments, case of escapes; \ is /
-	Merge       Normalization = "MERGE_SLASHES"
-	DecodeMerge Normalization = "DECODE_AND_MERGE_SLASHES"
+	PathNone        PathNormalization = "NONE"
+	PathBase        PathNormalization = "BASE" // RFC 3986: dot segments, case of escapes; \ is /
+	PathMerge       PathNormalization = "MERGE_SLASHES"
+	PathDecodeMerge PathNormalization = "DECODE_AND_MERGE_SLASHES"
 )
 
-// Normalize returns the path that policies look at: without query and fragment, and as a proxy makes it before it looks (Envoy's
+// NormalizePath returns the path that policies look at: without query and fragment, and as a proxy makes it before it looks (Envoy's
 // path_with_escaped_slashes_action, normalize_path and merge_slashes, in this order). It is not ok where a proxy answers 400.
-func Normalize(path string, how Normalization) (string, bool) {
+func NormalizePath(path string, how PathNormalization) (string, bool) {
 	if i := strings.IndexAny(path, "?#"); i >= 0 {
 		path = path[:i]
 	}
-	if how == None || path == "" {
+	if how == PathNone || path == "" {
 		return path, true
 	}
-	if how == DecodeMerge {
+	if how == PathDecodeMerge {
 		path = unescapeSlashes(path)
 	}
 	path, ok := canonicalPath(path)
-	if ok && (how == Merge || how == DecodeMerge) {
+	if ok && (how == PathMerge || how == PathDecodeMerge) {
 		path = mergeSlashes(path)
 	}
 	return path, ok
@@ -246,9 +247,9 @@ const (
 	anySegments = "{**}"
 )
 
-// Fits reports whether a path fits a template as Envoy's URI templates have it: {*} is one segment that is not empty, {**} any number of
+// FitsTemplate reports whether a path fits a template as Envoy's URI templates have it: {*} is one segment that is not empty, {**} any number of
 // segments, which occurs once at most and after which there are literals only. Both stand for characters that RFC 3986 allows in paths.
-func Fits(template, path string) bool {
+func FitsTemplate(template, path string) bool {
 	head, tail, several := strings.Cut(template, anySegments)
 	for head != "" {
 		if !strings.HasPrefix(head, oneSegment) {

@@ -1,4 +1,4 @@
-package paths_test
+package policy_test
 
 import (
 	"math/rand/v2"
@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/policy/paths"
+	"github.com/chancery-project/chancery/policy"
 )
 
 // TestNormalize has what Istio documents of its four normalisations, where no Envoy is at hand.
@@ -28,8 +28,8 @@ func TestNormalize(t *testing.T) {
 		{"/%252e%252e/admin", "/%252e%252e/admin", "/%252e%252e/admin", "/%252e%252e/admin", "/%252e%252e/admin"},
 		{"/a%00", "/a%00", "!", "!", "!"},
 	} {
-		for how, want := range map[paths.Normalization]string{paths.None: c.none, paths.Base: c.base, "": c.base, paths.Merge: c.merge, paths.DecodeMerge: c.decode} {
-			if got, ok := paths.Normalize(c.in, how); ok != (want != "!") || ok && got != want {
+		for how, want := range map[policy.PathNormalization]string{policy.PathNone: c.none, policy.PathBase: c.base, "": c.base, policy.PathMerge: c.merge, policy.PathDecodeMerge: c.decode} {
+			if got, ok := policy.NormalizePath(c.in, how); ok != (want != "!") || ok && got != want {
 				t.Errorf("%s %q: %q, %v; want %q", how, c.in, got, ok, want)
 			}
 		}
@@ -71,7 +71,7 @@ func TestTemplates(t *testing.T) {
 			path += "/" + pick("a", "b.c", "bxc", "a$(x)", "", "x=y", "x*y", "z.js", ".js", "é")
 		}
 		want := regexp.MustCompile("^(?:" + expression + ")$").MatchString(path)
-		if got := paths.Fits(template, path); got != want {
+		if got := policy.FitsTemplate(template, path); got != want {
 			t.Fatalf("%q and %q: %v; the expression %s says %v", template, path, got, expression, want)
 		}
 		if want {
@@ -91,8 +91,8 @@ func FuzzNormalize(f *testing.F) {
 		f.Add(p)
 	}
 	f.Fuzz(func(t *testing.T, path string) {
-		for _, how := range []paths.Normalization{paths.Base, paths.Merge} {
-			got, ok := paths.Normalize(path, how)
+		for _, how := range []policy.PathNormalization{policy.PathBase, policy.PathMerge} {
+			got, ok := policy.NormalizePath(path, how)
 			if !ok || got == "" {
 				continue
 			}

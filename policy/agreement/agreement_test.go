@@ -14,8 +14,8 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/envoy/evaluate"
-	"github.com/chancery-project/chancery/policy/envoy/inbound"
 	"github.com/chancery-project/chancery/policy/istio"
 	"github.com/chancery-project/chancery/policy/jwt"
 	"github.com/chancery-project/chancery/policy/policytest"
@@ -91,7 +91,7 @@ func cases(t testing.TB, c policy.Capability) []policytest.Case {
 type backend func(*policy.Effective) (func(policytest.Query) (policy.Outcome, error), error)
 
 // envoyBackend evaluates the listeners of the workload's two ports. Change is what a mutant does to them.
-func envoyBackend(p inbound.Protocol, change func(*listenerv3.Listener) error) backend {
+func envoyBackend(p envoy.Protocol, change func(*listenerv3.Listener) error) backend {
 	return func(e *policy.Effective) (func(policytest.Query) (policy.Outcome, error), error) {
 		listeners := map[netip.AddrPort]*listenerv3.Listener{}
 		now := time.Now()
@@ -99,7 +99,7 @@ func envoyBackend(p inbound.Protocol, change func(*listenerv3.Listener) error) b
 			l := listeners[q.Destination]
 			if l == nil {
 				var err error
-				if l, _, err = inbound.Listener(e, inbound.Options{Address: q.Destination, Protocol: p, Upstream: "workload"}); err != nil {
+				if l, _, err = envoy.Listener(e, envoy.ListenerOptions{Address: q.Destination, Protocol: p, Upstream: "workload"}); err != nil {
 					return "", err
 				}
 				if change != nil {
@@ -135,8 +135,8 @@ var backends = []struct {
 	capability policy.Capability
 	of         backend
 }{
-	{"envoy-http", policy.HTTP, envoyBackend(inbound.HTTP, nil)},
-	{"envoy-tcp", policy.TCP, envoyBackend(inbound.TCP, nil)},
+	{"envoy-http", policy.HTTP, envoyBackend(envoy.ProtocolHTTP, nil)},
+	{"envoy-tcp", policy.TCP, envoyBackend(envoy.ProtocolTCP, nil)},
 	{"ztunnel", policy.Ztunnel, ztunnelBackend(nil)},
 }
 

@@ -49,7 +49,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/envoy/inbound"
+	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/policytest"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -61,7 +61,7 @@ func TestInvariant9RealEnvoy(t *testing.T) {
 	config := &bootstrapv3.Bootstrap{StaticResources: w.static(t)}
 	policies := 0
 	for _, capability := range []policy.Capability{policy.HTTP, policy.TCP} {
-		protocol := map[policy.Capability]inbound.Protocol{policy.HTTP: inbound.HTTP, policy.TCP: inbound.TCP}[capability]
+		protocol := map[policy.Capability]envoy.Protocol{policy.HTTP: envoy.ProtocolHTTP, policy.TCP: envoy.ProtocolTCP}[capability]
 		for _, c := range cases(t, capability) {
 			policies += len(c.Set.Authorizations)
 			config.StaticResources.Listeners = append(config.StaticResources.Listeners, w.listeners(t, c, protocol)...)
@@ -255,7 +255,7 @@ func address(a netip.AddrPort) *corev3.Address {
 
 // listeners are those of a case that somebody asks, as they were compiled, but for what lies around the policies: the workload itself is a fixed answer, or
 // an echo; secrets are static; and metadata come from a header, or from the PROXY protocol.
-func (w *world) listeners(t *testing.T, c policytest.Case, p inbound.Protocol) (all []*listenerv3.Listener) {
+func (w *world) listeners(t *testing.T, c policytest.Case, p envoy.Protocol) (all []*listenerv3.Listener) {
 	t.Helper()
 	e, err := policy.NewEffective(c.Set)
 	if err != nil {
@@ -267,7 +267,7 @@ func (w *world) listeners(t *testing.T, c policytest.Case, p inbound.Protocol) (
 			continue
 		}
 		done[q.Destination] = true
-		l, _, err := inbound.Listener(e, inbound.Options{Name: q.Destination.String(), Address: q.Destination, Protocol: p, Upstream: "workload"})
+		l, _, err := envoy.Listener(e, envoy.ListenerOptions{Name: q.Destination.String(), Address: q.Destination, Protocol: p, Upstream: "workload"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -285,7 +285,7 @@ func (w *world) listeners(t *testing.T, c policytest.Case, p inbound.Protocol) (
 				chain.Filters[i] = workload(t, f)
 			}
 		}
-		if p == inbound.TCP {
+		if p == envoy.ProtocolTCP {
 			l.ListenerFilters = append([]*listenerv3.ListenerFilter{{Name: "proxy", ConfigType: &listenerv3.ListenerFilter_TypedConfig{
 				TypedConfig: pack(t, &proxyv3.ProxyProtocol{
 					AllowRequestsWithoutProxyProtocol: true,

@@ -23,7 +23,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/envoy/inbound"
+	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/policytest"
 	"github.com/chancery-project/chancery/policy/ztunnel"
 	"github.com/chancery-project/chancery/test/process"
@@ -69,10 +69,10 @@ func TestMutantsOfTheCompiler(t *testing.T) {
 
 // caught returns the first case of which a pair differs; empty if there is none.
 func (m mutant) caught(all []policytest.Case) (string, error) {
-	of := envoyBackend(inbound.HTTP, m.change)
+	of := envoyBackend(envoy.ProtocolHTTP, m.change)
 	switch m.on {
 	case policy.TCP:
-		of = envoyBackend(inbound.TCP, m.change)
+		of = envoyBackend(envoy.ProtocolTCP, m.change)
 	case policy.Ztunnel:
 		of = ztunnelBackend(m.ztunnel)
 	}

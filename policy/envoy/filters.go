@@ -15,9 +15,6 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/envoy/extauthz"
-	"github.com/chancery-project/chancery/policy/envoy/jwtauthn"
-	"github.com/chancery-project/chancery/policy/envoy/rbac"
 )
 
 const (
@@ -74,14 +71,14 @@ func (s *stack) filters(http bool) []filter {
 
 // asked says in metadata which policy of a provider matches; it denies nothing.
 func asked(policies map[string]*rbacv3.Policy) filter {
-	return filter{kind: "rbac", shadow: set(rbacv3.RBAC_DENY, policies), prefix: extauthz.ShadowPrefix}
+	return filter{kind: "rbac", shadow: set(rbacv3.RBAC_DENY, policies), prefix: ShadowPrefix}
 }
 
 func (s *stack) extAuthz(c custom, http bool) proto.Message {
 	if http {
-		return extauthz.HTTP(c.name, c.provider, s.agent)
+		return ExtAuthzHTTP(c.name, c.provider, s.agent)
 	}
-	return extauthz.TCP(c.name, c.provider, s.agent)
+	return ExtAuthzTCP(c.name, c.provider, s.agent)
 }
 
 func (r *rules) filter() filter {
@@ -191,7 +188,7 @@ func (c *Config) ECDSProblems() []policy.Problem {
 
 // extensions are the filters of a stack, by the names of ECDS.
 func (s *stack) extensions(http bool) map[string]filter {
-	unusedHTTP, unusedTCP := extauthz.Unused()
+	unusedHTTP, unusedTCP := ExtAuthzUnused()
 	denied, one := s.single()
 	first, ask := filter{kind: "rbac"}, filter{message: unusedHTTP}
 	if one != nil {
@@ -199,7 +196,7 @@ func (s *stack) extensions(http bool) map[string]filter {
 	} else if !http {
 		ask.message = unusedTCP
 	}
-	ask.message = extauthz.Alone(ask.message)
+	ask.message = ExtAuthzAlone(ask.message)
 	first.rules = set(rbacv3.RBAC_DENY, denied)
 	if !http {
 		return map[string]filter{TCPCustom: first, TCPExtAuthz: ask, TCPAudit: s.audit.filter(), TCPDeny: s.deny.filter(), TCPAllow: s.allow.filter()}
@@ -234,14 +231,14 @@ func (s *stack) single() (denied map[string]*rbacv3.Policy, one *custom) {
 
 // Nothing returns what an Envoy enforces for a workload of which nothing is known (decision D26): all is denied.
 func Nothing() *Config {
-	c := &Config{http: newStack(extauthz.Agent{}), tcp: newStack(extauthz.Agent{})}
-	c.http.jwt = jwtauthn.Filter([]*policy.RequestAuthentication{{Rules: []policy.JWTRule{{}}}}) // takes no token of anybody
+	c := &Config{http: newStack(AgentProvider{}), tcp: newStack(AgentProvider{})}
+	c.http.jwt = JWTFilter([]*policy.RequestAuthentication{{Rules: []policy.JWTRule{{}}}}) // takes no token of anybody
 	for _, s := range []*stack{&c.http, &c.tcp} {
 		// Each of the three denies by itself: a proxy takes them apart from each other, and what it has taken of the first policies that are known must
 		// not let pass what the rest of them would deny.
-		s.custom = []custom{{denied: map[string]*rbacv3.Policy{nothingKnown: rbac.Everything()}}}
-		s.deny.active[nothingKnown] = rbac.Everything()
-		s.allow.active[nothingKnown] = rbac.Never()
+		s.custom = []custom{{denied: map[string]*rbacv3.Policy{nothingKnown: RBACEverything()}}}
+		s.deny.active[nothingKnown] = RBACEverything()
+		s.allow.active[nothingKnown] = RBACNever()
 	}
 	var err error
 	if c.HTTP, err = c.http.httpFilters(); err == nil {

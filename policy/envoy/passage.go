@@ -9,9 +9,6 @@ import (
 	tcprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
-
-	"github.com/chancery-project/chancery/policy/envoy/extauthz"
-	"github.com/chancery-project/chancery/policy/envoy/rbac"
 )
 
 const (
@@ -40,7 +37,7 @@ func DenyBoth(before, after *anypb.Any) (*anypb.Any, error) {
 		if err != nil {
 			return nil, err
 		}
-		if more = append(more, (*rules).GetPolicies()); prefix == extauthz.ShadowPrefix {
+		if more = append(more, (*rules).GetPolicies()); prefix == ShadowPrefix {
 			more = append(more, (*shadow).GetPolicies())
 		}
 	}
@@ -65,7 +62,7 @@ func DenyAll(_, after *anypb.Any) (*anypb.Any, error) {
 	if err != nil {
 		return nil, err
 	}
-	all[inBetween] = rbac.Everything()
+	all[inBetween] = RBACEverything()
 	return Pack(m)
 }
 
@@ -98,9 +95,9 @@ func parts(m proto.Message) (rules, shadow **rbacv3.RBAC, prefix string, err err
 }
 
 // ReadsTokens says whether rules look at what jwt_authn found. It takes a filter as it is sent.
-func ReadsTokens(filter []byte) bool { return bytes.Contains(filter, []byte(rbac.TokenMetadata)) }
+func ReadsTokens(filter []byte) bool { return bytes.Contains(filter, []byte(TokenMetadata)) }
 
 // Idle returns what an Envoy enforces by the extensions that have nothing to do.
 func Idle() *Config {
-	return &Config{http: newStack(extauthz.Agent{}), tcp: newStack(extauthz.Agent{})}
+	return &Config{http: newStack(AgentProvider{}), tcp: newStack(AgentProvider{})}
 }

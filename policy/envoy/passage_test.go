@@ -6,8 +6,6 @@ import (
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 	"google.golang.org/protobuf/proto"
-
-	"github.com/chancery-project/chancery/policy/envoy/extauthz"
 )
 
 // TestDenyBothKeepsAll: no rule of either set is lost, whatever their names are; dry runs deny nothing.
@@ -19,7 +17,7 @@ func TestDenyBothKeepsAll(t *testing.T) {
 	for _, c := range []struct {
 		prefix string
 		want   []uint32
-	}{{extauthz.ShadowPrefix, []uint32{1, 2, 3, 4, 5}}, {dryRunDeny, []uint32{1, 3, 5}}} {
+	}{{ShadowPrefix, []uint32{1, 2, 3, 4, 5}}, {dryRunDeny, []uint32{1, 3, 5}}} {
 		before, err := Pack(&httprbacv3.RBAC{Rules: rules(map[string]*rbacv3.Policy{"x": onPort(1), "x (before)": onPort(5)}), ShadowRules: rules(map[string]*rbacv3.Policy{"x": onPort(2)}), ShadowRulesStatPrefix: c.prefix})
 		if err != nil {
 			t.Fatal(err)

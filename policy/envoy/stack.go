@@ -12,9 +12,6 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/envoy/extauthz"
-	"github.com/chancery-project/chancery/policy/envoy/jwtauthn"
-	"github.com/chancery-project/chancery/policy/envoy/rbac"
 )
 
 // badCustom ends the names of what is denied because nobody can be asked.
@@ -25,7 +22,7 @@ const nothingKnown = "nothing-known"
 
 // stack is what one kind of port enforces, filter by filter.
 type stack struct {
-	agent       extauthz.Agent
+	agent       AgentProvider
 	custom      []custom
 	jwt         *jwtv3.JwtAuthentication // nil if there is none
 	audit       rules
@@ -49,7 +46,7 @@ type rules struct {
 
 func (r *rules) empty() bool { return len(r.active) == 0 && len(r.shadow) == 0 }
 
-func newStack(agent extauthz.Agent) stack {
+func newStack(agent AgentProvider) stack {
 	of := func(a rbacv3.RBAC_Action) rules {
 		return rules{action: a, active: map[string]*rbacv3.Policy{}, shadow: map[string]*rbacv3.Policy{}}
 	}
@@ -59,7 +56,7 @@ func newStack(agent extauthz.Agent) stack {
 // compile sorts the policies of a workload into a stack.
 func compile(e *policy.Effective, o Options, as policy.Capability, c *Config) (stack, error) {
 	policies, _ := e.For(as)
-	s := newStack(extauthz.Agent{Cluster: o.AgentCluster, Port: o.Port, Filters: metadata(policies)})
+	s := newStack(AgentProvider{Cluster: o.AgentCluster, Port: o.Port, Filters: metadata(policies)})
 	customs := map[string]*custom{}
 	for _, p := range policies {
 		if err := s.add(p, e, o, as, customs, c); err != nil {
@@ -75,7 +72,7 @@ func compile(e *policy.Effective, o Options, as policy.Capability, c *Config) (s
 	if as != policy.HTTP || len(e.Set().Requests) == 0 {
 		return s, nil
 	}
-	s.jwt = jwtauthn.Filter(e.Set().Requests)
+	s.jwt = JWTFilter(e.Set().Requests)
 	return s, nil
 }
 
@@ -97,7 +94,7 @@ func metadata(policies []*policy.Enforced) []string {
 }
 
 func (s *stack) add(p *policy.Enforced, e *policy.Effective, o Options, as policy.Capability, customs map[string]*custom, c *Config) error {
-	options := rbac.Options{Port: o.Port}
+	options := RBACOptions{Port: o.Port}
 	dry := p.DryRun && p.Broken == ""
 	if p.Broken == "" && p.Authorization.Action == policy.Custom {
 		if dry {
@@ -110,17 +107,17 @@ func (s *stack) add(p *policy.Enforced, e *policy.Effective, o Options, as polic
 				asked: map[string]*rbacv3.Policy{}, denied: map[string]*rbacv3.Policy{}}
 			customs[p.Provider] = cu
 		}
-		options.Names.Prefix = extauthz.PolicyPrefix(p.Provider)
+		options.Names.Prefix = PolicyPrefix(p.Provider)
 		if p.Action == policy.Custom {
-			err := extauthz.Check(cu.provider, o.AgentCluster, as == policy.HTTP)
+			err := ExtAuthzCheck(cu.provider, o.AgentCluster, as == policy.HTTP)
 			if err == nil {
 				cu.refs = append(cu.refs, p.Ref)
-				return rbac.Add(cu.asked, p, options)
+				return AddRules(cu.asked, p, options)
 			}
 			c.problem(p, "spec.provider.name", fmt.Sprintf("%v: what the policy matches is denied", err))
 		}
 		options.Names.Suffix = badCustom
-		return rbac.Add(cu.denied, p, options)
+		return AddRules(cu.denied, p, options)
 	}
 	into := &s.deny
 	switch p.Action {
@@ -133,9 +130,9 @@ func (s *stack) add(p *policy.Enforced, e *policy.Effective, o Options, as polic
 		}
 	}
 	if dry {
-		return rbac.Add(into.shadow, p, options)
+		return AddRules(into.shadow, p, options)
 	}
-	return rbac.Add(into.active, p, options)
+	return AddRules(into.active, p, options)
 }
 
 func (c *Config) problem(p *policy.Enforced, field, message string) {
@@ -196,10 +193,10 @@ func clusters(e *policy.Effective) ([]*clusterv3.Cluster, error) {
 	byName := map[string]*clusterv3.Cluster{}
 	for _, a := range set.Authorizations {
 		p, ok := set.Mesh.Providers[a.Provider]
-		if a.Action != policy.Custom || !ok || p.Type == "agent" || extauthz.Check(p, "", true) != nil {
+		if a.Action != policy.Custom || !ok || p.Type == "agent" || ExtAuthzCheck(p, "", true) != nil {
 			continue
 		}
-		c, err := extauthz.Cluster(p)
+		c, err := ProviderCluster(p)
 		if err != nil {
 			return nil, err
 		}

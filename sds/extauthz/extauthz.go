@@ -20,16 +20,16 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/envoy/extauthz"
+	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/jwt"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // Metadata that a proxy's configuration may send along (grpc_service.initial_metadata).
 const (
-	MetadataProvider = extauthz.MetadataProvider // we are asked as a provider of CUSTOM
-	MetadataPort     = extauthz.MetadataPort     // the workload's port, where the proxy's listener has another one
-	MetadataRemote   = extauthz.MetadataRemote   // the client's address as the proxy knows it
+	MetadataProvider = envoy.MetadataProvider // we are asked as a provider of CUSTOM
+	MetadataPort     = envoy.MetadataPort     // the workload's port, where the proxy's listener has another one
+	MetadataRemote   = envoy.MetadataRemote   // the client's address as the proxy knows it
 )
 
 // Config is what a Server is made of.

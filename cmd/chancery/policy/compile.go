@@ -16,7 +16,6 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
-	"github.com/chancery-project/chancery/policy/envoy/inbound"
 	"github.com/chancery-project/chancery/policy/workloads"
 	"github.com/chancery-project/chancery/policy/ztunnel"
 )
@@ -176,11 +175,11 @@ func (c *compiling) envoy(e *model.Effective, one *workloads.Workload, port uint
 		}
 		problems = append(problems[:len(problems):len(problems)], config.Problems...)
 	case port != 0:
-		protocol := inbound.HTTP
+		protocol := envoy.ProtocolHTTP
 		if one.Capability(port) == model.TCP {
-			protocol = inbound.TCP
+			protocol = envoy.ProtocolTCP
 		}
-		l, config, err := inbound.Listener(e, inbound.Options{Address: netip.AddrPortFrom(netip.IPv4Unspecified(), port), Protocol: protocol, Upstream: "workload"})
+		l, config, err := envoy.Listener(e, envoy.ListenerOptions{Address: netip.AddrPortFrom(netip.IPv4Unspecified(), port), Protocol: protocol, Upstream: "workload"})
 		if err != nil {
 			return nil, nil, err
 		}

@@ -6,8 +6,8 @@ import (
 
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
+	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/envoy/evaluate"
-	"github.com/chancery-project/chancery/policy/envoy/inbound"
 )
 
 // TestSamplesOnEnvoy: what an Envoy does with the listener that `policy compile` prints is what is asserted, by an evaluator that shares no code with the
@@ -16,15 +16,15 @@ func TestSamplesOnEnvoy(t *testing.T) {
 	n := map[model.Outcome]int{}
 	decisions(t, func(one *assert.Test, d Decision) {
 		q := d.Case.Query
-		protocol := inbound.HTTP
+		protocol := envoy.ProtocolHTTP
 		switch q.Capability {
 		case model.TCP:
-			protocol = inbound.TCP
+			protocol = envoy.ProtocolTCP
 		case model.Ztunnel:
 			return
 		}
-		o := inbound.Options{Address: netip.AddrPortFrom(netip.IPv4Unspecified(), q.Destination.Port()), Protocol: protocol, Upstream: "workload"}
-		l, _, err := inbound.Listener(d.Effective, o)
+		o := envoy.ListenerOptions{Address: netip.AddrPortFrom(netip.IPv4Unspecified(), q.Destination.Port()), Protocol: protocol, Upstream: "workload"}
+		l, _, err := envoy.Listener(d.Effective, o)
 		if err != nil {
 			t.Fatalf("%s: %v", one.Source, err)
 		}

@@ -1,4 +1,4 @@
-package inbound_test
+package envoy_test
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/envoy/inbound"
+	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -46,26 +46,26 @@ var clients = map[string]struct {
 func TestChains(t *testing.T) {
 	cases := []struct {
 		mode     policy.Mode
-		protocol inbound.Protocol
+		protocol envoy.Protocol
 		want     map[string]string
 	}{
-		{policy.Strict, inbound.HTTP, map[string]string{"plain": "-", "mesh http": "http", "mesh tcp": "http", "mtls no alpn": "http", "mtls http": "http",
+		{policy.Strict, envoy.ProtocolHTTP, map[string]string{"plain": "-", "mesh http": "http", "mesh tcp": "http", "mtls no alpn": "http", "mtls http": "http",
 			"tls no cert": "-", "mesh, no cert": "-"}},
-		{policy.Permissive, inbound.HTTP, map[string]string{"plain": "http", "mesh http": "http", "mesh tcp": "http", "mtls no alpn": "-", "mtls http": "-",
+		{policy.Permissive, envoy.ProtocolHTTP, map[string]string{"plain": "http", "mesh http": "http", "mesh tcp": "http", "mtls no alpn": "-", "mtls http": "-",
 			"tls no cert": "-", "mesh, no cert": "-"}},
-		{policy.Disable, inbound.HTTP, map[string]string{"plain": "http", "mesh http": "-", "mesh tcp": "-", "mtls no alpn": "-", "mtls http": "-",
+		{policy.Disable, envoy.ProtocolHTTP, map[string]string{"plain": "http", "mesh http": "-", "mesh tcp": "-", "mtls no alpn": "-", "mtls http": "-",
 			"tls no cert": "-", "mesh, no cert": "-"}},
-		{policy.Strict, inbound.TCP, map[string]string{"plain": "-", "mesh http": "plain", "mesh tcp": "plain", "mtls no alpn": "plain", "mtls http": "plain",
+		{policy.Strict, envoy.ProtocolTCP, map[string]string{"plain": "-", "mesh http": "plain", "mesh tcp": "plain", "mtls no alpn": "plain", "mtls http": "plain",
 			"tls no cert": "-", "mesh, no cert": "-"}},
-		{policy.Permissive, inbound.TCP, map[string]string{"plain": "plain", "mesh http": "plain", "mesh tcp": "plain", "mtls no alpn": "tls",
+		{policy.Permissive, envoy.ProtocolTCP, map[string]string{"plain": "plain", "mesh http": "plain", "mesh tcp": "plain", "mtls no alpn": "tls",
 			"mtls http": "tls", "tls no cert": "tls", "mesh, no cert": "-"}},
-		{policy.Disable, inbound.TCP, map[string]string{"plain": "plain", "mesh http": "tls", "mesh tcp": "tls", "mtls no alpn": "tls", "mtls http": "tls",
+		{policy.Disable, envoy.ProtocolTCP, map[string]string{"plain": "plain", "mesh http": "tls", "mesh tcp": "tls", "mtls no alpn": "tls", "mtls http": "tls",
 			"tls no cert": "tls", "mesh, no cert": "tls"}},
-		{policy.Strict, inbound.Auto, map[string]string{"plain": "-", "mesh http": "http", "mesh tcp": "-", "mtls no alpn": "-", "mtls http": "-",
+		{policy.Strict, envoy.ProtocolAuto, map[string]string{"plain": "-", "mesh http": "http", "mesh tcp": "-", "mtls no alpn": "-", "mtls http": "-",
 			"tls no cert": "-", "mesh, no cert": "-"}},
-		{policy.Permissive, inbound.Auto, map[string]string{"plain": "http", "mesh http": "http", "mesh tcp": "-", "mtls no alpn": "-", "mtls http": "-",
+		{policy.Permissive, envoy.ProtocolAuto, map[string]string{"plain": "http", "mesh http": "http", "mesh tcp": "-", "mtls no alpn": "-", "mtls http": "-",
 			"tls no cert": "-", "mesh, no cert": "-"}},
-		{policy.Disable, inbound.Auto, map[string]string{"plain": "http", "mesh http": "-", "mesh tcp": "-", "mtls no alpn": "-", "mtls http": "-",
+		{policy.Disable, envoy.ProtocolAuto, map[string]string{"plain": "http", "mesh http": "-", "mesh tcp": "-", "mtls no alpn": "-", "mtls http": "-",
 			"tls no cert": "-", "mesh, no cert": "-"}},
 	}
 	w := newWorld(t)
@@ -73,10 +73,10 @@ func TestChains(t *testing.T) {
 	for _, c := range cases {
 		set := &policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: c.mode}}
 		upstream := "workload-tcp"
-		if c.protocol != inbound.TCP {
+		if c.protocol != envoy.ProtocolTCP {
 			set.Authorizations, upstream = []*policy.Authorization{getOnly}, "workload-http"
 		}
-		listeners = append(listeners, w.listener(t, set, inbound.Options{Protocol: c.protocol, Upstream: upstream}))
+		listeners = append(listeners, w.listener(t, set, envoy.ListenerOptions{Protocol: c.protocol, Upstream: upstream}))
 	}
 	w.start(t, listeners)
 	for i, c := range cases {
@@ -87,7 +87,7 @@ func TestChains(t *testing.T) {
 				t.Fatalf("nothing is expected of %q", name)
 			}
 			t.Run(fmt.Sprintf("%s %s %s", c.mode, c.protocol, name), func(t *testing.T) {
-				got, err := w.ask(address, name, c.protocol != inbound.TCP)
+				got, err := w.ask(address, name, c.protocol != envoy.ProtocolTCP)
 				if got != want {
 					t.Errorf("got %s (%v), expected %s", got, err, want)
 				}
@@ -97,14 +97,14 @@ func TestChains(t *testing.T) {
 }
 
 // listener of a set at a free port.
-func (w *world) listener(t *testing.T, set *policy.Set, o inbound.Options) *listenerv3.Listener {
+func (w *world) listener(t *testing.T, set *policy.Set, o envoy.ListenerOptions) *listenerv3.Listener {
 	t.Helper()
 	e, err := policy.NewEffective(set)
 	if err != nil {
 		t.Fatal(err)
 	}
 	o.Address = netip.MustParseAddrPort(process.FreeAddr(t))
-	l, _, err := inbound.Listener(e, o)
+	l, _, err := envoy.Listener(e, o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,8 +172,8 @@ func (w *world) ask(address, client string, isHTTP bool) (string, error) {
 func TestVersions(t *testing.T) {
 	w := newWorld(t)
 	set := &policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: policy.Strict}}
-	both := w.listener(t, set, inbound.Options{Protocol: inbound.HTTP, Upstream: "workload-http"})
-	newer := w.listener(t, set, inbound.Options{Protocol: inbound.HTTP, Upstream: "workload-http", TLS: inbound.TLS{Min13: true}})
+	both := w.listener(t, set, envoy.ListenerOptions{Protocol: envoy.ProtocolHTTP, Upstream: "workload-http"})
+	newer := w.listener(t, set, envoy.ListenerOptions{Protocol: envoy.ProtocolHTTP, Upstream: "workload-http", TLS: envoy.InboundTLS{Min13: true}})
 	w.start(t, []*listenerv3.Listener{both, newer})
 	for _, c := range []struct {
 		listener *listenerv3.Listener

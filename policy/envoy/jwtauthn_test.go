@@ -1,4 +1,4 @@
-package jwtauthn
+package envoy
 
 import (
 	"slices"
@@ -32,14 +32,14 @@ func TestKeySet(t *testing.T) {
 
 // TestRequirement: no token is taken, for one rule and for several; rules are in the order of their issuers.
 func TestRequirement(t *testing.T) {
-	f := Filter(nil)
+	f := JWTFilter(nil)
 	if len(f.Providers) != 0 || len(f.Rules) != 0 {
 		t.Fatalf("no rules: %v", f)
 	}
 	requests := []*policy.RequestAuthentication{
 		{Rules: []policy.JWTRule{{Issuer: "c"}, {Issuer: "a", SpaceDelimitedClaims: []string{"roles", "scope"}}}}, {Rules: []policy.JWTRule{{Issuer: "b"}}},
 	}
-	f = Filter(requests)
+	f = JWTFilter(requests)
 	for i, name := range []string{"origins-0", "origins-1", "origins-2"} {
 		if got, want := f.Providers[name].GetIssuer(), string("abc"[i]); got != want {
 			t.Errorf("%s is of %q, expected %q", name, got, want)
@@ -52,7 +52,7 @@ func TestRequirement(t *testing.T) {
 	if len(anyOf) != 4 || len(anyOf[3].GetRequiresAll().GetRequirements()) != 3 {
 		t.Errorf("several rules require %s", prototext.Format(f.Rules[0]))
 	}
-	f = Filter(requests[1:])
+	f = JWTFilter(requests[1:])
 	if one := f.Rules[0].GetRequires().GetRequiresAny().GetRequirements(); len(one) != 2 || one[1].GetAllowMissing() == nil {
 		t.Errorf("one rule requires %s", prototext.Format(f.Rules[0]))
 	}

@@ -1,4 +1,4 @@
-package inbound_test
+package envoy_test
 
 import (
 	"fmt"
@@ -114,7 +114,7 @@ func TestOddProvidersAreAccepted(t *testing.T) {
 	find = func(lo, hi int) {
 		set := &policy.Set{Workload: httpbin, Mesh: m, Peer: policy.PeerModes{Mode: policy.Permissive}}
 		for _, name := range taken[lo:hi] {
-			set.Authorizations = append(set.Authorizations, authorization(name, policy.Custom, name, []policy.Rule{{}}))
+			set.Authorizations = append(set.Authorizations, inboundAuthorization(name, policy.Custom, name, []policy.Rule{{}}))
 		}
 		switch {
 		case acceptable(t, []*policy.Set{set}):

@@ -1,4 +1,4 @@
-package inbound_test
+package envoy_test
 
 import (
 	"context"
@@ -20,7 +20,6 @@ import (
 
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
-	"github.com/chancery-project/chancery/policy/envoy/inbound"
 )
 
 // authorizer is a provider that lets pass what has the header x-ok, and counts who asks it.
@@ -71,7 +70,7 @@ func path(texts ...string) []policy.Rule {
 	return []policy.Rule{{To: []policy.Clause{{m}}}}
 }
 
-func authorization(name string, action policy.Action, provider string, rules []policy.Rule) *policy.Authorization {
+func inboundAuthorization(name string, action policy.Action, provider string, rules []policy.Rule) *policy.Authorization {
 	return &policy.Authorization{Ref: policy.Ref{Kind: "AuthorizationPolicy", Namespace: "foo", Name: name}, Action: action, Provider: provider, Rules: rules}
 }
 
@@ -87,10 +86,10 @@ func TestProviders(t *testing.T) {
 		"a-b": {Type: "grpc", Service: "127.0.0.1", Port: b.port, Timeout: 10 * time.Second, StatusOnError: 503},
 	}
 	set := &policy.Set{Workload: httpbin, Mesh: m, Peer: policy.PeerModes{Mode: policy.Permissive}, Authorizations: []*policy.Authorization{
-		authorization("by-a", policy.Custom, "a", path("/a", "/both")), authorization("by-b", policy.Custom, "a-b", path("/b", "/both")),
-		authorization("deny", policy.Deny, "", path("/never")),
+		inboundAuthorization("by-a", policy.Custom, "a", path("/a", "/both")), inboundAuthorization("by-b", policy.Custom, "a-b", path("/b", "/both")),
+		inboundAuthorization("deny", policy.Deny, "", path("/never")),
 	}}
-	own := w.listener(t, set, inbound.Options{Protocol: inbound.HTTP, Upstream: "workload-http"})
+	own := w.listener(t, set, envoy.ListenerOptions{Protocol: envoy.ProtocolHTTP, Upstream: "workload-http"})
 	e, err := policy.NewEffective(set)
 	if err != nil {
 		t.Fatal(err)
@@ -100,7 +99,7 @@ func TestProviders(t *testing.T) {
 		t.Fatal(err)
 	}
 	named := w.listener(t, &policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: policy.Permissive}},
-		inbound.Options{Protocol: inbound.HTTP, Upstream: "workload-http"})
+		envoy.ListenerOptions{Protocol: envoy.ProtocolHTTP, Upstream: "workload-http"})
 	withExtensions(t, named, config)
 	var clusters []json.RawMessage
 	for _, c := range config.Clusters {
@@ -171,7 +170,7 @@ func TestUnknownKeys(t *testing.T) {
 	for _, k := range keys {
 		listeners = append(listeners, w.listener(t, &policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: policy.Permissive},
 			Requests: []*policy.RequestAuthentication{{Rules: []policy.JWTRule{{Issuer: "https://a", JWKS: k}, {Issuer: "https://b", JWKS: k}}}}},
-			inbound.Options{Protocol: inbound.HTTP, Upstream: "workload-http"}))
+			envoy.ListenerOptions{Protocol: envoy.ProtocolHTTP, Upstream: "workload-http"}))
 	}
 	w.start(t, listeners)
 	part := func(s string) string { return base64.RawURLEncoding.EncodeToString([]byte(s)) }
@@ -222,7 +221,7 @@ func TestD26PeerInRBAC(t *testing.T) {
 	var listeners []*listenerv3.Listener
 	for _, c := range cases {
 		l := w.listener(t, &policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: policy.Permissive}},
-			inbound.Options{Protocol: inbound.HTTP, Upstream: "workload-http"})
+			envoy.ListenerOptions{Protocol: envoy.ProtocolHTTP, Upstream: "workload-http"})
 		withExtensions(t, l, c.config)
 		listeners = append(listeners, l)
 	}
@@ -241,9 +240,9 @@ func TestPortOfWorkload(t *testing.T) {
 	w := newWorld(t)
 	rules := []policy.Rule{{To: []policy.Clause{{{Field: policy.FieldPort, Values: []policy.Value{{Type: policy.Port, Number: 80}}}}}}}
 	set := &policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: policy.Permissive},
-		Authorizations: []*policy.Authorization{authorization("deny", policy.Deny, "", rules)}}
-	at80 := w.listener(t, set, inbound.Options{Protocol: inbound.HTTP, Upstream: "workload-http", Port: 80})
-	at81 := w.listener(t, set, inbound.Options{Protocol: inbound.HTTP, Upstream: "workload-http", Port: 81})
+		Authorizations: []*policy.Authorization{inboundAuthorization("deny", policy.Deny, "", rules)}}
+	at80 := w.listener(t, set, envoy.ListenerOptions{Protocol: envoy.ProtocolHTTP, Upstream: "workload-http", Port: 80})
+	at81 := w.listener(t, set, envoy.ListenerOptions{Protocol: envoy.ProtocolHTTP, Upstream: "workload-http", Port: 81})
 	w.start(t, []*listenerv3.Listener{at80, at81})
 	for l, want := range map[*listenerv3.Listener]int{at80: 403, at81: 200} {
 		if got := statusOf(t, addressOf(l), "/", nil); got != want {
@@ -276,8 +275,8 @@ func TestServerFirst(t *testing.T) {
 	w.tcp = l.Addr().String()
 	listener := func(action policy.Action, modes policy.Mode, first bool) *listenerv3.Listener {
 		return w.listener(t, &policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: modes},
-			Authorizations: []*policy.Authorization{authorization("all", action, "", []policy.Rule{{}})}},
-			inbound.Options{Protocol: inbound.TCP, Upstream: "workload-tcp", ServerFirst: first})
+			Authorizations: []*policy.Authorization{inboundAuthorization("all", action, "", []policy.Rule{{}})}},
+			envoy.ListenerOptions{Protocol: envoy.ProtocolTCP, Upstream: "workload-tcp", ServerFirst: first})
 	}
 	cases := []struct {
 		listener *listenerv3.Listener

@@ -1,4 +1,4 @@
-package inbound_test
+package envoy_test
 
 import (
 	"bytes"
@@ -23,7 +23,6 @@ import (
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/conformance"
 	"github.com/chancery-project/chancery/policy/envoy"
-	"github.com/chancery-project/chancery/policy/envoy/inbound"
 	"github.com/chancery-project/chancery/policy/istio"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -63,10 +62,10 @@ func try(t *testing.T, sets []*policy.Set) (string, error) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, p := range []inbound.Protocol{inbound.HTTP, inbound.TCP, inbound.Auto} {
-			o := inbound.Options{Name: fmt.Sprint(i, p), Address: netip.AddrPortFrom(loopback, uint16(10000+len(listeners))), Protocol: p,
+		for _, p := range []envoy.Protocol{envoy.ProtocolHTTP, envoy.ProtocolTCP, envoy.ProtocolAuto} {
+			o := envoy.ListenerOptions{Name: fmt.Sprint(i, p), Address: netip.AddrPortFrom(loopback, uint16(10000+len(listeners))), Protocol: p,
 				Upstream: "workload-tcp", XFFHops: 1}
-			l, config, err := inbound.Listener(e, o)
+			l, config, err := envoy.Listener(e, o)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -95,7 +94,7 @@ func byName(t *testing.T, w *world, c *envoy.Config, i int) *listenerv3.Listener
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, _, err := inbound.Listener(e, inbound.Options{Name: fmt.Sprint(i), Address: netip.AddrPortFrom(loopback, uint16(10000+i)), Protocol: inbound.Auto, Upstream: "workload-tcp"})
+	l, _, err := envoy.Listener(e, envoy.ListenerOptions{Name: fmt.Sprint(i), Address: netip.AddrPortFrom(loopback, uint16(10000+i)), Protocol: envoy.ProtocolAuto, Upstream: "workload-tcp"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -204,7 +203,7 @@ func TestSameBytes(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			l, c, err := inbound.Listener(e, inbound.Options{Protocol: inbound.Auto, Address: netip.AddrPortFrom(loopback, 80)})
+			l, c, err := envoy.Listener(e, envoy.ListenerOptions{Protocol: envoy.ProtocolAuto, Address: netip.AddrPortFrom(loopback, 80)})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -352,7 +351,7 @@ func TestCompilesOrRefuses(t *testing.T) {
 			refused++
 			continue
 		}
-		_, c, err := inbound.Listener(e, inbound.Options{Protocol: inbound.Auto, Address: netip.AddrPortFrom(loopback, 80)})
+		_, c, err := envoy.Listener(e, envoy.ListenerOptions{Protocol: envoy.ProtocolAuto, Address: netip.AddrPortFrom(loopback, 80)})
 		if err != nil {
 			refused++
 			continue

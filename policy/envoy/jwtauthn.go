@@ -1,8 +1,4 @@
-// Package jwtauthn writes RequestAuthentication as Envoy's filter jwt_authn: what tokens are verified, where they are looked for, and that a request
-// without any is taken.
-//
-// It fetches no keys. A rule whose keys are not known verifies nothing: each token of its issuer is refused, never taken unseen.
-package jwtauthn
+package envoy
 
 import (
 	"cmp"
@@ -22,12 +18,17 @@ import (
 	"github.com/chancery-project/chancery/policy/jwt"
 )
 
+// This file writes RequestAuthentication as Envoy's filter jwt_authn: what tokens are verified, where they are looked for, and that a request
+// without any is taken.
+//
+// It fetches no keys. A rule whose keys are not known verifies nothing: each token of its issuer is refused, never taken unseen.
+
 // payload is the key in Envoy's metadata at which the claims of a verified token are. The RBAC filter looks there.
 const payload = "payload"
 
-// Filter returns the filter for all rules of a workload, in the order of their issuers; one that does nothing if there are none. A rule without an issuer
+// JWTFilter returns the filter for all rules of a workload, in the order of their issuers; one that does nothing if there are none. A rule without an issuer
 // takes tokens of any that its keys verify.
-func Filter(requests []*policy.RequestAuthentication) *jwtv3.JwtAuthentication {
+func JWTFilter(requests []*policy.RequestAuthentication) *jwtv3.JwtAuthentication {
 	var rules []policy.JWTRule
 	for _, r := range requests {
 		rules = append(rules, r.Rules...)

@@ -1,4 +1,4 @@
-package inbound
+package envoy
 
 import (
 	"fmt"
@@ -17,11 +17,10 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/envoy"
 )
 
-// Options are of a listener.
-type Options struct {
+// ListenerOptions are of a listener.
+type ListenerOptions struct {
 	// Name of the listener. Default inbound_PORT.
 	Name string
 	// Address that Envoy listens at. A zero address: all of IPv4. Its port is the workload's, unless Port says another one.
@@ -30,7 +29,7 @@ type Options struct {
 	Protocol Protocol
 	// Upstream is the cluster of the workload itself.
 	Upstream string
-	TLS      TLS
+	TLS      InboundTLS
 	// UseRemoteAddress and XFFHops say whom to believe X-Forwarded-For, as in Envoy's connection manager: remote IP addresses in policies are by them.
 	UseRemoteAddress bool
 	XFFHops          uint32
@@ -43,13 +42,13 @@ type Options struct {
 }
 
 // Listener returns the whole listener of a workload's port, and what was compiled for it.
-func Listener(e *policy.Effective, o Options) (*listenerv3.Listener, *envoy.Config, error) {
-	compile := envoy.Options{Port: o.Port, AgentCluster: o.AgentCluster}
+func Listener(e *policy.Effective, o ListenerOptions) (*listenerv3.Listener, *Config, error) {
+	compile := Options{Port: o.Port, AgentCluster: o.AgentCluster}
 	port := o.Port
 	if port == 0 || port == o.Address.Port() {
 		port, compile.Port = o.Address.Port(), 0
 	}
-	config, err := envoy.Compile(e, compile)
+	config, err := Compile(e, compile)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -86,20 +85,20 @@ const inspectFor = 5 * time.Second
 
 // Inspectors are the listener filters that chains are chosen by; none where there is one chain for all.
 func Inspectors(m policy.Mode, p Protocol) ([]*listenerv3.ListenerFilter, error) {
-	if m == policy.Disable && p != Auto {
+	if m == policy.Disable && p != ProtocolAuto {
 		return nil, nil
 	}
-	a, err := envoy.Pack(&inspecttlsv3.TlsInspector{})
+	a, err := Pack(&inspecttlsv3.TlsInspector{})
 	if err != nil {
 		return nil, err
 	}
 	out := []*listenerv3.ListenerFilter{{
 		Name: "envoy.filters.listener.tls_inspector", ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: a},
 	}}
-	if p != Auto {
+	if p != ProtocolAuto {
 		return out, nil
 	}
-	if a, err = envoy.Pack(&inspecthttpv3.HttpInspector{}); err != nil {
+	if a, err = Pack(&inspecthttpv3.HttpInspector{}); err != nil {
 		return nil, err
 	}
 	return append(out, &listenerv3.ListenerFilter{
@@ -108,8 +107,8 @@ func Inspectors(m policy.Mode, p Protocol) ([]*listenerv3.ListenerFilter, error)
 }
 
 // httpFilters are the connection manager of the port. The workload is told who calls (X-Forwarded-Client-Cert), never what a client says of that.
-func httpFilters(paths policy.PathNormalization, c *envoy.Config, o Options) ([]*listenerv3.Filter, error) {
-	router, err := envoy.Pack(&routerv3.Router{})
+func httpFilters(paths policy.PathNormalization, c *Config, o ListenerOptions) ([]*listenerv3.Filter, error) {
+	router, err := Pack(&routerv3.Router{})
 	if err != nil {
 		return nil, err
 	}
@@ -132,8 +131,8 @@ func httpFilters(paths policy.PathNormalization, c *envoy.Config, o Options) ([]
 		ForwardClientCertDetails:    hcmv3.HttpConnectionManager_SANITIZE_SET,
 		SetCurrentClientCertDetails: &hcmv3.HttpConnectionManager_SetCurrentClientCertDetails{Uri: true},
 	}
-	envoy.PathNormalization(paths, m)
-	a, err := envoy.Pack(m)
+	PathNormalization(paths, m)
+	a, err := Pack(m)
 	return []*listenerv3.Filter{{
 		Name: "envoy.filters.network.http_connection_manager", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: a},
 	}}, err
@@ -142,12 +141,12 @@ func httpFilters(paths policy.PathNormalization, c *envoy.Config, o Options) ([]
 // maxEarly bounds what a client says before the workload is called.
 const maxEarly = 64 << 10
 
-func tcpFilters(c *envoy.Config, o Options) ([]*listenerv3.Filter, error) {
+func tcpFilters(c *Config, o ListenerOptions) ([]*listenerv3.Filter, error) {
 	proxy := &tcpproxyv3.TcpProxy{StatPrefix: "inbound", ClusterSpecifier: &tcpproxyv3.TcpProxy_Cluster{Cluster: o.Upstream}}
 	if len(c.TCP) > 0 && !o.ServerFirst {
 		proxy.UpstreamConnectMode, proxy.MaxEarlyDataBytes = tcpproxyv3.UpstreamConnectMode_ON_DOWNSTREAM_DATA, wrapperspb.UInt32(maxEarly)
 	}
-	a, err := envoy.Pack(proxy)
+	a, err := Pack(proxy)
 	return append(append([]*listenerv3.Filter{}, c.TCP...), &listenerv3.Filter{
 		Name: "envoy.filters.network.tcp_proxy", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: a},
 	}), err

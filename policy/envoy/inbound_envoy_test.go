@@ -1,4 +1,4 @@
-package inbound_test
+package envoy_test
 
 import (
 	"bufio"

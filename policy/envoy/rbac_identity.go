@@ -1,4 +1,4 @@
-package rbac
+package envoy
 
 import (
 	"fmt"
@@ -15,9 +15,9 @@ import (
 // instructions, and with one all that comes in the same update; RE2 has at most one for each byte, and a few. Two names of Kubernetes can be longer.
 const maxPattern = 90
 
-// identity returns what fits a value of a field of the peer's ID: a regular expression as Istio writes it, or the same without one where that is too
+// rbacIdentity returns what fits a value of a field of the peer's ID: a regular expression as Istio writes it, or the same without one where that is too
 // long for Envoy.
-func identity(f policy.Field, v policy.Value) (*rbacv3.Principal, error) {
+func rbacIdentity(f policy.Field, v policy.Value) (*rbacv3.Principal, error) {
 	switch f {
 	case policy.FieldPrincipal:
 		return wholeID(v)

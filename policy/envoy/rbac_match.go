@@ -1,4 +1,4 @@
-package rbac
+package envoy
 
 import (
 	"fmt"
@@ -46,7 +46,7 @@ func (w writer) permission(m policy.Match, values []policy.Value) (*rbacv3.Permi
 			return nil, fmt.Errorf("a key of %d parts; it should be a filter and a key", len(m.Key))
 		}
 		//lint:ignore SA1019 as in claimOf
-		return &rbacv3.Permission{Rule: &rbacv3.Permission_Metadata{Metadata: metadata(m.Key[0], v, m.Key[1])}}, nil
+		return &rbacv3.Permission{Rule: &rbacv3.Permission_Metadata{Metadata: rbacMetadata(m.Key[0], v, m.Key[1])}}, nil
 	}
 	or := make([]*rbacv3.Permission, 0, len(values))
 	for _, v := range values {
@@ -125,7 +125,7 @@ func (w writer) principal(m policy.Match, values []policy.Value) (*rbacv3.Princi
 func (w writer) principalValue(m policy.Match, v policy.Value) (*rbacv3.Principal, error) {
 	switch m.Field {
 	case policy.FieldPrincipal, policy.FieldNamespace, policy.FieldServiceAccount, policy.FieldTrustDomain:
-		return identity(m.Field, v)
+		return rbacIdentity(m.Field, v)
 	case policy.FieldSourceIP:
 		r, err := cidr(v)
 		return &rbacv3.Principal{Identifier: &rbacv3.Principal_DirectRemoteIp{DirectRemoteIp: r}}, err
@@ -183,7 +183,7 @@ func claim(values []policy.Value, path ...string) (*rbacv3.Principal, error) {
 
 // claimOf looks at a claim of the token that was verified.
 func claimOf(v *matcherv3.ValueMatcher, path ...string) *rbacv3.Principal {
-	m := metadata(TokenMetadata, v, append([]string{"payload"}, path...)...)
+	m := rbacMetadata(TokenMetadata, v, append([]string{"payload"}, path...)...)
 	//lint:ignore SA1019 Istio writes this field, and Envoys of last year know no other
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_Metadata{Metadata: m}}
 }
@@ -229,7 +229,7 @@ func stringValue(s *matcherv3.StringMatcher) *matcherv3.ValueMatcher {
 	return &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_StringMatch{StringMatch: s}}
 }
 
-func metadata(filter string, v *matcherv3.ValueMatcher, path ...string) *matcherv3.MetadataMatcher {
+func rbacMetadata(filter string, v *matcherv3.ValueMatcher, path ...string) *matcherv3.MetadataMatcher {
 	m := &matcherv3.MetadataMatcher{Filter: filter, Value: v}
 	for _, key := range path {
 		m.Path = append(m.Path, &matcherv3.MetadataMatcher_PathSegment{Segment: &matcherv3.MetadataMatcher_PathSegment_Key{Key: key}})

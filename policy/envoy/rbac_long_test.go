@@ -1,4 +1,4 @@
-package rbac
+package envoy
 
 import (
 	"fmt"
@@ -92,7 +92,7 @@ func TestLongNames(t *testing.T) {
 			v = policy.Value{Type: policy.Exact, Text: text + "/" + other}
 			golden = "spiffe://.+/ns/" + q + "/(.+/|)sa/" + regexp.QuoteMeta(other) + "(/.+)?"
 		}
-		p, err := identity(field, v)
+		p, err := rbacIdentity(field, v)
 		if refused := len(golden) > maxPattern && (field == policy.FieldNamespace && v.Type != policy.Exact || field == policy.FieldTrustDomain && v.Type == policy.Suffix); refused {
 			if err == nil {
 				t.Fatalf("%s %s %q has no other form: %v", field, v.Type, v.Text, p)

@@ -1,4 +1,4 @@
-package rbac
+package envoy
 
 import (
 	"net/netip"
@@ -94,7 +94,7 @@ func TestD26Names(t *testing.T) {
 	into := map[string]*rbacv3.Policy{}
 	for _, kind := range []string{"AuthorizationPolicy", "PeerAuthentication", "RequestAuthentication"} {
 		a := &policy.Authorization{Ref: policy.Ref{Kind: kind, Namespace: "foo", Name: "x"}, Action: policy.Deny, Rules: []policy.Rule{{}}}
-		if err := Add(into, &policy.Enforced{Authorization: a, Action: policy.Deny, Rules: []policy.EnforcedRule{{}}}, Options{}); err != nil {
+		if err := AddRules(into, &policy.Enforced{Authorization: a, Action: policy.Deny, Rules: []policy.EnforcedRule{{}}}, RBACOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -1,4 +1,4 @@
-package rbac
+package envoy
 
 import (
 	"cmp"
@@ -12,21 +12,21 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Names of policies have what is told of them in Envoy's logs and metadata around them.
-type Names struct{ Prefix, Suffix string }
+// RBACNames of policies have what is told of them in Envoy's logs and metadata around them.
+type RBACNames struct{ Prefix, Suffix string }
 
-// Options of what is written.
-type Options struct {
-	Names Names
+// RBACOptions of what is written.
+type RBACOptions struct {
+	Names RBACNames
 	// Port is the workload's, if the enforcer's own port is another one. 0: what the connection came to.
 	Port uint16
 }
 
 type writer struct{ port uint16 }
 
-// Name returns the name of the RBAC policy of a rule. What stands for an object of another kind, as it is not valid, has that kind in it, so that it
+// RuleName returns the name of the RBAC policy of a rule. What stands for an object of another kind, as it is not valid, has that kind in it, so that it
 // never takes the place of a policy of the same name.
-func Name(ref policy.Ref, rule int) string {
+func RuleName(ref policy.Ref, rule int) string {
 	kind := "policy"
 	if ref.Kind != "AuthorizationPolicy" {
 		kind = strings.ToLower(ref.Kind)
@@ -34,30 +34,30 @@ func Name(ref policy.Ref, rule int) string {
 	return "ns[" + ref.Namespace + "]-" + kind + "[" + ref.Name + "]-rule[" + strconv.Itoa(rule) + "]"
 }
 
-// Add puts the rules of a policy into a set of RBAC policies. One of which no rule is left gets a policy that never matches: Envoy takes an ALLOW without
+// AddRules puts the rules of a policy into a set of RBAC policies. One of which no rule is left gets a policy that never matches: Envoy takes an ALLOW without
 // any for none, and lets all pass.
-func Add(into map[string]*rbacv3.Policy, e *policy.Enforced, o Options) error {
+func AddRules(into map[string]*rbacv3.Policy, e *policy.Enforced, o RBACOptions) error {
 	w := writer{port: o.Port}
 	for _, r := range e.Rules {
 		p, err := w.rule(r.Rule)
 		if err != nil {
 			return fmt.Errorf("%s: spec.rules[%d]: %w", e.Ref, r.Index, err)
 		}
-		into[o.Names.Prefix+Name(e.Ref, r.Index)+o.Names.Suffix] = p
+		into[o.Names.Prefix+RuleName(e.Ref, r.Index)+o.Names.Suffix] = p
 	}
 	if len(e.Rules) == 0 {
-		into[o.Names.Prefix+Name(e.Ref, 0)+o.Names.Suffix] = Never()
+		into[o.Names.Prefix+RuleName(e.Ref, 0)+o.Names.Suffix] = RBACNever()
 	}
 	return nil
 }
 
-// Everything returns the policy that matches all.
-func Everything() *rbacv3.Policy {
+// RBACEverything returns the policy that matches all.
+func RBACEverything() *rbacv3.Policy {
 	return &rbacv3.Policy{Permissions: []*rbacv3.Permission{anyPermission(true)}, Principals: []*rbacv3.Principal{anyPrincipal(true)}}
 }
 
-// Never returns the policy that matches nothing.
-func Never() *rbacv3.Policy {
+// RBACNever returns the policy that matches nothing.
+func RBACNever() *rbacv3.Policy {
 	return &rbacv3.Policy{Permissions: []*rbacv3.Permission{anyPermission(false)}, Principals: []*rbacv3.Principal{anyPrincipal(false)}}
 }
 

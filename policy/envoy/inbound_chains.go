@@ -1,8 +1,4 @@
-// Package inbound makes the listener of a workload's port: filter chains by the mode of mTLS (STRICT, PERMISSIVE, DISABLE) and the protocol, each with
-// the filters of the workload's policies before the workload itself.
-//
-// It takes no connection that no chain is for: plain text to STRICT, and TLS that is not the mesh's to a permissive port of HTTP, are closed.
-package inbound
+package envoy
 
 import (
 	"fmt"
@@ -13,17 +9,21 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/envoy"
 )
+
+// This file makes the listener of a workload's port: filter chains by the mode of mTLS (STRICT, PERMISSIVE, DISABLE) and the protocol, each with
+// the filters of the workload's policies before the workload itself.
+//
+// It takes no connection that no chain is for: plain text to STRICT, and TLS that is not the mesh's to a permissive port of HTTP, are closed.
 
 // Protocol is what a port speaks.
 type Protocol string
 
 // Protocols of ports. Auto tells HTTP from the rest by the first bytes, or by ALPN.
 const (
-	HTTP Protocol = "http"
-	TCP  Protocol = "tcp"
-	Auto Protocol = "auto"
+	ProtocolHTTP Protocol = "http"
+	ProtocolTCP  Protocol = "tcp"
+	ProtocolAuto Protocol = "auto"
 )
 
 // ALPN by which clients of the mesh say so. Only those reach mTLS on a permissive port: other TLS is the workload's own.
@@ -41,8 +41,8 @@ var Ciphers = []string{
 	"AES256-GCM-SHA384", "AES128-GCM-SHA256",
 }
 
-// TLS says how the chains with mTLS get their certificates.
-type TLS struct {
+// InboundTLS says how the chains with mTLS get their certificates.
+type InboundTLS struct {
 	// Source serves the secrets. Nil: ADS.
 	Source *corev3.ConfigSource
 	// Certificate and Trust name them. Default: "default" and "ROOTCA".
@@ -58,7 +58,7 @@ type ChainOptions struct {
 	Protocol Protocol
 	// HTTP and TCP are the network filters of chains of each kind.
 	HTTP, TCP []*listenerv3.Filter
-	TLS       TLS
+	TLS       InboundTLS
 }
 
 // chain is one of a port's.
@@ -76,20 +76,20 @@ func chainsOf(mode policy.Mode, p Protocol) ([]chain, error) {
 	switch mode {
 	case policy.Strict:
 		switch p {
-		case HTTP:
+		case ProtocolHTTP:
 			return []chain{{"mtls-http", tls, nil, true, true}}, nil
-		case TCP:
+		case ProtocolTCP:
 			return []chain{{"mtls-tcp", tls, nil, true, false}}, nil
-		case Auto:
+		case ProtocolAuto:
 			return []chain{{"mtls-http", tls, meshHTTPALPN, true, true}, {"mtls-tcp", tls, nil, true, false}}, nil
 		}
 	case policy.Permissive:
 		switch p {
-		case HTTP:
+		case ProtocolHTTP:
 			return []chain{{"mtls-http", tls, meshALPN, true, true}, {"plain-http", raw, nil, false, true}}, nil
-		case TCP:
+		case ProtocolTCP:
 			return []chain{{"mtls-tcp", tls, meshALPN, true, false}, {"tls-tcp", tls, nil, false, false}, {"plain-tcp", raw, nil, false, false}}, nil
-		case Auto:
+		case ProtocolAuto:
 			return []chain{
 				{"mtls-http", tls, meshHTTPALPN, true, true}, {"plain-http", raw, plainHTTP, false, true}, {"mtls-tcp", tls, meshTCPALPN, true, false},
 				{"plain-tcp", raw, nil, false, false}, {"tls-tcp", tls, nil, false, false},
@@ -97,11 +97,11 @@ func chainsOf(mode policy.Mode, p Protocol) ([]chain, error) {
 		}
 	case policy.Disable:
 		switch p {
-		case HTTP:
+		case ProtocolHTTP:
 			return []chain{{"plain-http", "", nil, false, true}}, nil
-		case TCP:
+		case ProtocolTCP:
 			return []chain{{"plain-tcp", "", nil, false, false}}, nil
-		case Auto:
+		case ProtocolAuto:
 			return []chain{{"plain-http", raw, plainHTTP, false, true}, {"plain-tcp", "", nil, false, false}}, nil
 		}
 	default:
@@ -136,7 +136,7 @@ func Chains(o ChainOptions) ([]*listenerv3.FilterChain, error) {
 }
 
 // socket takes only clients whose certificate the bundle vouches for.
-func (t TLS) socket(http bool) (*corev3.TransportSocket, error) {
+func (t InboundTLS) socket(http bool) (*corev3.TransportSocket, error) {
 	source := t.Source
 	if source == nil {
 		source = &corev3.ConfigSource{
@@ -164,7 +164,7 @@ func (t TLS) socket(http bool) (*corev3.TransportSocket, error) {
 	if !http {
 		alpn = append([]string{"istio-peer-exchange"}, alpn...)
 	}
-	a, err := envoy.Pack(&tlsv3.DownstreamTlsContext{
+	a, err := Pack(&tlsv3.DownstreamTlsContext{
 		RequireClientCertificate: wrapperspb.Bool(true),
 		CommonTlsContext: &tlsv3.CommonTlsContext{
 			TlsParams:                      params,

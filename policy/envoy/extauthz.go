@@ -1,8 +1,4 @@
-// Package extauthz writes a provider of CUSTOM as Envoy's filters ext_authz, for HTTP and TCP, and the clusters that they ask. A filter asks only about
-// what the RBAC filter before it has matched, which says so in metadata.
-//
-// It refuses providers that cannot be asked: what CUSTOM matches is then denied by who calls it.
-package extauthz
+package envoy
 
 import (
 	"fmt"
@@ -27,6 +23,11 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
+// This file writes a provider of CUSTOM as Envoy's filters ext_authz, for HTTP and TCP, and the clusters that they ask. A filter asks only about
+// what the RBAC filter before it has matched, which says so in metadata.
+//
+// It refuses providers that cannot be asked: what CUSTOM matches is then denied by who calls it.
+
 const (
 	// ShadowPrefix is what the RBAC filter before has its results under; effectiveID is the one that names the policy.
 	ShadowPrefix = "istio_ext_authz_"
@@ -48,8 +49,8 @@ const (
 	MetadataRemote = "chancery-remote-ip"
 )
 
-// Agent is how the node's agent is asked.
-type Agent struct {
+// AgentProvider is how the node's agent is asked.
+type AgentProvider struct {
 	Cluster string
 	Port    uint16   // the workload's; 0: that of the listener
 	Filters []string // whose metadata policies look at
@@ -61,8 +62,8 @@ func PolicyPrefix(provider string) string { return allPolicies + provider + "-" 
 // allPolicies is what those of all providers begin with.
 const allPolicies = "istio-ext-authz-"
 
-// Check says why a provider cannot be asked on HTTP or TCP.
-func Check(p policy.Provider, agentCluster string, http bool) error {
+// ExtAuthzCheck says why a provider cannot be asked on HTTP or TCP.
+func ExtAuthzCheck(p policy.Provider, agentCluster string, http bool) error {
 	switch {
 	case p.Invalid != "":
 		return fmt.Errorf("the provider is not valid: %s", p.Invalid)
@@ -83,8 +84,8 @@ func Check(p policy.Provider, agentCluster string, http bool) error {
 	return nil
 }
 
-// HTTP returns the filter for requests.
-func HTTP(name string, p policy.Provider, agent Agent) *httpv3.ExtAuthz {
+// ExtAuthzHTTP returns the filter for requests.
+func ExtAuthzHTTP(name string, p policy.Provider, agent AgentProvider) *httpv3.ExtAuthz {
 	f := &httpv3.ExtAuthz{
 		FailureModeAllow:      p.FailOpen,
 		FilterEnabledMetadata: matched(httpRBAC, name),
@@ -131,8 +132,8 @@ func HTTP(name string, p policy.Provider, agent Agent) *httpv3.ExtAuthz {
 	return f
 }
 
-// TCP returns the filter for connections.
-func TCP(name string, p policy.Provider, agent Agent) *tcpv3.ExtAuthz {
+// ExtAuthzTCP returns the filter for connections.
+func ExtAuthzTCP(name string, p policy.Provider, agent AgentProvider) *tcpv3.ExtAuthz {
 	f := &tcpv3.ExtAuthz{
 		StatPrefix:            "tcp.",
 		FailureModeAllow:      p.FailOpen,
@@ -147,16 +148,16 @@ func TCP(name string, p policy.Provider, agent Agent) *tcpv3.ExtAuthz {
 	return f
 }
 
-// Unused returns filters for where one must be and nobody is to be asked: they ask a cluster that there is not, and so deny, if the RBAC filter
+// ExtAuthzUnused returns filters for where one must be and nobody is to be asked: they ask a cluster that there is not, and so deny, if the RBAC filter
 // before them has matched something after all.
-func Unused() (*httpv3.ExtAuthz, *tcpv3.ExtAuthz) {
+func ExtAuthzUnused() (*httpv3.ExtAuthz, *tcpv3.ExtAuthz) {
 	none := policy.Provider{Type: "grpc", Service: "none.invalid", Port: 1}
-	return HTTP("", none, Agent{}), TCP("", none, Agent{})
+	return ExtAuthzHTTP("", none, AgentProvider{}), ExtAuthzTCP("", none, AgentProvider{})
 }
 
-// Alone has a filter ask about whatever the RBAC filter before it has matched, for any provider. It is for a proxy that takes the two apart from each
+// ExtAuthzAlone has a filter ask about whatever the RBAC filter before it has matched, for any provider. It is for a proxy that takes the two apart from each
 // other: while it has the new one of the one and the old one of the other, or has rejected one, nothing that CUSTOM matches should pass unasked.
-func Alone(f proto.Message) proto.Message {
+func ExtAuthzAlone(f proto.Message) proto.Message {
 	switch f := f.(type) {
 	case *httpv3.ExtAuthz:
 		f.FilterEnabledMetadata = matching(httpRBAC, allPolicies)
@@ -182,7 +183,7 @@ func matching(filter, prefix string) *matcherv3.MetadataMatcher {
 	}
 }
 
-func grpc(name string, p policy.Provider, agent Agent) *corev3.GrpcService {
+func grpc(name string, p policy.Provider, agent AgentProvider) *corev3.GrpcService {
 	s := &corev3.GrpcService_EnvoyGrpc{ClusterName: clusterName(p, agent.Cluster)}
 	g := &corev3.GrpcService{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: s}, Timeout: timeout(p)}
 	if p.Type != "agent" {
@@ -242,8 +243,8 @@ func patterns(names []string) *matcherv3.ListStringMatcher {
 	return l
 }
 
-// Cluster returns the cluster of a provider; nil for the node's agent, which Envoy knows for its certificates.
-func Cluster(p policy.Provider) (*clusterv3.Cluster, error) {
+// ProviderCluster returns the cluster of a provider; nil for the node's agent, which Envoy knows for its certificates.
+func ProviderCluster(p policy.Provider) (*clusterv3.Cluster, error) {
 	if p.Type == "agent" {
 		return nil, nil
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/naming"
-	"github.com/chancery-project/chancery/trust/naming/names"
 )
 
 // Config says who may serve which service, and where that is read.
@@ -73,10 +72,10 @@ func Parse(c *Config, own trust.Domain, known []clusters.Config) (*Place, error)
 	p := &Place{root: c.RootNamespace, clusterDomain: c.ClusterDomain}
 	process.SetDefault(&p.root, "istio-system")
 	process.SetDefault(&p.clusterDomain, "cluster.local")
-	if err := names.Check(p.root + "/x"); err != nil {
+	if err := naming.CheckName(p.root + "/x"); err != nil {
 		return nil, fmt.Errorf("naming.rootNamespace: %.80q should be the name of a namespace", p.root)
 	}
-	if err := names.Check("x/" + p.clusterDomain); err != nil || strings.HasPrefix(p.clusterDomain, "*") {
+	if err := naming.CheckName("x/" + p.clusterDomain); err != nil || strings.HasPrefix(p.clusterDomain, "*") {
 		return nil, fmt.Errorf("naming.clusterDomain: %.80q should be a DNS name, such as cluster.local", p.clusterDomain)
 	}
 	for i, one := range c.Clusters {
@@ -120,7 +119,7 @@ func (p *Place) parseRules(rules []RuleConfig) error {
 	}
 	seen := map[string]int{}
 	for i, r := range rules {
-		if err := names.Check(r.Service); err != nil {
+		if err := naming.CheckName(r.Service); err != nil {
 			return fmt.Errorf("naming.rules[%d].service: %w", i, err)
 		}
 		if first, twice := seen[r.Service]; twice {

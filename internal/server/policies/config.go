@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/trust/naming/names"
+	"github.com/chancery-project/chancery/trust/naming"
 )
 
 // Config says where policies are read, and what counts for all of them.
@@ -193,7 +193,7 @@ func (p *Place) checkSources() error {
 	return nil
 }
 
-func isNamespace(s string) bool { return !strings.Contains(s, "/") && names.Check(s+"/x") == nil }
+func isNamespace(s string) bool { return !strings.Contains(s, "/") && naming.CheckName(s+"/x") == nil }
 
 func (p *Place) checkMesh() error {
 	c := &p.config
@@ -254,7 +254,7 @@ func parseProvider(c *ProviderConfig) (policy.Provider, error) {
 		return out, fmt.Errorf("type: %.80q should be grpc, http or agent", c.Type)
 	case c.Type == "agent" && (c.Service != "" || c.Port != 0):
 		return out, errors.New("service, port: the provider agent is on the node itself; leave them out")
-	case c.Type != "agent" && names.Check(ns+"/"+host) != nil:
+	case c.Type != "agent" && naming.CheckName(ns+"/"+host) != nil:
 		return out, fmt.Errorf("service: %.80q should be HOST or NAMESPACE/HOST", c.Service)
 	case c.Type != "agent" && (c.Port < 1 || c.Port > 65535):
 		return out, fmt.Errorf("port: %d should be from 1 to 65535", c.Port)

@@ -1,16 +1,17 @@
-// Package names owns how services are named: NAMESPACE/NAME.
-//
-// It refuses what could be read as another name: upper case, empty parts, wildcards but for a whole first label.
-package names
+package naming
 
 import (
 	"fmt"
 	"strings"
 )
 
-// Check checks the name of a service: a namespace, a slash, and the service's name there, which for one outside of Kubernetes
+// This file owns how services are named: NAMESPACE/NAME.
+//
+// It refuses what could be read as another name: upper case, empty parts, wildcards but for a whole first label.
+
+// CheckName checks the name of a service: a namespace, a slash, and the service's name there, which for one outside of Kubernetes
 // is its host, such as "payments/api.example.com" or "payments/*.example.com".
-func Check(s string) error {
+func CheckName(s string) error {
 	ns, name, ok := strings.Cut(s, "/")
 	if !ok {
 		return fmt.Errorf("service %.80q should be NAMESPACE/NAME, like shop/cart", s)

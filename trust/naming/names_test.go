@@ -1,4 +1,4 @@
-package names
+package naming
 
 import (
 	"strings"
@@ -13,7 +13,7 @@ func TestCheck(t *testing.T) {
 		strings.Repeat("a", 63) + "/x": true, strings.Repeat("a", 64) + "/x": false,
 		"x/" + strings.Repeat("a.", 126) + "b": true, "x/" + strings.Repeat("a.", 127) + "b": false,
 	} {
-		if err := Check(name); (err == nil) != ok {
+		if err := CheckName(name); (err == nil) != ok {
 			t.Errorf("%q: %v", name, err)
 		}
 	}

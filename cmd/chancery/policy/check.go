@@ -8,15 +8,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/policy/say"
-	"github.com/chancery-project/chancery/cmd/chancery/policy/source"
 	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/lint"
 )
 
 func checkCommand() *cobra.Command {
-	f := new(source.Flags)
+	f := new(SourceFlags)
 	var format string
 	var strict, ztunnel bool
 	var ignore []string
@@ -33,7 +31,7 @@ func checkCommand() *cobra.Command {
 					err = fmt.Errorf("--ignore %q is no lint; docs/policy.md has them all", id)
 				}
 			}
-			var w *source.World
+			var w *World
 			if err == nil {
 				f.Files = append(f.Files, args...)
 				w, err = f.Load(cmd.Context())
@@ -52,7 +50,7 @@ func checkCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&strict, "strict", false, "fail on warnings as well")
 	cmd.Flags().BoolVar(&ztunnel, "ztunnel", false, "also warn of what ztunnel cannot express")
 	cmd.Flags().StringArrayVar(&ignore, "ignore", nil, "lint that is left out, by its ID; may be given several times")
-	say.AddFormat(cmd, &format)
+	AddFormat(cmd, &format)
 	return cmd
 }
 
@@ -96,7 +94,7 @@ type problemJSON struct {
 	Message string     `json:"message"`
 }
 
-func check(w *source.World, ztunnel bool, ignore []string) (*report, error) {
+func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 	r := &report{Objects: len(w.Objects), Workloads: len(w.Workloads), Errors: []problemJSON{}, Warnings: []problemJSON{}, Notes: w.Notes,
 		PassedOver: w.Passed[:min(len(w.Passed), maxListed)], PassedOverCount: len(w.Passed)}
 	if len(w.Workloads) == 0 && len(w.Objects) > 0 {
@@ -129,7 +127,7 @@ func (r *report) finish(out io.Writer, format string, strict bool) error {
 			return err
 		}
 	} else {
-		r.print(say.Printer{Out: out})
+		r.print(Printer{Out: out})
 	}
 	switch {
 	case r.ErrorCount > 0:
@@ -140,7 +138,7 @@ func (r *report) finish(out io.Writer, format string, strict bool) error {
 	return nil
 }
 
-func (r *report) print(p say.Printer) {
+func (r *report) print(p Printer) {
 	say := func(what string, x problemJSON) {
 		s := what
 		if x.Lint != "" {

@@ -8,8 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/policy/simulate"
-	"github.com/chancery-project/chancery/cmd/chancery/policy/status"
 )
 
 // Command returns `chancery policy`.
@@ -19,7 +17,7 @@ func Command() *cobra.Command {
 		Long: "Works on PeerAuthentication, RequestAuthentication and AuthorizationPolicy objects as Istio has them: of files, of a cluster, or of a running\n" +
 			"server. docs/policy.md has the file formats and what is different from Istio.",
 	}
-	cmd.AddCommand(checkCommand(), explainCommand(), compileCommand(), testCommand(), diffCommand(), simulate.Command(), status.Command())
+	cmd.AddCommand(checkCommand(), explainCommand(), compileCommand(), testCommand(), diffCommand(), SimulateCommand(), StatusCommand())
 	return cmd
 }
 

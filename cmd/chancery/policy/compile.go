@@ -11,8 +11,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/policy/say"
-	"github.com/chancery-project/chancery/cmd/chancery/policy/source"
 	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
@@ -22,9 +20,9 @@ import (
 
 // compiling are the flags of compile.
 type compiling struct {
-	source     source.Flags
-	chosen     source.Chosen
-	keys       source.Keys
+	source     SourceFlags
+	chosen     Chosen
+	keys       Keys
 	to         string
 	kind, out  string
 	ecds       bool
@@ -56,7 +54,7 @@ func compileCommand() *cobra.Command {
 
 func (c *compiling) run(cmd *cobra.Command) error {
 	err := c.check()
-	var w *source.World
+	var w *World
 	if err == nil {
 		w, err = c.source.Load(cmd.Context())
 	}
@@ -94,7 +92,7 @@ func (c *compiling) run(cmd *cobra.Command) error {
 		return fmt.Errorf("policy compile: %w", err)
 	}
 	problems = append(problems, keyless(e.Set(), c.kind)...)
-	said := say.Printer{Out: cmd.ErrOrStderr()}
+	said := Printer{Out: cmd.ErrOrStderr()}
 	for _, p := range problems {
 		said.Line("note: %s", p)
 	}

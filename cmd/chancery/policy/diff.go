@@ -9,8 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/policy/say"
-	"github.com/chancery-project/chancery/cmd/chancery/policy/source"
 	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
@@ -21,7 +19,7 @@ import (
 
 // differing are the flags of diff.
 type differing struct {
-	source   source.Flags
+	source   SourceFlags
 	format   string
 	ztunnel  bool
 	exitCode bool
@@ -60,7 +58,7 @@ func diffCommand() *cobra.Command {
 	d.source.Add(cmd)
 	cmd.Flags().BoolVar(&d.ztunnel, "ztunnel", false, "compare what ztunnel decides of connections")
 	cmd.Flags().BoolVar(&d.exitCode, "exit-code", false, "end with 1 if anything differs")
-	say.AddFormat(cmd, &d.format)
+	AddFormat(cmd, &d.format)
 	return cmd
 }
 
@@ -128,7 +126,7 @@ func (d *differing) run(ctx context.Context, before, after string) (*diffJSON, e
 	if d.ztunnel {
 		o.Capability = model.Ztunnel
 	}
-	for _, w := range []*source.World{was, is} {
+	for _, w := range []*World{was, is} {
 		o.Peers = append(o.Peers, w.Peers(own)...)
 	}
 	pairs, unattached, err := pairsOf(was, is, all)
@@ -165,7 +163,7 @@ func peerName(id trust.ID) string {
 }
 
 // both reads both sides, a running server first: files are read as it would read them.
-func (d *differing) both(ctx context.Context, before, after string) (was, is *source.World, err error) {
+func (d *differing) both(ctx context.Context, before, after string) (was, is *World, err error) {
 	if after == running {
 		is, was, err = d.both(ctx, after, before)
 		return was, is, err
@@ -181,7 +179,7 @@ func (d *differing) both(ctx context.Context, before, after string) (was, is *so
 }
 
 // load reads one side: its policies, and the workloads of -f besides.
-func (d *differing) load(ctx context.Context, name string) (*source.World, error) {
+func (d *differing) load(ctx context.Context, name string) (*World, error) {
 	f := d.source
 	var shared []string
 	shared, f.Files = f.Files, nil
@@ -216,7 +214,7 @@ func (d *differing) load(ctx context.Context, name string) (*source.World, error
 }
 
 // pairsOf returns what is compared, and which policies are for none of the workloads.
-func pairsOf(was, is *source.World, all []*workloads.Workload) ([]compare.Pair, []string, error) {
+func pairsOf(was, is *World, all []*workloads.Workload) ([]compare.Pair, []string, error) {
 	before, old, err := was.Effectives(all)
 	if err != nil {
 		return nil, nil, err

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/cmd/chancery/policy/say"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 )
@@ -42,7 +41,7 @@ func (r *diffJSON) groups() []*group {
 
 // because says by which policy and rule it was decided so, or why if it was by none.
 func because(d model.Decision) string {
-	by := say.By(d)
+	by := By(d)
 	switch {
 	case by == "":
 		return "as " + d.Why
@@ -53,7 +52,7 @@ func because(d model.Decision) string {
 }
 
 func (r *diffJSON) print(out io.Writer) {
-	p := say.Printer{Out: out}
+	p := Printer{Out: out}
 	groups := r.groups()
 	last := ""
 	p.First(len(groups), "of a port and a peer", func(i int) {

@@ -11,8 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/policy/say"
-	"github.com/chancery-project/chancery/cmd/chancery/policy/source"
 	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
@@ -22,9 +20,9 @@ import (
 
 // question is what the flags of explain ask.
 type question struct {
-	source  source.Flags
-	chosen  source.Chosen
-	keys    source.Keys
+	source  SourceFlags
+	chosen  Chosen
+	keys    Keys
 	format  string
 	call    assert.Call
 	to      string
@@ -55,7 +53,7 @@ func explainCommand() *cobra.Command {
 	q.source.Add(cmd)
 	q.chosen.Add(cmd)
 	q.keys.Add(cmd)
-	say.AddFormat(cmd, &q.format)
+	AddFormat(cmd, &q.format)
 	fs := cmd.Flags()
 	fs.StringVar(&q.call.From, "from", "", "who calls: a SPIFFE ID, or NAMESPACE/ACCOUNT")
 	fs.BoolVar(&q.plain, "plaintext", false, "the caller has no identity, in place of --from")
@@ -195,7 +193,7 @@ func (q *question) check(given func(string) bool) error {
 }
 
 // query makes the query, with its token verified.
-func (q *question) query(w *source.World, stdin io.Reader) (e *model.Effective, query model.Query, one *workloads.Workload, err error) {
+func (q *question) query(w *World, stdin io.Reader) (e *model.Effective, query model.Query, one *workloads.Workload, err error) {
 	own, err := w.Own()
 	if err != nil {
 		return
@@ -224,7 +222,7 @@ func (q *question) query(w *source.World, stdin io.Reader) (e *model.Effective, 
 	if _, keyless := errors.AsType[*assert.KeylessError](err); err != nil && !keyless {
 		err = fmt.Errorf("--jwt: %w", err)
 	}
-	err = source.Keyless(err, "--jwks %s=FILE, or say what a good token has by --claim")
+	err = Keyless(err, "--jwks %s=FILE, or say what a good token has by --claim")
 	return
 }
 

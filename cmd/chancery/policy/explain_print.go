@@ -5,7 +5,6 @@ import (
 	"io"
 	"strings"
 
-	"github.com/chancery-project/chancery/cmd/chancery/policy/say"
 	model "github.com/chancery-project/chancery/policy"
 )
 
@@ -14,7 +13,7 @@ var outcomes = map[model.Outcome]string{model.Allowed: "allowed", model.Denied: 
 
 // print prints an explanation in plain words: the decision first, then how it came about.
 func (x *explanation) print(out io.Writer) {
-	p := say.Printer{Out: out}
+	p := Printer{Out: out}
 	what := "a connection"
 	if x.Request != nil {
 		what = fmt.Sprintf("%s %s", x.Request.Method, x.Request.Path)
@@ -50,7 +49,7 @@ func (x *explanation) print(out io.Writer) {
 	}
 	left := 0
 	for i := range x.Tried {
-		if t := &x.Tried[i]; i < say.Shown || t.Decided {
+		if t := &x.Tried[i]; i < Shown || t.Decided {
 			tried(p, t)
 		} else {
 			left++
@@ -66,7 +65,7 @@ func (x *explanation) print(out io.Writer) {
 // enforcers in words.
 var enforcers = map[model.Capability]string{model.HTTP: "HTTP, by Envoy", model.TCP: "TCP, by Envoy", model.Ztunnel: "by ztunnel"}
 
-func tried(p say.Printer, t *model.Tried) {
+func tried(p Printer, t *model.Tried) {
 	mark := " "
 	switch {
 	case t.Decided:

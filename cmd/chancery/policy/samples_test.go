@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/cmd/chancery/policy/source"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/ztunnel"
@@ -18,18 +17,18 @@ import (
 const samples = "../../../deploy/samples"
 
 // sampleTests are the tests of all samples, each with what it is about.
-func sampleTests(t *testing.T) map[*assert.Test]*source.World {
+func sampleTests(t *testing.T) map[*assert.Test]*World {
 	t.Helper()
-	w := &source.World{}
-	if err := w.Read(samples, source.OnlyTests); err != nil {
+	w := &World{}
+	if err := w.Read(samples, OnlyTests); err != nil {
 		t.Fatal(err)
 	}
 	if err := w.Invalid(); err != nil {
 		t.Fatal(err)
 	}
-	out := map[*assert.Test]*source.World{}
+	out := map[*assert.Test]*World{}
 	for _, one := range w.Tests {
-		world, err := source.ForTest(one)
+		world, err := ForTest(one)
 		if err != nil {
 			t.Fatalf("%s: %v", one.Source, err)
 		}

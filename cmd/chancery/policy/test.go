@@ -9,8 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/policy/say"
-	"github.com/chancery-project/chancery/cmd/chancery/policy/source"
 	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
@@ -39,8 +37,8 @@ func testCommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "print those that passed as well")
-	source.AddAllowEmpty(cmd, &empty)
-	say.AddFormat(cmd, &format)
+	AddAllowEmpty(cmd, &empty)
+	AddFormat(cmd, &format)
 	return cmd
 }
 
@@ -75,9 +73,9 @@ type resultJSON struct {
 }
 
 func runTests(args []string, empty bool, now time.Time) (*testsJSON, error) {
-	w := &source.World{}
+	w := &World{}
 	for _, name := range args {
-		if err := w.Read(name, source.OnlyTests); err != nil {
+		if err := w.Read(name, OnlyTests); err != nil {
 			return nil, err
 		}
 	}
@@ -100,9 +98,9 @@ func runTests(args []string, empty bool, now time.Time) (*testsJSON, error) {
 }
 
 func (r *testsJSON) run(j *testJSON, t *assert.Test, empty bool, now time.Time) error {
-	w, err := source.ForTest(t)
+	w, err := ForTest(t)
 	if err == nil && !empty {
-		err = w.Empty(source.FilesOf(t))
+		err = w.Empty(FilesOf(t))
 	}
 	if err != nil {
 		return err
@@ -140,7 +138,7 @@ type Decision struct {
 }
 
 // Decided decides each request that a test speaks of.
-func Decided(w *source.World, t *assert.Test, now time.Time) ([]Decision, error) {
+func Decided(w *World, t *assert.Test, now time.Time) ([]Decision, error) {
 	own, err := w.Own()
 	if err != nil {
 		return nil, err
@@ -161,7 +159,7 @@ func Decided(w *source.World, t *assert.Test, now time.Time) ([]Decision, error)
 			}
 			e := effective[i]
 			if c.Query, err = assert.Present(e.Set(), c.Query, c.Claims, c.Token, now); err != nil {
-				return nil, fmt.Errorf("assertions[%d]: %w", c.Index, source.Keyless(err, "the field jwks of the test, as jwks: {%q: FILE}"))
+				return nil, fmt.Errorf("assertions[%d]: %w", c.Index, Keyless(err, "the field jwks of the test, as jwks: {%q: FILE}"))
 			}
 			out = append(out, Decision{c, e, e.Explain(c.Query)})
 		}
@@ -188,7 +186,7 @@ func (r *testsJSON) report(out io.Writer, format string, verbose bool) error {
 			return err
 		}
 	} else {
-		r.print(say.Printer{Out: out}, verbose)
+		r.print(Printer{Out: out}, verbose)
 	}
 	if r.Failed > 0 {
 		return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy test: %d of %d failed", r.Failed, r.Failed+r.Passed)}
@@ -196,7 +194,7 @@ func (r *testsJSON) report(out io.Writer, format string, verbose bool) error {
 	return nil
 }
 
-func (r *testsJSON) print(p say.Printer, verbose bool) {
+func (r *testsJSON) print(p Printer, verbose bool) {
 	for _, t := range r.Tests {
 		switch {
 		case t.Error != "":
@@ -211,7 +209,7 @@ func (r *testsJSON) print(p say.Printer, verbose bool) {
 			if one.Passed && !verbose {
 				continue
 			}
-			if shown++; shown > say.Shown {
+			if shown++; shown > Shown {
 				continue
 			}
 			name := ""
@@ -225,8 +223,8 @@ func (r *testsJSON) print(p say.Printer, verbose bool) {
 			p.Line("  assertions[%d]%s: %s: %s", one.Assertion, name, one.Request, one.Problem)
 			p.Line("    %s", one.Why)
 		}
-		if shown > say.Shown {
-			p.Line("  and %d more; -o json has them", shown-say.Shown)
+		if shown > Shown {
+			p.Line("  and %d more; -o json has them", shown-Shown)
 		}
 	}
 	p.Line("%d passed, %d failed", r.Passed, r.Failed)

@@ -1,7 +1,4 @@
-// Package simulate owns `chancery policy simulate`: access logs of Envoy, replayed against policies that may come to be.
-//
-// It refuses to count a line as decided that does not say what the policies look at.
-package simulate
+package policy
 
 import (
 	"bufio"
@@ -18,8 +15,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/policy/say"
-	"github.com/chancery-project/chancery/cmd/chancery/policy/source"
 	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
@@ -28,10 +23,14 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file owns `chancery policy simulate`: access logs of Envoy, replayed against policies that may come to be.
+//
+// It refuses to count a line as decided that does not say what the policies look at.
+
 // simulating are the flags of simulate.
 type simulating struct {
-	source source.Flags
-	chosen source.Chosen
+	source SourceFlags
+	chosen Chosen
 	log    string
 	to     string
 	port   uint16
@@ -40,8 +39,8 @@ type simulating struct {
 	exit   bool // with 1 if anything is decided otherwise
 }
 
-// Command returns `chancery policy simulate`.
-func Command() *cobra.Command {
+// SimulateCommand returns `chancery policy simulate`.
+func SimulateCommand() *cobra.Command {
 	s := new(simulating)
 	cmd := &cobra.Command{
 		Use: "simulate --access-log FILE -f FILE...", Short: "Replay Envoy's access logs against policies", Args: cli.NoArgs,
@@ -79,7 +78,7 @@ func Command() *cobra.Command {
 	fs.Uint16Var(&s.port, "port", 0, "port of the workload, where the lines do not say (upstream_host, downstream_local_address)")
 	fs.BoolVar(&s.all, "all", false, "print requests that are decided as they were, too")
 	fs.BoolVar(&s.exit, "exit-code", false, "end with 1 if any request is newly denied or newly allowed")
-	say.AddFormat(cmd, &s.format)
+	AddFormat(cmd, &s.format)
 	return cmd
 }
 
@@ -124,7 +123,7 @@ const (
 // replaying is one run.
 type replaying struct {
 	*simulating
-	world  *source.World
+	world  *World
 	own    trust.Domain
 	peers  []trust.ID
 	judges map[string]*judged
@@ -286,7 +285,7 @@ func (r *replaying) result(then replay.Then, v replay.Verdict) string {
 }
 
 func (r *replaying) group(g *replayGroup) {
-	key := fmt.Sprint(g.Result, "\x00", g.To, "\x00", g.From, "\x00", g.Request, "\x00", g.Then, "\x00", say.By(g.Decision), "\x00", g.Lacks)
+	key := fmt.Sprint(g.Result, "\x00", g.To, "\x00", g.From, "\x00", g.Request, "\x00", g.Then, "\x00", By(g.Decision), "\x00", g.Lacks)
 	if have := r.groups[key]; have != nil {
 		have.Count++
 		return
@@ -344,11 +343,11 @@ func (r *replaying) finish() *simulation {
 }
 
 func (s *simulation) print(out io.Writer) {
-	p := say.Printer{Out: out}
+	p := Printer{Out: out}
 	last := ""
 	for i, g := range s.Groups {
-		if i == say.Shown {
-			p.Line("and %d more; -o json has them", len(s.Groups)-say.Shown)
+		if i == Shown {
+			p.Line("and %d more; -o json has them", len(s.Groups)-Shown)
 			break
 		}
 		if g.Result != last {
@@ -356,7 +355,7 @@ func (s *simulation) print(out io.Writer) {
 			p.Line("%s:", headings[last])
 		}
 		why := g.Decision.Why
-		if x := say.By(g.Decision); x != "" {
+		if x := By(g.Decision); x != "" {
 			why = x
 		}
 		if len(g.Lacks) > 0 {

@@ -1,4 +1,4 @@
-package source
+package policy
 
 import (
 	"fmt"
@@ -38,7 +38,7 @@ func TestFolder(t *testing.T) {
 	write(t, dir, "below/b.yml", "apiVersion: v1\nkind: Service\nmetadata: {name: s}\n"+test)
 	write(t, dir, "below/c.json", `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"p","namespace":"shop"},"spec":{}}`)
 	write(t, dir, "README.md", "kind: [")
-	f := Flags{Files: []string{dir}}
+	f := SourceFlags{Files: []string{dir}}
 	w, err := f.Load(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -49,13 +49,13 @@ func TestFolder(t *testing.T) {
 	if err := w.Invalid(); err != nil {
 		t.Error(err)
 	}
-	if _, err := (&Flags{Files: []string{filepath.Join(dir, "below", "none")}}).Load(t.Context()); err == nil {
+	if _, err := (&SourceFlags{Files: []string{filepath.Join(dir, "below", "none")}}).Load(t.Context()); err == nil {
 		t.Error("a file that is not there is none")
 	}
 	if err := os.Mkdir(filepath.Join(dir, "empty"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := (&Flags{Files: []string{filepath.Join(dir, "empty")}}).Load(t.Context()); err == nil || !strings.Contains(err.Error(), "has no file whose name ends in .yaml") {
+	if _, err := (&SourceFlags{Files: []string{filepath.Join(dir, "empty")}}).Load(t.Context()); err == nil || !strings.Contains(err.Error(), "has no file whose name ends in .yaml") {
 		t.Errorf("an empty folder: %v", err)
 	}
 }
@@ -74,7 +74,7 @@ func TestWrong(t *testing.T) {
 		strings.Repeat("#", yamldoc.MaxFile+1): "larger than",
 	} {
 		path := write(t, dir, "f.yaml", text)
-		w, err := (&Flags{Files: []string{path}}).Load(t.Context())
+		w, err := (&SourceFlags{Files: []string{path}}).Load(t.Context())
 		if err == nil {
 			err = w.Invalid()
 		}
@@ -89,7 +89,7 @@ func TestMesh(t *testing.T) {
 	dir := t.TempDir()
 	file := write(t, dir, "a.yaml", allow)
 	mesh := write(t, dir, "mesh/mesh.yaml", "trustDomain: from.mesh\ntrustDomainAliases: [old.mesh]\nrootNamespace: root\npathNormalization: {normalization: MERGE_SLASHES}\nunknown: 1\n")
-	for want, f := range map[string]Flags{
+	for want, f := range map[string]SourceFlags{
 		"[cluster.local] istio-system BASE ":          {},
 		"[from.mesh old.mesh] root MERGE_SLASHES ":    {MeshConfig: mesh},
 		"[td old.mesh a b] other MERGE_SLASHES istio": {MeshConfig: mesh, TrustDomain: "td", Aliases: []string{"a", "b"}, RootNamespace: "other", Compat: "istio"},
@@ -109,7 +109,7 @@ func TestMesh(t *testing.T) {
 		}
 	}
 	bad := write(t, dir, "mesh/bad.yaml", "rootNamespace: [1]\n")
-	for want, f := range map[string]Flags{
+	for want, f := range map[string]SourceFlags{
 		"which policies?":           {},
 		`--compat "linkerd"`:        {Files: []string{file}, Compat: "linkerd"},
 		"reading the mesh config":   {Files: []string{file}, MeshConfig: dir + "/none"},

@@ -1,7 +1,4 @@
-// Package status owns `chancery policy status`: what a running server says became of each object that policies are read from.
-//
-// It refuses to call anything well that is not: an object that is not valid, or that a proxy rejects, is the error with which it ends.
-package status
+package policy
 
 import (
 	"context"
@@ -22,11 +19,15 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// patience is how long the server may take.
-const patience = 30 * time.Second
+// This file owns `chancery policy status`: what a running server says became of each object that policies are read from.
+//
+// It refuses to call anything well that is not: an object that is not valid, or that a proxy rejects, is the error with which it ends.
 
-// Command returns `chancery policy status`.
-func Command() *cobra.Command {
+// statusPatience is how long the server may take.
+const statusPatience = 30 * time.Second
+
+// StatusCommand returns `chancery policy status`.
+func StatusCommand() *cobra.Command {
 	var server admin.Flags
 	var format string
 	cmd := &cobra.Command{
@@ -55,7 +56,7 @@ func Command() *cobra.Command {
 
 func run(ctx context.Context, server *admin.Flags, q *chanceryv1.ListPoliciesRequest, format string, out io.Writer) error {
 	var resp *chanceryv1.ListPoliciesResponse
-	err := server.Call(ctx, patience, func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
+	err := server.Call(ctx, statusPatience, func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
 		resp, err = a.ListPolicies(ctx, q)
 		return err
 	})

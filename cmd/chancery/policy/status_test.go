@@ -1,4 +1,4 @@
-package status
+package policy
 
 import (
 	"bytes"
@@ -72,7 +72,7 @@ func TestMissing(t *testing.T) {
 
 // TestFieldsAreDocumented: docs/policy.md has every field of -o json.
 func TestFieldsAreDocumented(t *testing.T) {
-	data, err := os.ReadFile("../../../../docs/policy.md")
+	data, err := os.ReadFile("../../../docs/policy.md")
 	if err != nil {
 		t.Fatal(err)
 	}

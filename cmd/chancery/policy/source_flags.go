@@ -1,4 +1,4 @@
-package source
+package policy
 
 import (
 	"context"
@@ -33,8 +33,8 @@ const (
 	theCluster = "the cluster"
 )
 
-// Flags name where policies and workloads are.
-type Flags struct {
+// SourceFlags name where policies and workloads are.
+type SourceFlags struct {
 	Files      []string
 	Kubeconfig string
 	Server     admin.Flags
@@ -50,7 +50,7 @@ type Flags struct {
 }
 
 // Add adds the flags to a command.
-func (f *Flags) Add(cmd *cobra.Command) {
+func (f *SourceFlags) Add(cmd *cobra.Command) {
 	cmd.Flags().StringArrayVarP(&f.Files, "file", "f", nil, "file or folder with policies and workloads (YAML); may be given several times")
 	AddAllowEmpty(cmd, &f.AllowEmpty)
 	f.AddMesh(cmd)
@@ -64,7 +64,7 @@ func AddAllowEmpty(cmd *cobra.Command, to *bool) {
 }
 
 // AddMesh adds those that say what counts for all policies.
-func (f *Flags) AddMesh(cmd *cobra.Command) {
+func (f *SourceFlags) AddMesh(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.MeshConfig, "mesh-config", "", "Istio's mesh config (YAML), of which providers, path normalisation, trust domain and its aliases, and the root namespace count")
 	cmd.Flags().StringVar(&f.TrustDomain, "trust-domain", "", "own trust domain (default: as the mesh config or the server says, else "+defaultDomain+")")
 	cmd.Flags().StringArrayVar(&f.Aliases, "trust-domain-alias", nil, "another trust domain whose identities count as ours; may be given several times")
@@ -73,12 +73,12 @@ func (f *Flags) AddMesh(cmd *cobra.Command) {
 }
 
 // Given reports whether any source is named.
-func (f *Flags) Given() bool {
+func (f *SourceFlags) Given() bool {
 	return len(f.Files) > 0 || f.Kubeconfig != "" || f.Server.Config != "" || f.Server.Socket != ""
 }
 
 // Load reads all that the flags name.
-func (f *Flags) Load(ctx context.Context) (*World, error) {
+func (f *SourceFlags) Load(ctx context.Context) (*World, error) {
 	if !f.Given() {
 		return nil, errors.New("which policies? Use -f with files or folders, --kubeconfig with a cluster, or -c or --admin with a running server")
 	}
@@ -133,7 +133,7 @@ func (f *Flags) Load(ctx context.Context) (*World, error) {
 }
 
 // mesh settles what counts for all policies: the flags before the mesh config, that before the server, and that before the defaults.
-func (f *Flags) mesh(w *World) error {
+func (f *SourceFlags) mesh(w *World) error {
 	if f.MeshConfig != "" {
 		if err := w.meshConfig(f.MeshConfig); err != nil {
 			return err

@@ -1,7 +1,4 @@
-// Package say owns how the commands of `chancery policy` print: lines that others wrote parts of, and decisions in short.
-//
-// It refuses to print what could steer a terminal.
-package say
+package policy
 
 import (
 	"fmt"
@@ -12,6 +9,10 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
 )
+
+// This file owns how the commands of `chancery policy` print: lines that others wrote parts of, and decisions in short.
+//
+// It refuses to print what could steer a terminal.
 
 // Printer prints lines.
 type Printer struct{ Out io.Writer }

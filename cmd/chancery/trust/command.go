@@ -14,7 +14,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/trust/migrate"
 	"github.com/chancery-project/chancery/internal/process"
 	base "github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -71,7 +70,7 @@ func Command(dev string) *cobra.Command {
 		a.server.Add(sub)
 		cmd.AddCommand(sub)
 	}
-	cmd.AddCommand(migrate.Command(dev))
+	cmd.AddCommand(MigrateCommand(dev))
 	return cmd
 }
 

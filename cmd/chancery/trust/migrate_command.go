@@ -1,7 +1,4 @@
-// Package migrate owns `chancery trust migrate`: what an admin asks a running server about moving all identities to another trust domain.
-//
-// It decides nothing: a migration is a rotation of the root, and package cmd/chancery/rotate says how it stands.
-package migrate
+package trust
 
 import (
 	"errors"
@@ -16,11 +13,15 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file owns `chancery trust migrate`: what an admin asks a running server about moving all identities to another trust domain.
+//
+// It decides nothing: a migration is a rotation of the root, and package cmd/chancery/rotate says how it stands.
+
 // name is what goes before the names of subcommands.
 const name = "trust migrate"
 
-// Command returns `chancery trust migrate`. Dev is the admin socket of `chancery dev`, which is asked if it answers and no server is named.
-func Command(dev string) *cobra.Command {
+// MigrateCommand returns `chancery trust migrate`. Dev is the admin socket of `chancery dev`, which is asked if it answers and no server is named.
+func MigrateCommand(dev string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "migrate", Short: "Move all identities to another trust domain, with evidence that everybody follows", Args: cli.Group, RunE: cli.Help,
 		Long: "Moves all identities to another trust domain, with a root of its own, in phases: accept (everybody trusts both domains), issue (some\n" +

@@ -1,4 +1,4 @@
-package migrate
+package trust
 
 import (
 	"io"
@@ -10,7 +10,7 @@ import (
 
 // TestCommandsOfTheDocs: each `chancery trust migrate ...` of docs/migration.md is one that there is, with flags that it has; and each is there.
 func TestCommandsOfTheDocs(t *testing.T) {
-	page, err := os.ReadFile("../../../../docs/migration.md")
+	page, err := os.ReadFile("../../../docs/migration.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -20,7 +20,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 		if len(words) == 0 {
 			continue
 		}
-		cmd, rest, err := Command("").Find(words)
+		cmd, rest, err := MigrateCommand("").Find(words)
 		if err != nil || cmd.Name() != words[0] {
 			t.Errorf("%s: %v", line[0], err)
 			continue
@@ -30,7 +30,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 			t.Errorf("%s: %v", line[0], err)
 		}
 	}
-	for _, cmd := range Command("").Commands() {
+	for _, cmd := range MigrateCommand("").Commands() {
 		if !seen[cmd.Name()] {
 			t.Errorf("docs/migration.md does not show `chancery trust migrate %s`", cmd.Name())
 		}
@@ -59,7 +59,7 @@ func TestWhatIsAskedFor(t *testing.T) {
 		"pause --rotation 1 --admin none":   "trust migrate pause: ",
 		"plan --to new --share 1 --admin n": "trust migrate plan: ",
 	} {
-		cmd := Command("")
+		cmd := MigrateCommand("")
 		cmd.SetArgs(strings.Fields(line))
 		cmd.SetOut(io.Discard)
 		cmd.SetErr(io.Discard)

@@ -67,8 +67,8 @@ type Server struct {
 	rotation   *staged.Manager
 	rotating   *rotating.Desk
 	federation *federating.Desk
-	naming     *naming.Desk   // nil without
-	policies   *policies.Desk // nil without
+	naming     *naming.Desk         // nil without
+	policies   *policies.Controller // nil without
 	notes      *adminsocket.Notes
 	parent     *parents.Renewer // nil without one
 	clusters   []*clusters.Cluster

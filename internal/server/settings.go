@@ -50,9 +50,9 @@ type Settings struct {
 	dns         []string // with ips, what the server's certificate names
 	ips         []netip.Addr
 	clusters    *clusters.Clusters
-	naming      *naming.Place   // nil without
-	policies    *policies.Place // nil without
-	place       *stores.Place   // where the state lies
+	naming      *naming.Place      // nil without
+	policies    *policies.Settings // nil without
+	place       *stores.Place      // where the state lies
 	federation  *federating.Place
 	signing     *signing.Plan
 	publishing  *publishing.Plan

@@ -30,8 +30,8 @@ type Service struct {
 	chanceryv1.UnimplementedSealingServer
 	revoking.Desk // answers what is about revocation and agents
 	Rotations     *rotating.Desk
-	Naming        *naming.Desk   // nil without
-	Policies      *policies.Desk // nil without
+	Naming        *naming.Desk         // nil without
+	Policies      *policies.Controller // nil without
 	Federation    *federating.Desk
 	Authority     *authority.Keeper
 	Log           *audit.Log

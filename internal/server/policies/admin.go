@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/server/policies/reports"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -23,7 +22,7 @@ const (
 )
 
 // known says who asks, or why nobody is answered.
-func (d *Desk) known(ctx context.Context, what string) error {
+func (d *Controller) known(ctx context.Context, what string) error {
 	if d == nil {
 		return status.Error(codes.FailedPrecondition, "this server knows of no policies: its config has no `policy`")
 	}
@@ -35,14 +34,14 @@ func (d *Desk) known(ctx context.Context, what string) error {
 }
 
 // ListPolicies implements chancery.v1.Admin.
-func (d *Desk) ListPolicies(ctx context.Context, q *chanceryv1.ListPoliciesRequest) (*chanceryv1.ListPoliciesResponse, error) {
+func (d *Controller) ListPolicies(ctx context.Context, q *chanceryv1.ListPoliciesRequest) (*chanceryv1.ListPoliciesResponse, error) {
 	if err := d.known(ctx, "policy status"); err != nil {
 		return nil, err
 	}
 	said := d.reports()
-	_, older := reports.Older(said)
+	_, older := Older(said)
 	resp := &chanceryv1.ListPoliciesResponse{Trouble: append(d.trouble(0), older...), Generation: d.attacher.Generation()}
-	reached := reports.Reached(said)
+	reached := RolloutOf(said)
 	for _, s := range d.attacher.Statuses(d.env.Pods()) {
 		if q.GetNamespace() != "" && s.Ref.Namespace != q.GetNamespace() || q.GetName() != "" && s.Ref.Name != q.GetName() {
 			continue
@@ -65,7 +64,7 @@ func (d *Desk) ListPolicies(ctx context.Context, q *chanceryv1.ListPoliciesReque
 }
 
 // ExportPolicies implements chancery.v1.Admin.
-func (d *Desk) ExportPolicies(ctx context.Context, _ *chanceryv1.ExportPoliciesRequest) (*chanceryv1.ExportPoliciesResponse, error) {
+func (d *Controller) ExportPolicies(ctx context.Context, _ *chanceryv1.ExportPoliciesRequest) (*chanceryv1.ExportPoliciesResponse, error) {
 	if err := d.known(ctx, "policies exported"); err != nil {
 		return nil, err
 	}
@@ -96,7 +95,7 @@ func (d *Desk) ExportPolicies(ctx context.Context, _ *chanceryv1.ExportPoliciesR
 }
 
 // workloads returns those that agents ask for, and other pods.
-func (d *Desk) workloads() []policy.Workload {
+func (d *Controller) workloads() []policy.Workload {
 	all := d.attacher.Workloads()
 	seen := map[string]bool{}
 	for _, w := range all {
@@ -111,11 +110,11 @@ func (d *Desk) workloads() []policy.Workload {
 }
 
 // Status says how the server stands with policies, for `chancery status`; nil without.
-func (d *Desk) Status() *chanceryv1.GetStatusResponse_Policies {
+func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
 	if d == nil {
 		return nil
 	}
-	out := &chanceryv1.GetStatusResponse_Policies{Unread: d.unread(), WriteError: reports.Clip(d.unwritten(troubling), maxWords)}
+	out := &chanceryv1.GetStatusResponse_Policies{Unread: d.unread(), WriteError: Clip(d.unwritten(troubling), maxWords)}
 	long := troubling
 	if out.Unread {
 		long = 0
@@ -124,20 +123,20 @@ func (d *Desk) Status() *chanceryv1.GetStatusResponse_Policies {
 		if out.Error != "" {
 			out.Error += "; "
 		}
-		out.Error = reports.Clip(out.Error+t, 10*maxWords)
+		out.Error = Clip(out.Error+t, 10*maxWords)
 	}
 	n, invalid := d.intake.Counted()
 	out.Objects, out.Invalid = uint32(n), uint32(len(invalid))
 	for _, r := range invalid[:min(len(invalid), maxNamed)] {
-		out.InvalidNames = append(out.InvalidNames, reports.Clip(fmt.Sprintf("%s at %s: %s", r.Ref, r.Source, r.Errors[0]), maxWords))
+		out.InvalidNames = append(out.InvalidNames, Clip(fmt.Sprintf("%s at %s: %s", r.Ref, r.Source, r.Errors[0]), maxWords))
 	}
 	said := d.reports()
-	out.Rejected, out.Rejections = reports.Rejected(said)
-	out.Older, out.OlderNames = reports.Older(said)
+	out.Rejected, out.Rejections = Rejected(said)
+	out.Older, out.OlderNames = Older(said)
 	return out
 }
 
-func (d *Desk) register() {
+func (d *Controller) register() {
 	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
 		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, value))
 	}
@@ -158,11 +157,11 @@ func (d *Desk) register() {
 	gauge("chancery_policy_failing", "Files and kinds of objects that cannot be read now: what was last read of them counts.", nil, func() float64 { return float64(len(d.trouble(0))) })
 	gauge("chancery_policy_workloads", "Workloads that agents ask the policies of.", nil, func() float64 { return float64(len(d.attacher.Workloads())) })
 	gauge("chancery_policy_rejected", "Workloads whose proxies reject what was compiled of their policies.", nil, func() float64 {
-		n, _ := reports.Rejected(d.reports())
+		n, _ := Rejected(d.reports())
 		return float64(n)
 	})
 	gauge("chancery_policy_older", "Workloads whose agents keep newer policies than this server has read, and refuse its own.", nil, func() float64 {
-		n, _ := reports.Older(d.reports())
+		n, _ := Older(d.reports())
 		return float64(n)
 	})
 	d.env.Metrics.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{

@@ -8,9 +8,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/chancery-project/chancery/internal/server/policies/intake"
-	own "github.com/chancery-project/chancery/internal/server/policies/kube"
-	"github.com/chancery-project/chancery/internal/server/policies/reports"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio/kube"
 )
@@ -22,7 +19,7 @@ const kinds = 3
 type reader struct {
 	cluster
 	source string
-	desk   *Desk
+	desk   *Controller
 	*kube.Reader
 
 	mu     sync.Mutex // guards what follows
@@ -46,16 +43,16 @@ func (f *failure) note(err error, now time.Time) (news bool) {
 }
 
 // openClusters makes a reader for each cluster. None is asked anything.
-func (d *Desk) openClusters() error {
+func (d *Controller) openClusters() error {
 	for i, c := range d.place.clusters {
-		cfg, client, err := own.Reach(c.kubeconfig)
+		cfg, client, err := Connect(c.kubeconfig)
 		if err != nil {
 			return fmt.Errorf("policy.clusters[%d]: %w", i, err)
 		}
 		r := &reader{cluster: c, source: sourceOf(c.name), desk: d, read: map[string]bool{}}
 		r.Reader, err = kube.New(kube.Config{
 			REST: cfg, HTTP: client, Source: r.source, Options: d.parse, Logger: d.env.Logger.With("cluster", c.name),
-			Put:  func(o kube.Read) { d.intake.Put(r.source, intake.Read{Object: o.Object, JSON: o.JSON}) },
+			Put:  func(o kube.Read) { d.intake.Put(r.source, ReadObjects{Object: o.Object, JSON: o.JSON}) },
 			Drop: func(ref policy.Ref) { d.intake.Drop(r.source, ref) }, Replace: r.replace,
 			Tell: d.book.Tell(c.name),
 		})
@@ -70,9 +67,9 @@ func (d *Desk) openClusters() error {
 
 // replace takes all objects of a kind. Once each kind was read, it is known what the cluster has.
 func (r *reader) replace(kind string, all []kube.Read) {
-	objects := make([]intake.Read, 0, len(all))
+	objects := make([]ReadObjects, 0, len(all))
 	for _, o := range all {
-		objects = append(objects, intake.Read{Object: o.Object, JSON: o.JSON})
+		objects = append(objects, ReadObjects{Object: o.Object, JSON: o.JSON})
 	}
 	r.desk.intake.Replace(r.source, kind, objects)
 	r.mu.Lock()
@@ -162,7 +159,7 @@ func (r *reader) trouble(long time.Duration) []string {
 }
 
 // state changes with what becomes of objects.
-func (d *Desk) state() string {
+func (d *Controller) state() string {
 	took, rejected := uint64(0), 0
 	all := d.reports()
 	for _, r := range all {
@@ -175,8 +172,8 @@ func (d *Desk) state() string {
 }
 
 // outcomes says what became of the objects of a source.
-func (d *Desk) outcomes(source string) (all []kube.Outcome) {
-	reached := reports.Reached(d.reports())
+func (d *Controller) outcomes(source string) (all []kube.Outcome) {
+	reached := RolloutOf(d.reports())
 	for _, s := range d.attacher.Statuses(d.env.Pods()) {
 		if s.Source != source {
 			continue
@@ -185,7 +182,7 @@ func (d *Desk) outcomes(source string) (all []kube.Outcome) {
 		if r := reached[s.Ref]; r != nil {
 			o.Took, o.Of = int(r.Acknowledged), int(r.Agents)
 			for _, j := range r.Rejections {
-				o.Rejections = append(o.Rejections, reports.Clip(j.GetResource()+": "+j.GetWhy(), maxWords))
+				o.Rejections = append(o.Rejections, Clip(j.GetResource()+": "+j.GetWhy(), maxWords))
 			}
 		}
 		all = append(all, o)

@@ -140,8 +140,8 @@ const (
 	maxNetworks  = 100
 )
 
-// Place is a Config that was checked.
-type Place struct {
+// Settings is a Config that was checked.
+type Settings struct {
 	config    Config
 	clusters  []cluster
 	mesh      policy.Mesh // as far as the config says itself
@@ -157,11 +157,11 @@ type cluster struct {
 }
 
 // Parse checks a config. It returns nil where the server has nothing to do with policies.
-func Parse(c *Config, known *clusters.Clusters) (*Place, error) {
+func Parse(c *Config, known *clusters.Clusters) (*Settings, error) {
 	if c == nil {
 		return nil, nil
 	}
-	p := &Place{config: *c}
+	p := &Settings{config: *c}
 	for _, check := range []func() error{p.checkSources, p.checkMesh, p.checkProviders, p.checkKeys, func() error { return p.checkClusters(known) }, p.checkWebhook} {
 		if err := check(); err != nil {
 			return nil, fmt.Errorf("policy%w", err)
@@ -170,7 +170,7 @@ func Parse(c *Config, known *clusters.Clusters) (*Place, error) {
 	return p, nil
 }
 
-func (p *Place) checkSources() error {
+func (p *Settings) checkSources() error {
 	c := &p.config
 	switch {
 	case len(c.Files)+len(c.Clusters) == 0:
@@ -195,7 +195,7 @@ func (p *Place) checkSources() error {
 
 func isNamespace(s string) bool { return !strings.Contains(s, "/") && naming.CheckName(s+"/x") == nil }
 
-func (p *Place) checkMesh() error {
+func (p *Settings) checkMesh() error {
 	c := &p.config
 	if c.RootNamespace != "" && !isNamespace(c.RootNamespace) {
 		return fmt.Errorf(".rootNamespace: %.80q should be the name of a namespace", c.RootNamespace)
@@ -211,7 +211,7 @@ func (p *Place) checkMesh() error {
 	return nil
 }
 
-func (p *Place) checkProviders() error {
+func (p *Settings) checkProviders() error {
 	if n := len(p.config.Providers); n > maxProviders {
 		return fmt.Errorf(".providers: %d providers; at most %d are read", n, maxProviders)
 	}
@@ -272,7 +272,7 @@ func parseProvider(c *ProviderConfig) (policy.Provider, error) {
 	return out, nil
 }
 
-func (p *Place) checkKeys() error {
+func (p *Settings) checkKeys() error {
 	if n := len(p.config.JWKS.AllowNetworks); n > maxNetworks {
 		return fmt.Errorf(".jwks.allowNetworks: %d networks; at most %d are read", n, maxNetworks)
 	}
@@ -286,7 +286,7 @@ func (p *Place) checkKeys() error {
 	return nil
 }
 
-func (p *Place) checkClusters(known *clusters.Clusters) error {
+func (p *Settings) checkClusters(known *clusters.Clusters) error {
 	for i, c := range p.config.Clusters {
 		field := fmt.Sprintf(".clusters[%d]", i)
 		if c.Name == "" {
@@ -307,7 +307,7 @@ func (p *Place) checkClusters(known *clusters.Clusters) error {
 	return nil
 }
 
-func (p *Place) checkWebhook() error {
+func (p *Settings) checkWebhook() error {
 	c := p.config.Webhook
 	if c == nil {
 		return nil

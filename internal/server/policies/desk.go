@@ -13,10 +13,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/internal/server/policies/files"
-	"github.com/chancery-project/chancery/internal/server/policies/former"
-	"github.com/chancery-project/chancery/internal/server/policies/intake"
-	"github.com/chancery-project/chancery/internal/server/policies/readings"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -42,26 +38,26 @@ type Env struct {
 	Metrics  prometheus.Registerer
 }
 
-// Desk keeps policies up to date and answers what became of them. Nil where the config has none.
-type Desk struct {
+// Controller keeps policies up to date and answers what became of them. Nil where the config has none.
+type Controller struct {
 	denied   []policy.Value // see denyRevoked
 	env      Env
-	place    *Place
+	place    *Settings
 	attacher *attach.Attacher
 	fetcher  *fetch.Fetcher
-	intake   *intake.Intake
-	files    *files.Watcher // nil without
-	meshFile *files.Watcher // nil without
+	intake   *Intake
+	files    *Watcher // nil without
+	meshFile *Watcher // nil without
 	parse    istio.Options
-	texts    map[string][]intake.Read // of files, by path; of the goroutine of files
+	texts    map[string][]ReadObjects // of files, by path; of the goroutine of files
 	readers  []*reader
-	book     readings.Book
+	book     Readings
 	reports  func() []agents.PolicyReport
 	hook     *webhook // nil without
 	mesh     meshes
 	twice    atomic.Pointer[[]string] // objects of files that are there twice
 	stored   string                   // keys, as they are in their file
-	good     intake.Good
+	good     LastGood
 }
 
 // sourceFiles is the source of what lies in files. A cluster's is its name with a word before it, so that none can be the same.
@@ -70,11 +66,11 @@ const sourceFiles = "files"
 func sourceOf(cluster string) string { return "cluster " + cluster }
 
 // Open makes a desk. It asks no API server anything before Run.
-func (p *Place) Open(env Env) (*Desk, error) {
+func (p *Settings) Open(env Env) (*Controller, error) {
 	if p == nil {
 		return nil, nil
 	}
-	d := &Desk{env: env, place: p, texts: map[string][]intake.Read{}, reports: func() []agents.PolicyReport { return nil }}
+	d := &Controller{env: env, place: p, texts: map[string][]ReadObjects{}, reports: func() []agents.PolicyReport { return nil }}
 	if err := d.openMesh(); err != nil {
 		return nil, err
 	}
@@ -84,16 +80,16 @@ func (p *Place) Open(env Env) (*Desk, error) {
 	var sources []string
 	if len(p.config.Files) > 0 {
 		sources = append(sources, sourceFiles)
-		d.files = files.New(files.Config{Paths: p.config.Files, Take: d.takeFile, Gone: d.fileGone, Logger: env.Logger})
+		d.files = NewWatcher(FilesConfig{Paths: p.config.Files, Take: d.takeFile, Gone: d.fileGone, Logger: env.Logger})
 	}
 	for _, c := range p.clusters {
 		sources = append(sources, sourceOf(c.name))
 	}
 	d.attacher = attach.New(d.meshNow(), sources...)
 	d.denyRevoked()
-	d.intake = intake.New(d.attacher, d.fetcher)
+	d.intake = NewIntake(d.attacher, d.fetcher)
 	d.parse = istio.Options{DefaultNamespace: p.config.DefaultNamespace, RootNamespace: d.mesh.root}
-	d.good = intake.Good{File: env.GoodFile, Logger: env.Logger}
+	d.good = LastGood{File: env.GoodFile, Logger: env.Logger}
 	d.good.Restore(d.intake, d.parse.ParseJSON, sources)
 	if err := d.openClusters(); err != nil {
 		return nil, err
@@ -106,7 +102,7 @@ func (p *Place) Open(env Env) (*Desk, error) {
 }
 
 // Follow says what counts for a workload, for agents; empty where the config has no policies.
-func (d *Desk) Follow() agents.PolicySource {
+func (d *Controller) Follow() agents.PolicySource {
 	if d == nil {
 		return agents.PolicySource{}
 	}
@@ -114,22 +110,22 @@ func (d *Desk) Follow() agents.PolicySource {
 }
 
 // Reported says what agents say of their policies. It is set before Run.
-func (d *Desk) Reported(reports func() []agents.PolicyReport) {
+func (d *Controller) Reported(reports func() []agents.PolicyReport) {
 	if d != nil {
 		d.reports = reports
 	}
 }
 
 // Former returns the objects that name identities of a trust domain, for a migration that leaves it.
-func (d *Desk) Former(from trust.Domain) []staged.Use {
+func (d *Controller) Former(from trust.Domain) []staged.Use {
 	if d == nil {
 		return nil
 	}
-	return former.Uses(d.intake.Objects(), from)
+	return FormerUses(d.intake.Objects(), from)
 }
 
 // Run keeps policies up to date until ctx ends.
-func (d *Desk) Run(ctx context.Context) error {
+func (d *Controller) Run(ctx context.Context) error {
 	if d == nil {
 		return nil
 	}
@@ -152,7 +148,7 @@ func (d *Desk) Run(ctx context.Context) error {
 const troubling = time.Minute
 
 // trouble says what cannot be read now, and could not for so long, and what has not been read yet.
-func (d *Desk) trouble(long time.Duration) (all []string) {
+func (d *Controller) trouble(long time.Duration) (all []string) {
 	if d.files != nil {
 		all = append(all, d.files.Trouble(long)...)
 		if len(all) == 0 && !d.files.Whole() {
@@ -185,6 +181,6 @@ func (d *Desk) trouble(long time.Duration) (all []string) {
 }
 
 // unread reports whether agents are told nothing yet.
-func (d *Desk) unread() bool {
+func (d *Controller) unread() bool {
 	return !d.attacher.Known()
 }

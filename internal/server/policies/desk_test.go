@@ -20,8 +20,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/internal/server/clusters"
-	"github.com/chancery-project/chancery/internal/server/policies/files"
-	"github.com/chancery-project/chancery/internal/server/policies/former"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -39,7 +37,7 @@ type who struct{}
 
 // world is a desk over a folder of files, which runs until the test ends.
 type world struct {
-	*Desk
+	*Controller
 	t   *testing.T
 	dir string
 	doc atomic.Pointer[document.Document]
@@ -84,7 +82,7 @@ func newWorldOf(t *testing.T, c *Config, all []clusters.Config, keys ...string) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.Desk, err = p.Open(Env{
+	w.Controller, err = p.Open(Env{
 		Document: w.doc.Load, Domain: domain(t, "td"), Aliases: []trust.Domain{domain(t, "alias")}, Foreign: []trust.Domain{domain(t, "foreign")},
 		KeysFile: keys[0], GoodFile: keys[0] + ".good", Pods: func() []policy.Workload {
 			return []policy.Workload{{Namespace: "shop", Name: "web-1", Labels: map[string]string{"app": "web"}}, {Namespace: "shop", Name: "cart-1", ServiceAccount: "cart"}}
@@ -331,10 +329,10 @@ func TestStrangersAreNotAnswered(t *testing.T) {
 		t.Error(err)
 	}
 	admin := context.WithValue(t.Context(), who{}, true)
-	if _, err := (*Desk)(nil).ListPolicies(admin, &chanceryv1.ListPoliciesRequest{}); status.Code(err) != codes.FailedPrecondition {
+	if _, err := (*Controller)(nil).ListPolicies(admin, &chanceryv1.ListPoliciesRequest{}); status.Code(err) != codes.FailedPrecondition {
 		t.Error(err)
 	}
-	if (*Desk)(nil).Status() != nil || (*Desk)(nil).Follow().Follow != nil || (*Desk)(nil).Former(domain(t, "td")) != nil {
+	if (*Controller)(nil).Status() != nil || (*Controller)(nil).Follow().Follow != nil || (*Controller)(nil).Former(domain(t, "td")) != nil {
 		t.Error("a server without policies says something of them")
 	}
 }
@@ -396,12 +394,12 @@ func TestFormer(t *testing.T) {
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	for i := range 2 * former.Most {
+	for i := range 2 * MaxFormerUses {
 		text += authorization("shop", "more-"+string(rune('a'+i/26))+string(rune('a'+i%26)), "DENY", "td/x")
 	}
 	w.write("a.yaml", text)
-	w.until("all", func(s *policy.Set) bool { return len(s.Authorizations) > 2*former.Most })
-	if uses := w.Former(domain(t, "td")); len(uses) != former.Most+1 || uses[former.Most].Count != 2*former.Most+3 {
+	w.until("all", func(s *policy.Set) bool { return len(s.Authorizations) > 2*MaxFormerUses })
+	if uses := w.Former(domain(t, "td")); len(uses) != MaxFormerUses+1 || uses[MaxFormerUses].Count != 2*MaxFormerUses+3 {
 		t.Errorf("%+v", uses)
 	}
 }
@@ -492,7 +490,7 @@ func TestHalfWritten(t *testing.T) {
 	one, two := authorization("shop", "one", "DENY", "td/a"), authorization("shop", "two", "DENY", "td/a")
 	w := newWorld(t, &Config{}, map[string]string{"a.yaml": one, "b.yaml": two})
 	var step atomic.Int32
-	w.files = files.New(files.Config{Paths: []string{w.dir}, Gone: w.fileGone, Logger: slog.New(slog.DiscardHandler),
+	w.files = NewWatcher(FilesConfig{Paths: []string{w.dir}, Gone: w.fileGone, Logger: slog.New(slog.DiscardHandler),
 		Take: func(path string, data []byte) error {
 			defer func() { // while the files are read
 				switch {
@@ -533,7 +531,7 @@ func TestHalfWrittenMesh(t *testing.T) {
 	const text = "trustDomainAliases: [old]\n"
 	write(text)
 	w := newWorld(t, &Config{MeshConfig: file}, nil)
-	w.meshFile = files.New(files.Config{Paths: []string{file}, Gone: func(string) {}, Logger: slog.New(slog.DiscardHandler), Take: func(path string, data []byte) error {
+	w.meshFile = NewWatcher(FilesConfig{Paths: []string{file}, Gone: func(string) {}, Logger: slog.New(slog.DiscardHandler), Take: func(path string, data []byte) error {
 		if len(data) == 0 {
 			defer write(strings.Replace(text, "old", "old, older", 1))
 		}

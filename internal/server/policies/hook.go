@@ -11,8 +11,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server/policies/hook"
-	own "github.com/chancery-project/chancery/internal/server/policies/kube"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio/kube"
 	"github.com/chancery-project/chancery/trust"
@@ -20,8 +18,8 @@ import (
 
 // webhook answers an API server.
 type webhook struct {
-	desk     *Desk
-	bundle   *own.Bundle
+	desk     *Controller
+	bundle   *WebhookBundle
 	handler  *kube.Webhook
 	listener net.Listener // set by Listen
 
@@ -29,24 +27,24 @@ type webhook struct {
 	failed failure    // keeping caBundle right
 }
 
-func (d *Desk) openHook() error {
+func (d *Controller) openHook() error {
 	c := d.place.webhook
 	if c == nil {
 		return nil
 	}
-	cfg, client, err := own.Reach(d.place.clusters[d.place.webhookOf].kubeconfig)
+	cfg, client, err := Connect(d.place.clusters[d.place.webhookOf].kubeconfig)
 	if err != nil {
 		return fmt.Errorf("policy.webhook: %w", err)
 	}
 	d.hook = &webhook{desk: d, handler: &kube.Webhook{Options: d.parse, Check: d.check, Logger: d.env.Logger}}
-	if d.hook.bundle, err = own.New(cfg, client, c.Configuration); err != nil {
+	if d.hook.bundle, err = NewReader(cfg, client, c.Configuration); err != nil {
 		return fmt.Errorf("policy.webhook: %w", err)
 	}
 	return nil
 }
 
 // check says what to know of an object that is valid by itself.
-func (d *Desk) check(o policy.Object) (errors, warnings []policy.Problem) {
+func (d *Controller) check(o policy.Object) (errors, warnings []policy.Problem) {
 	a := o.Authorization
 	if a == nil || a.Action != policy.Custom {
 		return nil, nil
@@ -61,7 +59,7 @@ func (d *Desk) check(o policy.Object) (errors, warnings []policy.Problem) {
 }
 
 // Listen opens the webhook's address, so that one in use is an error before anything runs.
-func (d *Desk) Listen() (err error) {
+func (d *Controller) Listen() (err error) {
 	if d != nil && d.hook != nil {
 		d.hook.listener, err = process.Listen("policy.webhook.listen", d.place.webhook.Listen)
 	}
@@ -69,14 +67,14 @@ func (d *Desk) Listen() (err error) {
 }
 
 // Close ends what Listen opened. It works on a desk that was never made.
-func (d *Desk) Close() {
+func (d *Controller) Close() {
 	if d != nil && d.hook != nil && d.hook.listener != nil {
 		d.hook.listener.Close()
 	}
 }
 
 // AddrLine is the webhook's line of the address file; empty without one.
-func (d *Desk) AddrLine() string {
+func (d *Controller) AddrLine() string {
 	if d == nil || d.hook == nil || d.hook.listener == nil {
 		return ""
 	}
@@ -90,7 +88,7 @@ func (h *webhook) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { h.keep(ctx); return nil })
 	if h.listener != nil {
-		g.Go(func() error { return hook.Serve(ctx, h.listener, h.desk.env.Own, h.handler, h.desk.env.Logger) })
+		g.Go(func() error { return ServeWebhook(ctx, h.listener, h.desk.env.Own, h.handler, h.desk.env.Logger) })
 	}
 	return g.Wait()
 }
@@ -140,7 +138,7 @@ func (h *webhook) note(err error) {
 }
 
 // unwritten says what cannot be written in clusters, and could not for long; empty if all is.
-func (d *Desk) unwritten(long time.Duration) string {
+func (d *Controller) unwritten(long time.Duration) string {
 	var all []string
 	for _, r := range d.readers {
 		if why := r.unwritten(long); why != "" {

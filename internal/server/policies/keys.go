@@ -19,7 +19,7 @@ const maxKeys = 64 << 20
 
 // openKeys makes what fetches the keys of tokens. What was fetched before the last stop counts until there is something newer: agents that had
 // those keys should not be told that there are none.
-func (d *Desk) openKeys() error {
+func (d *Controller) openKeys() error {
 	c := fetch.Config{AllowHTTP: d.place.config.JWKS.AllowHTTP, AllowAddresses: d.place.networks, Logger: d.env.Logger, Metrics: d.env.Metrics}
 	if file := d.place.config.JWKS.Roots; file != "" {
 		data, err := os.ReadFile(file)
@@ -51,7 +51,7 @@ const (
 )
 
 // followKeys has agents told of new keys, and keeps them over restarts.
-func (d *Desk) followKeys(ctx context.Context) error {
+func (d *Controller) followKeys(ctx context.Context) error {
 	for {
 		changed := d.fetcher.Changed()
 		d.intake.Refill()
@@ -74,7 +74,7 @@ func (d *Desk) followKeys(ctx context.Context) error {
 	}
 }
 
-func (d *Desk) storeKeys() error {
+func (d *Controller) storeKeys() error {
 	state, err := d.fetcher.State()
 	if err != nil || string(state) == d.stored {
 		return err

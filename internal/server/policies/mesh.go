@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server/policies/files"
 	"github.com/chancery-project/chancery/policy"
 	istiomesh "github.com/chancery-project/chancery/policy/istio/mesh"
 	"github.com/chancery-project/chancery/trust"
@@ -29,7 +28,7 @@ type meshes struct {
 }
 
 // openMesh reads the file of the mesh config, if there is one. What it says of the root namespace counts until the next start.
-func (d *Desk) openMesh() error {
+func (d *Controller) openMesh() error {
 	d.mesh.root = d.place.mesh.RootNamespace
 	if file := d.place.config.MeshConfig; file != "" {
 		data, err := os.ReadFile(file)
@@ -40,14 +39,14 @@ func (d *Desk) openMesh() error {
 			return fmt.Errorf("policy.meshConfig: %w", err)
 		}
 		process.SetDefault(&d.mesh.root, d.mesh.file.RootNamespace)
-		d.meshFile = files.New(files.Config{Paths: []string{file}, Take: d.takeMesh, Gone: func(string) {}, Logger: d.env.Logger})
+		d.meshFile = NewWatcher(FilesConfig{Paths: []string{file}, Take: d.takeMesh, Gone: func(string) {}, Logger: d.env.Logger})
 	}
 	process.SetDefault(&d.mesh.root, defaultRoot)
 	return nil
 }
 
 // takeMesh takes what the file of the mesh config says.
-func (d *Desk) takeMesh(file string, data []byte) error {
+func (d *Controller) takeMesh(file string, data []byte) error {
 	next, err := istiomesh.Read(data)
 	if err != nil {
 		return fmt.Errorf("%s: %w", file, err)
@@ -66,7 +65,7 @@ func (d *Desk) takeMesh(file string, data []byte) error {
 }
 
 // meshNow says what counts for all policies now.
-func (d *Desk) meshNow() policy.Mesh {
+func (d *Controller) meshNow() policy.Mesh {
 	own, others := d.domains()
 	m := &d.mesh
 	m.mu.Lock()
@@ -99,7 +98,7 @@ func (d *Desk) meshNow() policy.Mesh {
 }
 
 // domains returns what the authority is now, and what else counts as that: what it was or will be, and the aliases of the config.
-func (d *Desk) domains() (own trust.Domain, others []trust.Domain) {
+func (d *Controller) domains() (own trust.Domain, others []trust.Domain) {
 	doc := d.env.Document()
 	own = doc.Present(d.env.Domain)
 	add := func(o trust.Domain) {
@@ -121,7 +120,7 @@ func (d *Desk) domains() (own trust.Domain, others []trust.Domain) {
 }
 
 // foreign returns the domains that are federated: by the config, and by hand (`chancery trust import`), in order.
-func (d *Desk) foreign() (all []string) {
+func (d *Controller) foreign() (all []string) {
 	all = slices.Collect(maps.Keys(d.env.Document().Foreign))
 	for _, f := range d.env.Foreign {
 		all = append(all, f.String())
@@ -131,7 +130,7 @@ func (d *Desk) foreign() (all []string) {
 }
 
 // followMesh tells the attacher what counts for all policies, when that changes.
-func (d *Desk) followMesh(ctx context.Context) error {
+func (d *Controller) followMesh(ctx context.Context) error {
 	var told policy.Mesh
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()

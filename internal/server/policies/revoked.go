@@ -10,7 +10,7 @@ import (
 const sourceRevocations = "revocations"
 
 // denyRevoked keeps a mesh-wide DENY policy for the revoked identities, because Envoy's SPIFFE validator ignores CRLs (D23).
-func (d *Desk) denyRevoked() {
+func (d *Controller) denyRevoked() {
 	doc := d.env.Document()
 	state := doc.Of(d.env.Domain)
 	if state == nil {

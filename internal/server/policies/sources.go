@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/server/policies/files"
-	"github.com/chancery-project/chancery/internal/server/policies/intake"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -25,7 +23,7 @@ const (
 )
 
 // followFiles looks for changes of the files.
-func (d *Desk) followFiles(ctx context.Context) error {
+func (d *Controller) followFiles(ctx context.Context) error {
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
 	ready := false
@@ -56,7 +54,7 @@ func (d *Desk) followFiles(ctx context.Context) error {
 }
 
 // look has files looked at until nothing about them changes: of what is half written, something would be missing. It reports whether anything was told.
-func look(ctx context.Context, w *files.Watcher) (told bool) {
+func look(ctx context.Context, w *Watcher) (told bool) {
 	for n := 0; n < mostSettles && w.Look(); n++ {
 		told = true
 		select {
@@ -70,7 +68,7 @@ func look(ctx context.Context, w *files.Watcher) (told bool) {
 
 // takeFile takes what a file says. A file that is no YAML, or that has an object of which it is not known which one it is, is not taken as a whole:
 // what it said before stands.
-func (d *Desk) takeFile(path string, data []byte) error {
+func (d *Controller) takeFile(path string, data []byte) error {
 	docs, err := yamldoc.Read(data)
 	if err != nil {
 		if at, ok := err.(*yamldoc.Error); ok {
@@ -78,12 +76,12 @@ func (d *Desk) takeFile(path string, data []byte) error {
 		}
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	var all []intake.Read
+	var all []ReadObjects
 	for _, doc := range docs {
 		if doc.Kind != "" && !istio.Known(doc) {
 			continue // such as a Deployment in the same file
 		}
-		r := intake.Read{Object: d.parse.ParseJSON(doc.JSON, doc.At(path)), JSON: doc.JSON}
+		r := ReadObjects{Object: d.parse.ParseJSON(doc.JSON, doc.At(path)), JSON: doc.JSON}
 		if r.Ref.Kind == "" || r.Ref.Name == "" {
 			why := policy.Problem{Message: "it has no kind or name"}
 			if len(r.Errors) > 0 {
@@ -97,10 +95,10 @@ func (d *Desk) takeFile(path string, data []byte) error {
 	return nil
 }
 
-func (d *Desk) fileGone(path string) { delete(d.texts, path) }
+func (d *Controller) fileGone(path string) { delete(d.texts, path) }
 
 // joined returns the objects of all files, each once, and notes those that are there twice.
-func (d *Desk) joined() (all []intake.Read) {
+func (d *Controller) joined() (all []ReadObjects) {
 	first := map[policy.Ref]string{}
 	var twice []string
 	for _, path := range slices.Sorted(maps.Keys(d.texts)) {

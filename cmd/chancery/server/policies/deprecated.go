@@ -24,7 +24,7 @@ type JWKSConfig = policies.JWKSConfig
 type WebhookConfig = policies.WebhookConfig
 
 // Deprecated: Place is not supported API.
-type Place = policies.Place
+type Place = policies.Settings
 
 // Deprecated: Parse is not supported API.
 func Parse(c *Config, known *clusters.Clusters) (*Place, error) {
@@ -35,4 +35,4 @@ func Parse(c *Config, known *clusters.Clusters) (*Place, error) {
 type Env = policies.Env
 
 // Deprecated: Desk is not supported API.
-type Desk = policies.Desk
+type Desk = policies.Controller

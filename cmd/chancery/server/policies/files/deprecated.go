@@ -4,16 +4,16 @@
 package files
 
 import (
-	"github.com/chancery-project/chancery/internal/server/policies/files"
+	"github.com/chancery-project/chancery/internal/server/policies"
 )
 
 // Deprecated: Config is not supported API.
-type Config = files.Config
+type Config = policies.FilesConfig
 
 // Deprecated: Watcher is not supported API.
-type Watcher = files.Watcher
+type Watcher = policies.Watcher
 
 // Deprecated: New is not supported API.
 func New(c Config) *Watcher {
-	return files.New(c)
+	return policies.NewWatcher(c)
 }

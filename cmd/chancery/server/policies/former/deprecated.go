@@ -4,16 +4,16 @@
 package former
 
 import (
-	"github.com/chancery-project/chancery/internal/server/policies/former"
+	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // Deprecated: Most is not supported API.
-const Most = former.Most
+const Most = policies.MaxFormerUses
 
 // Deprecated: Uses is not supported API.
 func Uses(objects []policy.Object, from trust.Domain) (uses []staged.Use) {
-	return former.Uses(objects, from)
+	return policies.FormerUses(objects, from)
 }

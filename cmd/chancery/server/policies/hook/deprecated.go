@@ -9,14 +9,14 @@ import (
 	"net"
 	"net/http"
 
-	"github.com/chancery-project/chancery/internal/server/policies/hook"
+	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // Deprecated: Path is not supported API.
-const Path = hook.Path
+const Path = policies.WebhookPath
 
 // Deprecated: Serve is not supported API.
 func Serve(ctx context.Context, l net.Listener, own func() *trust.Identity, h http.Handler, logger *slog.Logger) error {
-	return hook.Serve(ctx, l, own, h, logger)
+	return policies.ServeWebhook(ctx, l, own, h, logger)
 }

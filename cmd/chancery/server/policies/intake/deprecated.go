@@ -4,21 +4,21 @@
 package intake
 
 import (
-	"github.com/chancery-project/chancery/internal/server/policies/intake"
+	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
 )
 
 // Deprecated: Good is not supported API.
-type Good = intake.Good
+type Good = policies.LastGood
 
 // Deprecated: Read is not supported API.
-type Read = intake.Read
+type Read = policies.ReadObjects
 
 // Deprecated: Intake is not supported API.
-type Intake = intake.Intake
+type Intake = policies.Intake
 
 // Deprecated: New is not supported API.
 func New(a *attach.Attacher, f *fetch.Fetcher) *Intake {
-	return intake.New(a, f)
+	return policies.NewIntake(a, f)
 }

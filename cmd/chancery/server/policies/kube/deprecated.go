@@ -8,18 +8,18 @@ import (
 
 	"k8s.io/client-go/rest"
 
-	"github.com/chancery-project/chancery/internal/server/policies/kube"
+	"github.com/chancery-project/chancery/internal/server/policies"
 )
 
 // Deprecated: Reach is not supported API.
 func Reach(kubeconfig string) (*rest.Config, *http.Client, error) {
-	return kube.Reach(kubeconfig)
+	return policies.Connect(kubeconfig)
 }
 
 // Deprecated: Bundle is not supported API.
-type Bundle = kube.Bundle
+type Bundle = policies.WebhookBundle
 
 // Deprecated: New is not supported API.
 func New(cfg *rest.Config, client *http.Client, name string) (*Bundle, error) {
-	return kube.New(cfg, client, name)
+	return policies.NewReader(cfg, client, name)
 }

@@ -4,8 +4,8 @@
 package readings
 
 import (
-	"github.com/chancery-project/chancery/internal/server/policies/readings"
+	"github.com/chancery-project/chancery/internal/server/policies"
 )
 
 // Deprecated: Book is not supported API.
-type Book = readings.Book
+type Book = policies.Readings

@@ -5,29 +5,29 @@ package reports
 
 import (
 	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/internal/server/policies/reports"
+	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/policy"
 )
 
 // Deprecated: Reach is not supported API.
-type Reach = reports.Reach
+type Reach = policies.Rollout
 
 // Deprecated: Reached is not supported API.
 func Reached(value []agents.PolicyReport) map[policy.Ref]*Reach {
-	return reports.Reached(value)
+	return policies.RolloutOf(value)
 }
 
 // Deprecated: Rejected is not supported API.
 func Rejected(value []agents.PolicyReport) (n uint32, some []string) {
-	return reports.Rejected(value)
+	return policies.Rejected(value)
 }
 
 // Deprecated: Older is not supported API.
 func Older(value []agents.PolicyReport) (n uint32, some []string) {
-	return reports.Older(value)
+	return policies.Older(value)
 }
 
 // Deprecated: Clip is not supported API.
 func Clip(s string, most int) string {
-	return reports.Clip(s, most)
+	return policies.Clip(s, most)
 }

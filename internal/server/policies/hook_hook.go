@@ -1,8 +1,4 @@
-// Package hook owns the HTTPS server that an API server asks before it stores a policy.
-//
-// It refuses connections beyond a bound, and says nothing of whether a policy is valid: its handler does. It asks callers for no certificate: what it
-// answers follows from the question alone, and from what anybody may know.
-package hook
+package policies
 
 import (
 	"context"
@@ -19,8 +15,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Path is where an API server asks.
-const Path = "/validate"
+// This file owns the HTTPS server that an API server asks before it stores a policy.
+//
+// It refuses connections beyond a bound, and says nothing of whether a policy is valid: its handler does. It asks callers for no certificate: what it
+// answers follows from the question alone, and from what anybody may know.
+
+// WebhookPath is where an API server asks.
+const WebhookPath = "/validate"
 
 // Bounds of connections. A review is small, and answered at once.
 const (
@@ -31,10 +32,10 @@ const (
 	idleTimeout    = 2 * time.Minute
 )
 
-// Serve answers on a listener until ctx ends, with the certificate of the moment.
-func Serve(ctx context.Context, l net.Listener, own func() *trust.Identity, h http.Handler, logger *slog.Logger) error {
+// ServeWebhook answers on a listener until ctx ends, with the certificate of the moment.
+func ServeWebhook(ctx context.Context, l net.Listener, own func() *trust.Identity, h http.Handler, logger *slog.Logger) error {
 	mux := http.NewServeMux()
-	mux.Handle(Path, h)
+	mux.Handle(WebhookPath, h)
 	s := &http.Server{
 		Handler: mux, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
 		ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug), // each failed handshake of anybody

@@ -1,7 +1,4 @@
-// Package former owns what a migration has to know of policies: which of them name the trust domain that it leaves.
-//
-// It refuses to guess: what means that domain without naming it in so many words, such as a suffix, is left out.
-package former
+package policies
 
 import (
 	"strings"
@@ -11,23 +8,27 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Most bounds what is said of objects that name a former trust domain.
-const Most = 20
+// This file owns what a migration has to know of policies: which of them name the trust domain that it leaves.
+//
+// It refuses to guess: what means that domain without naming it in so many words, such as a suffix, is left out.
 
-// Uses returns the objects that name identities of a trust domain in so many words. They allow and deny as before, since the former domain is an
+// MaxFormerUses bounds what is said of objects that name a former trust domain.
+const MaxFormerUses = 20
+
+// FormerUses returns the objects that name identities of a trust domain in so many words. They allow and deny as before, since the former domain is an
 // alias; whoever reads them may not know.
-func Uses(objects []policy.Object, from trust.Domain) (uses []staged.Use) {
+func FormerUses(objects []policy.Object, from trust.Domain) (uses []staged.Use) {
 	all := 0
 	for _, o := range objects {
 		detail := named(o.Authorization, from.String())
 		if detail == "" {
 			continue
 		}
-		if all++; all <= Most {
+		if all++; all <= MaxFormerUses {
 			uses = append(uses, staged.Use{Kind: "allows", Who: o.Ref.String(), Detail: detail})
 		}
 	}
-	if all > Most {
+	if all > MaxFormerUses {
 		uses = append(uses, staged.Use{Kind: "allows", Who: "policies", Detail: "in all", Count: uint64(all)})
 	}
 	return uses

@@ -1,8 +1,4 @@
-// Package intake owns the way of policies from their sources to the attacher: it puts the keys of tokens into them as these are fetched, and keeps
-// what each object said for those who want all.
-//
-// It refuses to judge: what is not valid is passed on as that. It reads nothing.
-package intake
+package policies
 
 import (
 	"bytes"
@@ -17,8 +13,13 @@ import (
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
 )
 
-// Read is an object as a source has it now.
-type Read struct {
+// This file owns the way of policies from their sources to the attacher: it puts the keys of tokens into them as these are fetched, and keeps
+// what each object said for those who want all.
+//
+// It refuses to judge: what is not valid is passed on as that. It reads nothing.
+
+// ReadObjects is an object as a source has it now.
+type ReadObjects struct {
 	policy.Object
 	JSON []byte // as Istio has it
 }
@@ -35,7 +36,7 @@ type Intake struct {
 
 // kept is one object of a source.
 type kept struct {
-	now   Read
+	now   ReadObjects
 	raw   []byte // of the newest that was valid; of the newest, if none was
 	whole bool   // raw was valid
 	// good is the newest RequestAuthentication that was valid, filled what the attacher was told of it.
@@ -43,13 +44,13 @@ type kept struct {
 	problems     []policy.Problem // with its keys, as the attacher was told
 }
 
-// New returns an intake that has taken nothing.
-func New(a *attach.Attacher, f *fetch.Fetcher) *Intake {
+// NewIntake returns an intake that has taken nothing.
+func NewIntake(a *attach.Attacher, f *fetch.Fetcher) *Intake {
 	return &Intake{attacher: a, fetcher: f, objects: map[string]map[policy.Ref]*kept{}, changed: make(chan struct{})}
 }
 
 // Put takes an object, or its new version.
-func (in *Intake) Put(source string, r Read) {
+func (in *Intake) Put(source string, r ReadObjects) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.source(source)[r.Ref] = in.keep(source, r)
@@ -73,7 +74,7 @@ func (in *Intake) Drop(source string, ref policy.Ref) {
 }
 
 // Replace takes all objects of a source, or of one kind where a source has it apart.
-func (in *Intake) Replace(source string, kind string, all []Read) {
+func (in *Intake) Replace(source string, kind string, all []ReadObjects) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	next := map[policy.Ref]*kept{}
@@ -103,7 +104,7 @@ func (in *Intake) Replace(source string, kind string, all []Read) {
 	in.attacher.Change(source, put, gone) // at one stroke: of a denial that is replaced by another one, one always counts
 }
 
-func (r *Read) same(o *Read) bool {
+func (r *ReadObjects) same(o *ReadObjects) bool {
 	return r.Resource == o.Resource && r.Source == o.Source && bytes.Equal(r.JSON, o.JSON)
 }
 
@@ -115,7 +116,7 @@ func (in *Intake) source(name string) map[policy.Ref]*kept {
 }
 
 // keep returns an object with what is kept of its former states. Caller holds mu.
-func (in *Intake) keep(source string, r Read) *kept {
+func (in *Intake) keep(source string, r ReadObjects) *kept {
 	k := &kept{now: r, raw: r.JSON, whole: len(r.Errors) == 0, good: r.Request}
 	if was := in.source(source)[r.Ref]; was != nil {
 		k.filled = was.filled
@@ -185,7 +186,7 @@ func sameKeys(a, b *policy.RequestAuthentication) bool {
 }
 
 // Counted is how many objects there are, and those that are not valid, by name.
-func (in *Intake) Counted() (n int, invalid []Read) {
+func (in *Intake) Counted() (n int, invalid []ReadObjects) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for _, objects := range in.objects {
@@ -196,7 +197,7 @@ func (in *Intake) Counted() (n int, invalid []Read) {
 			}
 		}
 	}
-	slices.SortFunc(invalid, func(a, b Read) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })
+	slices.SortFunc(invalid, func(a, b ReadObjects) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })
 	return n, invalid
 }
 

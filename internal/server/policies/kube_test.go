@@ -1,4 +1,4 @@
-package kube
+package policies
 
 import (
 	"os"
@@ -21,7 +21,7 @@ import (
 // shipped reads an object of deploy/kubernetes/policy.
 func shipped(t *testing.T, file string, index int, into any) {
 	t.Helper()
-	data, err := os.ReadFile(filepath.Join("../../../../deploy/kubernetes/policy", file))
+	data, err := os.ReadFile(filepath.Join("../../../deploy/kubernetes/policy", file))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,12 +63,12 @@ func TestKeep(t *testing.T) {
 	must(err)
 	file := filepath.Join(t.TempDir(), "kubeconfig")
 	must(s.WriteKubeconfig(file, &clientcmdapi.AuthInfo{Token: token}))
-	cfg, client, err := Reach(file)
+	cfg, client, err := Connect(file)
 	must(err)
 
 	var o admissionv1.ValidatingWebhookConfiguration
 	shipped(t, "webhook.yaml", 1, &o)
-	b, err := New(cfg, client, o.Name)
+	b, err := NewReader(cfg, client, o.Name)
 	must(err)
 	roots := s.CAFile // any certificate
 	pem, err := os.ReadFile(roots)

@@ -1,7 +1,4 @@
-// Package reports owns what agents say of the policies that they were sent, put together for people: by object, and by workload.
-//
-// It refuses to mix up an agent that keeps newer policies with a proxy that rejects some.
-package reports
+package policies
 
 import (
 	"fmt"
@@ -14,22 +11,26 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
+// This file owns what agents say of the policies that they were sent, put together for people: by object, and by workload.
+//
+// It refuses to mix up an agent that keeps newer policies with a proxy that rejects some.
+
 // Bounds.
 const (
-	maxRejections = 5
-	maxNamed      = 20
-	maxWords      = 300
+	maxRejections   = 5
+	reportsMaxNamed = 20
+	reportsMaxWords = 300
 )
 
-// Reach is what agents say of one object.
-type Reach struct {
+// Rollout is what agents say of one object.
+type Rollout struct {
 	Agents, Acknowledged uint32
 	Rejections           []*chanceryv1.PolicyRejection
 }
 
-// Reached says of each object what agents say of the sets that it is in.
-func Reached(reports []agents.PolicyReport) map[policy.Ref]*Reach {
-	all := map[policy.Ref]*Reach{}
+// RolloutOf says of each object what agents say of the sets that it is in.
+func RolloutOf(reports []agents.PolicyReport) map[policy.Ref]*Rollout {
+	all := map[policy.Ref]*Rollout{}
 	for _, r := range reports {
 		if r.Set == nil {
 			continue
@@ -37,7 +38,7 @@ func Reached(reports []agents.PolicyReport) map[policy.Ref]*Reach {
 		for ref := range refsOf(r.Set) {
 			one := all[ref]
 			if one == nil {
-				one = &Reach{}
+				one = &Rollout{}
 				all[ref] = one
 			}
 			one.Agents++
@@ -81,7 +82,7 @@ func refsOf(s *policy.Set) map[policy.Ref]bool {
 
 // Rejected returns how many workloads have proxies that reject what was compiled, and the first of these.
 func Rejected(reports []agents.PolicyReport) (n uint32, some []string) {
-	return named(reports, func(r *agents.PolicyReport) string {
+	return reportsNamed(reports, func(r *agents.PolicyReport) string {
 		all := rejections(r)
 		if len(all) == 0 {
 			return ""
@@ -92,7 +93,7 @@ func Rejected(reports []agents.PolicyReport) (n uint32, some []string) {
 
 // Older returns how many workloads have agents that keep newer policies than they were sent, and the first of these.
 func Older(reports []agents.PolicyReport) (n uint32, some []string) {
-	return named(reports, func(r *agents.PolicyReport) string {
+	return reportsNamed(reports, func(r *agents.PolicyReport) string {
 		if len(r.Newer) == 0 {
 			return ""
 		}
@@ -109,8 +110,8 @@ func Older(reports []agents.PolicyReport) (n uint32, some []string) {
 	})
 }
 
-// named counts the workloads of which there is something to say, and says it of the first by name.
-func named(reports []agents.PolicyReport, say func(*agents.PolicyReport) string) (n uint32, some []string) {
+// reportsNamed counts the workloads of which there is something to say, and says it of the first by name.
+func reportsNamed(reports []agents.PolicyReport, say func(*agents.PolicyReport) string) (n uint32, some []string) {
 	words := map[string]string{}
 	for i := range reports {
 		r := &reports[i]
@@ -120,10 +121,10 @@ func named(reports []agents.PolicyReport, say func(*agents.PolicyReport) string)
 		}
 		n++
 		who := r.Workload.String() + " of " + r.Agent
-		words[who] = Clip(who+": "+what, maxWords)
+		words[who] = Clip(who+": "+what, reportsMaxWords)
 	}
 	for _, who := range slices.Sorted(maps.Keys(words)) {
-		if len(some) < maxNamed {
+		if len(some) < reportsMaxNamed {
 			some = append(some, words[who])
 		}
 	}

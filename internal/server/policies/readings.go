@@ -1,8 +1,4 @@
-// Package readings owns how far the policies of clusters were read: of each kind the highest resourceVersion of which all was told. Agents go by it to tell
-// an older word from a newer one.
-//
-// It refuses to guess: what is no number, as a resourceVersion need not be one, says nothing.
-package readings
+package policies
 
 import (
 	"cmp"
@@ -13,8 +9,13 @@ import (
 	"github.com/chancery-project/chancery/csr/agents"
 )
 
-// Book keeps them. The zero value is empty. Its methods are safe for concurrent use, but for Follow, which comes before.
-type Book struct {
+// This file owns how far the policies of clusters were read: of each kind the highest resourceVersion of which all was told. Agents go by it to tell
+// an older word from a newer one.
+//
+// It refuses to guess: what is no number, as a resourceVersion need not be one, says nothing.
+
+// Readings keeps them. The zero value is empty. Its methods are safe for concurrent use, but for Follow, which comes before.
+type Readings struct {
 	failing map[string]func() []string // by cluster: the kinds that cannot be read now
 	names   []string                   // in the order of the config
 
@@ -31,7 +32,7 @@ type lastReadings struct {
 }
 
 // Follow adds a cluster. failing names the kinds that cannot be read now.
-func (b *Book) Follow(cluster string, failing func() []string) {
+func (b *Readings) Follow(cluster string, failing func() []string) {
 	if len(b.names) == agents.MaxReadings/agents.PolicyKinds {
 		return // policies of more clusters count, and agents do not compare them
 	}
@@ -43,7 +44,7 @@ func (b *Book) Follow(cluster string, failing func() []string) {
 }
 
 // Tell returns what is told changes of a cluster, to be passed on by tell: with a version up to which all of a kind was told then, all of it anew or a part.
-func (b *Book) Tell(cluster string) func(kind, version string, all bool, tell func()) {
+func (b *Readings) Tell(cluster string) func(kind, version string, all bool, tell func()) {
 	return func(kind, version string, all bool, tell func()) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
@@ -53,7 +54,7 @@ func (b *Book) Tell(cluster string) func(kind, version string, all bool, tell fu
 }
 
 // note takes how far was read. An API server that was restored from a backup has lower versions: then all is told anew. Caller holds mu.
-func (b *Book) note(cluster, kind, version string, all bool) {
+func (b *Readings) note(cluster, kind, version string, all bool) {
 	n, err := strconv.ParseUint(version, 10, 64)
 	switch {
 	case err != nil || n == 0:
@@ -73,7 +74,7 @@ func (b *Book) note(cluster, kind, version string, all bool) {
 }
 
 // At calls look while nothing is told, and returns how far had been read then, in order. The result must not be changed.
-func (b *Book) At(look func()) []agents.Reading {
+func (b *Readings) At(look func()) []agents.Reading {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	look()

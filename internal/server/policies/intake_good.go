@@ -1,4 +1,4 @@
-package intake
+package policies
 
 import (
 	"context"
@@ -18,9 +18,9 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Good is where the last good state of each object is kept over restarts (decision D26): an object that is not valid when the server starts
+// LastGood is where the last good state of each object is kept over restarts (decision D26): an object that is not valid when the server starts
 // counts as it did before, and is not taken for one that never was valid.
-type Good struct {
+type LastGood struct {
 	File   string
 	Logger *slog.Logger
 	stored [sha256.Size]byte // of what is in the file, which may be megabytes
@@ -48,7 +48,7 @@ const (
 
 // Restore puts what was kept of these sources into the intake, which has taken nothing yet. It makes no source ready. What cannot be read is
 // left out, and the log says so: it counts only for objects that are not valid now.
-func (g *Good) Restore(in *Intake, parse func(data []byte, source string) policy.Object, sources []string) {
+func (g *LastGood) Restore(in *Intake, parse func(data []byte, source string) policy.Object, sources []string) {
 	data, err := strictjson.Read(g.File, maxGood)
 	if errors.Is(err, fs.ErrNotExist) {
 		return
@@ -62,7 +62,7 @@ func (g *Good) Restore(in *Intake, parse func(data []byte, source string) policy
 		return
 	}
 	for _, o := range f.Objects {
-		read := Read{Object: parse(o.Object, o.Source), JSON: o.Object}
+		read := ReadObjects{Object: parse(o.Object, o.Source), JSON: o.Object}
 		if len(read.Errors) == 0 && slices.Contains(sources, o.From) {
 			in.Put(o.From, read)
 		}
@@ -71,7 +71,7 @@ func (g *Good) Restore(in *Intake, parse func(data []byte, source string) policy
 }
 
 // Keep stores what counts whenever it has changed, until ctx ends.
-func (g *Good) Keep(ctx context.Context, in *Intake) error {
+func (g *LastGood) Keep(ctx context.Context, in *Intake) error {
 	for {
 		changed := in.changes()
 		pause := goodPause
@@ -94,7 +94,7 @@ func (g *Good) Keep(ctx context.Context, in *Intake) error {
 }
 
 // store writes the file. A crash in it leaves the one before.
-func (g *Good) store(in *Intake) error {
+func (g *LastGood) store(in *Intake) error {
 	data, err := json.Marshal(goodFile{goodVersion, in.good()})
 	if err != nil {
 		return err

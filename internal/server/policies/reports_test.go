@@ -1,4 +1,4 @@
-package reports
+package policies
 
 import (
 	"slices"
@@ -35,7 +35,7 @@ func TestOlderIsNoRejection(t *testing.T) {
 	if n, some := Rejected(all); n != 1 || !slices.Equal(some, []string{"shop/c of x: chancery.http.deny: no"}) {
 		t.Errorf("rejected are %d: %s", n, strings.Join(some, "\n"))
 	}
-	if r := Reached(all)[ref]; r.Agents != 3 || r.Acknowledged != 1 || len(r.Rejections) != 1 {
+	if r := RolloutOf(all)[ref]; r.Agents != 3 || r.Acknowledged != 1 || len(r.Rejections) != 1 {
 		t.Errorf("of the object it is said %+v", r)
 	}
 }

@@ -1,9 +1,4 @@
-// Package files follows files, and those in folders, by what they hold: each is told when it is first read, when it changes, and when it
-// is gone.
-//
-// It polls: Kubernetes swaps whole folders behind symlinks, and a poll sees every way to change a file. It refuses to take what cannot be read, or
-// what its reader does not take, for something that is gone: what was told of it last stands, and Trouble says so.
-package files
+package policies
 
 import (
 	"context"
@@ -22,6 +17,12 @@ import (
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
+// This file follows files, and those in folders, by what they hold: each is told when it is first read, when it changes, and when it
+// is gone.
+//
+// It polls: Kubernetes swaps whole folders behind symlinks, and a poll sees every way to change a file. It refuses to take what cannot be read, or
+// what its reader does not take, for something that is gone: what was told of it last stands, and Trouble says so.
+
 const (
 	pollEvery = time.Second
 	// rereadEvery is how often a file is read though nothing about it seems to have changed: some file systems keep time coarsely.
@@ -31,8 +32,8 @@ const (
 	maxBytes    = 64 << 20         // of all files
 )
 
-// Config says what is followed, and who is told.
-type Config struct {
+// FilesConfig says what is followed, and who is told.
+type FilesConfig struct {
 	// Paths are files, and folders of which the files count that documents.Files lists.
 	Paths []string
 	// Take is told of a file's content. Its error says why it is not taken; what was taken before of this file stands then.
@@ -44,7 +45,7 @@ type Config struct {
 
 // Watcher follows files.
 type Watcher struct {
-	config Config
+	config FilesConfig
 	look   sync.Mutex // held while files are read and told
 
 	mu      sync.Mutex // guards what follows
@@ -76,8 +77,8 @@ type trouble struct {
 	since time.Time
 }
 
-// New returns a watcher that has read nothing yet.
-func New(c Config) *Watcher {
+// NewWatcher returns a watcher that has read nothing yet.
+func NewWatcher(c FilesConfig) *Watcher {
 	return &Watcher{config: c, files: map[string]*file{}, trouble: map[string]*trouble{}}
 }
 

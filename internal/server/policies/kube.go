@@ -1,7 +1,4 @@
-// Package kube owns the caBundle of one ValidatingWebhookConfiguration: the roots by which an API server verifies who answers it.
-//
-// It refuses to change anything else in it, and anything in another one.
-package kube
+package policies
 
 import (
 	"bytes"
@@ -20,22 +17,26 @@ import (
 	"github.com/chancery-project/chancery/internal/kube"
 )
 
+// This file owns the caBundle of one ValidatingWebhookConfiguration: the roots by which an API server verifies who answers it.
+//
+// It refuses to change anything else in it, and anything in another one.
+
 const (
 	resource = "validatingwebhookconfigurations"
 	patience = 10 * time.Second
 )
 
-// Reach returns how the API server of a kubeconfig is reached; empty: that of the pod.
-func Reach(kubeconfig string) (*rest.Config, *http.Client, error) { return kube.Client(kubeconfig) }
+// Connect returns how the API server of a kubeconfig is reached; empty: that of the pod.
+func Connect(kubeconfig string) (*rest.Config, *http.Client, error) { return kube.Client(kubeconfig) }
 
-// Bundle is the caBundle of a configuration.
-type Bundle struct {
+// WebhookBundle is the caBundle of a configuration.
+type WebhookBundle struct {
 	client *rest.RESTClient
 	name   string
 }
 
-// New makes a Bundle of the configuration of a name. It asks the API server nothing.
-func New(cfg *rest.Config, client *http.Client, name string) (*Bundle, error) {
+// NewReader makes a Bundle of the configuration of a name. It asks the API server nothing.
+func NewReader(cfg *rest.Config, client *http.Client, name string) (*WebhookBundle, error) {
 	scheme := runtime.NewScheme()
 	if err := admissionv1.AddToScheme(scheme); err != nil {
 		return nil, err
@@ -44,7 +45,7 @@ func New(cfg *rest.Config, client *http.Client, name string) (*Bundle, error) {
 	if err != nil {
 		return nil, fmt.Errorf("making a client for %s: %w", resource, err)
 	}
-	return &Bundle{c, name}, nil
+	return &WebhookBundle{c, name}, nil
 }
 
 // step is one of a JSON patch.
@@ -55,7 +56,7 @@ type step struct {
 }
 
 // Keep has each webhook of the configuration verify by these roots, in PEM. It reports whether that was something else before.
-func (b *Bundle) Keep(ctx context.Context, roots []byte) (changed bool, err error) {
+func (b *WebhookBundle) Keep(ctx context.Context, roots []byte) (changed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	var o admissionv1.ValidatingWebhookConfiguration
@@ -78,7 +79,7 @@ func (b *Bundle) Keep(ctx context.Context, roots []byte) (changed bool, err erro
 	return true, b.explain(b.client.Patch(types.JSONPatchType).Resource(resource).Name(b.name).Body(patch).Do(ctx).Error())
 }
 
-func (b *Bundle) explain(err error) error {
+func (b *WebhookBundle) explain(err error) error {
 	switch {
 	case err == nil:
 		return nil

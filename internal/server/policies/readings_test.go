@@ -1,4 +1,4 @@
-package readings
+package policies
 
 import (
 	"fmt"
@@ -14,7 +14,7 @@ func nothing() {}
 // TestRevisions: of each kind the highest version counts, also where all is told anew, but for an API server that has lower ones now; what is no number says
 // nothing.
 func TestRevisions(t *testing.T) {
-	var b Book
+	var b Readings
 	failing := []string{"K"}
 	b.Follow("west", func() []string { return nil })
 	b.Follow("east", func() []string { return failing })
@@ -55,7 +55,7 @@ func TestRevisions(t *testing.T) {
 
 // TestNobodySeesHalf: who looks while something is told sees it with how far that is, or neither.
 func TestNobodySeesHalf(t *testing.T) {
-	var b Book
+	var b Readings
 	b.Follow("east", func() []string { return nil })
 	tell := b.Tell("east")
 	n := uint64(0)
@@ -82,7 +82,7 @@ func TestNobodySeesHalf(t *testing.T) {
 
 // TestMostClusters: of more clusters than agents compare nothing is said.
 func TestMostClusters(t *testing.T) {
-	var b Book
+	var b Readings
 	for i := range 200 {
 		name := fmt.Sprint("c", i)
 		b.Follow(name, func() []string { return nil })

@@ -1,4 +1,4 @@
-package files
+package policies
 
 import (
 	"bytes"
@@ -25,7 +25,7 @@ type place struct {
 
 func newPlace(t *testing.T) *place {
 	p := &place{t: t, dir: t.TempDir(), file: filepath.Join(t.TempDir(), "one"), have: map[string]string{}}
-	p.w = New(Config{
+	p.w = NewWatcher(FilesConfig{
 		Paths: []string{p.dir, p.file}, Logger: slog.New(slog.DiscardHandler),
 		Take: func(file string, data []byte) error {
 			if strings.HasPrefix(string(data), "bad") {

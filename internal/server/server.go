@@ -30,6 +30,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/answering"
 	"github.com/chancery-project/chancery/internal/server/auditlog"
 	"github.com/chancery-project/chancery/internal/server/clusters"
+	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/federating"
 	"github.com/chancery-project/chancery/internal/server/issuance"
 	"github.com/chancery-project/chancery/internal/server/keystore"
@@ -41,7 +42,6 @@ import (
 	"github.com/chancery-project/chancery/internal/server/readiness"
 	"github.com/chancery-project/chancery/internal/server/replicas"
 	"github.com/chancery-project/chancery/internal/server/report"
-	"github.com/chancery-project/chancery/internal/server/revoking"
 	"github.com/chancery-project/chancery/internal/server/rotating"
 	"github.com/chancery-project/chancery/internal/server/signing"
 	"github.com/chancery-project/chancery/rotate"
@@ -63,7 +63,7 @@ type Server struct {
 	authority  *authority.Keeper
 	board      *board.Board // where it tells others on the store how it is
 	replicas   *replicas.Desk
-	desk       *revoking.Desk
+	desk       *distribution.Desk
 	rotation   *staged.Manager
 	rotating   *rotating.Desk
 	federation *federating.Desk
@@ -111,7 +111,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	if err := s.openNaming(); err != nil {
 		return nil, settings.wrong(err)
 	}
-	s.desk = revoking.Open(revoking.Config{
+	s.desk = distribution.Open(distribution.Config{
 		Domain: settings.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, Board: s.board, Log: s.log, Clusters: slices.Collect(maps.Keys(byName)),
 		ActorOf: adminsocket.ActorOf, Naming: s.naming.Source(), Policies: s.policies.Follow(), Own: s.ownSerial, Leaf: s.ownLeaf, Profile: settings.profile, Logger: logger, Metrics: s.registry,
 		ConsumersFile: filepath.Join(settings.State.Dir, "consumers.sealed"), ReissueRate: settings.Rotation.ReissueRate,

@@ -20,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server/revoking"
+	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -65,7 +65,7 @@ func Command() *cobra.Command {
 	cmd.Flags().BoolVar(&ask.dryRun, "dry-run", false, "only print what would be revoked")
 	cmd.Flags().StringVar(&ask.before, "issued-before", "", "all that was issued before: RFC 3339, or a duration back from now, such as 2h")
 	cmd.Flags().StringVar(&ask.node, "node", "", "all that was issued to pods of a node: CLUSTER/NODE, or NODE where there is one cluster")
-	cmd.Flags().StringVar(&ask.reason, "reason", "", strings.Join(revoking.Reasons(), ", ")+" (default: not said)")
+	cmd.Flags().StringVar(&ask.reason, "reason", "", strings.Join(distribution.Reasons(), ", ")+" (default: not said)")
 	cmd.Flags().DurationVar(&ask.wait, "wait", 5*time.Second, "how long to wait for agents to have it, at most 30s")
 	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	cmd.AddCommand(listCommand())

@@ -15,12 +15,12 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/federating"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/replicas"
 	"github.com/chancery-project/chancery/internal/server/report"
-	"github.com/chancery-project/chancery/internal/server/revoking"
 	"github.com/chancery-project/chancery/internal/server/rotating"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -28,17 +28,17 @@ import (
 // Service answers admin calls.
 type Service struct {
 	chanceryv1.UnimplementedSealingServer
-	revoking.Desk // answers what is about revocation and agents
-	Rotations     *rotating.Desk
-	Naming        *naming.Desk         // nil without
-	Policies      *policies.Controller // nil without
-	Federation    *federating.Desk
-	Authority     *authority.Keeper
-	Log           *audit.Log
-	Report        *report.Reporter
-	Replicas      *replicas.Desk
-	Export        func(context.Context) ([]byte, error) // see Exporter
-	Reseal        func(context.Context) (remaining []string, err error)
+	distribution.Desk // answers what is about revocation and agents
+	Rotations         *rotating.Desk
+	Naming            *naming.Desk         // nil without
+	Policies          *policies.Controller // nil without
+	Federation        *federating.Desk
+	Authority         *authority.Keeper
+	Log               *audit.Log
+	Report            *report.Reporter
+	Replicas          *replicas.Desk
+	Export            func(context.Context) ([]byte, error) // see Exporter
+	Reseal            func(context.Context) (remaining []string, err error)
 }
 
 // GetAuthorities returns the document's authorities without keys. Who asked goes into the audit log first.

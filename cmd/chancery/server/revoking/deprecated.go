@@ -4,21 +4,21 @@
 package revoking
 
 import (
-	"github.com/chancery-project/chancery/internal/server/revoking"
+	"github.com/chancery-project/chancery/internal/server/distribution"
 )
 
 // Deprecated: Config is not supported API.
-type Config = revoking.Config
+type Config = distribution.Config
 
 // Deprecated: Desk is not supported API.
-type Desk = revoking.Desk
+type Desk = distribution.Desk
 
 // Deprecated: Open is not supported API.
 func Open(c Config) *Desk {
-	return revoking.Open(c)
+	return distribution.Open(c)
 }
 
 // Deprecated: Reasons is not supported API.
 func Reasons() []string {
-	return revoking.Reasons()
+	return distribution.Reasons()
 }

@@ -1,4 +1,4 @@
-package revoking
+package distribution
 
 import (
 	"cmp"

@@ -1,9 +1,9 @@
-// Package revoking owns what a server does about revocation towards agents and admins: it carries new CRLs, signed roots and
+// Package distribution owns what a server does about revocation towards agents and admins: it carries new CRLs, signed roots and
 // checkpoints to the agents, and answers the admin calls about revocations and about what agents serve.
 //
 // It refuses to say that something is revoked before it is stored, and to leave out what it does not reach: logs of other
 // replicas, agents that are behind, consumers that do not look at CRLs.
-package revoking
+package distribution
 
 import (
 	"bytes"
@@ -29,7 +29,6 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
-	"github.com/chancery-project/chancery/ca/bundles"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/revocation"
@@ -74,7 +73,7 @@ type Desk struct {
 	hub      *agents.Hub
 	ledger   *evidence.Ledger
 	strange  *rate.Sometimes // says that a mark is none
-	source   *bundles.Source
+	source   *BundleSource
 	bundles  *answers.Bundles
 	told     *told
 	siblings *siblings.Set
@@ -103,7 +102,7 @@ const (
 // Open makes a desk. What the document says is refused from here on.
 func Open(c Config) *Desk {
 	d := &Desk{config: c, strange: &rate.Sometimes{Interval: time.Minute}, told: new(told)}
-	d.source = bundles.New(bundles.Config{Domain: c.Domain, Authority: c.Authority, Sealer: c.Sealer, Log: c.Log, Logger: c.Logger})
+	d.source = NewBundleSource(BundlesConfig{Domain: c.Domain, Authority: c.Authority, Sealer: c.Sealer, Log: c.Log, Logger: c.Logger})
 	d.service = new(siblings.Service)
 	d.siblings = siblings.Open(c.Siblings, siblings.Env{Dir: c.SiblingsDir, Bundle: d.source.Bundle, Logger: c.Logger})
 	d.bundles = answers.NewBundles(answers.Config{Bundle: d.source.Bundle, Signer: d.source.Signer})

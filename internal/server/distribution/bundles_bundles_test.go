@@ -1,4 +1,4 @@
-package bundles
+package distribution
 
 import (
 	"bytes"
@@ -22,14 +22,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
-var td = must(trust.ParseDomain("cluster.local"))
+var bundlesTd = must(trust.ParseDomain("cluster.local"))
 
 // world is an authority in a real store, for several replicas.
 type world struct {
@@ -68,31 +61,31 @@ func (w *world) config(name string, st store.Store) authority.Config {
 	log := must(audit.Open(filepath.Join(w.t.TempDir(), "audit.jsonl")))
 	w.t.Cleanup(func() { log.Close() })
 	return authority.Config{
-		Domain: td, Store: st, Sealer: w.sealer, Log: log, Logger: slog.New(slog.DiscardHandler), Replica: name,
+		Domain: bundlesTd, Store: st, Sealer: w.sealer, Log: log, Logger: slog.New(slog.DiscardHandler), Replica: name,
 		Profiles: []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{})), ca.ServerProfile()},
 	}
 }
 
-// server is a replica, and where its audit log lies.
-type server struct {
+// bundlesServer is a replica, and where its audit log lies.
+type bundlesServer struct {
 	*authority.Keeper
-	source *Source
+	source *BundleSource
 	log    string
 }
 
-func (w *world) server(name string, st store.Store) *server {
+func (w *world) server(name string, st store.Store) *bundlesServer {
 	w.t.Helper()
 	path := filepath.Join(w.t.TempDir(), "audit.jsonl")
 	c := w.config(name, st)
 	c.Log = must(audit.Open(path))
 	w.t.Cleanup(func() { c.Log.Close() })
 	k := must(authority.Open(w.t.Context(), c))
-	return &server{k, New(Config{Domain: td, Authority: k, Sealer: w.sealer, Log: c.Log, Logger: slog.New(slog.NewTextHandler(&w.logs, nil))}), path}
+	return &bundlesServer{k, NewBundleSource(BundlesConfig{Domain: bundlesTd, Authority: k, Sealer: w.sealer, Log: c.Log, Logger: slog.New(slog.NewTextHandler(&w.logs, nil))}), path}
 }
 
 // taint taints the root.
 func taint(next *authority.Document) error {
-	root, err := next.Active(td, authority.KindRoot)
+	root, err := next.Active(bundlesTd, authority.KindRoot)
 	if err == nil {
 		now := time.Now().UTC()
 		root.Tainted = &now
@@ -109,13 +102,13 @@ func TestD6BundleKeyOfAnInit(t *testing.T) {
 	if err := first.Sign(b.DER()).Verify(first.Public()); err != nil || len(b.Roots()) != 1 || b.Generation() != 1 {
 		t.Errorf("%v, %d roots", err, len(b.Roots()))
 	}
-	if err := s.Change(t.Context(), func(next *authority.Document) error { next.State(td).CRLNumber++; return nil }); err != nil {
+	if err := s.Change(t.Context(), func(next *authority.Document) error { next.State(bundlesTd).CRLNumber++; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	if must(s.source.Signer()) != first || must(s.source.Bundle()) != b {
 		t.Error("what did not change is another one after a change of the document")
 	}
-	if err := s.Change(t.Context(), func(next *authority.Document) error { next.State(td).Generation++; return nil }); err != nil {
+	if err := s.Change(t.Context(), func(next *authority.Document) error { next.State(bundlesTd).Generation++; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	if must(s.source.Bundle()).Generation() != 2 {
@@ -131,13 +124,13 @@ func TestD6BundleKeyOfAnInit(t *testing.T) {
 func TestD6BundleKeyOfAnOlderAuthority(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.server("a", w.store), w.server("b", w.store)
-	if err := a.Change(t.Context(), func(next *authority.Document) error { next.State(td).BundleKey = nil; return nil }); err != nil {
+	if err := a.Change(t.Context(), func(next *authority.Document) error { next.State(bundlesTd).BundleKey = nil; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	b.Follow(t.Context())
-	for _, s := range []*server{a, b} {
+	for _, s := range []*bundlesServer{a, b} {
 		s.source.Mind(t.Context()) // nobody drives
-		if _, err := s.source.Signer(); !errors.Is(err, ErrNoKey) {
+		if _, err := s.source.Signer(); !errors.Is(err, ErrNoBundleKey) {
 			t.Fatalf("got %v", err)
 		}
 		if _, err := s.source.Bundle(); err != nil {
@@ -151,7 +144,7 @@ func TestD6BundleKeyOfAnOlderAuthority(t *testing.T) {
 		t.Fatal("nobody drives")
 	}
 	b.source.Mind(t.Context())
-	if a.Follow(t.Context()); a.Document().State(td).BundleKey != nil {
+	if a.Follow(t.Context()); a.Document().State(bundlesTd).BundleKey != nil {
 		t.Fatal("it was made by who does not drive")
 	}
 	a.source.Mind(t.Context())
@@ -174,7 +167,7 @@ func TestD6BundleKeyOfAnOlderAuthority(t *testing.T) {
 func TestD6BundleKeyIsNotMadeUnaudited(t *testing.T) {
 	w := newWorld(t)
 	a := w.server("a", w.store)
-	if err := a.Change(t.Context(), func(next *authority.Document) error { next.State(td).BundleKey = nil; return nil }); err != nil {
+	if err := a.Change(t.Context(), func(next *authority.Document) error { next.State(bundlesTd).BundleKey = nil; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	if !a.TakeLease(t.Context()) {
@@ -184,7 +177,7 @@ func TestD6BundleKeyIsNotMadeUnaudited(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.source.Mind(t.Context())
-	if a.Document().State(td).BundleKey != nil {
+	if a.Document().State(bundlesTd).BundleKey != nil {
 		t.Error("it was made")
 	}
 	if !strings.Contains(w.logs.String(), "audit") {
@@ -196,7 +189,7 @@ func TestD6BundleKeyIsNotMadeUnaudited(t *testing.T) {
 func TestD6BundleKeyThatDoesNotOpen(t *testing.T) {
 	w := newWorld(t)
 	a := w.server("a", w.store)
-	if err := a.Change(t.Context(), func(next *authority.Document) error { next.State(td).BundleKey.Key[20] ^= 1; return nil }); err != nil {
+	if err := a.Change(t.Context(), func(next *authority.Document) error { next.State(bundlesTd).BundleKey.Key[20] ^= 1; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	if !a.TakeLease(t.Context()) {
@@ -225,7 +218,7 @@ func TestD6BundleKeyThatDoesNotOpen(t *testing.T) {
 func TestD4TaintOfTwoKeepers(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.server("a", w.store.Store), w.server("b", w.store)
-	signs := func(s *server) []error {
+	signs := func(s *bundlesServer) []error {
 		_, issuer := s.Issuer()
 		_, crls := s.CRLSigners(t.Context())
 		_, bundle := s.source.Signer()

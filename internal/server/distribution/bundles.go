@@ -1,9 +1,4 @@
-// Package bundles owns what a server says of roots beside its issuer: the bundle of the document in use, what signs it (decision D6),
-// and whether an authority is tainted (D16). All of it is asked on each request: what a document says is worked out once.
-//
-// It refuses to sign while a taint is known of that the document does not have (D4). It makes the key that signs bundles where an
-// authority of an older version has none; everything else in the document it leaves to others.
-package bundles
+package distribution
 
 import (
 	"bytes"
@@ -23,8 +18,14 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Config says of whom it is.
-type Config struct {
+// This file owns what a server says of roots beside its issuer: the bundle of the document in use, what signs it (decision D6),
+// and whether an authority is tainted (D16). All of it is asked on each request: what a document says is worked out once.
+//
+// It refuses to sign while a taint is known of that the document does not have (D4). It makes the key that signs bundles where an
+// authority of an older version has none; everything else in the document it leaves to others.
+
+// BundlesConfig says of whom it is.
+type BundlesConfig struct {
 	Domain    trust.Domain
 	Authority *authority.Keeper
 	Sealer    *keys.Sealer
@@ -32,9 +33,9 @@ type Config struct {
 	Logger    *slog.Logger
 }
 
-// Source answers. Its methods are safe for concurrent use, but for Mind.
-type Source struct {
-	config Config
+// BundleSource answers. Its methods are safe for concurrent use, but for Mind.
+type BundleSource struct {
+	config BundlesConfig
 	known  atomic.Pointer[known]
 	told   string    // why there was no key, when the log was told last; of Mind,
 	next   time.Time // which does not try to make one before
@@ -52,20 +53,20 @@ type known struct {
 	tainted map[string]bool
 }
 
-// New returns a source.
-func New(c Config) *Source { return &Source{config: c} }
+// NewBundleSource returns a source.
+func NewBundleSource(c BundlesConfig) *BundleSource { return &BundleSource{config: c} }
 
-// ErrNoKey: the authority was made by an older version, and nobody has made the key since.
-var ErrNoKey = errors.New("the authority document has no bundle key yet; the server that renews issuers makes it")
+// ErrNoBundleKey: the authority was made by an older version, and nobody has made the key since.
+var ErrNoBundleKey = errors.New("the authority document has no bundle key yet; the server that renews issuers makes it")
 
 // of works out what the document in use says, unless that was done.
-func (s *Source) of() *known {
+func (s *BundleSource) of() *known {
 	doc, was := s.config.Authority.Document(), s.known.Load()
 	if was != nil && was.doc == doc {
 		return was
 	}
 	td := s.config.Domain
-	k := &known{doc: doc, noKey: ErrNoKey}
+	k := &known{doc: doc, noKey: ErrNoBundleKey}
 	k.bundle, k.noRoots = doc.Bundle(td)
 	if was != nil && k.bundle != nil && k.bundle.SameRoots(was.bundle) && k.bundle.Generation() == was.bundle.Generation() {
 		k.bundle = was.bundle // who keeps something by it need not do it anew
@@ -97,13 +98,13 @@ func (s *Source) of() *known {
 }
 
 // Bundle returns the roots of the document in use, whether anything can be issued or not.
-func (s *Source) Bundle() (*trust.Bundle, error) {
+func (s *BundleSource) Bundle() (*trust.Bundle, error) {
 	k := s.of()
 	return k.bundle, k.noRoots
 }
 
 // Signer returns what signs bundles; the same one, as long as the key is the same.
-func (s *Source) Signer() (*trust.BundleSigner, error) {
+func (s *BundleSource) Signer() (*trust.BundleSigner, error) {
 	if err := s.config.Authority.MaySign(); err != nil {
 		return nil, err
 	}
@@ -112,16 +113,16 @@ func (s *Source) Signer() (*trust.BundleSigner, error) {
 }
 
 // Key returns the public part of the key, and why it signs nothing; nothing of both while there is none.
-func (s *Source) Key() (public []byte, err error) {
+func (s *BundleSource) Key() (public []byte, err error) {
 	k := s.of()
-	if errors.Is(k.noKey, ErrNoKey) {
+	if errors.Is(k.noKey, ErrNoBundleKey) {
 		return nil, nil
 	}
 	return k.public, k.noKey
 }
 
 // Tainted reports whether a certificate's key is that of an authority that is tainted.
-func (s *Source) Tainted(cert *x509.Certificate) bool {
+func (s *BundleSource) Tainted(cert *x509.Certificate) bool {
 	t := s.of().tainted
 	return t != nil && t[string(cert.RawSubjectPublicKeyInfo)]
 }
@@ -131,14 +132,14 @@ const makeEvery = time.Minute
 
 // Mind makes the key where there is none and this server drives changes, and says in the log why bundles are not signed. It is called
 // again and again.
-func (s *Source) Mind(ctx context.Context) {
+func (s *BundleSource) Mind(ctx context.Context) {
 	k := s.of()
 	if k.noKey == nil {
 		s.told = ""
 		return
 	}
 	err := k.noKey
-	if now := time.Now(); errors.Is(err, ErrNoKey) && s.config.Authority.Drives() && !now.Before(s.next) {
+	if now := time.Now(); errors.Is(err, ErrNoBundleKey) && s.config.Authority.Drives() && !now.Before(s.next) {
 		s.next = now.Add(makeEvery)
 		if err = s.make(ctx); err == nil || errors.Is(err, replica.ErrNotDriver) {
 			return
@@ -148,7 +149,7 @@ func (s *Source) Mind(ctx context.Context) {
 		return
 	}
 	s.told = err.Error()
-	if errors.Is(err, ErrNoKey) {
+	if errors.Is(err, ErrNoBundleKey) {
 		s.config.Logger.Warn("bundles are not signed yet; agents that start now pin no key", "reason", err.Error())
 		return
 	}
@@ -157,7 +158,7 @@ func (s *Source) Mind(ctx context.Context) {
 }
 
 // make makes the key. The audit log has it first (invariant 10).
-func (s *Source) make(ctx context.Context) error {
+func (s *BundleSource) make(ctx context.Context) error {
 	c := s.config
 	if c.Authority.Document().Domains[c.Domain.String()] == nil {
 		return fmt.Errorf("the authority document has nothing for trust domain %s", c.Domain)

@@ -3,6 +3,7 @@ package server
 import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/admission"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/connections"
@@ -14,7 +15,6 @@ import (
 	"github.com/chancery-project/chancery/internal/server/parents"
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
-	"github.com/chancery-project/chancery/internal/server/rotating"
 	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/internal/server/signing"
 	"github.com/chancery-project/chancery/internal/server/stores"
@@ -65,7 +65,7 @@ type Config struct {
 	// which has a lifetime of its own.
 	Lifetimes lifetimes.Config `json:"lifetimes,omitzero"`
 	// Rotation says what a rotation of roots and issuers goes by. All fields have defaults.
-	Rotation rotating.Config `json:"rotation,omitzero"`
+	Rotation admin.RotationConfig `json:"rotation,omitzero"`
 	// Naming says who may serve which service, for the SDS names service:NAMESPACE/NAME of agents. Default none: of no service is anything known.
 	Naming *naming.Config `json:"naming,omitempty"`
 	// Policy says where policies are read, for agents to enforce. Default none: agents are told of none.

@@ -27,7 +27,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server/answering"
+	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/auditlog"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/distribution"
@@ -40,9 +40,6 @@ import (
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
 	"github.com/chancery-project/chancery/internal/server/readiness"
-	"github.com/chancery-project/chancery/internal/server/replicas"
-	"github.com/chancery-project/chancery/internal/server/report"
-	"github.com/chancery-project/chancery/internal/server/rotating"
 	"github.com/chancery-project/chancery/internal/server/signing"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/rotate/staged"
@@ -62,10 +59,10 @@ type Server struct {
 	health     *keys.Health
 	authority  *authority.Keeper
 	board      *board.Board // where it tells others on the store how it is
-	replicas   *replicas.Desk
+	replicas   *admin.Replicas
 	desk       *distribution.Desk
 	rotation   *staged.Manager
-	rotating   *rotating.Desk
+	rotating   *admin.Rotations
 	federation *federating.Desk
 	naming     *naming.Desk         // nil without
 	policies   *policies.Controller // nil without
@@ -76,7 +73,7 @@ type Server struct {
 	publisher  *publishing.Publisher // of roots in Kubernetes; nil for none
 	sampler    *ca.Sampler
 	requests   *csr.Metrics
-	report     *report.Reporter
+	report     *admin.Reporter
 	keeper     *rotate.Keeper // of the server's own certificate
 	grpc       *csr.Server
 	registry   *prometheus.Registry
@@ -129,7 +126,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	if err := s.openFederation(); err != nil {
 		return nil, settings.wrong(err)
 	}
-	s.replicas = replicas.Open(replicas.Config{Place: settings.place, Authority: s.authority, Board: s.board, Log: s.log, ActorOf: adminsocket.ActorOf, Metrics: s.registry})
+	s.replicas = admin.OpenReplicas(admin.ReplicasConfig{Place: settings.place, Authority: s.authority, Board: s.board, Log: s.log, ActorOf: adminsocket.ActorOf, Metrics: s.registry})
 	s.sampler = newSampler(s.registry, logger)
 	s.requests = csr.NewMetrics(s.registry)
 	service, err := csr.NewService(csr.Config{
@@ -181,7 +178,7 @@ func (s *Server) openNaming() (err error) {
 
 // former returns what still has to do with a trust domain that a migration leaves.
 func (s *Server) former(from trust.Domain) []staged.Use {
-	return append(append(rotating.Former(s.desk.Agents().Former)(from), s.naming.Former(from)...), s.policies.Former(from)...)
+	return append(append(admin.FormerUses(s.desk.Agents().Former)(from), s.naming.Former(from)...), s.policies.Former(from)...)
 }
 
 // openRotation comes after the desk that publishes: a rotation goes by what replicas say that they have published.
@@ -191,9 +188,9 @@ func (s *Server) openRotation() {
 		Domain: c.domain, Authority: s.authority, Notes: s.board.All, Changed: s.board.Changed, Floor: c.rotation.Readers, Propagation: c.publishing.Floor(),
 		Unpublished: s.publisher.Unpublished, LeafTTL: c.profile.MaxTTL(), Typical: c.profile.DefaultTTL(),
 		RootMaxAge: c.rotation.RootMaxAge, Blind: func() []string { return s.desk.Agents().NotEnforcing(time.Now()) }, Former: s.former,
-		Refuses: rotating.Refuses(c.aliases, c.federation.Domains()), Log: s.log, Logger: s.logger, Metrics: s.registry,
+		Refuses: admin.RefusesMigration(c.aliases, c.federation.Domains()), Log: s.log, Logger: s.logger, Metrics: s.registry,
 	})
-	s.rotating = rotating.Open(rotating.DeskConfig{Manager: s.rotation, ActorOf: adminsocket.ActorOf, Note: s.notes.Note})
+	s.rotating = admin.OpenRotations(admin.RotationsConfig{Manager: s.rotation, ActorOf: adminsocket.ActorOf, Note: s.notes.Note})
 }
 
 // openFederation comes after the notes of who reads what.
@@ -209,8 +206,8 @@ func (s *Server) openFederation() (err error) {
 }
 
 // rootsFile is for agents that are new: missing on a server that is new on a shared store, and other roots after a rotation.
-func (s *Server) rootsFile() rotating.RootsFile {
-	return rotating.RootsFile{
+func (s *Server) rootsFile() admin.RootsFile {
+	return admin.RootsFile{
 		Path: s.settings.rootsFile(), Logger: s.logger, Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
 		Write: func() error { return s.settings.WriteRoots(s.authority.Document()) },
 	}
@@ -421,12 +418,12 @@ func (s *Server) Run(told context.Context, started func()) error {
 }
 
 // service answers admins.
-func (s *Server) service() answering.Service {
-	return answering.Service{Desk: *s.desk, Rotations: s.rotating, Federation: s.federation, Naming: s.naming, Policies: s.policies, Authority: s.authority, Log: s.log, Report: s.report, Replicas: s.replicas, Export: s.exporter().Export, Reseal: s.reseal}
+func (s *Server) service() admin.Service {
+	return admin.Service{Desk: *s.desk, Rotations: s.rotating, Federation: s.federation, Naming: s.naming, Policies: s.policies, Authority: s.authority, Log: s.log, Report: s.report, Replicas: s.replicas, Export: s.exporter().Export, Reseal: s.reseal}
 }
 
-func (s *Server) exporter() answering.Exporter {
-	return answering.Exporter{Store: s.store, Authority: s.authority, Sealer: s.sealer, Replica: s.settings.place.Replica(), Logger: s.logger}
+func (s *Server) exporter() admin.Exporter {
+	return admin.Exporter{Store: s.store, Authority: s.authority, Sealer: s.sealer, Replica: s.settings.place.Replica(), Logger: s.logger}
 }
 
 // watchReady keeps gRPC health in step with readiness and writes the address file.

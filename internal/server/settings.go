@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	queue "github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/admission"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/connections"
@@ -25,7 +26,6 @@ import (
 	"github.com/chancery-project/chancery/internal/server/parents"
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
-	"github.com/chancery-project/chancery/internal/server/rotating"
 	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/internal/server/signing"
 	"github.com/chancery-project/chancery/internal/server/stores"
@@ -41,7 +41,7 @@ type Settings struct {
 	profile     *ca.Profile
 	keys        *keystore.Place
 	lifetimes   *lifetimes.Lifetimes
-	rotation    rotating.Times
+	rotation    admin.RotationTimes
 	parent      *parents.Place // nil without one
 	grants      map[trust.ID]csr.DownstreamGrant
 	admission   queue.Config
@@ -140,7 +140,7 @@ func (s *Settings) parse() (err error) {
 	if s.federation, err = federating.Parse(s.Federation, s.BundleEndpoint, s.domain, s.aliases); err != nil {
 		return err
 	}
-	if s.rotation, err = rotating.Parse(s.Rotation.AtLeast(s.federation.Readers()), s.profile.MaxTTL(), s.lifetimes.Root, s.Issuer != nil || s.Parent != nil); err != nil {
+	if s.rotation, err = admin.ParseRotation(s.Rotation.AtLeast(s.federation.Readers()), s.profile.MaxTTL(), s.lifetimes.Root, s.Issuer != nil || s.Parent != nil); err != nil {
 		return err
 	}
 	if s.admission, err = admission.Parse(s.Admission); err != nil {

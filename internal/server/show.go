@@ -5,8 +5,7 @@ import (
 	"io"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/server/answering"
-	printed "github.com/chancery-project/chancery/internal/server/show"
+	"github.com/chancery-project/chancery/internal/server/admin"
 )
 
 // Show prints the authorities: as a running server says, or from the store if none runs here (decision D14).
@@ -18,7 +17,7 @@ func Show(ctx context.Context, s *Settings, format string, out io.Writer) error 
 			return err
 		}
 		defer st.Store.Close()
-		resp, err = answering.Describe(st.Document)
+		resp, err = admin.DescribeAuthority(st.Document)
 		return err
 	}, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
 		resp, err = c.GetAuthorities(ctx, &chanceryv1.GetAuthoritiesRequest{})
@@ -27,5 +26,5 @@ func Show(ctx context.Context, s *Settings, format string, out io.Writer) error 
 	if err != nil {
 		return err
 	}
-	return printed.Print(out, format, resp)
+	return admin.PrintAuthority(out, format, resp)
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/status"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
-	"github.com/chancery-project/chancery/internal/server/replicas"
+	"github.com/chancery-project/chancery/internal/server/admin"
 )
 
 // Command returns `chancery replica`.
@@ -85,7 +85,7 @@ func list(ctx context.Context, s *server.Settings) (resp *chanceryv1.ListReplica
 			if err := b.Read(ctx); err != nil {
 				return err
 			}
-			resp = &chanceryv1.ListReplicasResponse{Version: st.Document.Version, Replicas: replicas.List(st.Document, "", b.Others(), b.Trouble())}
+			resp = &chanceryv1.ListReplicasResponse{Version: st.Document.Version, Replicas: admin.ListReplicas(st.Document, "", b.Others(), b.Trouble())}
 			return nil
 		})
 	}, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {

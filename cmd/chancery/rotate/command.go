@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server/rotating"
+	serveradmin "github.com/chancery-project/chancery/internal/server/admin"
 )
 
 // patience is how long the server may take: a change is a write to the store, tried again after a conflict.
@@ -111,8 +111,8 @@ func (w *what) request() (*chanceryv1.StartRotationRequest, error) {
 	switch {
 	case w.root == w.issuer:
 		return nil, errors.New("what? Use either --root (the root, and the issuer under it) or --issuer (under the same root)")
-	case w.reason != "" && w.reason != rotating.Compromised:
-		return nil, fmt.Errorf("--reason %q is not known; use %s, or leave it out", w.reason, rotating.Compromised)
+	case w.reason != "" && w.reason != serveradmin.Compromised:
+		return nil, fmt.Errorf("--reason %q is not known; use %s, or leave it out", w.reason, serveradmin.Compromised)
 	case w.issuer:
 		q.Kind = "issuer"
 	}
@@ -199,7 +199,7 @@ func OverrideCommand(c *Asker) *cobra.Command {
 			"`chancery " + c.name + " status` shows them. Who is waited for may refuse others, or be refused, until it has caught up. It counts for this\n" +
 			"phase only, and goes with its reason into the audit log and into the authority document. docs/rotation.md says what each risks.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := rotating.CheckBecause(t.because); err != nil {
+			if err := serveradmin.CheckBecause(t.because); err != nil {
 				return fmt.Errorf("%s override: %w", c.name, err)
 			}
 			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: "override", Gate: args[0], Because: t.because, Rotation: t.rotation})

@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/server/rotating"
+	"github.com/chancery-project/chancery/internal/server/admin"
 )
 
 func retireCommand(c *Asker) *cobra.Command {
@@ -27,7 +27,7 @@ func retireCommand(c *Asker) *cobra.Command {
 				return err
 			}
 			r := status.GetRotation()
-			if r.GetReason() != rotating.Compromised || r.GetPhase() == string(document.PhaseRetire) {
+			if r.GetReason() != admin.Compromised || r.GetPhase() == string(document.PhaseRetire) {
 				return errors.New("rotate retire: no compromised root is waiting to be removed; see `chancery rotate status`")
 			}
 			switch {
@@ -36,7 +36,7 @@ func retireCommand(c *Asker) *cobra.Command {
 			case dryRun:
 				return printImpact(cmd.OutOrStdout(), r)
 			}
-			if err := errors.Join(printImpact(cmd.ErrOrStderr(), r), rotating.CheckBecause(t.because)); err != nil {
+			if err := errors.Join(printImpact(cmd.ErrOrStderr(), r), admin.CheckBecause(t.because)); err != nil {
 				return fmt.Errorf("rotate retire: %w", err)
 			}
 			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: "retire", Because: t.because, Rotation: cmp.Or(t.rotation, r.GetId())})

@@ -6,16 +6,16 @@ package answering
 import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/internal/server/answering"
+	"github.com/chancery-project/chancery/internal/server/admin"
 )
 
 // Deprecated: Service is not supported API.
-type Service = answering.Service
+type Service = admin.Service
 
 // Deprecated: Describe is not supported API.
 func Describe(d *authority.Document) (*chanceryv1.GetAuthoritiesResponse, error) {
-	return answering.Describe(d)
+	return admin.DescribeAuthority(d)
 }
 
 // Deprecated: Exporter is not supported API.
-type Exporter = answering.Exporter
+type Exporter = admin.Exporter

@@ -7,21 +7,21 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
-	"github.com/chancery-project/chancery/internal/server/replicas"
+	"github.com/chancery-project/chancery/internal/server/admin"
 )
 
 // Deprecated: Config is not supported API.
-type Config = replicas.Config
+type Config = admin.ReplicasConfig
 
 // Deprecated: Desk is not supported API.
-type Desk = replicas.Desk
+type Desk = admin.Replicas
 
 // Deprecated: Open is not supported API.
 func Open(c Config) *Desk {
-	return replicas.Open(c)
+	return admin.OpenReplicas(c)
 }
 
 // Deprecated: List is not supported API.
 func List(doc *authority.Document, own string, notes []board.Note, trouble map[string]string) []*chanceryv1.Replica {
-	return replicas.List(doc, own, notes, trouble)
+	return admin.ListReplicas(doc, own, notes, trouble)
 }

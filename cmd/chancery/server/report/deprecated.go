@@ -4,19 +4,19 @@
 package report
 
 import (
-	"github.com/chancery-project/chancery/internal/server/report"
+	"github.com/chancery-project/chancery/internal/server/admin"
 )
 
 // Deprecated: Config is not supported API.
-type Config = report.Config
+type Config = admin.ReportConfig
 
 // Deprecated: Cluster is not supported API.
-type Cluster = report.Cluster
+type Cluster = admin.ReportCluster
 
 // Deprecated: Reporter is not supported API.
-type Reporter = report.Reporter
+type Reporter = admin.Reporter
 
 // Deprecated: New is not supported API.
 func New(c Config) *Reporter {
-	return report.New(c)
+	return admin.NewReporter(c)
 }

@@ -7,59 +7,59 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/internal/server/rotating"
+	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // Deprecated: Config is not supported API.
-type Config = rotating.Config
+type Config = admin.RotationConfig
 
 // Deprecated: Times is not supported API.
-type Times = rotating.Times
+type Times = admin.RotationTimes
 
 // Deprecated: Parse is not supported API.
 func Parse(c Config, leaf, root time.Duration, elsewhere bool) (t Times, err error) {
-	return rotating.Parse(c, leaf, root, elsewhere)
+	return admin.ParseRotation(c, leaf, root, elsewhere)
 }
 
 // Deprecated: Manager is not supported API.
-type Manager = rotating.Manager
+type Manager = admin.RotationManager
 
 // Deprecated: DeskConfig is not supported API.
-type DeskConfig = rotating.DeskConfig
+type DeskConfig = admin.RotationsConfig
 
 // Deprecated: Desk is not supported API.
-type Desk = rotating.Desk
+type Desk = admin.Rotations
 
 // Deprecated: Open is not supported API.
 func Open(c DeskConfig) *Desk {
-	return rotating.Open(c)
+	return admin.OpenRotations(c)
 }
 
 // Deprecated: Changes is not supported API.
-var Changes = rotating.Changes
+var Changes = admin.RotationChanges
 
 // Deprecated: CheckBecause is not supported API.
 func CheckBecause(text string) error {
-	return rotating.CheckBecause(text)
+	return admin.CheckBecause(text)
 }
 
 // Deprecated: Compromised is not supported API.
-const Compromised = rotating.Compromised
+const Compromised = admin.Compromised
 
 // Deprecated: MaxBecause is not supported API.
-const MaxBecause = rotating.MaxBecause
+const MaxBecause = admin.MaxBecause
 
 // Deprecated: Refuses is not supported API.
 func Refuses(aliases, federated []trust.Domain) func(trust.Domain) error {
-	return rotating.Refuses(aliases, federated)
+	return admin.RefusesMigration(aliases, federated)
 }
 
 // Deprecated: Former is not supported API.
 func Former(of func(trust.Domain) ([]agents.Former, int)) func(trust.Domain) []staged.Use {
-	return rotating.Former(of)
+	return admin.FormerUses(of)
 }
 
 // Deprecated: RootsFile is not supported API.
-type RootsFile = rotating.RootsFile
+type RootsFile = admin.RootsFile

@@ -1,4 +1,4 @@
-package rotating
+package admin
 
 import (
 	"fmt"
@@ -7,8 +7,8 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// Config says what a rotation of roots and issuers goes by.
-type Config struct {
+// RotationConfig says what a rotation of roots and issuers goes by.
+type RotationConfig struct {
 	// RootMaxAge is the age at which the server starts a rotation of its root by itself: at least four times profile.maxTTL
 	// and readers together, which a rotation may take, and at most half of lifetimes.root. Default: never, only an admin does. Not beside
 	// Issuer or Parent, whose root is kept elsewhere.
@@ -25,22 +25,22 @@ type Config struct {
 
 // AtLeast returns the config with Readers of so long at least (decision D3): as long as a bundle endpoint's readers take. What does not
 // parse stays as it is, for Parse.
-func (c Config) AtLeast(readers time.Duration) Config {
+func (c RotationConfig) AtLeast(readers time.Duration) RotationConfig {
 	if have, err := process.Duration("", c.Readers); err == nil && have < readers {
 		c.Readers = readers.String()
 	}
 	return c
 }
 
-// Times are a Config that was checked.
-type Times struct{ RootMaxAge, Readers time.Duration }
+// RotationTimes are a Config that was checked.
+type RotationTimes struct{ RootMaxAge, Readers time.Duration }
 
 // maxReaders bounds what each rotation waits for in vain.
 const maxReaders = 7 * 24 * time.Hour
 
-// Parse checks a config. Leaf is the longest lifetime of a workload's certificate, root that of a root; elsewhere says that the root
+// ParseRotation checks a config. Leaf is the longest lifetime of a workload's certificate, root that of a root; elsewhere says that the root
 // is not the server's own.
-func Parse(c Config, leaf, root time.Duration, elsewhere bool) (t Times, err error) {
+func ParseRotation(c RotationConfig, leaf, root time.Duration, elsewhere bool) (t RotationTimes, err error) {
 	if t.RootMaxAge, err = process.Duration("rotation.rootMaxAge", c.RootMaxAge); err != nil {
 		return t, err
 	}

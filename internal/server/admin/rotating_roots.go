@@ -1,4 +1,4 @@
-package rotating
+package admin
 
 import (
 	"bytes"
@@ -18,12 +18,12 @@ type RootsFile struct {
 	Logger *slog.Logger
 }
 
-// lookEvery is how soon the file follows: agents that run learn of new roots by Sync.
-const lookEvery = time.Second
+// rotatingLookEvery is how soon the file follows: agents that run learn of new roots by Sync.
+const rotatingLookEvery = time.Second
 
 // Run keeps the file until ctx ends. What cannot be written is said once, and tried again.
 func (r RootsFile) Run(ctx context.Context) error {
-	ticker := time.NewTicker(lookEvery)
+	ticker := time.NewTicker(rotatingLookEvery)
 	defer ticker.Stop()
 	var written []byte // nil: not known
 	told := false

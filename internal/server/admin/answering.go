@@ -1,8 +1,8 @@
-// Package answering owns the answers of a running server to admins: it joins the desks of its parts, and answers itself what is
+// Package admin owns the answers of a running server to admins: it joins the desks of its parts, and answers itself what is
 // about the authority document as a whole.
 //
 // It refuses to answer before who asks is known (decision D14), and, but for the status, before that is in the audit log.
-package answering
+package admin
 
 import (
 	"context"
@@ -19,9 +19,6 @@ import (
 	"github.com/chancery-project/chancery/internal/server/federating"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
-	"github.com/chancery-project/chancery/internal/server/replicas"
-	"github.com/chancery-project/chancery/internal/server/report"
-	"github.com/chancery-project/chancery/internal/server/rotating"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -29,14 +26,14 @@ import (
 type Service struct {
 	chanceryv1.UnimplementedSealingServer
 	distribution.Desk // answers what is about revocation and agents
-	Rotations         *rotating.Desk
+	Rotations         *Rotations
 	Naming            *naming.Desk         // nil without
 	Policies          *policies.Controller // nil without
 	Federation        *federating.Desk
 	Authority         *authority.Keeper
 	Log               *audit.Log
-	Report            *report.Reporter
-	Replicas          *replicas.Desk
+	Report            *Reporter
+	Replicas          *Replicas
 	Export            func(context.Context) ([]byte, error) // see Exporter
 	Reseal            func(context.Context) (remaining []string, err error)
 }
@@ -50,7 +47,7 @@ func (s Service) GetAuthorities(ctx context.Context, _ *chanceryv1.GetAuthoritie
 	if err := s.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "authority show"}); err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
-	resp, err := Describe(s.Authority.Document())
+	resp, err := DescribeAuthority(s.Authority.Document())
 	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}

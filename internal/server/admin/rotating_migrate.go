@@ -1,4 +1,4 @@
-package rotating
+package admin
 
 import (
 	"fmt"
@@ -41,8 +41,8 @@ func target(q *chanceryv1.StartRotationRequest) (*stages.Target, error) {
 	return t, nil
 }
 
-// Refuses says why a config keeps its server from becoming another trust domain (decision D24).
-func Refuses(aliases, federated []trust.Domain) func(trust.Domain) error {
+// RefusesMigration says why a config keeps its server from becoming another trust domain (decision D24).
+func RefusesMigration(aliases, federated []trust.Domain) func(trust.Domain) error {
 	return func(to trust.Domain) error {
 		switch {
 		case slices.Contains(aliases, to):
@@ -57,8 +57,8 @@ func Refuses(aliases, federated []trust.Domain) func(trust.Domain) error {
 // maxNamed bounds the names of one agent that are told.
 const maxNamed = 5
 
-// Former says which agents' consumers ask for resources of a trust domain that is left, as a hub knows them.
-func Former(of func(trust.Domain) ([]agents.Former, int)) func(trust.Domain) []staged.Use {
+// FormerUses says which agents' consumers ask for resources of a trust domain that is left, as a hub knows them.
+func FormerUses(of func(trust.Domain) ([]agents.Former, int)) func(trust.Domain) []staged.Use {
 	return func(left trust.Domain) (all []staged.Use) {
 		some, n := of(left)
 		for _, f := range some {

@@ -1,7 +1,4 @@
-// Package show owns what `chancery authority show` says of authorities, and how it prints them: as text, as JSON whose shape is stable, and as PEM.
-//
-// It refuses to leave out a tainted root, and says that it is: it is trusted until it has left the bundle.
-package show
+package admin
 
 import (
 	"crypto/x509"
@@ -17,8 +14,12 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Describe returns the public form of an authority.
-func Describe(a *authority.Authority) (*chanceryv1.Authority, error) {
+// This file owns what `chancery authority show` says of authorities, and how it prints them: as text, as JSON whose shape is stable, and as PEM.
+//
+// It refuses to leave out a tainted root, and says that it is: it is trusted until it has left the bundle.
+
+// DescribeDocument returns the public form of an authority.
+func DescribeDocument(a *authority.Authority) (*chanceryv1.Authority, error) {
 	cert, err := a.X509()
 	if err != nil {
 		return nil, err
@@ -78,8 +79,8 @@ func domainsOf(resp *chanceryv1.GetAuthoritiesResponse) ([]domainJSON, error) {
 	return domains, nil
 }
 
-// Print prints authorities as text, json or pem; the last has the roots only.
-func Print(out io.Writer, format string, resp *chanceryv1.GetAuthoritiesResponse) error {
+// PrintAuthority prints authorities as text, json or pem; the last has the roots only.
+func PrintAuthority(out io.Writer, format string, resp *chanceryv1.GetAuthoritiesResponse) error {
 	domains, err := domainsOf(resp)
 	if err != nil {
 		return err

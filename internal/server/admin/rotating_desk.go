@@ -1,4 +1,4 @@
-package rotating
+package admin
 
 import (
 	"context"
@@ -20,29 +20,29 @@ import (
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
-// Manager carries rotations out; *staged.Manager is one.
-type Manager interface {
+// RotationManager carries rotations out; *staged.Manager is one.
+type RotationManager interface {
 	Plan(staged.Asked) (staged.Plan, error)
 	Start(ctx context.Context, actor string, q staged.Asked) error
 	Change(ctx context.Context, actor string, c staged.Change) error
 	Status() staged.Status
 }
 
-// DeskConfig is what a Desk is made of.
-type DeskConfig struct {
-	Manager Manager
+// RotationsConfig is what a Desk is made of.
+type RotationsConfig struct {
+	Manager RotationManager
 	ActorOf func(context.Context) (string, error) // who calls, or a refusal
 	Note    func(actor, detail string)            // notes in the audit log who has read what; not for each call
 }
 
-// Desk answers.
-type Desk struct{ config DeskConfig }
+// Rotations answers.
+type Rotations struct{ config RotationsConfig }
 
-// Open makes a desk.
-func Open(c DeskConfig) *Desk { return &Desk{c} }
+// OpenRotations makes a desk.
+func OpenRotations(c RotationsConfig) *Rotations { return &Rotations{c} }
 
 // PlanRotation implements chancery.v1.Admin. It changes nothing.
-func (d *Desk) PlanRotation(ctx context.Context, q *chanceryv1.StartRotationRequest) (*chanceryv1.PlanRotationResponse, error) {
+func (d *Rotations) PlanRotation(ctx context.Context, q *chanceryv1.StartRotationRequest) (*chanceryv1.PlanRotationResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -70,7 +70,7 @@ func (d *Desk) PlanRotation(ctx context.Context, q *chanceryv1.StartRotationRequ
 }
 
 // StartRotation implements chancery.v1.Admin. Who asked goes into the audit log first, which is the manager's to do, as for changes.
-func (d *Desk) StartRotation(ctx context.Context, q *chanceryv1.StartRotationRequest) (*chanceryv1.RotationStatus, error) {
+func (d *Rotations) StartRotation(ctx context.Context, q *chanceryv1.StartRotationRequest) (*chanceryv1.RotationStatus, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -86,7 +86,7 @@ func (d *Desk) StartRotation(ctx context.Context, q *chanceryv1.StartRotationReq
 }
 
 // GetRotation implements chancery.v1.Admin.
-func (d *Desk) GetRotation(ctx context.Context, _ *chanceryv1.GetRotationRequest) (*chanceryv1.RotationStatus, error) {
+func (d *Rotations) GetRotation(ctx context.Context, _ *chanceryv1.GetRotationRequest) (*chanceryv1.RotationStatus, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -96,7 +96,7 @@ func (d *Desk) GetRotation(ctx context.Context, _ *chanceryv1.GetRotationRequest
 }
 
 // ChangeRotation implements chancery.v1.Admin.
-func (d *Desk) ChangeRotation(ctx context.Context, q *chanceryv1.ChangeRotationRequest) (*chanceryv1.RotationStatus, error) {
+func (d *Rotations) ChangeRotation(ctx context.Context, q *chanceryv1.ChangeRotationRequest) (*chanceryv1.RotationStatus, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -144,13 +144,13 @@ func refusal(err error) error {
 	return status.Error(codes.FailedPrecondition, err.Error())
 }
 
-// Changes are what ChangeRotation knows.
-var Changes = []string{"pause", "resume", "abort", "rollback", "override", "issue", "retire"}
+// RotationChanges are what ChangeRotation knows.
+var RotationChanges = []string{"pause", "resume", "abort", "rollback", "override", "issue", "retire"}
 
 // check looks whether there is what a change names. The manager looks again, at the document that it changes.
-func (d *Desk) check(q *chanceryv1.ChangeRotationRequest) error {
-	if !slices.Contains(Changes, q.GetChange()) {
-		return status.Errorf(codes.InvalidArgument, "change %.40q is not known; it should be one of %s", q.GetChange(), strings.Join(Changes, ", "))
+func (d *Rotations) check(q *chanceryv1.ChangeRotationRequest) error {
+	if !slices.Contains(RotationChanges, q.GetChange()) {
+		return status.Errorf(codes.InvalidArgument, "change %.40q is not known; it should be one of %s", q.GetChange(), strings.Join(RotationChanges, ", "))
 	}
 	s := d.config.Manager.Status()
 	if s.Rotation == nil {
@@ -213,7 +213,7 @@ func checkGate(s *staged.Status, gate string) error {
 }
 
 // Describe returns the rotation under way, and those that have ended.
-func (d *Desk) Describe() *chanceryv1.RotationStatus {
+func (d *Rotations) Describe() *chanceryv1.RotationStatus {
 	s, now := d.config.Manager.Status(), time.Now()
 	resp := &chanceryv1.RotationStatus{Time: timestamppb.New(now), Version: s.Version, TrustDomain: s.Domain.String(), Rotation: d.current(&s, now)}
 	for _, u := range s.Former {
@@ -229,12 +229,12 @@ func (d *Desk) Describe() *chanceryv1.RotationStatus {
 }
 
 // Current returns the rotation under way; nil for none.
-func (d *Desk) Current() *chanceryv1.Rotation {
+func (d *Rotations) Current() *chanceryv1.Rotation {
 	s := d.config.Manager.Status()
 	return d.current(&s, time.Now())
 }
 
-func (d *Desk) current(s *staged.Status, now time.Time) *chanceryv1.Rotation {
+func (d *Rotations) current(s *staged.Status, now time.Time) *chanceryv1.Rotation {
 	if s.Rotation == nil {
 		return nil
 	}

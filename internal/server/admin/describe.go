@@ -1,4 +1,4 @@
-package answering
+package admin
 
 import (
 	"maps"
@@ -6,12 +6,11 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/authority"
-	printed "github.com/chancery-project/chancery/internal/server/show"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Describe turns a document into its public form, domains by name.
-func Describe(d *authority.Document) (*chanceryv1.GetAuthoritiesResponse, error) {
+// DescribeAuthority turns a document into its public form, domains by name.
+func DescribeAuthority(d *authority.Document) (*chanceryv1.GetAuthoritiesResponse, error) {
 	resp := new(chanceryv1.GetAuthoritiesResponse)
 	for _, name := range slices.Sorted(maps.Keys(d.Domains)) {
 		state := d.Domains[name]
@@ -20,7 +19,7 @@ func Describe(d *authority.Document) (*chanceryv1.GetAuthoritiesResponse, error)
 		}
 		out := &chanceryv1.DomainAuthorities{TrustDomain: name, Generation: state.Generation, BundleKey: state.PublicBundleKey()}
 		for i := range state.Authorities {
-			one, err := printed.Describe(&state.Authorities[i])
+			one, err := DescribeDocument(&state.Authorities[i])
 			if err != nil {
 				return nil, err
 			}

@@ -1,4 +1,4 @@
-package rotating
+package admin
 
 import (
 	"fmt"
@@ -133,7 +133,7 @@ func TestMigrationRequests(t *testing.T) {
 
 // TestFormerNames: an agent with many names is told in one line.
 func TestFormerNames(t *testing.T) {
-	uses := Former(func(d trust.Domain) ([]agents.Former, int) {
+	uses := FormerUses(func(d trust.Domain) ([]agents.Former, int) {
 		return []agents.Former{{Agent: "agent a", Names: []string{d.URI()}}, {Agent: "agent b", Names: []string{"1", "2", "3", "4", "5", "6", "7"}}}, 9
 	})(trust.Domain{})
 	if len(uses) != 2 {
@@ -154,7 +154,7 @@ func TestD24ConfigsThatRefuse(t *testing.T) {
 		}
 		all = append(all, d)
 	}
-	refuses := Refuses(all[:1], all[1:2])
+	refuses := RefusesMigration(all[:1], all[1:2])
 	for i, want := range []string{"trustDomainAliases", "is federated", ""} {
 		if err := refuses(all[i]); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v; want %q", all[i], err, want)

@@ -1,4 +1,4 @@
-package replicas
+package admin
 
 import (
 	"github.com/prometheus/client_golang/prometheus"

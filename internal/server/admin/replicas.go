@@ -1,8 +1,4 @@
-// Package replicas owns what a server says of the servers on its store, itself included: those that the authority document lists,
-// and what they told of themselves.
-//
-// It refuses to pass silence for health: what a server told, and when, is said apart from what the document lists.
-package replicas
+package admin
 
 import (
 	"cmp"
@@ -24,8 +20,13 @@ import (
 	"github.com/chancery-project/chancery/internal/server/stores"
 )
 
-// Config is what a Desk is made of.
-type Config struct {
+// This file owns what a server says of the servers on its store, itself included: those that the authority document lists,
+// and what they told of themselves.
+//
+// It refuses to pass silence for health: what a server told, and when, is said apart from what the document lists.
+
+// ReplicasConfig is what a Desk is made of.
+type ReplicasConfig struct {
 	Place     *stores.Place
 	Authority *authority.Keeper
 	Board     *board.Board
@@ -34,18 +35,18 @@ type Config struct {
 	Metrics   prometheus.Registerer                 // nil: none
 }
 
-// Desk answers.
-type Desk struct {
-	config Config
+// Replicas answers.
+type Replicas struct {
+	config ReplicasConfig
 
 	mu      sync.Mutex // guards both
 	version uint64     // of the document when it was looked at last
 	changed time.Time  // when it became that
 }
 
-// Open makes a desk.
-func Open(c Config) *Desk {
-	d := &Desk{config: c}
+// OpenReplicas makes a desk.
+func OpenReplicas(c ReplicasConfig) *Replicas {
+	d := &Replicas{config: c}
 	if c.Metrics != nil {
 		c.Metrics.MustRegister(metrics{d.Status, c.Authority.Document})
 	}
@@ -56,7 +57,7 @@ func Open(c Config) *Desk {
 const lookEvery = 5 * time.Second
 
 // Run looks after the document's changes until ctx ends.
-func (d *Desk) Run(ctx context.Context) error {
+func (d *Replicas) Run(ctx context.Context) error {
 	ticker := time.NewTicker(lookEvery)
 	defer ticker.Stop()
 	for {
@@ -69,7 +70,7 @@ func (d *Desk) Run(ctx context.Context) error {
 	}
 }
 
-func (d *Desk) note(version uint64) time.Time {
+func (d *Replicas) note(version uint64) time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.version != version {
@@ -79,7 +80,7 @@ func (d *Desk) note(version uint64) time.Time {
 }
 
 // List implements chancery.v1.Admin. Who asked goes into the audit log first.
-func (d *Desk) List(ctx context.Context, _ *chanceryv1.ListReplicasRequest) (*chanceryv1.ListReplicasResponse, error) {
+func (d *Replicas) List(ctx context.Context, _ *chanceryv1.ListReplicasRequest) (*chanceryv1.ListReplicasResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -90,17 +91,17 @@ func (d *Desk) List(ctx context.Context, _ *chanceryv1.ListReplicasRequest) (*ch
 	return &chanceryv1.ListReplicasResponse{Replicas: d.list(), Version: d.config.Authority.Document().Version}, nil
 }
 
-func (d *Desk) list() []*chanceryv1.Replica {
-	return List(d.config.Authority.Document(), d.config.Place.Replica(), d.notes(), d.config.Board.Trouble())
+func (d *Replicas) list() []*chanceryv1.Replica {
+	return ListReplicas(d.config.Authority.Document(), d.config.Place.Replica(), d.notes(), d.config.Board.Trouble())
 }
 
 // notes returns what all told, this server included.
-func (d *Desk) notes() []board.Note {
+func (d *Replicas) notes() []board.Note {
 	return append(slices.Clip(d.config.Board.Others()), d.config.Board.Mine()) // the list is of all who ask
 }
 
 // Forget implements chancery.v1.Admin. Who asked goes into the audit log.
-func (d *Desk) Forget(ctx context.Context, q *chanceryv1.ForgetReplicaRequest) (*chanceryv1.ForgetReplicaResponse, error) {
+func (d *Replicas) Forget(ctx context.Context, q *chanceryv1.ForgetReplicaRequest) (*chanceryv1.ForgetReplicaResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -112,7 +113,7 @@ func (d *Desk) Forget(ctx context.Context, q *chanceryv1.ForgetReplicaRequest) (
 }
 
 // Status says how the server stands to its store, without waiting for anything.
-func (d *Desk) Status() *chanceryv1.GetStatusResponse_Store {
+func (d *Replicas) Status() *chanceryv1.GetStatusResponse_Store {
 	doc, c := d.config.Authority.Document(), d.config
 	confirmed, why := c.Authority.Fresh()
 	out := &chanceryv1.GetStatusResponse_Store{
@@ -133,8 +134,8 @@ func (d *Desk) Status() *chanceryv1.GetStatusResponse_Store {
 	return out
 }
 
-// List returns the replicas that a document lists, by name, with what they told of themselves. Own is the name of who asks.
-func List(doc *authority.Document, own string, notes []board.Note, trouble map[string]string) []*chanceryv1.Replica {
+// ListReplicas returns the replicas that a document lists, by name, with what they told of themselves. Own is the name of who asks.
+func ListReplicas(doc *authority.Document, own string, notes []board.Note, trouble map[string]string) []*chanceryv1.Replica {
 	var all []*chanceryv1.Replica
 	for _, l := range doc.Logs {
 		r := &chanceryv1.Replica{Name: l.Replica, LogId: l.ID, LogKey: l.Key, LogSize: -1}

@@ -1,8 +1,4 @@
-// Package report owns what a running server says of its own health: facts, gathered from its parts without waiting for a
-// write, a signature or an API server, so that one that is in trouble still answers.
-//
-// It refuses to judge: the thresholds are those of ca/checkup, in whoever asks.
-package report
+package admin
 
 import (
 	"crypto/x509"
@@ -29,8 +25,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Config holds the parts of a server.
-type Config struct {
+// This file owns what a running server says of its own health: facts, gathered from its parts without waiting for a
+// write, a signature or an API server, so that one that is in trouble still answers.
+//
+// It refuses to judge: the thresholds are those of ca/checkup, in whoever asks.
+
+// ReportConfig holds the parts of a server.
+type ReportConfig struct {
 	Domain      trust.Domain
 	MaxTTL      time.Duration // of workload certificates
 	Plugged     bool          // the issuer is plugged in from files
@@ -47,7 +48,7 @@ type Config struct {
 	Issuance    *issuelog.Log
 	IssuanceLog string                              // its folder; empty for none
 	Logs        func(*chanceryv1.GetStatusResponse) // adds disks and retention; optional
-	Clusters    []Cluster
+	Clusters    []ReportCluster
 	Signing     func() string                                 // what keeps it from signing in Kubernetes,
 	Publishing  func() string                                 // and from publishing there; empty: nothing does
 	Naming      func() (trouble string, unread bool)          // what it cannot read of who may serve what, and whether it never did
@@ -59,8 +60,8 @@ type Config struct {
 	Federation  func() ([]*chanceryv1.GetStatusResponse_Federated, *chanceryv1.GetStatusResponse_BundleEndpoint)
 }
 
-// Cluster is a cluster whose tokens are accepted.
-type Cluster struct {
+// ReportCluster is a cluster whose tokens are accepted.
+type ReportCluster struct {
 	Name     string
 	Ready    func() error
 	WasReady func() bool
@@ -68,12 +69,12 @@ type Cluster struct {
 
 // Reporter answers for a server.
 type Reporter struct {
-	config  Config
+	config  ReportConfig
 	started time.Time
 }
 
-// New returns a reporter for a server that starts now.
-func New(c Config) *Reporter {
+// NewReporter returns a reporter for a server that starts now.
+func NewReporter(c ReportConfig) *Reporter {
 	return &Reporter{config: c, started: time.Now()}
 }
 

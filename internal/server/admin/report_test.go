@@ -1,4 +1,4 @@
-package report
+package admin
 
 import (
 	"context"
@@ -27,7 +27,7 @@ import (
 )
 
 // parts makes the parts of a server in a folder.
-func parts(t *testing.T) Config {
+func parts(t *testing.T) ReportConfig {
 	t.Helper()
 	dir := t.TempDir()
 	must := func(err error) {
@@ -59,7 +59,7 @@ func parts(t *testing.T) Config {
 	must(err)
 	keeper, err := authority.Open(t.Context(), c)
 	must(err)
-	return Config{
+	return ReportConfig{
 		Domain: td, MaxTTL: p.MaxTTL(), Ready: func() error { return nil }, WasReady: func() bool { return true }, Authority: keeper, Own: func() *trust.Identity { return nil },
 		Health:  keys.NewHealth(keys.HealthConfig{Keys: func() []keys.Watched { return append(keeper.Keys(), gone) }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()}),
 		Signing: func() string { return "no right" }, Publishing: func() string { return "another manager" }, Naming: func() (string, bool) { return "pods cannot be read", true },
@@ -82,7 +82,7 @@ func ask(t *testing.T, r *Reporter, actor string) *chanceryv1.GetStatusResponse 
 func TestStatusSaysWhatThePartsSay(t *testing.T) {
 	c := parts(t)
 	c.Ready = func() error { return errors.New("the disk is full") }
-	c.Clusters = []Cluster{
+	c.Clusters = []ReportCluster{
 		{Name: "east", Ready: func() error { return nil }, WasReady: func() bool { return true }},
 		{Name: "west", Ready: func() error { return errors.New("no keys") }, WasReady: func() bool { return false }},
 	}
@@ -103,7 +103,7 @@ func TestStatusSaysWhatThePartsSay(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
-	resp := ask(t, New(c), "unix:root")
+	resp := ask(t, NewReporter(c), "unix:root")
 	if resp.GetNotReady() != "the disk is full" || !resp.GetWasReady() || resp.GetTrustDomain() != "cluster.local" || resp.GetMaxTtl().AsDuration() != 24*time.Hour ||
 		resp.GetIssuerRenewedBy() != "server" || resp.GetDocument().GetVersion() != 1 || len(resp.GetDocument().GetLogs()) != 1 {
 		t.Errorf("%v", resp)
@@ -145,7 +145,7 @@ func TestStatusSaysWhatThePartsSay(t *testing.T) {
 func TestD14StatusIsNotedOnceAnHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := parts(t)
-		r := New(c)
+		r := NewReporter(c)
 		noted := func() int {
 			t.Helper()
 			time.Sleep(time.Second) // for the next commit

@@ -1,4 +1,4 @@
-package replicas
+package admin
 
 import (
 	"fmt"
@@ -40,7 +40,7 @@ func TestList(t *testing.T) {
 	doc.Logs = []authority.LogState{
 		{ID: 1<<24 + 2, Replica: "ca-2"}, {ID: 1<<24 + 1, Replica: "ca-1", Key: l.PublicKey()}, {ID: 1<<24 + 3, Replica: "ca-2", DeclaredDead: &dead},
 	}
-	all := List(doc, "ca-1", []board.Note{
+	all := ListReplicas(doc, "ca-1", []board.Note{
 		{Replica: "ca-1", LogID: 1<<24 + 1, Seen: now, Acknowledged: 9, Format: 2, Checkpoint: l.Checkpoint()},
 		{Replica: "ca-2.16777219", LogID: 1<<24 + 3, Seen: dead, Acknowledged: 4, Checkpoint: "nonsense"},
 		{Replica: "stranger", LogID: 1<<24 + 9, Seen: now},
@@ -86,7 +86,7 @@ func TestStatusFromSeveralAtOnce(t *testing.T) {
 	if err := own.Read(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	d := Open(Config{Board: own})
+	d := OpenReplicas(ReplicasConfig{Board: own})
 	var wg sync.WaitGroup
 	for range 4 {
 		wg.Go(func() {

@@ -4,15 +4,10 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admin"
-	"github.com/chancery-project/chancery/internal/server/admission"
 	"github.com/chancery-project/chancery/internal/server/clusters"
-	"github.com/chancery-project/chancery/internal/server/connections"
 	"github.com/chancery-project/chancery/internal/server/federating"
-	"github.com/chancery-project/chancery/internal/server/keystore"
-	"github.com/chancery-project/chancery/internal/server/lifetimes"
 	"github.com/chancery-project/chancery/internal/server/logs"
 	"github.com/chancery-project/chancery/internal/server/naming"
-	"github.com/chancery-project/chancery/internal/server/parents"
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
 	"github.com/chancery-project/chancery/internal/server/siblings"
@@ -54,16 +49,16 @@ type Config struct {
 	// Issuer names a plugged-in issuer. Default: root and issuer in the state, made by `authority init`.
 	Issuer *IssuerConfig `json:"issuer,omitempty"`
 	// Parent names a CA that signs this server's issuer, again and again, under a root that is kept elsewhere. Default none.
-	Parent *parents.Config `json:"parent,omitempty"`
+	Parent *ParentConfig `json:"parent,omitempty"`
 	// Issuers lists the servers below this one that may have an issuer signed by its root. Default none.
-	Issuers []parents.ServerConfig `json:"issuers,omitempty"`
+	Issuers []DownstreamConfig `json:"issuers,omitempty"`
 	// Siblings lists the other CAs under the same roots, whose CRLs proxies need along with this CA's. Default none.
 	Siblings []siblings.Config `json:"siblings,omitempty"`
 	// Keys says where private keys of root and issuer are made and kept. Default: sealed in the state.
-	Keys keystore.Config `json:"keys,omitzero"`
+	Keys KeysConfig `json:"keys,omitzero"`
 	// Lifetimes are those of the root and issuers that the server makes. Not beside Issuer, which brings its own, or Parent,
 	// which has a lifetime of its own.
-	Lifetimes lifetimes.Config `json:"lifetimes,omitzero"`
+	Lifetimes LifetimesConfig `json:"lifetimes,omitzero"`
 	// Rotation says what a rotation of roots and issuers goes by. All fields have defaults.
 	Rotation admin.RotationConfig `json:"rotation,omitzero"`
 	// Naming says who may serve which service, for the SDS names service:NAMESPACE/NAME of agents. Default none: of no service is anything known.
@@ -79,9 +74,9 @@ type Config struct {
 	// Publishing says where the roots are published in Kubernetes. Default nowhere.
 	Publishing *publishing.Config `json:"publishing,omitempty"`
 	// Admission bounds the load. All fields have defaults.
-	Admission admission.Config `json:"admission,omitzero"`
+	Admission AdmissionConfig `json:"admission,omitzero"`
 	// Connections says when connections end. All fields have defaults.
-	Connections connections.Config `json:"connections,omitzero"`
+	Connections ConnectionsConfig `json:"connections,omitzero"`
 	// Federation lists the foreign trust domains whose identities are verified, each by its own roots. Default none.
 	Federation []federating.RelationshipConfig `json:"federation,omitempty"`
 	// BundleEndpoint is where others get the roots of this trust domain, to federate with it. Default none.

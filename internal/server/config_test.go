@@ -14,7 +14,6 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/internal/server/connections"
 )
 
 const minimal = `
@@ -62,7 +61,7 @@ func TestDocumentedDefaults(t *testing.T) {
 		{"lifetimes.issuer", s.lifetimes.Issuer, 168 * time.Hour},
 		{"profile.maxTTL", s.profile.MaxTTL(), 24 * time.Hour},
 		{"profile.defaultTTL", ca.DefaultTTL, time.Hour},
-		{"connections", s.connections, connections.Times{}}, // csr takes its default:
+		{"connections", s.connections, ConnectionTimes{}}, // csr takes its default:
 		{"connections.maxAge", agents.DefaultMaxAge, 30 * time.Minute},
 		{"admission", s.admission, admission.Config{}}, // likewise:
 		{"admission.maxInFlight", admission.DefaultMaxInFlight, 128},
@@ -128,7 +127,7 @@ bundleEndpoint: {listen: "0.0.0.0:8444", profile: https_web, certificate: e.pem,
 		MaxInFlight: 1, MaxQueue: 2, MaxWait: 3 * time.Second,
 		PerIdentity: admission.Rate{PerSecond: 4}, PerNode: admission.Rate{PerSecond: 5, Burst: 6}, Global: admission.Rate{PerSecond: 0.5},
 	}
-	if want := (connections.Times{MaxAge: 10 * time.Minute, DrainDelay: 5 * time.Second}); s.connections != want {
+	if want := (ConnectionTimes{MaxAge: 10 * time.Minute, DrainDelay: 5 * time.Second}); s.connections != want {
 		t.Errorf("connections are %+v, want %+v", s.connections, want)
 	}
 	if s.admission != want {

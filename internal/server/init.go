@@ -20,7 +20,6 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server/issuance"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -63,10 +62,10 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 		return err
 	}
 	defer log.Close()
-	if _, err := issuance.Create(s.IssuanceLog, s.domain, authority.NewLogID()); err != nil {
+	if _, err := CreateIssuanceLog(s.IssuanceLog, s.domain, authority.NewLogID()); err != nil {
 		return err
 	}
-	issued, listed, err := issuance.Open(s.IssuanceLog, log, slog.New(slog.DiscardHandler))
+	issued, listed, err := OpenIssuanceLog(s.IssuanceLog, log, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}
@@ -138,7 +137,7 @@ func alreadyMade(ctx context.Context, s *Settings, st store.Store, data []byte, 
 		}
 		have = fmt.Errorf("%w; %s was missing and has been written", have, s.rootsFile())
 	}
-	made, err := issuance.Attach(ctx, s.IssuanceLog, authority.Config{Domain: s.domain, Store: st, Sealer: sealer, Replica: s.place.Replica(), Mark: s.place.Mark()}, doc)
+	made, err := AttachIssuanceLog(ctx, s.IssuanceLog, authority.Config{Domain: s.domain, Store: st, Sealer: sealer, Replica: s.place.Replica(), Mark: s.place.Mark()}, doc)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/server/issuance"
 )
 
 // configIn reads the minimal config, and more lines, as if it lay in the folder.
@@ -46,7 +45,7 @@ func verifyClean(t *testing.T, dir string) *verify.Report {
 func TestIssuanceLogBeginsWithTheAuthorities(t *testing.T) {
 	dir := t.TempDir()
 	s := configIn(t, dir, "issuanceLog: log\n")
-	if _, err := issuance.Create(s.IssuanceLog, s.domain, 20_000_000); err != nil { // a crash after this step of an earlier init
+	if _, err := CreateIssuanceLog(s.IssuanceLog, s.domain, 20_000_000); err != nil { // a crash after this step of an earlier init
 		t.Fatal(err)
 	}
 	if err := Init(t.Context(), s, t.Output()); err != nil {
@@ -85,7 +84,7 @@ func TestListedIssuanceLogMustBeThere(t *testing.T) {
 	if err := openAndClose(t, s); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "restore it") {
 		t.Errorf("with the log away: %v", err)
 	}
-	if _, err := issuance.Create(s.IssuanceLog, s.domain, 30_000_000); err != nil {
+	if _, err := CreateIssuanceLog(s.IssuanceLog, s.domain, 30_000_000); err != nil {
 		t.Fatal(err)
 	}
 	if err := openAndClose(t, s); err == nil || !strings.Contains(err.Error(), "put the folder of that one back") {

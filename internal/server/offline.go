@@ -11,7 +11,6 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server/issuance"
 )
 
 // RequestIssuer makes a request in a running server, or in the state if no server holds it (decision D14).
@@ -60,7 +59,7 @@ func (s *Settings) withAuthority(ctx context.Context, f func(c authority.Config,
 		return err
 	}
 	defer log.Close()
-	issued, listed, err := issuance.Open(s.IssuanceLog, log, logger)
+	issued, listed, err := OpenIssuanceLog(s.IssuanceLog, log, logger)
 	if err != nil {
 		return err
 	}

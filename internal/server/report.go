@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/server/admin"
-	"github.com/chancery-project/chancery/internal/server/keystore"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -33,4 +32,4 @@ func (s *Settings) MaxTTL() time.Duration { return s.profile.MaxTTL() }
 func (s *Settings) Domain() trust.Domain { return s.domain }
 
 // KeyPlace is where new keys are made and kept.
-func (s *Settings) KeyPlace() *keystore.Place { return s.keys }
+func (s *Settings) KeyPlace() *KeySettings { return s.keys }

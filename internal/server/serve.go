@@ -7,7 +7,6 @@ import (
 	"runtime"
 
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server/garbage"
 )
 
 // Serve runs a server as the main job of this process, until ctx is canceled.
@@ -21,7 +20,7 @@ func Serve(ctx context.Context, settings *Settings, logger *slog.Logger) error {
 		return err
 	}
 	tuneRuntime()
-	go garbage.Bound(ctx)
+	go BoundGarbage(ctx)
 	defer process.SayStopping(ctx, logger)()
 	return s.Run(ctx, nil)
 }

@@ -28,18 +28,13 @@ import (
 	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admin"
-	"github.com/chancery-project/chancery/internal/server/auditlog"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/federating"
-	"github.com/chancery-project/chancery/internal/server/issuance"
-	"github.com/chancery-project/chancery/internal/server/keystore"
 	"github.com/chancery-project/chancery/internal/server/logs"
 	"github.com/chancery-project/chancery/internal/server/naming"
-	"github.com/chancery-project/chancery/internal/server/parents"
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
-	"github.com/chancery-project/chancery/internal/server/readiness"
 	"github.com/chancery-project/chancery/internal/server/signing"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/rotate/staged"
@@ -55,7 +50,7 @@ type Server struct {
 	logs       *logs.Manager
 	store      store.Store
 	sealer     *keys.Sealer
-	keys       keystore.Store // nil if keys lie sealed in the state
+	keys       KeyStore // nil if keys lie sealed in the state
 	health     *keys.Health
 	authority  *authority.Keeper
 	board      *board.Board // where it tells others on the store how it is
@@ -67,7 +62,7 @@ type Server struct {
 	naming     *naming.Desk         // nil without
 	policies   *policies.Controller // nil without
 	notes      *adminsocket.Notes
-	parent     *parents.Renewer // nil without one
+	parent     *Renewer // nil without one
 	clusters   []*clusters.Cluster
 	signer     *signing.Signer       // of Kubernetes' own requests; nil for none
 	publisher  *publishing.Publisher // of roots in Kubernetes; nil for none
@@ -102,7 +97,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		return nil, err
 	}
 	if s.issuance != nil {
-		s.registry.MustRegister(issuance.Entries(s.issuance))
+		s.registry.MustRegister(IssuanceLogEntries(s.issuance))
 	}
 	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Keys, Logger: logger, Metrics: s.registry})
 	if err := s.openNaming(); err != nil {
@@ -148,7 +143,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	}
 	s.keeper = rotate.NewKeeper(rotate.KeeperConfig{ID: trust.SystemID(s.authority.Present(), "server"), Issue: s.issueOwn, Logger: logger})
 	s.authority.OnUse(func() { s.keeper.Renew(0) }) // it has the roots along; and one that ended while there was no issuer need not wait for its next try
-	below, err := parents.Below(service, settings.domain, s.authority, settings.grants)
+	below, err := DownstreamServices(service, settings.domain, s.authority, settings.grants)
 	if err != nil {
 		return nil, settings.wrong(err)
 	}
@@ -229,7 +224,7 @@ func (s *Server) openState(ctx context.Context) (err error) {
 		return err
 	}
 	var listed authority.LogState
-	if s.issuance, listed, err = issuance.Open(c.IssuanceLog, s.log, s.logger); err != nil {
+	if s.issuance, listed, err = OpenIssuanceLog(c.IssuanceLog, s.log, s.logger); err != nil {
 		return err
 	}
 	s.logs = logs.New(logs.Env{
@@ -252,7 +247,7 @@ func (s *Server) openState(ctx context.Context) (err error) {
 	s.board = board.Open(board.Config{
 		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.place.Replica(), Format: document.Format, Logger: s.logger,
 	})
-	s.parent, err = c.parent.Open(parents.Env{
+	s.parent, err = c.parent.Open(ParentEnv{
 		Domain: c.domain, Authority: s.authority, Log: s.log, Logger: s.logger, Metrics: s.registry, MinLife: c.profile.DefaultTTL(),
 	})
 	return err
@@ -274,7 +269,7 @@ func (s *Server) firstLog(ctx context.Context) error {
 	if now := doc.Present(c.domain).String(); now != c.TrustDomain {
 		s.logger.Warn("trustDomain in the config is not what this authority is now, since it migrated or does; it works all the same", "trustDomain", c.TrustDomain, "present", now)
 	}
-	made, err := issuance.First(c.IssuanceLog, authority.Config{Domain: c.domain, Replica: c.place.Replica()}, doc)
+	made, err := FirstIssuanceLog(c.IssuanceLog, authority.Config{Domain: c.domain, Replica: c.place.Replica()}, doc)
 	if made {
 		s.logger.Info("issuance log made", "dir", c.IssuanceLog, "replica", c.place.Replica())
 	}
@@ -407,8 +402,8 @@ func (s *Server) Run(told context.Context, started func()) error {
 	g.Go(func() error {
 		return adminsocket.Serve(ctx, s.admin, s.service())
 	})
-	g.Go(func() error { return auditlog.Reopen(ctx, s.log, s.logger) })
-	go auditlog.Retry(ctx, s.log, s.logger) // not waited for: a write to a disk that hangs does not end
+	g.Go(func() error { return ReopenAuditLog(ctx, s.log, s.logger) })
+	go RetryAuditLog(ctx, s.log, s.logger) // not waited for: a write to a disk that hangs does not end
 	g.Go(func() error { return s.watchReady(serving, started) })
 	g.Go(func() error {
 		defer answered()
@@ -432,7 +427,7 @@ func (s *Server) watchReady(ctx context.Context, started func()) error {
 	if err := process.WriteAddrFile(s.settings.AddrFile, addrs); err != nil {
 		return err
 	}
-	readiness.Watch(ctx, readiness.Config{
+	WatchReadiness(ctx, ReadinessConfig{
 		Ready: s.ready, Clusters: s.clusters, Logger: s.logger, Started: started, Where: []any{"listen", s.listener.Addr().String(), "metrics", s.metrics.Addr().String()},
 		Set: func(ready bool) {
 			s.grpc.SetReady(ready)

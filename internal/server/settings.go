@@ -15,15 +15,9 @@ import (
 	queue "github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admin"
-	"github.com/chancery-project/chancery/internal/server/admission"
 	"github.com/chancery-project/chancery/internal/server/clusters"
-	"github.com/chancery-project/chancery/internal/server/connections"
 	"github.com/chancery-project/chancery/internal/server/federating"
-	"github.com/chancery-project/chancery/internal/server/keystore"
-	"github.com/chancery-project/chancery/internal/server/lifetimes"
-	"github.com/chancery-project/chancery/internal/server/names"
 	"github.com/chancery-project/chancery/internal/server/naming"
-	"github.com/chancery-project/chancery/internal/server/parents"
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
 	"github.com/chancery-project/chancery/internal/server/siblings"
@@ -39,13 +33,13 @@ type Settings struct {
 	domain      trust.Domain   // names the line in the authority document once that is known; see InLine
 	aliases     []trust.Domain // of identities that count as ours
 	profile     *ca.Profile
-	keys        *keystore.Place
-	lifetimes   *lifetimes.Lifetimes
+	keys        *KeySettings
+	lifetimes   *Lifetimes
 	rotation    admin.RotationTimes
-	parent      *parents.Place // nil without one
+	parent      *ParentSettings // nil without one
 	grants      map[trust.ID]csr.DownstreamGrant
 	admission   queue.Config
-	connections connections.Times
+	connections ConnectionTimes
 	minTLS      uint16
 	dns         []string // with ips, what the server's certificate names
 	ips         []netip.Addr
@@ -122,7 +116,7 @@ func (s *Settings) parse() (err error) {
 	if s.domain, err = trust.ParseDomain(s.TrustDomain); err != nil {
 		return fmt.Errorf("trustDomain: %w", err)
 	}
-	if s.aliases, err = names.ParseAliases(s.TrustDomainAliases, s.domain); err != nil {
+	if s.aliases, err = ParseAliases(s.TrustDomainAliases, s.domain); err != nil {
 		return err
 	}
 	if s.profile, err = ca.NewProfile("workload", s.Profile); err != nil {
@@ -131,10 +125,10 @@ func (s *Settings) parse() (err error) {
 	if _, err := s.Logs.Parse(); err != nil {
 		return err
 	}
-	if s.keys, err = keystore.Parse(s.Keys); err != nil {
+	if s.keys, err = ParseKeys(s.Keys); err != nil {
 		return err
 	}
-	if s.lifetimes, err = lifetimes.Parse(s.Lifetimes, s.profile.DefaultTTL()); err != nil {
+	if s.lifetimes, err = ParseLifetimes(s.Lifetimes, s.profile.DefaultTTL()); err != nil {
 		return err
 	}
 	if s.federation, err = federating.Parse(s.Federation, s.BundleEndpoint, s.domain, s.aliases); err != nil {
@@ -143,10 +137,10 @@ func (s *Settings) parse() (err error) {
 	if s.rotation, err = admin.ParseRotation(s.Rotation.AtLeast(s.federation.Readers()), s.profile.MaxTTL(), s.lifetimes.Root, s.Issuer != nil || s.Parent != nil); err != nil {
 		return err
 	}
-	if s.admission, err = admission.Parse(s.Admission); err != nil {
+	if s.admission, err = ParseAdmission(s.Admission); err != nil {
 		return err
 	}
-	if s.connections, err = connections.Parse(s.Connections); err != nil {
+	if s.connections, err = ParseConnections(s.Connections); err != nil {
 		return err
 	}
 	if s.minTLS, err = s.MinTLSVersion.parse(); err != nil {
@@ -167,10 +161,10 @@ func (s *Settings) parse() (err error) {
 	if s.publishing, err = publishing.Parse(s.Publishing, s.domain, s.clusters); err != nil {
 		return err
 	}
-	if s.parent, err = parents.Parse(s.Parent); err != nil {
+	if s.parent, err = ParseParent(s.Parent); err != nil {
 		return err
 	}
-	if s.grants, err = parents.ParseServers(s.Issuers, s.domain); err != nil {
+	if s.grants, err = ParseDownstream(s.Issuers, s.domain); err != nil {
 		return err
 	}
 	if err := siblings.Check(s.Siblings); err != nil {
@@ -204,13 +198,13 @@ func (s *Settings) checkPresent() error {
 		return errors.New("issuer: cacerts and tls are both set; set the one whose layout the folder has")
 	case s.Issuer != nil && s.Issuer.CACerts == "" && s.Issuer.TLS == "":
 		return errors.New("issuer: set cacerts or tls to a folder, or leave issuer out")
-	case s.Parent != nil && s.Lifetimes != (lifetimes.Config{}):
+	case s.Parent != nil && s.Lifetimes != (LifetimesConfig{}):
 		return errors.New("parent and lifetimes are both set; the root is the parent's, and the issuer's lifetime is parent.lifetime, so leave lifetimes out")
 	case s.Issuer != nil && s.Parent != nil:
 		return errors.New("issuer and parent are both set; set issuer for a key that somebody else renews in files, parent for one that this server makes")
-	case s.Issuer != nil && s.Lifetimes != (lifetimes.Config{}):
+	case s.Issuer != nil && s.Lifetimes != (LifetimesConfig{}):
 		return errors.New("issuer and lifetimes are both set; a plugged-in issuer brings its own lifetimes along, so leave lifetimes out")
-	case s.Issuer != nil && s.Keys != (keystore.Config{}):
+	case s.Issuer != nil && s.Keys != (KeysConfig{}):
 		return errors.New("issuer and keys are both set; a plugged-in issuer brings its key along, so leave keys out")
 	}
 	return nil
@@ -251,7 +245,7 @@ func (s *Settings) checkFiles() error {
 
 // parseNames splits the server's names into DNS names and IPs.
 func (s *Settings) parseNames() (err error) {
-	s.dns, s.ips, err = names.Parse(s.ServerNames, s.Listen)
+	s.dns, s.ips, err = ParseNames(s.ServerNames, s.Listen)
 	return err
 }
 

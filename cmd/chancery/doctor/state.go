@@ -19,7 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/pki"
-	"github.com/chancery-project/chancery/internal/server/keystore"
+	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -246,11 +246,11 @@ func (e *exam) keys(ctx context.Context, doc *authority.Document, td trust.Domai
 var errToken = errors.New("a token is not opened while the server is down, since each wrong PIN counts; a server that runs says how its keys are")
 
 // openStore opens the key store of the config; nil without one.
-func (e *exam) openStore(ctx context.Context, sealer *keys.Sealer) (keystore.Store, error) {
+func (e *exam) openStore(ctx context.Context, sealer *keys.Sealer) (server.KeyStore, error) {
 	if e.settings.Keys.PKCS11 != "" {
 		return nil, errToken
 	}
-	place, err := keystore.Parse(e.settings.Keys)
+	place, err := server.ParseKeys(e.settings.Keys)
 	if err != nil {
 		return nil, err
 	}
@@ -258,7 +258,7 @@ func (e *exam) openStore(ctx context.Context, sealer *keys.Sealer) (keystore.Sto
 }
 
 // tryKey makes a signature with an authority's key, and returns how long that took.
-func tryKey(ctx context.Context, a *authority.Authority, td trust.Domain, sealer *keys.Sealer, kept keystore.Store, storeErr error) (time.Duration, error) {
+func tryKey(ctx context.Context, a *authority.Authority, td trust.Domain, sealer *keys.Sealer, kept server.KeyStore, storeErr error) (time.Duration, error) {
 	if a.KeyRef != "" && storeErr != nil {
 		return 0, storeErr
 	}

@@ -5,16 +5,16 @@ package admission
 
 import (
 	csradmission "github.com/chancery-project/chancery/csr/admission"
-	"github.com/chancery-project/chancery/internal/server/admission"
+	"github.com/chancery-project/chancery/internal/server"
 )
 
 // Deprecated: Config is not supported API.
-type Config = admission.Config
+type Config = server.AdmissionConfig
 
 // Deprecated: RateConfig is not supported API.
-type RateConfig = admission.RateConfig
+type RateConfig = server.RateConfig
 
 // Deprecated: Parse is not supported API.
 func Parse(c Config) (csradmission.Config, error) {
-	return admission.Parse(c)
+	return server.ParseAdmission(c)
 }

@@ -8,15 +8,15 @@ import (
 	"log/slog"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/internal/server/auditlog"
+	"github.com/chancery-project/chancery/internal/server"
 )
 
 // Deprecated: Retry is not supported API.
 func Retry(ctx context.Context, log *audit.Log, logger *slog.Logger) {
-	auditlog.Retry(ctx, log, logger)
+	server.RetryAuditLog(ctx, log, logger)
 }
 
 // Deprecated: Reopen is not supported API.
 func Reopen(ctx context.Context, log *audit.Log, logger *slog.Logger) error {
-	return auditlog.Reopen(ctx, log, logger)
+	return server.ReopenAuditLog(ctx, log, logger)
 }

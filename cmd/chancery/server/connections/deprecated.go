@@ -4,16 +4,16 @@
 package connections
 
 import (
-	"github.com/chancery-project/chancery/internal/server/connections"
+	"github.com/chancery-project/chancery/internal/server"
 )
 
 // Deprecated: Config is not supported API.
-type Config = connections.Config
+type Config = server.ConnectionsConfig
 
 // Deprecated: Times is not supported API.
-type Times = connections.Times
+type Times = server.ConnectionTimes
 
 // Deprecated: Parse is not supported API.
 func Parse(c Config) (t Times, err error) {
-	return connections.Parse(c)
+	return server.ParseConnections(c)
 }

@@ -6,10 +6,10 @@ package garbage
 import (
 	"context"
 
-	"github.com/chancery-project/chancery/internal/server/garbage"
+	"github.com/chancery-project/chancery/internal/server"
 )
 
 // Deprecated: Bound is not supported API.
 func Bound(ctx context.Context) {
-	garbage.Bound(ctx)
+	server.BoundGarbage(ctx)
 }

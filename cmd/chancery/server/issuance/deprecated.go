@@ -12,31 +12,31 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/internal/server/issuance"
+	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // Deprecated: Create is not supported API.
 func Create(dir string, td trust.Domain, id uint32) (authority.LogState, error) {
-	return issuance.Create(dir, td, id)
+	return server.CreateIssuanceLog(dir, td, id)
 }
 
 // Deprecated: Open is not supported API.
 func Open(dir string, log *audit.Log, logger *slog.Logger) (*issuelog.Log, authority.LogState, error) {
-	return issuance.Open(dir, log, logger)
+	return server.OpenIssuanceLog(dir, log, logger)
 }
 
 // Deprecated: First is not supported API.
 func First(dir string, c authority.Config, doc *authority.Document) (made bool, err error) {
-	return issuance.First(dir, c, doc)
+	return server.FirstIssuanceLog(dir, c, doc)
 }
 
 // Deprecated: Attach is not supported API.
 func Attach(ctx context.Context, dir string, c authority.Config, doc *authority.Document) (made bool, err error) {
-	return issuance.Attach(ctx, dir, c, doc)
+	return server.AttachIssuanceLog(ctx, dir, c, doc)
 }
 
 // Deprecated: Entries is not supported API.
 func Entries(l *issuelog.Log) prometheus.Collector {
-	return issuance.Entries(l)
+	return server.IssuanceLogEntries(l)
 }

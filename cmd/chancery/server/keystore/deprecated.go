@@ -4,22 +4,22 @@
 package keystore
 
 import (
-	"github.com/chancery-project/chancery/internal/server/keystore"
+	"github.com/chancery-project/chancery/internal/server"
 )
 
 // Deprecated: Config is not supported API.
-type Config = keystore.Config
+type Config = server.KeysConfig
 
 // Deprecated: SecretsConfig is not supported API.
-type SecretsConfig = keystore.SecretsConfig
+type SecretsConfig = server.SecretsConfig
 
 // Deprecated: Place is not supported API.
-type Place = keystore.Place
+type Place = server.KeySettings
 
 // Deprecated: Store is not supported API.
-type Store = keystore.Store
+type Store = server.KeyStore
 
 // Deprecated: Parse is not supported API.
 func Parse(c Config) (*Place, error) {
-	return keystore.Parse(c)
+	return server.ParseKeys(c)
 }

@@ -6,16 +6,16 @@ package lifetimes
 import (
 	"time"
 
-	"github.com/chancery-project/chancery/internal/server/lifetimes"
+	"github.com/chancery-project/chancery/internal/server"
 )
 
 // Deprecated: Config is not supported API.
-type Config = lifetimes.Config
+type Config = server.LifetimesConfig
 
 // Deprecated: Lifetimes is not supported API.
-type Lifetimes = lifetimes.Lifetimes
+type Lifetimes = server.Lifetimes
 
 // Deprecated: Parse is not supported API.
 func Parse(c Config, leaf time.Duration) (*Lifetimes, error) {
-	return lifetimes.Parse(c, leaf)
+	return server.ParseLifetimes(c, leaf)
 }

@@ -6,16 +6,16 @@ package names
 import (
 	"net/netip"
 
-	"github.com/chancery-project/chancery/internal/server/names"
+	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // Deprecated: Parse is not supported API.
 func Parse(value []string, listen string) (dns []string, ips []netip.Addr, err error) {
-	return names.Parse(value, listen)
+	return server.ParseNames(value, listen)
 }
 
 // Deprecated: ParseAliases is not supported API.
 func ParseAliases(all []string, own trust.Domain) ([]trust.Domain, error) {
-	return names.ParseAliases(all, own)
+	return server.ParseAliases(all, own)
 }

@@ -8,54 +8,54 @@ import (
 
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/server/parents"
+	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // Deprecated: Config is not supported API.
-type Config = parents.Config
+type Config = server.ParentConfig
 
 // Deprecated: FilesConfig is not supported API.
-type FilesConfig = parents.FilesConfig
+type FilesConfig = server.FilesConfig
 
 // Deprecated: ChanceryConfig is not supported API.
-type ChanceryConfig = parents.ChanceryConfig
+type ChanceryConfig = server.ChanceryConfig
 
 // Deprecated: CertManagerConfig is not supported API.
-type CertManagerConfig = parents.CertManagerConfig
+type CertManagerConfig = server.CertManagerConfig
 
 // Deprecated: VaultConfig is not supported API.
-type VaultConfig = parents.VaultConfig
+type VaultConfig = server.VaultConfig
 
 // Deprecated: VaultLoginConfig is not supported API.
-type VaultLoginConfig = parents.VaultLoginConfig
+type VaultLoginConfig = server.VaultLoginConfig
 
 // Deprecated: CFSSLConfig is not supported API.
-type CFSSLConfig = parents.CFSSLConfig
+type CFSSLConfig = server.CFSSLConfig
 
 // Deprecated: ServerConfig is not supported API.
-type ServerConfig = parents.ServerConfig
+type ServerConfig = server.DownstreamConfig
 
 // Deprecated: Place is not supported API.
-type Place = parents.Place
+type Place = server.ParentSettings
 
 // Deprecated: Parse is not supported API.
 func Parse(c *Config) (*Place, error) {
-	return parents.Parse(c)
+	return server.ParseParent(c)
 }
 
 // Deprecated: ParseServers is not supported API.
 func ParseServers(all []ServerConfig, td trust.Domain) (map[trust.ID]csr.DownstreamGrant, error) {
-	return parents.ParseServers(all, td)
+	return server.ParseDownstream(all, td)
 }
 
 // Deprecated: Env is not supported API.
-type Env = parents.Env
+type Env = server.ParentEnv
 
 // Deprecated: Renewer is not supported API.
-type Renewer = parents.Renewer
+type Renewer = server.Renewer
 
 // Deprecated: Below is not supported API.
 func Below(service *csr.Service, td trust.Domain, a *authority.Keeper, grants map[trust.ID]csr.DownstreamGrant) ([]*grpc.ServiceDesc, error) {
-	return parents.Below(service, td, a, grants)
+	return server.DownstreamServices(service, td, a, grants)
 }

@@ -6,13 +6,13 @@ package readiness
 import (
 	"context"
 
-	"github.com/chancery-project/chancery/internal/server/readiness"
+	"github.com/chancery-project/chancery/internal/server"
 )
 
 // Deprecated: Config is not supported API.
-type Config = readiness.Config
+type Config = server.ReadinessConfig
 
 // Deprecated: Watch is not supported API.
 func Watch(ctx context.Context, c Config) {
-	readiness.Watch(ctx, c)
+	server.WatchReadiness(ctx, c)
 }

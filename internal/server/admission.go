@@ -1,7 +1,4 @@
-// Package admission owns what a server's config says of load: its group `admission`.
-//
-// It refuses bounds that could not be followed. How requests wait is package csr's.
-package admission
+package server
 
 import (
 	"errors"
@@ -11,8 +8,12 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// Config bounds the load. Concurrency and waiting are always bounded; rates apply only where they are set.
-type Config struct {
+// This file owns what a server's config says of load: its group `admission`.
+//
+// It refuses bounds that could not be followed. How requests wait is package csr's.
+
+// AdmissionConfig bounds the load. Concurrency and waiting are always bounded; rates apply only where they are set.
+type AdmissionConfig struct {
 	// MaxInFlight is how many requests are worked on at a time. Default 128.
 	MaxInFlight int `json:"maxInFlight,omitempty"`
 	// MaxQueue is how many requests wait. Default 10000.
@@ -35,8 +36,8 @@ type RateConfig struct {
 	Burst int `json:"burst,omitempty"`
 }
 
-// Parse checks a config.
-func Parse(c Config) (admission.Config, error) {
+// ParseAdmission checks a config.
+func ParseAdmission(c AdmissionConfig) (admission.Config, error) {
 	wait, err := process.Duration("admission.maxWait", c.MaxWait)
 	if err != nil {
 		return admission.Config{}, err

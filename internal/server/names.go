@@ -1,8 +1,4 @@
-// Package names owns the `serverNames` of a server's config: what clients reach it by, and its certificate names (decision
-// D15); and `trustDomainAliases`: whose identities count as its own.
-//
-// It refuses what no client could reach a server by, such as wildcards, URLs and unspecified addresses.
-package names
+package server
 
 import (
 	"fmt"
@@ -14,8 +10,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Parse splits names into DNS names and IPs. The default is the host of listen, and localhost.
-func Parse(names []string, listen string) (dns []string, ips []netip.Addr, err error) {
+// This file owns the `serverNames` of a server's config: what clients reach it by, and its certificate names (decision
+// D15); and `trustDomainAliases`: whose identities count as its own.
+//
+// It refuses what no client could reach a server by, such as wildcards, URLs and unspecified addresses.
+
+// ParseNames splits names into DNS names and IPs. The default is the host of listen, and localhost.
+func ParseNames(names []string, listen string) (dns []string, ips []netip.Addr, err error) {
 	if len(names) == 0 {
 		host, _, err := net.SplitHostPort(listen)
 		if err != nil {

@@ -1,4 +1,4 @@
-package parents
+package server
 
 import (
 	"context"
@@ -26,8 +26,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Env is what a server gives to its parent.
-type Env struct {
+// ParentEnv is what a server gives to its parent.
+type ParentEnv struct {
 	Domain    trust.Domain
 	Authority *authority.Keeper
 	Log       *audit.Log
@@ -40,7 +40,7 @@ type Env struct {
 type Renewer struct{ renewer *renewal.Renewer }
 
 // Open makes the renewer; nobody is called. A nil Place gives nil.
-func (p *Place) Open(e Env) (*Renewer, error) {
+func (p *ParentSettings) Open(e ParentEnv) (*Renewer, error) {
 	if p == nil {
 		return nil, nil
 	}
@@ -83,7 +83,7 @@ func (r *Renewer) Explain(err error) error {
 	return fmt.Errorf("%w: %s", err, renewal.Shorten(r.renewer.Err()))
 }
 
-func (p *Place) open(e Env) (renewal.Parent, error) {
+func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
 	switch c := p.config; p.kind {
 	case "files":
 		cfg := parentfiles.Config{Dir: c.Files.CACerts, Layout: files.CACerts, Domain: e.Domain, TTL: p.lifetime, Log: e.Log,
@@ -112,10 +112,10 @@ func (p *Place) open(e Env) (renewal.Parent, error) {
 }
 
 // web is webFor where the domain plays no part.
-func (p *Place) web() (renewal.Parent, error) { return p.webFor(trust.Domain{}) }
+func (p *ParentSettings) web() (renewal.Parent, error) { return p.webFor(trust.Domain{}) }
 
 // webFor makes the parents that are called over HTTPS.
-func (p *Place) webFor(td trust.Domain) (renewal.Parent, error) {
+func (p *ParentSettings) webFor(td trust.Domain) (renewal.Parent, error) {
 	if f := p.config.CFSSL; f != nil {
 		return cfssl.New(cfssl.Config{Address: f.Address, Roots: f.Roots, Label: f.Label, Profile: f.Profile, KeyFile: f.AuthKeyFile, Chain: f.ChainFile})
 	}
@@ -133,7 +133,7 @@ func (p *Place) webFor(td trust.Domain) (renewal.Parent, error) {
 }
 
 // CheckRoots checks the roots given to `authority init` against the config: with a parent they are needed.
-func (p *Place) CheckRoots(roots []*x509.Certificate) error {
+func (p *ParentSettings) CheckRoots(roots []*x509.Certificate) error {
 	if p != nil && len(roots) == 0 {
 		return errors.New("a parent is configured, so the root is kept elsewhere: give its certificate with --root FILE. " +
 			"It is pinned: no answer of the parent's can change it")
@@ -141,9 +141,9 @@ func (p *Place) CheckRoots(roots []*x509.Certificate) error {
 	return nil
 }
 
-// Below describes the API by which servers below get issuers; none if the config lists nobody. A server that could not
+// DownstreamServices describes the API by which servers below get issuers; none if the config lists nobody. A server that could not
 // sign them is an error.
-func Below(service *csr.Service, td trust.Domain, a *authority.Keeper, grants map[trust.ID]csr.DownstreamGrant) ([]*grpc.ServiceDesc, error) {
+func DownstreamServices(service *csr.Service, td trust.Domain, a *authority.Keeper, grants map[trust.ID]csr.DownstreamGrant) ([]*grpc.ServiceDesc, error) {
 	if len(grants) == 0 {
 		return nil, nil
 	}

@@ -1,8 +1,4 @@
-// Package issuance owns what ties a server to its issuance log: making the log for `authority init`, opening it beside the
-// audit log, and the list of logs in the authority document.
-//
-// It refuses to let a log that the document lists be lost or exchanged without a word.
-package issuance
+package server
 
 import (
 	"cmp"
@@ -21,8 +17,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Create makes a log for a server with the given log ID, if there is none in the folder yet. No folder gives no log.
-func Create(dir string, td trust.Domain, id uint32) (authority.LogState, error) {
+// This file owns what ties a server to its issuance log: making the log for `authority init`, opening it beside the
+// audit log, and the list of logs in the authority document.
+//
+// It refuses to let a log that the document lists be lost or exchanged without a word.
+
+// CreateIssuanceLog makes a log for a server with the given log ID, if there is none in the folder yet. No folder gives no log.
+func CreateIssuanceLog(dir string, td trust.Domain, id uint32) (authority.LogState, error) {
 	if dir == "" {
 		return authority.LogState{}, nil
 	}
@@ -42,8 +43,8 @@ func state(key string) (authority.LogState, error) {
 	return authority.LogState{ID: id, Key: key}, err
 }
 
-// Open opens the log in a folder and mirrors the audit log to it. No folder gives no log.
-func Open(dir string, log *audit.Log, logger *slog.Logger) (*issuelog.Log, authority.LogState, error) {
+// OpenIssuanceLog opens the log in a folder and mirrors the audit log to it. No folder gives no log.
+func OpenIssuanceLog(dir string, log *audit.Log, logger *slog.Logger) (*issuelog.Log, authority.LogState, error) {
 	if dir == "" {
 		return nil, authority.LogState{}, nil
 	}
@@ -60,8 +61,8 @@ func Open(dir string, log *audit.Log, logger *slog.Logger) (*issuelog.Log, autho
 	return l, s, err
 }
 
-// First makes the log of a replica that a document does not list as alive, if there is none in the folder.
-func First(dir string, c authority.Config, doc *authority.Document) (made bool, err error) {
+// FirstIssuanceLog makes the log of a replica that a document does not list as alive, if there is none in the folder.
+func FirstIssuanceLog(dir string, c authority.Config, doc *authority.Document) (made bool, err error) {
 	if dir == "" {
 		return false, nil
 	}
@@ -71,17 +72,17 @@ func First(dir string, c authority.Config, doc *authority.Document) (made bool, 
 	if own := c.Own(doc); own != nil && own.DeclaredDead == nil {
 		return false, nil
 	}
-	_, err = Create(dir, c.Domain, authority.NewLogID())
+	_, err = CreateIssuanceLog(dir, c.Domain, authority.NewLogID())
 	return err == nil, err
 }
 
-// Attach makes the log of an authority that was made before its config named one, and lists it in the document.
-func Attach(ctx context.Context, dir string, c authority.Config, doc *authority.Document) (made bool, err error) {
+// AttachIssuanceLog makes the log of an authority that was made before its config named one, and lists it in the document.
+func AttachIssuanceLog(ctx context.Context, dir string, c authority.Config, doc *authority.Document) (made bool, err error) {
 	own := c.Own(doc)
 	if dir == "" || own == nil || own.Key != "" {
 		return false, nil
 	}
-	if c.IssuanceLog, err = Create(dir, c.Domain, own.ID); err != nil {
+	if c.IssuanceLog, err = CreateIssuanceLog(dir, c.Domain, own.ID); err != nil {
 		return false, err
 	}
 	if err := replica.AttachLog(ctx, c.Store, c.Sealer, cmp.Or(c.Replica, "server"), c.IssuanceLog); err != nil {
@@ -90,8 +91,8 @@ func Attach(ctx context.Context, dir string, c authority.Config, doc *authority.
 	return true, nil
 }
 
-// Entries is the metric of a log's size.
-func Entries(l *issuelog.Log) prometheus.Collector {
+// IssuanceLogEntries is the metric of a log's size.
+func IssuanceLogEntries(l *issuelog.Log) prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_ca_issuance_log_entries", Help: "Entries of the issuance log: intents, certificates and failures.",
 	}, func() float64 { return float64(l.Size()) })

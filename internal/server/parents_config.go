@@ -1,8 +1,4 @@
-// Package parents owns what a server's config says of CAs above and servers below it: its groups `parent` and `issuers`, and
-// putting together what they name.
-//
-// It refuses groups that could not be followed before anything is opened, and has no default for who may have an issuer.
-package parents
+package server
 
 import (
 	"errors"
@@ -17,6 +13,11 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file owns what a server's config says of CAs above and servers below it: its groups `parent` and `issuers`, and
+// putting together what they name.
+//
+// It refuses groups that could not be followed before anything is opened, and has no default for who may have an issuer.
+
 // Bounds of lifetimes of issuers.
 const (
 	minLifetime = 10 * time.Second
@@ -24,9 +25,9 @@ const (
 	maxPathLen  = 8
 )
 
-// Config names the CA that signs this server's issuer; exactly one of the kinds is set. Whatever it answers, the issuer is held
+// ParentConfig names the CA that signs this server's issuer; exactly one of the kinds is set. Whatever it answers, the issuer is held
 // against the roots given at `authority init --root`.
-type Config struct {
+type ParentConfig struct {
 	// Lifetime is what the parent is asked for. Default 168h. With cfssl it is the profile's there, and should be left out.
 	Lifetime string `json:"lifetime,omitempty"`
 	// Files is a parent whose certificate and key lie in files. Who can write them can have issuers under the same root.
@@ -123,8 +124,8 @@ type CFSSLConfig struct {
 	ChainFile string `json:"chainFile,omitempty"`
 }
 
-// ServerConfig allows one server below this one to have an issuer. Who holds it can give any identity of the trust domain.
-type ServerConfig struct {
+// DownstreamConfig allows one server below this one to have an issuer. Who holds it can give any identity of the trust domain.
+type DownstreamConfig struct {
 	// Identity is the SPIFFE ID of the server's pod, which comes with a token of a cluster that is listed in clusters. Required.
 	Identity string `json:"identity"`
 	// MaxLifetime is the longest that its issuer may live. Required.
@@ -134,7 +135,7 @@ type ServerConfig struct {
 }
 
 // Paths returns the file names of a config, to be made absolute.
-func (c *Config) Paths() []*string {
+func (c *ParentConfig) Paths() []*string {
 	if c == nil {
 		return nil
 	}
@@ -161,7 +162,7 @@ func (c *Config) Paths() []*string {
 }
 
 // Secrets returns the files of a config that must be its owner's alone, by what they hold.
-func (c *Config) Secrets() map[string]string {
+func (c *ParentConfig) Secrets() map[string]string {
 	out := map[string]string{}
 	if c != nil && c.Vault != nil && c.Vault.TokenFile != "" {
 		out["Vault token"] = c.Vault.TokenFile
@@ -172,22 +173,22 @@ func (c *Config) Secrets() map[string]string {
 	return out
 }
 
-// Place is a Config that was checked.
-type Place struct {
-	config   Config
+// ParentSettings is a Config that was checked.
+type ParentSettings struct {
+	config   ParentConfig
 	kind     string
 	lifetime time.Duration // 0 = the parent's to say
 }
 
 // Kind returns which kind of parent it is, as the config spells it.
-func (p *Place) Kind() string { return p.kind }
+func (p *ParentSettings) Kind() string { return p.kind }
 
-// Parse checks a config without opening anything. Its paths should be absolute. A nil one gives nil.
-func Parse(c *Config) (*Place, error) {
+// ParseParent checks a config without opening anything. Its paths should be absolute. A nil one gives nil.
+func ParseParent(c *ParentConfig) (*ParentSettings, error) {
 	if c == nil {
 		return nil, nil
 	}
-	p := &Place{config: *c, lifetime: ca.DefaultIssuerTTL}
+	p := &ParentSettings{config: *c, lifetime: ca.DefaultIssuerTTL}
 	var set []string
 	for _, k := range []struct {
 		name string
@@ -210,7 +211,7 @@ func Parse(c *Config) (*Place, error) {
 	return p, nil
 }
 
-func (p *Place) parseLifetime() error {
+func (p *ParentSettings) parseLifetime() error {
 	if p.kind == "cfssl" {
 		p.lifetime = 0
 		if p.config.Lifetime != "" {
@@ -236,7 +237,7 @@ func checkLifetime(field string, d time.Duration) error {
 }
 
 // parseKind returns errors that begin with the rest of the field's path.
-func (p *Place) parseKind() error {
+func (p *ParentSettings) parseKind() error {
 	switch c := p.config; p.kind {
 	case "files":
 		if (c.Files.CACerts == "") == (c.Files.TLS == "") {
@@ -274,8 +275,8 @@ func required(fields map[string]string) error {
 	return nil
 }
 
-// ParseServers checks the group `issuers`.
-func ParseServers(all []ServerConfig, td trust.Domain) (map[trust.ID]csr.DownstreamGrant, error) {
+// ParseDownstream checks the group `issuers`.
+func ParseDownstream(all []DownstreamConfig, td trust.Domain) (map[trust.ID]csr.DownstreamGrant, error) {
 	grants := map[trust.ID]csr.DownstreamGrant{}
 	for i, c := range all {
 		field := fmt.Sprintf("issuers[%d]", i)

@@ -1,9 +1,4 @@
-// Package garbage owns how much memory the server lets become garbage before it is collected.
-//
-// It refuses to let garbage grow along with what is in use. Alone a server uses a few MB, and at Go's default the collector would run
-// every few hundred requests: three times as much garbage costs little and gives a tenth of the processor. With the streams of ten
-// thousand agents, three times as much would be a gigabyte for nothing.
-package garbage
+package server
 
 import (
 	"context"
@@ -12,6 +7,12 @@ import (
 	"runtime/metrics"
 	"time"
 )
+
+// This file owns how much memory the server lets become garbage before it is collected.
+//
+// It refuses to let garbage grow along with what is in use. Alone a server uses a few MB, and at Go's default the collector would run
+// every few hundred requests: three times as much garbage costs little and gives a tenth of the processor. With the streams of ten
+// thousand agents, three times as much would be a gigabyte for nothing.
 
 const (
 	// most is how much of it there should be, as long as the collector is not kept too busy by that.
@@ -23,8 +24,8 @@ const (
 	look = time.Second
 )
 
-// Bound bounds it until ctx ends. Who sets GOGC knows better.
-func Bound(ctx context.Context) {
+// BoundGarbage bounds it until ctx ends. Who sets GOGC knows better.
+func BoundGarbage(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
 		return
 	}

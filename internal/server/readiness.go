@@ -1,8 +1,4 @@
-// Package readiness owns the watch over whether a server is ready: gRPC's health is kept in step with it, and the log says when it changes, and
-// what it lacks.
-//
-// It refuses to say the same again and again. What is needed to be ready, its caller knows.
-package readiness
+package server
 
 import (
 	"context"
@@ -13,8 +9,13 @@ import (
 	"github.com/chancery-project/chancery/internal/server/clusters"
 )
 
-// Config says who is watched and who is told.
-type Config struct {
+// This file owns the watch over whether a server is ready: gRPC's health is kept in step with it, and the log says when it changes, and
+// what it lacks.
+//
+// It refuses to say the same again and again. What is needed to be ready, its caller knows.
+
+// ReadinessConfig says who is watched and who is told.
+type ReadinessConfig struct {
 	Ready    func() error
 	Set      func(ready bool) // after each look
 	Clusters []*clusters.Cluster
@@ -39,8 +40,8 @@ func (r *reasons) due(err error, now time.Time) bool {
 
 func (r *reasons) told(err error, now time.Time) { r.last, r.next = err.Error(), now.Add(tellAfter) }
 
-// Watch looks until ctx ends: often while the server starts, then each second.
-func Watch(ctx context.Context, c Config) {
+// WatchReadiness looks until ctx ends: often while the server starts, then each second.
+func WatchReadiness(ctx context.Context, c ReadinessConfig) {
 	ticker := time.NewTicker(100 * time.Millisecond)
 	defer ticker.Stop()
 	var was error = errors.New("starting")

@@ -1,7 +1,4 @@
-// Package lifetimes owns the `lifetimes` group of a server's config: how long the root and issuers live that it makes.
-//
-// It refuses lifetimes under which certificates would be cut short, or that are longer than a ceremony could give.
-package lifetimes
+package server
 
 import (
 	"cmp"
@@ -12,8 +9,12 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// Config sets how long signing certificates live, as durations.
-type Config struct {
+// This file owns the `lifetimes` group of a server's config: how long the root and issuers live that it makes.
+//
+// It refuses lifetimes under which certificates would be cut short, or that are longer than a ceremony could give.
+
+// LifetimesConfig sets how long signing certificates live, as durations.
+type LifetimesConfig struct {
 	// Root is the root's, which `authority init` makes: at least twice Issuer, at most 219000h (25 years). Default 87600h (10
 	// years). It has no effect on a root that exists, or that is kept elsewhere.
 	Root string `json:"root,omitempty"`
@@ -29,8 +30,8 @@ type Lifetimes struct{ Root, Issuer time.Duration }
 // leastIssuer leaves room for a renewal, which is thought of once a minute.
 const leastIssuer = 10 * time.Minute
 
-// Parse checks a config; leaf is the lifetime of a workload's certificate that names none.
-func Parse(c Config, leaf time.Duration) (*Lifetimes, error) {
+// ParseLifetimes checks a config; leaf is the lifetime of a workload's certificate that names none.
+func ParseLifetimes(c LifetimesConfig, leaf time.Duration) (*Lifetimes, error) {
 	root, err := process.Duration("lifetimes.root", c.Root)
 	if err != nil {
 		return nil, err

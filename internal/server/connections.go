@@ -1,7 +1,4 @@
-// Package connections owns what a server's config says of the connections of its callers: its group `connections`.
-//
-// It refuses times that would wear out callers, or hold up a stop for ever. How connections end is package csr's.
-package connections
+package server
 
 import (
 	"fmt"
@@ -10,8 +7,12 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// Config says when connections end.
-type Config struct {
+// This file owns what a server's config says of the connections of its callers: its group `connections`.
+//
+// It refuses times that would wear out callers, or hold up a stop for ever. How connections end is package csr's.
+
+// ConnectionsConfig says when connections end.
+type ConnectionsConfig struct {
 	// MaxAge is how old a connection gets before its caller is asked to open another one, to any server, give or take a tenth;
 	// calls under way are finished. Sync streams of agents end before, after 7 to 9 tenths of it. From 1m to 24h. Default 30m.
 	MaxAge string `json:"maxAge,omitempty"`
@@ -27,14 +28,14 @@ const (
 	maxDelay = 5 * time.Minute
 )
 
-// Times are a config that was checked.
-type Times struct {
+// ConnectionTimes are a config that was checked.
+type ConnectionTimes struct {
 	MaxAge     time.Duration // 0 = the default
 	DrainDelay time.Duration
 }
 
-// Parse checks a config.
-func Parse(c Config) (t Times, err error) {
+// ParseConnections checks a config.
+func ParseConnections(c ConnectionsConfig) (t ConnectionTimes, err error) {
 	if t.MaxAge, err = process.Duration("connections.maxAge", c.MaxAge); err != nil {
 		return t, err
 	}

@@ -1,4 +1,4 @@
-package parents
+package server
 
 import (
 	"context"

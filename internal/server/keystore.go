@@ -1,7 +1,4 @@
-// Package keystore owns where a server's config says that keys lie: its `keys` group, and opening what it names.
-//
-// It refuses a group that could not be followed, such as two places at once, before anything is opened.
-package keystore
+package server
 
 import (
 	"context"
@@ -17,9 +14,13 @@ import (
 	"github.com/chancery-project/chancery/ca/keys/pkcs11"
 )
 
-// Config says where new private keys are made and kept: Dir with PassphraseFile, or Secrets, PKCS11 or KMS, or, with none
+// This file owns where a server's config says that keys lie: its `keys` group, and opening what it names.
+//
+// It refuses a group that could not be followed, such as two places at once, before anything is opened.
+
+// KeysConfig says where new private keys are made and kept: Dir with PassphraseFile, or Secrets, PKCS11 or KMS, or, with none
 // of them, sealed in the state. Keys that are there stay where they are.
-type Config struct {
+type KeysConfig struct {
 	// Dir is a folder of encrypted key files, in the age format. It is made if it does not exist.
 	Dir string `json:"dir,omitempty"`
 	// PassphraseFile holds the passphrase of the files in Dir: one line of at least 16 bytes, mode 0600. Who can read it
@@ -51,7 +52,7 @@ type SecretsConfig struct {
 }
 
 // Paths are the fields that name files.
-func (c *Config) Paths() []*string {
+func (c *KeysConfig) Paths() []*string {
 	paths := []*string{&c.Dir, &c.PassphraseFile}
 	if c.Secrets != nil {
 		paths = append(paths, &c.Secrets.Kubeconfig)
@@ -60,7 +61,7 @@ func (c *Config) Paths() []*string {
 }
 
 // places counts in how many places keys should lie.
-func (c *Config) places() (n int) {
+func (c *KeysConfig) places() (n int) {
 	for _, set := range []bool{c.Dir != "", c.Secrets != nil, c.PKCS11 != "", c.KMS != ""} {
 		if set {
 			n++
@@ -69,23 +70,23 @@ func (c *Config) places() (n int) {
 	return n
 }
 
-// Place is a Config that was checked.
-type Place struct {
-	config Config
+// KeySettings is a Config that was checked.
+type KeySettings struct {
+	config KeysConfig
 	kind   ca.KeyType
 	token  *pkcs11.URI
 	cloud  *kms.URI
 }
 
-// Store is a key store that this process opened.
-type Store interface {
+// KeyStore is a key store that this process opened.
+type KeyStore interface {
 	keys.Store
 	io.Closer
 }
 
-// Parse checks a config without opening anything. Its paths should be absolute.
-func Parse(c Config) (*Place, error) {
-	p := &Place{config: c}
+// ParseKeys checks a config without opening anything. Its paths should be absolute.
+func ParseKeys(c KeysConfig) (*KeySettings, error) {
+	p := &KeySettings{config: c}
 	var err error
 	if c.Type != "" {
 		if p.kind, err = ca.ParseKeyType(c.Type); err != nil {
@@ -124,13 +125,13 @@ func (c *SecretsConfig) check() error {
 }
 
 // Type returns the type of new keys; empty means the default.
-func (p *Place) Type() ca.KeyType { return p.kind }
+func (p *KeySettings) Type() ca.KeyType { return p.kind }
 
 // Local reports whether new keys would lie where other servers do not reach them.
-func (p *Place) Local() bool { return p.config.Dir != "" }
+func (p *KeySettings) Local() bool { return p.config.Dir != "" }
 
 // Open opens the store; nil if keys lie sealed in the state, which sealer is of.
-func (p *Place) Open(ctx context.Context, sealer *keys.Sealer, logger *slog.Logger) (store Store, err error) {
+func (p *KeySettings) Open(ctx context.Context, sealer *keys.Sealer, logger *slog.Logger) (store KeyStore, err error) {
 	switch {
 	case p.config.Secrets != nil:
 		store, err = kube.Open(kube.Config{Namespace: p.config.Secrets.Namespace, Kubeconfig: p.config.Secrets.Kubeconfig, Sealer: sealer})
@@ -148,7 +149,7 @@ func (p *Place) Open(ctx context.Context, sealer *keys.Sealer, logger *slog.Logg
 }
 
 // Describe says to an admin where keys lie; sealed is what to say if it is the state.
-func (p *Place) Describe(sealed string) string {
+func (p *KeySettings) Describe(sealed string) string {
 	switch {
 	case p.config.Dir != "":
 		return fmt.Sprintf("Private keys lie in %s, encrypted with the passphrase in %s.", p.config.Dir, p.config.PassphraseFile)

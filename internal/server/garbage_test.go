@@ -1,4 +1,4 @@
-package garbage
+package server
 
 import (
 	"context"
@@ -39,7 +39,7 @@ func TestBoundFollows(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
-	go func() { defer close(done); Bound(ctx) }()
+	go func() { defer close(done); BoundGarbage(ctx) }()
 	defer func() { cancel(); <-done }()
 	await := func(what string, is func(percent int) bool) {
 		t.Helper()

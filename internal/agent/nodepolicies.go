@@ -15,7 +15,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/agent/rules"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
@@ -37,7 +36,7 @@ type nodePolicies struct {
 }
 
 type podRules struct {
-	*rules.Rules
+	*Rules
 	pod     *pod
 	waiting context.Context // canceled once policies are known, or after firstPoliciesWait
 }
@@ -47,13 +46,13 @@ func (s *Settings) policyDir() string { return filepath.Join(s.Node.StateDir, "p
 
 func newNodePolicies(n *node, reg prometheus.Registerer) (_ *nodePolicies, err error) {
 	p := &nodePolicies{node: n, pods: map[string]*podRules{}}
-	reg.MustRegister(rules.Collectors(func() (all []*rules.Rules) {
+	reg.MustRegister(RuleCollectors(func() (all []*Rules) {
 		for _, r := range p.all() {
 			all = append(all, r.Rules)
 		}
 		return all
 	})...)
-	p.services, err = rules.Services(rules.Config{
+	p.services, err = RuleServices(RulesConfig{
 		Of: p.of, Tell: n.settings.DenialsNamePolicies, Logger: n.config.Logger, Metrics: reg,
 	})
 	return p, err
@@ -66,7 +65,7 @@ func (p *nodePolicies) all() []*podRules {
 }
 
 // of returns the policies of a caller's pod.
-func (p *nodePolicies) of(peer sds.Peer) (*rules.Rules, error) {
+func (p *nodePolicies) of(peer sds.Peer) (*Rules, error) {
 	pod, err := p.node.podOf(context.Background(), peer)
 	if err != nil {
 		return nil, err
@@ -89,7 +88,7 @@ func (p *nodePolicies) subscribe(pod *pod) *podRules {
 	// The UID matched a cgroup path, so it is safe as a file name.
 	file := filepath.Join(p.node.settings.policyDir(), pod.uid)
 	waiting, known := context.WithTimeout(pod.ctx, firstPoliciesWait)
-	r := &podRules{rules.New(file, pod.spec.Load().workload(), pod.logger), pod, waiting}
+	r := &podRules{NewRules(file, pod.spec.Load().workload(), pod.logger), pod, waiting}
 	p.pods[pod.uid] = r
 	if pod.ctx.Err() == nil {
 		p.node.workers.Go(func() { r.Table.Run(pod.ctx) })

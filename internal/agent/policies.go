@@ -11,8 +11,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/internal/agent/rules"
-	"github.com/chancery-project/chancery/internal/agent/workload"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 )
@@ -21,7 +19,7 @@ import (
 type police struct {
 	settings *Settings
 	logger   *slog.Logger
-	rules    *rules.Rules // nil: the config has no workload
+	rules    *Rules // nil: the config has no workload
 	services []sds.Service
 }
 
@@ -39,15 +37,15 @@ func (s *Settings) parseWorkload() (err error) {
 		return errors.New("labels and labelsFile are both set; set one")
 	}
 	host, _ := os.Hostname() // the pod's name, as a rule
-	w, err := workload.Of(s.id, host)
+	w, err := WorkloadOf(s.id, host)
 	if err != nil {
 		return fmt.Errorf("labels: %w", err)
 	}
-	if w.Labels, err = s.Labels, workload.Check(s.Labels); err != nil {
+	if w.Labels, err = s.Labels, CheckLabels(s.Labels); err != nil {
 		return fmt.Errorf("labels: %w", err)
 	}
 	if s.LabelsFile != "" {
-		if w.Labels, err = workload.Read(s.LabelsFile); err != nil {
+		if w.Labels, err = ReadLabels(s.LabelsFile); err != nil {
 			return fmt.Errorf("labelsFile: %w", err)
 		}
 	}
@@ -59,7 +57,7 @@ func (s *Settings) parseWorkload() (err error) {
 			}
 			made.Services = append(made.Services, policy.TargetRef{Group: x.Group, Kind: x.Kind, Namespace: x.Namespace, Name: x.Name})
 		}
-		if w.Gateway, err = workload.Gateway(made); err != nil {
+		if w.Gateway, err = GatewayOf(made); err != nil {
 			return fmt.Errorf("gateway: %w", err)
 		}
 	}
@@ -71,10 +69,10 @@ func (s *Settings) parseWorkload() (err error) {
 func (s *Settings) police(reg prometheus.Registerer, logger *slog.Logger) (_ *police, err error) {
 	p := &police{settings: s, logger: logger}
 	if s.rules != nil {
-		p.rules = rules.New(s.Bundle+endPolicies, *s.rules, logger)
-		reg.MustRegister(rules.Collectors(func() []*rules.Rules { return []*rules.Rules{p.rules} })...)
+		p.rules = NewRules(s.Bundle+endPolicies, *s.rules, logger)
+		reg.MustRegister(RuleCollectors(func() []*Rules { return []*Rules{p.rules} })...)
 	}
-	p.services, err = rules.Services(rules.Config{Of: p.of, Tell: s.DenialsNamePolicies, Logger: logger, Metrics: reg})
+	p.services, err = RuleServices(RulesConfig{Of: p.of, Tell: s.DenialsNamePolicies, Logger: logger, Metrics: reg})
 	return p, err
 }
 
@@ -87,7 +85,7 @@ func (s *Settings) admit(p sds.Peer) error {
 }
 
 // of returns whose policies somebody gets.
-func (p *police) of(peer sds.Peer) (*rules.Rules, error) {
+func (p *police) of(peer sds.Peer) (*Rules, error) {
 	if err := p.settings.admit(peer); err != nil {
 		return nil, err
 	}
@@ -115,7 +113,7 @@ func (p *police) run(ctx context.Context) error {
 	if file := p.settings.LabelsFile; file != "" {
 		g.Go(func() error {
 			w := *p.settings.rules
-			return workload.Follow(ctx, file, w.Labels, p.logger, func(labels map[string]string) {
+			return WatchLabels(ctx, file, w.Labels, p.logger, func(labels map[string]string) {
 				w.Labels = labels
 				p.rules.Table.SetWorkload(w)
 			})

@@ -20,7 +20,6 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/agent/rules"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/server/clusters"
@@ -183,7 +182,7 @@ func rootsOf(s *server.Server) func() ([]*x509.Certificate, error) {
 
 // agent serves the socket; each Unix user gets a keeper of its own when it first connects.
 func (d *dev) agent(ctx context.Context, s *server.Server, settings *server.Settings, u *users, begun time.Time) error {
-	also, err := rules.Services(rules.Config{Of: u.rules, Tell: true, Logger: u.logger, Metrics: s.Registry()})
+	also, err := agent.RuleServices(agent.RulesConfig{Of: u.rules, Tell: true, Logger: u.logger, Metrics: s.Registry()})
 	if err != nil {
 		return err
 	}

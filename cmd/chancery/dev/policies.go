@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/chancery-project/chancery/internal/agent/rules"
+	"github.com/chancery-project/chancery/internal/agent"
 	config "github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
@@ -37,19 +37,19 @@ func (d *dev) policyConfig() *config.Config {
 }
 
 // enforce returns the policies of a user. What was kept counts at once.
-func (u *users) enforce(uid uint32, account string) *rules.Rules {
+func (u *users) enforce(uid uint32, account string) *agent.Rules {
 	file := ""
 	if u.files != "" {
 		file = fmt.Sprintf("%s.bundle.%d.policies", u.files, uid)
 	}
 	w := policy.Workload{Namespace: namespace, ServiceAccount: account, Name: account, Labels: map[string]string{"app": account}}
-	return rules.New(file, w, u.logger)
+	return agent.NewRules(file, w, u.logger)
 }
 
 var errNoPolicies = errors.New("`chancery dev` was started without --policies")
 
 // rules returns the policies of a peer's user.
-func (u *users) rules(p sds.Peer) (*rules.Rules, error) {
+func (u *users) rules(p sds.Peer) (*agent.Rules, error) {
 	m, err := u.member(p.UID)
 	if err == nil && m.rules == nil {
 		err = errNoPolicies

@@ -13,7 +13,6 @@ import (
 
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/agent/rules"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/trust"
@@ -53,7 +52,7 @@ type member struct {
 	keeper *agent.Keeper
 	source sds.Source
 	table  *consumers.Table // nil: none is kept
-	rules  *rules.Rules     // nil: no policies are served
+	rules  *agent.Rules     // nil: no policies are served
 }
 
 // run keeps the identities fresh until ctx ends.

@@ -8,28 +8,28 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/chancery-project/chancery/internal/agent/rules"
+	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 )
 
 // Deprecated: Rules is not supported API.
-type Rules = rules.Rules
+type Rules = agent.Rules
 
 // Deprecated: New is not supported API.
 func New(file string, w policy.Workload, logger *slog.Logger) *Rules {
-	return rules.New(file, w, logger)
+	return agent.NewRules(file, w, logger)
 }
 
 // Deprecated: Config is not supported API.
-type Config = rules.Config
+type Config = agent.RulesConfig
 
 // Deprecated: Services is not supported API.
 func Services(c Config) ([]sds.Service, error) {
-	return rules.Services(c)
+	return agent.RuleServices(c)
 }
 
 // Deprecated: Collectors is not supported API.
 func Collectors(all func() []*Rules) []prometheus.Collector {
-	return rules.Collectors(all)
+	return agent.RuleCollectors(all)
 }

@@ -1,4 +1,4 @@
-package rules
+package agent
 
 import (
 	"context"
@@ -25,12 +25,12 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-var web = policy.Workload{Namespace: "foo", ServiceAccount: "web", Name: "web-1", Labels: map[string]string{"app": "web"}}
+var rulesWeb = policy.Workload{Namespace: "foo", ServiceAccount: "web", Name: "web-1", Labels: map[string]string{"app": "web"}}
 
 // take has a table told a set with one policy.
 func take(t *testing.T, r *Rules, generation uint64, names ...string) {
 	t.Helper()
-	w := web
+	w := rulesWeb
 	w.Name = ""
 	s := &policy.Set{Generation: generation, Workload: w, Mesh: policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"td"}, Paths: policy.PathBase}, Peer: policy.PeerModes{Mode: policy.Strict}}
 	for _, n := range names {
@@ -48,7 +48,7 @@ func take(t *testing.T, r *Rules, generation uint64, names ...string) {
 func shown(t *testing.T, r *Rules, name string) float64 {
 	t.Helper()
 	reg := prometheus.NewRegistry()
-	reg.MustRegister(Collectors(func() []*Rules { return []*Rules{r} })...)
+	reg.MustRegister(RuleCollectors(func() []*Rules { return []*Rules{r} })...)
 	all, err := reg.Gather()
 	if err != nil {
 		t.Fatal(err)
@@ -65,7 +65,7 @@ func shown(t *testing.T, r *Rules, name string) float64 {
 // What is known is shown in words and numbers; what is refused, too, while what was before counts, also in the agent's next life.
 func TestWhatIsShown(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "policies")
-	r := New(file, web, slog.New(slog.DiscardHandler))
+	r := NewRules(file, rulesWeb, slog.New(slog.DiscardHandler))
 	has := func(when string, texts ...string) {
 		t.Helper()
 		for _, text := range texts {
@@ -94,7 +94,7 @@ func TestWhatIsShown(t *testing.T) {
 	if err := r.Table.Run(ctx); err != nil {
 		t.Fatal(err)
 	}
-	r = New(file, web, slog.New(slog.DiscardHandler))
+	r = NewRules(file, rulesWeb, slog.New(slog.DiscardHandler))
 	has("in its next life", "policies that were kept", "DENY AuthorizationPolicy foo/admin")
 	if shown(t, r, "unconfirmed") != 1 || r.Ready() != nil {
 		t.Error("what was kept is not told from what a server has said")
@@ -103,10 +103,10 @@ func TestWhatIsShown(t *testing.T) {
 
 // Whoever is not let in gets neither filters nor answers; whoever is gets those of its workload.
 func TestServices(t *testing.T) {
-	r := New("", web, slog.New(slog.DiscardHandler))
+	r := NewRules("", rulesWeb, slog.New(slog.DiscardHandler))
 	take(t, r, 1, "admin")
 	var refuse error
-	services, err := Services(Config{Of: func(sds.Peer) (*Rules, error) { return r, refuse }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()})
+	services, err := RuleServices(RulesConfig{Of: func(sds.Peer) (*Rules, error) { return r, refuse }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()})
 	if err != nil {
 		t.Fatal(err)
 	}

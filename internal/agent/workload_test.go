@@ -1,4 +1,4 @@
-package workload
+package agent
 
 import (
 	"context"
@@ -29,7 +29,7 @@ func TestOf(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w, err := Of(id, c.host)
+		w, err := WorkloadOf(id, c.host)
 		got := w.String() + " " + w.ServiceAccount
 		if err != nil {
 			got = err.Error()
@@ -62,7 +62,7 @@ func TestParse(t *testing.T) {
 		{"a=\"\\xff\"", "UTF-8"},
 		{many.String(), "65 labels"},
 	} {
-		labels, err := Parse([]byte(c.text))
+		labels, err := ParseLabels([]byte(c.text))
 		got := fmt.Sprint(labels)
 		if err != nil {
 			got = err.Error()
@@ -84,7 +84,7 @@ func TestFollow(t *testing.T) {
 			}
 		}
 		write("app=\"web\"\n")
-		first, err := Read(file)
+		first, err := ReadLabels(file)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -93,7 +93,7 @@ func TestFollow(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() {
-			ended <- Follow(ctx, file, first, slog.New(slog.NewTextHandler(&log, nil)), func(l map[string]string) { told = append(told, fmt.Sprint(l)) })
+			ended <- WatchLabels(ctx, file, first, slog.New(slog.NewTextHandler(&log, nil)), func(l map[string]string) { told = append(told, fmt.Sprint(l)) })
 		}()
 		time.Sleep(lookEvery / 2)
 		for _, text := range []string{"app=\"web\"\n", "app=\"api\"\n", "nonsense", "nonsense", "", "app=\"api\"\n"} {
@@ -123,7 +123,7 @@ func TestFollow(t *testing.T) {
 	if err := os.WriteFile(file, make([]byte, maxFile+1), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Read(file); err == nil || !strings.Contains(err.Error(), "larger") {
+	if _, err := ReadLabels(file); err == nil || !strings.Contains(err.Error(), "larger") {
 		t.Errorf("a large file gives %v", err)
 	}
 }
@@ -137,11 +137,11 @@ func TestGateway(t *testing.T) {
 		{policy.Gateway{Name: "gw", Services: []policy.TargetRef{{Kind: "Service", Name: "web"}}}, "waypoint"},
 		{policy.Gateway{Name: "gw", Waypoint: true, Services: []policy.TargetRef{{Kind: "Service"}}}, "services[0]"},
 	} {
-		if _, err := Gateway(c.g); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := GatewayOf(c.g); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v gives %v, want %s", c.g, err, c.want)
 		}
 	}
-	if g, err := Gateway(policy.Gateway{Name: "gw", Waypoint: true, Services: []policy.TargetRef{{Kind: "Service", Name: "web"}}}); err != nil || g.Services[0].Name != "web" {
+	if g, err := GatewayOf(policy.Gateway{Name: "gw", Waypoint: true, Services: []policy.TargetRef{{Kind: "Service", Name: "web"}}}); err != nil || g.Services[0].Name != "web" {
 		t.Errorf("a waypoint is %+v, %v", g, err)
 	}
 }
@@ -151,7 +151,7 @@ func FuzzParse(f *testing.F) {
 	f.Add([]byte("app=\"web\"\n"))
 	f.Add([]byte("a=\"\\u00e4\"\n=\"\"\n"))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		labels, err := Parse(data)
+		labels, err := ParseLabels(data)
 		if err != nil {
 			return
 		}
@@ -159,7 +159,7 @@ func FuzzParse(f *testing.F) {
 		for k, v := range labels {
 			fmt.Fprintf(&text, "%s=%q\n", k, v)
 		}
-		if again, err := Parse([]byte(text.String())); err != nil || !maps.Equal(labels, again) {
+		if again, err := ParseLabels([]byte(text.String())); err != nil || !maps.Equal(labels, again) {
 			t.Errorf("%q is read as %v, and written again as %v, %v", data, labels, again, err)
 		}
 	})

@@ -1,8 +1,4 @@
-// Package workload owns who the agent's workload is for policies: its namespace and account by its identity, its labels by the config or a file that
-// the kubelet keeps up to date, and the gateway that it is.
-//
-// It refuses to take a workload whose labels are not known for one without labels: policies that select it by one would not count.
-package workload
+package agent
 
 import (
 	"context"
@@ -21,6 +17,11 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// This file owns who the agent's workload is for policies: its namespace and account by its identity, its labels by the config or a file that
+// the kubelet keeps up to date, and the gateway that it is.
+//
+// It refuses to take a workload whose labels are not known for one without labels: policies that select it by one would not count.
+
 const (
 	maxFile   = 256 << 10
 	maxLabels = 64
@@ -31,8 +32,8 @@ const (
 	lookEvery = 2 * time.Second
 )
 
-// Of returns the workload of an identity, without labels. It needs a path of the form /ns/NAMESPACE/sa/ACCOUNT.
-func Of(id trust.ID, host string) (policy.Workload, error) {
+// WorkloadOf returns the workload of an identity, without labels. It needs a path of the form /ns/NAMESPACE/sa/ACCOUNT.
+func WorkloadOf(id trust.ID, host string) (policy.Workload, error) {
 	namespace, account, ok := id.Workload()
 	if !ok {
 		return policy.Workload{}, fmt.Errorf("policies count for workloads of a namespace; the path of %s should be /ns/NAMESPACE/sa/ACCOUNT", id)
@@ -44,8 +45,8 @@ func Of(id trust.ID, host string) (policy.Workload, error) {
 	return w, nil
 }
 
-// Check reports what is wrong with labels.
-func Check(labels map[string]string) error {
+// CheckLabels reports what is wrong with labels.
+func CheckLabels(labels map[string]string) error {
 	if n := len(labels); n > maxLabels {
 		return fmt.Errorf("%d labels; at most %d can be sent to a server", n, maxLabels)
 	}
@@ -60,8 +61,8 @@ func Check(labels map[string]string) error {
 	return nil
 }
 
-// Parse reads labels as the downward API writes them: lines KEY="VALUE".
-func Parse(data []byte) (map[string]string, error) {
+// ParseLabels reads labels as the downward API writes them: lines KEY="VALUE".
+func ParseLabels(data []byte) (map[string]string, error) {
 	labels := map[string]string{}
 	n := 0
 	for line := range strings.Lines(string(data)) {
@@ -79,11 +80,11 @@ func Parse(data []byte) (map[string]string, error) {
 		}
 		labels[key] = value
 	}
-	return labels, Check(labels)
+	return labels, CheckLabels(labels)
 }
 
-// Read reads a file of labels.
-func Read(file string) (map[string]string, error) {
+// ReadLabels reads a file of labels.
+func ReadLabels(file string) (map[string]string, error) {
 	f, err := os.Open(file)
 	if err != nil {
 		return nil, err
@@ -96,16 +97,16 @@ func Read(file string) (map[string]string, error) {
 	if len(data) > maxFile {
 		return nil, fmt.Errorf("%s is larger than %d bytes", file, maxFile)
 	}
-	labels, err := Parse(data)
+	labels, err := ParseLabels(data)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
 	return labels, nil
 }
 
-// Follow tells of the labels in a file when they have changed and were read so twice, since some write files piece by piece, until ctx ends. While the
+// WatchLabels tells of the labels in a file when they have changed and were read so twice, since some write files piece by piece, until ctx ends. While the
 // file cannot be read, what was read last counts.
-func Follow(ctx context.Context, file string, labels map[string]string, logger *slog.Logger, tell func(map[string]string)) error {
+func WatchLabels(ctx context.Context, file string, labels map[string]string, logger *slog.Logger, tell func(map[string]string)) error {
 	ticker := time.NewTicker(lookEvery)
 	defer ticker.Stop()
 	said := ""
@@ -118,7 +119,7 @@ func Follow(ctx context.Context, file string, labels map[string]string, logger *
 		}
 		var err error
 		before = next
-		next, err = Read(file)
+		next, err = ReadLabels(file)
 		if err != nil {
 			if said != err.Error() {
 				said = err.Error()
@@ -134,8 +135,8 @@ func Follow(ctx context.Context, file string, labels map[string]string, logger *
 	}
 }
 
-// Gateway is the one that a workload is, checked.
-func Gateway(g policy.Gateway) (*policy.Gateway, error) {
+// GatewayOf is the one that a workload is, checked.
+func GatewayOf(g policy.Gateway) (*policy.Gateway, error) {
 	if g.Name == "" {
 		return nil, errors.New("name is missing; name the Gateway object")
 	}

@@ -1,7 +1,4 @@
-// Package rules joins what servers say of the policies of one workload with those who enforce them on the agent's socket.
-//
-// It refuses to serve whoever is not let in, and anything but denials while nothing is known.
-package rules
+package agent
 
 import (
 	"context"
@@ -20,14 +17,18 @@ import (
 	"github.com/chancery-project/chancery/sds/rbac"
 )
 
+// This file joins what servers say of the policies of one workload with those who enforce them on the agent's socket.
+//
+// It refuses to serve whoever is not let in, and anything but denials while nothing is known.
+
 // Rules are the policies of one workload.
 type Rules struct {
 	Table    *client.PolicyTable
 	enforced *rbac.Workload
 }
 
-// New returns the policies of a workload. What was kept in the file counts at once.
-func New(file string, w policy.Workload, logger *slog.Logger) *Rules {
+// NewRules returns the policies of a workload. What was kept in the file counts at once.
+func NewRules(file string, w policy.Workload, logger *slog.Logger) *Rules {
 	r := &Rules{enforced: rbac.NewWorkload(logger)}
 	r.Table = client.OpenPolicies(client.PolicyConfig{File: file, Workload: w, Enforce: r.enforced.Enforce, State: r.state, Logger: logger})
 	return r
@@ -43,8 +44,8 @@ func (r *Rules) state() (client.PolicyState, <-chan struct{}) {
 	return s, changed
 }
 
-// Config is what serves policies.
-type Config struct {
+// RulesConfig is what serves policies.
+type RulesConfig struct {
 	// Of returns whose policies a peer enforces. An error refuses it.
 	Of      func(sds.Peer) (*Rules, error)
 	Tell    bool // denials of ext_authz name the policy
@@ -52,8 +53,8 @@ type Config struct {
 	Metrics prometheus.Registerer
 }
 
-// Services returns what serves policies: as filters, and as checks.
-func Services(c Config) ([]sds.Service, error) {
+// RuleServices returns what serves policies: as filters, and as checks.
+func RuleServices(c RulesConfig) ([]sds.Service, error) {
 	of := func(p sds.Peer) (*rbac.Workload, error) {
 		r, err := c.Of(p)
 		if err != nil {
@@ -119,8 +120,8 @@ func (r *Rules) String() string {
 	return strings.TrimSuffix(b.String(), "\n")
 }
 
-// Collectors are of what is known of some workloads.
-func Collectors(all func() []*Rules) []prometheus.Collector {
+// RuleCollectors are of what is known of some workloads.
+func RuleCollectors(all func() []*Rules) []prometheus.Collector {
 	gauge := func(name, help string, read func(client.PolicyStatus) int) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "chancery_agent_policy_" + name, Help: help}, func() float64 {
 			n := 0

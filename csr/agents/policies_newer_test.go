@@ -149,7 +149,7 @@ func TestSetAndReadingAreOfOneMoment(t *testing.T) {
 			b.read(uint64(i+1), false, func() { attacher.Put("cluster east", deny("foo", fmt.Sprint("p", i), "", "bad")) })
 		}
 	}()
-	a := &agent{t: t, Stream: s}
+	a := &agent{t: t, PolicyStream: s}
 	for end := time.After(30 * time.Second); ; {
 		select {
 		case <-woken:

@@ -76,7 +76,10 @@ var layers = map[string][]string{
 }
 
 // shared are the internal packages that import no other layer.
-var shared = []string{"internal/kube", "internal/notify", "internal/pki"}
+var shared = []string{
+	"internal/backoff", "internal/kube", "internal/notify", "internal/pki", "internal/strictjson", "internal/text",
+	"internal/xds", "internal/yamldoc",
+}
 
 func layerOf(dir string) string {
 	if slices.Contains(shared, dir) {
@@ -96,7 +99,7 @@ func TestImportRules(t *testing.T) {
 		for _, imp := range p.Imports {
 			dir, ours := strings.CutPrefix(imp, module+"/")
 			from, to := layerOf(p.dir()), layerOf(dir)
-			if ours && from != to && to != "shared" && !slices.Contains(layers[from], to) {
+			if ours && from != to && to != "shared" && !forwarders[p.dir()] && !slices.Contains(layers[from], to) {
 				t.Errorf("%s imports %s; layer %s may import only %v", p.dir(), dir, from, layers[from])
 			}
 			if ours && forwarders[dir] {
@@ -111,7 +114,7 @@ func usesKubernetes(dir string) bool {
 	return slices.Contains([]string{
 		"ca/keys/kube", "ca/kube", "ca/parent/kube", "ca/store/kube", "cmd/chancery/policy/source/kube",
 		"cmd/chancery/server/policies/kube", "csr/kube", "csr/signers/kube", "internal/kube",
-		"internal/server/bootstrap", "internal/server/policies/kube", "policy/istio/kube", "trust/kube",
+		"internal/server/bootstrap", "internal/server/policies", "policy/istio/kube", "trust/kube",
 		"trust/naming/kube", "trust/publish/kube",
 	}, dir)
 }
@@ -126,8 +129,8 @@ func TestRestrictedLibraries(t *testing.T) {
 		{"k8s.io/client-go", usesKubernetes, "it is not listed in usesKubernetes"},
 		{"k8s.io/api/", usesKubernetes, "it is not listed in usesKubernetes"},
 		{"github.com/envoyproxy/go-control-plane", func(r string) bool {
-			return r == "sds" || strings.HasPrefix(r, "sds/") || r == "proxy" || r == "policy/envoy" || strings.HasPrefix(r, "policy/envoy/")
-		}, "Envoy's API is known in sds, proxy and policy/envoy only"},
+			return r == "sds" || strings.HasPrefix(r, "sds/") || r == "internal/xds" || r == "policy/envoy" || strings.HasPrefix(r, "policy/envoy/")
+		}, "Envoy's API is known in sds, internal/xds and policy/envoy only"},
 		{"github.com/jackc/", func(r string) bool { return r == "ca/store/postgres" || r == "ca/store/postgres/pgtest" }, "only the store knows its engine"},
 		{"modernc.org/sqlite", func(r string) bool { return r == "ca/store" }, "only the store knows its engine"},
 		{"github.com/zmap/", func(r string) bool { return r == "ca/zlint" }, "only ca/zlint lints"},

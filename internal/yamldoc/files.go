@@ -57,7 +57,7 @@ func (l *listing) add(folder string, within []fs.FileInfo) error {
 		case err != nil && e.IsDir():
 			return err
 		case err != nil && !counts && e.Type() == fs.ModeSymlink:
-			return fmt.Errorf("%s is a link that cannot be followed, perhaps to a folder of policies; mend it or take it away: %w", name, err)
+			return fmt.Errorf("%s is a broken symlink, possibly to a policy directory; fix or remove it: %w", name, err)
 		case err != nil || info.Mode().IsRegular():
 			if counts {
 				l.files = append(l.files, name)
@@ -72,7 +72,8 @@ func (l *listing) add(folder string, within []fs.FileInfo) error {
 			}
 		}
 		if max(len(l.files), l.folders) > MaxFiles {
-			return fmt.Errorf("%s has more than %d files or folders; put several objects into one file", l.top, MaxFiles)
+			return fmt.Errorf("%s has more than %d files or directories; put several objects into one file",
+				l.top, MaxFiles)
 		}
 	}
 	return nil

@@ -65,7 +65,7 @@ func (e *Error) Unwrap() error { return e.Err }
 // The error is an *Error where a line is known.
 func Read(data []byte) ([]Document, error) {
 	if len(data) > MaxFile {
-		return nil, fmt.Errorf("it is larger than %d bytes; split it", MaxFile)
+		return nil, fmt.Errorf("file is larger than %d bytes; split it", MaxFile)
 	}
 	var all []Document
 	for _, part := range split(data) {
@@ -74,7 +74,7 @@ func Read(data []byte) ([]Document, error) {
 			return nil, err
 		}
 		if all = append(all, docs...); len(all) > MaxDocuments {
-			return nil, &Error{part.line, fmt.Errorf("it has more than %d objects; split it", MaxDocuments)}
+			return nil, &Error{part.line, fmt.Errorf("file has more than %d objects; split it", MaxDocuments)}
 		}
 	}
 	return all, nil
@@ -88,7 +88,7 @@ func One(data []byte) ([]byte, error) {
 	case 1:
 		return parts[0].toJSON()
 	default:
-		return nil, &Error{parts[1].line, errors.New("a second YAML document begins; there should be one only")}
+		return nil, &Error{parts[1].line, errors.New("unexpected second YAML document; the file must have only one")}
 	}
 }
 
@@ -150,7 +150,9 @@ func (p part) toJSON() ([]byte, error) {
 	}
 	var skipped any
 	if d := goyaml.NewDecoder(bytes.NewReader(p.text)); d.Decode(&skipped) == nil && !errors.Is(d.Decode(&skipped), io.EOF) {
-		return nil, &Error{p.line, errors.New("more follows the document that begins here; none of its lines should be indented less than the first, and a line --- should stand between documents")}
+		return nil, &Error{p.line, errors.New(
+			"unexpected content after the document that starts here; indent no line less than the first, and " +
+				"separate documents with ---")}
 	}
 	return text, nil
 }

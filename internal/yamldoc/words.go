@@ -30,7 +30,7 @@ func SyntaxError(err error) (line int, said string) {
 	}
 	said = strings.TrimSpace(said)
 	if !strings.Contains(err.Error(), "unmarshal errors:") { // those are of keys; others are the parser's words, which say little without this
-		said = "it is no YAML: " + said
+		said = "invalid YAML: " + said
 	}
 	return line, said
 }
@@ -59,11 +59,11 @@ func DecodingError(err error) error {
 	}
 	switch {
 	case errors.Is(e, json.ErrUnknownName):
-		return fmt.Errorf("there is no field %q; known are %s", field, strings.Join(fieldNames(e.GoType), ", "))
+		return fmt.Errorf("unknown field %q; known fields are %s", field, strings.Join(fieldNames(e.GoType), ", "))
 	case field == "" && len(fieldNames(e.GoType)) > 0:
-		return errors.New("it should hold fields, such as " + some(e.GoType))
+		return errors.New("expected a mapping with fields such as " + some(e.GoType))
 	case field == "":
-		return fmt.Errorf("it should be %s", kindName(e.GoType))
+		return fmt.Errorf("expected %s", kindName(e.GoType))
 	}
 	return fmt.Errorf("%s should be %s", field, kindName(e.GoType))
 }
@@ -113,11 +113,11 @@ func some(t reflect.Type) string {
 
 func kindName(t reflect.Type) string {
 	if t == nil {
-		return "something else"
+		return "a different type"
 	}
 	switch t.Kind() {
 	case reflect.String:
-		return "text; put it in quotes if it looks like a number, or like yes or no"
+		return "a string; quote it if it looks like a number or a boolean"
 	case reflect.Bool:
 		return "true or false"
 	case reflect.Int, reflect.Int64, reflect.Int32:
@@ -132,11 +132,11 @@ func kindName(t reflect.Type) string {
 		return "a list, such as [a, b]"
 	case reflect.Struct:
 		if names := some(t); names != "" {
-			return "a group of fields, such as " + names
+			return "a mapping with fields such as " + names
 		}
-		return "a group of fields"
+		return "a mapping"
 	case reflect.Map:
-		return "a group of fields"
+		return "a mapping"
 	case reflect.Pointer:
 		return kindName(t.Elem())
 	}

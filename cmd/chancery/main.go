@@ -71,9 +71,10 @@ func newRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "chancery",
 		Short: "Certificate authority and identity service for service meshes",
-		Long: "Chancery issues X.509-SVIDs to workloads that prove themselves with Kubernetes service-account tokens,\n" +
-			"serves them to proxies over SDS and the SPIFFE Workload API, and rotates them.\n\n" +
-			"To see it work on this machine: chancery dev",
+		Long: "Chancery issues X.509-SVIDs to workloads that authenticate with Kubernetes service account tokens,\n" +
+			"serves them to proxies over SDS and the SPIFFE Workload API, and rotates them.\n" +
+			"\n" +
+			"To try it on this machine, run `chancery dev`.",
 		SilenceErrors: true, SilenceUsage: true, Version: version(info), Args: cli.Group, RunE: cli.Help,
 	}
 	root.SetFlagErrorFunc(cli.FlagError)

@@ -64,7 +64,7 @@ func ActorOf(ctx context.Context) (string, error) {
 }
 
 // ErrDown: nobody listens on the socket.
-var ErrDown = errors.New("no server answers")
+var ErrDown = errors.New("no server is listening")
 
 // Probe looks whether a server listens: it tells one that is down (ErrDown) from one that must not be asked, which gRPC does not.
 func Probe(ctx context.Context, path string) error {
@@ -105,22 +105,29 @@ func explain(path string, err error) error {
 		switch st.Code() {
 		case codes.Unavailable:
 			if strings.Contains(st.Message(), syscall.EACCES.Error()) {
-				return fmt.Errorf("the admin socket %s may be used by root and the server's user only; run this as one of them (%s)", path, st.Message())
+				return fmt.Errorf(
+					"permission denied on admin socket %s; run this command as root or as the server's user (%s)",
+					path, st.Message())
 			}
 			if strings.Contains(st.Message(), "error reading from server") {
-				return fmt.Errorf("the server on %s ended, or was restarted, while it was asked: whether it was done is not known; ask again once it runs (%s)", path, st.Message())
+				return fmt.Errorf(
+					"the server on %s exited or restarted during the request, so its outcome is unknown; retry once the "+
+						"server is running (%s)", path, st.Message())
 			}
 			if strings.Contains(st.Message(), "connection error:") {
-				return fmt.Errorf("no server answers on the admin socket %s: is it running? (%s)", path, st.Message())
+				return fmt.Errorf("no server is listening on admin socket %s; check that the server is running (%s)",
+					path, st.Message())
 			}
 			return errors.New(st.Message()) // the server says so itself
 		case codes.InvalidArgument, codes.FailedPrecondition, codes.PermissionDenied:
 			return errors.New(st.Message())
 		case codes.Unimplemented:
-			return fmt.Errorf("what answers on %s is no admin socket of a server, or of one too old for this; the socket is admin.sock in the folder of the state (%s)", path, st.Message())
+			return fmt.Errorf(
+				"%s is not a server's admin socket, or the server is too old for this command; the socket is "+
+					"admin.sock in the state directory (%s)", path, st.Message())
 		}
 	}
-	return fmt.Errorf("asking the server on admin socket %s: %w", path, err)
+	return fmt.Errorf("querying the server on admin socket %s: %w", path, err)
 }
 
 // maxRequest bounds a request: the bundle of a trust domain has 1 MiB at most.

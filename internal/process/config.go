@@ -57,7 +57,7 @@ func SetDefault(s *string, def string) {
 func Absolute(file string, paths ...*string) error {
 	dir, err := filepath.Abs(filepath.Dir(file))
 	if err != nil {
-		return fmt.Errorf("finding the folder of %s: %w", file, err)
+		return fmt.Errorf("resolving the directory of %s: %w", file, err)
 	}
 	for _, p := range paths {
 		if *p != "" && !filepath.IsAbs(*p) {
@@ -79,13 +79,14 @@ func CheckDistinct(written, read []File) error {
 		}
 		path := filepath.Clean(f.Path)
 		if other, twice := taken[path]; twice {
-			return fmt.Errorf("%s and %s are both %s; each needs its own", other, f.Field, path)
+			return fmt.Errorf("%s and %s are both %s; they must be different paths", other, f.Field, path)
 		}
 		taken[path] = f.Field
 	}
 	for _, f := range read {
 		if other, twice := taken[filepath.Clean(f.Path)]; twice && f.Path != "" {
-			return fmt.Errorf("%s, which is written, and %s are both %s; each needs its own", other, f.Field, filepath.Clean(f.Path))
+			return fmt.Errorf("%s, which is written, and %s are both %s; they must be different paths",
+				other, f.Field, filepath.Clean(f.Path))
 		}
 	}
 	return nil
@@ -98,10 +99,10 @@ func Duration(field, s string) (time.Duration, error) {
 	}
 	d, err := time.ParseDuration(s)
 	if err != nil {
-		return 0, fmt.Errorf("%s: %q is not a duration; write it like 90s, 15m or 24h", field, s)
+		return 0, fmt.Errorf("%s: %q is not a duration; use a value like 90s, 15m, 24h or 7d", field, s)
 	}
 	if d < 0 {
-		return 0, fmt.Errorf("%s: %s is negative; write it like 90s, 15m or 24h", field, s)
+		return 0, fmt.Errorf("%s: %s is negative; use a value like 90s, 15m, 24h or 7d", field, s)
 	}
 	return d, nil
 }

@@ -64,7 +64,7 @@ func (h HTTP) handler(addr net.Addr) http.Handler {
 		case local:
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		default:
-			http.Error(w, "not ready; the log says why", http.StatusServiceUnavailable)
+			http.Error(w, "not ready; see the log", http.StatusServiceUnavailable)
 		}
 	})
 	for path, text := range h.Texts {

@@ -11,7 +11,8 @@ import (
 func Listen(field, address string) (net.Listener, error) {
 	l, err := net.Listen("tcp", address)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, fmt.Errorf("%s: %s is in use; stop what listens there, or name another address", field, address)
+		return nil, fmt.Errorf("%s: %s is in use; stop the process that listens there, or choose another address",
+			field, address)
 	} else if err != nil {
 		return nil, fmt.Errorf("%s: %w", field, err)
 	}

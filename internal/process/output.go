@@ -17,7 +17,7 @@ func CheckFormat(got string, known ...string) error {
 	if slices.Contains(known, got) {
 		return nil
 	}
-	return fmt.Errorf("--output %q is not known; use %s", got, strings.Join(known, ", "))
+	return fmt.Errorf("invalid --output %q; use %s", got, strings.Join(known, ", "))
 }
 
 // WriteJSON prints a value as indented JSON.

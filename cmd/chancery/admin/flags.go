@@ -31,7 +31,8 @@ func (f *Flags) Add(cmd *cobra.Command) {
 
 // AddSocket adds --admin to a command that has a -c of its own, which goes into Config.
 func (f *Flags) AddSocket(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.Socket, "admin", "", "admin socket of the server: admin.sock in the folder of its state (default: as the config says)")
+	cmd.Flags().StringVar(&f.Socket, "admin", "",
+		"admin socket of the server (default: admin.sock in its state directory)")
 }
 
 // Again returns the flags as another command needs them to ask the same server, with a space before them; empty if none was given.
@@ -68,7 +69,9 @@ func (f *Flags) socket(ctx context.Context) (string, error) {
 		return f.Dev, nil
 	}
 	if f.Dev != "" {
-		return "", errors.New("which server? Use -c with its config file, or --admin with its admin socket; no `chancery dev` answers on " + f.Dev)
+		return "", errors.New(
+			"no server specified: use -c FILE or --admin SOCKET, or set CHANCERY_CONFIG; no dev server is " +
+				"listening on " + f.Dev)
 	}
-	return "", errors.New("which server? Use -c with its config file, or --admin with its admin socket")
+	return "", errors.New("no server specified: use -c FILE or --admin SOCKET, or set CHANCERY_CONFIG")
 }

@@ -23,7 +23,7 @@ func CSICommand() *cobra.Command {
 				return err
 			}
 			if c.Node == "" {
-				return errors.New("--node is missing; give the name of this node")
+				return errors.New("--node is required: the name of this node")
 			}
 			c.Version = cmd.Root().Version
 			return process.Ended(cmd.Context(), csi.Serve(cmd.Context(), c))

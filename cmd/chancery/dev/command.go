@@ -25,10 +25,12 @@ type flags struct {
 func Command() *cobra.Command {
 	var f flags
 	cmd := &cobra.Command{
-		Use: "dev", Short: "Run everything in one process, to see it work", Args: cli.NoArgs,
-		Long: "Runs a server, an agent and a token issuer in one process, with all state in one folder. Whoever connects to the\n" +
-			"agent's socket is identified by Unix user, as spiffe://cluster.local/ns/dev/sa/USER. For trying things out, not for\n" +
-			"production: the token issuer vouches for whatever this process asks.",
+		Use: "dev", Short: "Run a server and an agent in one process, for local development", Args: cli.NoArgs,
+		Long: "Runs a server, an agent and a token issuer in one process, with all state in one directory. Callers " +
+			"on the\n" +
+			"agent's socket are identified by Unix user, as spiffe://cluster.local/ns/dev/sa/USER. Do not use it " +
+			"in\n" +
+			"production: the token issuer signs any token that this process requests.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			level := slog.LevelWarn
 			if f.verbose {
@@ -44,12 +46,16 @@ func Command() *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&f.dir, "dir", defaultDir(), "folder for all state")
-	cmd.Flags().DurationVar(&f.ttl, "svid-ttl", time.Hour, "lifetime of SVIDs; 20s or 1m show rotation happen")
-	cmd.Flags().StringVar(&f.listen, "listen", "127.0.0.1:8443", "gRPC address; without the flag another port is taken if this one is in use")
-	cmd.Flags().StringVar(&f.metrics, "metrics", "127.0.0.1:9443", "HTTP address of the server's /metrics, likewise")
-	cmd.Flags().StringVar(&f.policies, "policies", "", "folder or file of policies as Istio has them, read again when they change; a user's processes are the workload dev/USER with\nthe labels app=USER")
-	cmd.Flags().BoolVarP(&f.verbose, "verbose", "v", false, "print the logs of server and agent")
+	cmd.Flags().StringVar(&f.dir, "dir", defaultDir(), "directory for all state")
+	cmd.Flags().DurationVar(&f.ttl, "svid-ttl", time.Hour, "SVID lifetime; use 20s or 1m to watch renewals")
+	cmd.Flags().StringVar(&f.listen, "listen", "127.0.0.1:8443",
+		"gRPC address; if the default port is in use, a free one is chosen")
+	cmd.Flags().StringVar(&f.metrics, "metrics", "127.0.0.1:9443",
+		"address of /metrics; if the default port is in use, a free one is chosen")
+	cmd.Flags().StringVar(&f.policies, "policies", "",
+		"file or directory of Istio policies, reloaded on change; a user's processes are the workload "+
+			"dev/USER with the label app=USER")
+	cmd.Flags().BoolVarP(&f.verbose, "verbose", "v", false, "print the server and agent logs")
 	return cmd
 }
 

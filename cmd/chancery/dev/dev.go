@@ -51,10 +51,10 @@ func (d *dev) path(name string) string { return filepath.Join(d.flags.dir, name)
 func (d *dev) run(ctx context.Context) error {
 	begun := time.Now()
 	if d.flags.ttl < ca.MinTTL || d.flags.ttl > ca.DefaultMaxTTL {
-		return fmt.Errorf("--svid-ttl %s: use %s to %s", d.flags.ttl, ca.MinTTL, ca.DefaultMaxTTL)
+		return fmt.Errorf("--svid-ttl %s is out of range (%s to %s)", d.flags.ttl, ca.MinTTL, ca.DefaultMaxTTL)
 	}
 	if d.flags.dir == "" { // such as from a variable that is not set; it would mean the current folder
-		return errors.New("--dir is empty; name a folder")
+		return errors.New("--dir must not be empty")
 	}
 	abs, err := filepath.Abs(d.flags.dir)
 	if err != nil {
@@ -72,12 +72,12 @@ func (d *dev) run(ctx context.Context) error {
 		return err
 	}
 	defer lock.Close()
-	d.say("Using the folder %s (remove it to start afresh).", abs)
+	d.say("Using directory %s (remove it to start over).", abs)
 	tokens, err := openTokens(d.path("tokens.key"), d.path("jwks.json"))
 	if err != nil {
 		return err
 	}
-	d.say("Token issuer ready: it signs tokens shaped like Kubernetes' service-account tokens.")
+	d.say("Token issuer ready: it signs Kubernetes-style service account tokens.")
 	s, settings, err := d.open(ctx)
 	if errors.Is(err, store.ErrLocked) { // such as by `chancery server` on our config
 		return held(abs, err)
@@ -97,9 +97,9 @@ func (d *dev) open(ctx context.Context) (*server.Server, *server.Settings, error
 	err = server.Init(ctx, settings, io.Discard)
 	switch {
 	case err == nil:
-		d.say("Made a certificate authority: a root and an issuer under it, in %s.", settings.State.SQLite)
+		d.say("Created a certificate authority (a root and an issuer) in %s.", settings.State.SQLite)
 	case errors.Is(err, store.ErrConflict):
-		d.say("Certificate authority of the last run found in %s.", settings.State.SQLite)
+		d.say("Using the existing certificate authority in %s.", settings.State.SQLite)
 	default:
 		return nil, nil, err
 	}
@@ -120,7 +120,7 @@ func (d *dev) settings() (*server.Settings, error) {
 		}},
 	})
 	if err != nil {
-		return nil, fmt.Errorf("making the server's config: %w", err)
+		return nil, fmt.Errorf("generating the server config: %w", err)
 	}
 	file := d.path("server.yaml")
 	if err := process.ReplaceFile(file, data, 0o600); err != nil {
@@ -138,7 +138,7 @@ func (d *dev) pick(addr string, any bool) string {
 	if !any || !errors.Is(err, unix.EADDRINUSE) {
 		return addr
 	}
-	d.say("Address %s is in use; taking another port.", addr)
+	d.say("Address %s is in use; choosing another port.", addr)
 	return "127.0.0.1:0"
 }
 
@@ -157,7 +157,7 @@ func (d *dev) serve(ctx context.Context, s *server.Server, settings *server.Sett
 		case <-ctx.Done():
 			return nil
 		}
-		d.say("Server listens on %s (gRPC, TLS 1.3) and shows metrics on http://%s/metrics.", listen, metrics)
+		d.say("Server listens on %s (gRPC, TLS 1.3) and serves metrics on http://%s/metrics.", listen, metrics)
 		return d.agent(ctx, s, settings, newUsers(usersConfig{
 			tokens: tokens, files: d.path(socketName), onChange: d.sayRenewed, logger: d.logger, observe: agent.CountRenewals(s.Registry()),
 			client: client.Config{
@@ -213,7 +213,7 @@ func (d *dev) agent(ctx context.Context, s *server.Server, settings *server.Sett
 }
 
 func (d *dev) sayRenewed(id *trust.Identity) {
-	d.say("SVID of %s: serial %s, ends %s.", id.ID, id.Serial(), id.NotAfter().Local().Format(time.TimeOnly))
+	d.say("SVID of %s: serial %s, expires %s.", id.ID, id.Serial(), id.NotAfter().Local().Format(time.TimeOnly))
 }
 
 func (d *dev) sayReady(settings *server.Settings, took time.Duration) {
@@ -228,19 +228,19 @@ func (d *dev) sayReady(settings *server.Settings, took time.Duration) {
 	d.say("Ready after %.1f s. Try, in another shell:", took.Seconds())
 	// Each line can be pasted into a shell as it is: the words behind it are a comment, and we are called as dev was.
 	name := os.Args[0]
-	d.say("  %s svid fetch%s               # your own identity", name, hint)
-	d.say("  %s svid watch%s               # see it renewed", name, hint)
-	d.say("  %s svid fetch%s --write DIR   # as files", name, hint)
-	d.say("  %s status -c %s   # how the server is", name, d.path("server.yaml"))
-	d.say("  %s revoke --dry-run --issued-before 0s -c %s   # what a revocation would mean", name, d.path("server.yaml"))
-	d.say("  %s rotate start --root%s   # replace the root: no restart, no lost connection", name, admin)
-	d.say("  %s rotate status -w%s      # watch that", name, admin)
+	d.say("  %s svid fetch%s               # show your identity", name, hint)
+	d.say("  %s svid watch%s               # watch renewals", name, hint)
+	d.say("  %s svid fetch%s --write DIR   # write it to files", name, hint)
+	d.say("  %s status -c %s   # show server health", name, d.path("server.yaml"))
+	d.say("  %s revoke --dry-run --issued-before 0s -c %s   # preview a revocation", name, d.path("server.yaml"))
+	d.say("  %s rotate start --root%s   # replace the root without restarts or lost connections", name, admin)
+	d.say("  %s rotate status -w%s      # watch the rotation", name, admin)
 	if d.flags.policies != "" {
-		d.say("  %s policy status%s   # what became of each policy", name, admin)
+		d.say("  %s policy status%s   # show the status of each policy", name, admin)
 	}
-	d.say("  tail -f %s   # who got which certificate", settings.AuditLog)
-	d.say("  %s log verify %s   # nothing was changed or left out", name, settings.IssuanceLog)
-	d.say("A token for the Istio API (clusterid: %s) is kept fresh in %s.", clusterName, d.path("token"))
+	d.say("  tail -f %s   # follow the audit log", settings.AuditLog)
+	d.say("  %s log verify %s   # verify the issuance log", name, settings.IssuanceLog)
+	d.say("A token for the Istio API (clusterid: %s) is refreshed in %s.", clusterName, d.path("token"))
 }
 
 // isFound reports whether `chancery svid` finds this agent by itself.

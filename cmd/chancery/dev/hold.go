@@ -16,14 +16,15 @@ import (
 func hold(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, "dev.lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("holding the folder: %w", err)
+		return nil, fmt.Errorf("locking the directory: %w", err)
 	}
 	err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	if errors.Is(err, unix.EWOULDBLOCK) {
 		owner := make([]byte, 20)
 		n, _ := f.Read(owner)
 		f.Close()
-		return nil, held(dir, fmt.Errorf("another `chancery dev` runs there (pid %s)", strings.TrimSpace(string(owner[:n]))))
+		return nil, held(dir, fmt.Errorf("another `chancery dev` is running there (pid %s)",
+			strings.TrimSpace(string(owner[:n]))))
 	}
 	if err == nil {
 		err = f.Truncate(0)
@@ -33,13 +34,15 @@ func hold(dir string) (*os.File, error) {
 	}
 	if err != nil {
 		f.Close()
-		return nil, fmt.Errorf("holding the folder %s: %w", dir, err)
+		return nil, fmt.Errorf("locking directory %s: %w", dir, err)
 	}
 	return f, nil
 }
 
 // held says what to do about a folder that another process works in.
 func held(dir string, why error) error {
-	return fmt.Errorf("the folder %s is in use: %w. Use that one (chancery svid fetch --socket %s), stop it, or name another folder with --dir",
+	return fmt.Errorf(
+		"directory %s is in use: %w. Use that instance (chancery svid fetch --socket %s), stop it, or choose "+
+			"another directory with --dir",
 		dir, why, filepath.Join(dir, socketName))
 }

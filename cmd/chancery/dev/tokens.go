@@ -63,7 +63,7 @@ func tokenKey(path string) (*ecdsa.PrivateKey, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		made, err := ca.GenerateKey(ca.P256)
 		if err != nil {
-			return nil, fmt.Errorf("making token key: %w", err)
+			return nil, fmt.Errorf("generating token key: %w", err)
 		}
 		if data, err = trust.EncodeKey(made); err != nil {
 			return nil, err
@@ -135,7 +135,7 @@ func (t *tokens) keepFile(ctx context.Context, path, account string, logger *slo
 		case <-ticker.C:
 		}
 		if err := t.writeFile(path, account); err != nil {
-			logger.Warn("token file not renewed", "reason", err.Error())
+			logger.Warn("failed to refresh the token file", "reason", err.Error())
 		}
 	}
 }
@@ -146,7 +146,7 @@ func (t *tokens) writeFile(path, account string) error {
 		err = process.ReplaceFile(path, []byte(token), 0o600)
 	}
 	if err != nil {
-		return fmt.Errorf("keeping a token in %s: %w", path, err)
+		return fmt.Errorf("writing token file %s: %w", path, err)
 	}
 	return nil
 }

@@ -97,7 +97,7 @@ func (u *users) member(uid uint32) (*member, error) {
 		return m, nil
 	}
 	if len(u.all) >= maxUsers {
-		return nil, &sds.Refused{Reason: "too_many_users", Err: fmt.Errorf("%d users have identities already", maxUsers)}
+		return nil, &sds.Refused{Reason: "too_many_users", Err: fmt.Errorf("limit of %d users reached", maxUsers)}
 	}
 	domain, err := trust.ParseDomain(domainName)
 	if err != nil {

@@ -26,15 +26,20 @@ func auditCommand() *cobra.Command {
 	var server admin.Flags
 	var against, format string
 	cmd := &cobra.Command{
-		Use: "audit --against agents", Short: "Find certificates in use that no log has", Args: cli.NoArgs,
-		Long: "Asks the server which SVIDs its agents say they serve, and looks each up in the logs. One that no log has was not signed by\n" +
-			"the servers that keep them. Exit code 1: there are such; each is named. 2: not all logs or agents could be asked.",
+		Use: "audit --against agents", Short: "Find certificates in use that are missing from the logs",
+		Args: cli.NoArgs,
+		Long: "Looks up each SVID that the server's agents report in the issuance logs. An SVID that is in no log " +
+			"was not signed\n" +
+			"by the servers that write these logs.\n" +
+			"\n" +
+			"Exit codes: 1 unlogged certificates were found (each is listed), 2 some logs or agents could not be " +
+			"checked.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err
 			}
 			if against != "agents" {
-				return fmt.Errorf("log audit: --against %q is not known; use --against agents", against)
+				return fmt.Errorf("log audit: invalid --against %q; use --against agents", against)
 			}
 			server.Config = where.config
 			var resp *chanceryv1.ListServedResponse
@@ -50,7 +55,7 @@ func auditCommand() *cobra.Command {
 	}
 	where.add(cmd)
 	server.AddSocket(cmd)
-	cmd.Flags().StringVar(&against, "against", "", "whose certificates: agents")
+	cmd.Flags().StringVar(&against, "against", "", "source of the certificates to check: agents")
 	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	return cmd
 }
@@ -112,9 +117,10 @@ func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedRespon
 		return err
 	}
 	if v.Omitted > 0 {
-		missing = append(missing, fmt.Errorf("%d SVIDs that agents serve were too many for the server to keep", v.Omitted))
+		missing = append(missing, fmt.Errorf(
+			"%d SVIDs reported by agents exceeded the server's limit and were not checked", v.Omitted))
 	}
-	found := fmt.Errorf("log audit: %d certificates in use are in no log", len(v.NotLogged))
+	found := fmt.Errorf("log audit: %d certificates in use are not in any log", len(v.NotLogged))
 	switch err := incomplete(missing); {
 	case err != nil && len(v.NotLogged) > 0:
 		return &cli.ExitError{Code: 2, Err: errors.Join(found, err)}
@@ -179,9 +185,9 @@ func lookUp(ctx context.Context, r *verify.Reader, certs []*inUse) error {
 			case e.Event == audit.Intent:
 				c.logged = true
 			case e.Event == audit.Issued && c.hash != "" && e.CertHash != c.hash:
-				c.Problem = "the log has another certificate with this serial, of SHA-256 " + e.CertHash
+				c.Problem = "the log has a different certificate with this serial, with SHA-256 " + e.CertHash
 			case e.Event == audit.Failed:
-				c.Problem = "the log says that signing it failed"
+				c.Problem = "the log records that signing it failed"
 			}
 		}
 		return nil

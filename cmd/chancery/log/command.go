@@ -22,9 +22,10 @@ import (
 // Command returns `chancery log`.
 func Command() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "log", Short: "Verify, prove and search what was issued", Args: cli.Group, RunE: cli.Help,
-		Long: "Works on issuance logs: the folders that issuanceLog in a server's config names, also while the server runs.\n" +
-			"docs/log.md describes their files.",
+		Use: "log", Short: "Verify and search issuance logs, and prove inclusion", Args: cli.Group, RunE: cli.Help,
+		Long: "Reads issuance logs (the issuanceLog directory in a server's config), even while the server is " +
+			"running.\n" +
+			"docs/log.md describes the format.",
 	}
 	cmd.AddCommand(verifyCommand(), proveCommand(), checkProofCommand(), searchCommand(), auditCommand())
 	return cmd
@@ -33,12 +34,17 @@ func Command() *cobra.Command {
 func verifyCommand() *cobra.Command {
 	var earlier, key, format string
 	cmd := &cobra.Command{
-		Use: "verify DIR", Short: "Recompute everything in a log", Args: cli.OneArg,
-		Long: "Reads all of a log and recomputes everything: the checkpoint's signature, its root from the entries, each tile, that\n" +
-			"each serial is used once, that each certificate follows its intent and has the hash that the intent announced.\n" +
-			"With --checkpoint it also holds the log to a checkpoint that was copied away earlier: a log that was rebuilt is a\n" +
-			"fork. Without --key the public key beside the log is believed, which whoever can write to the log could have changed.\n" +
-			"Exit code 0: clean. 1: something does not fit; it is named.",
+		Use: "verify DIR", Short: "Verify the integrity of a log", Args: cli.OneArg,
+		Long: "Reads the whole log and verifies the checkpoint signature, the root hash and every tile. It also " +
+			"checks that each\n" +
+			"serial is used once, and that each certificate follows its intent and has the hash that the intent " +
+			"announced.\n" +
+			"With --checkpoint, the log must be consistent with a checkpoint saved earlier; a rebuilt log is " +
+			"reported as a\n" +
+			"fork. Without --key, the public key in DIR is trusted, although anyone who can write the log could " +
+			"replace it.\n" +
+			"\n" +
+			"Exit codes: 0 clean, 1 problems were found (each is listed).",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err
@@ -60,7 +66,8 @@ func verifyCommand() *cobra.Command {
 			return printReport(cmd.OutOrStdout(), format, args[0], report)
 		},
 	}
-	cmd.Flags().StringVar(&earlier, "checkpoint", "", "file with an earlier checkpoint of the log, to which it is held")
+	cmd.Flags().StringVar(&earlier, "checkpoint", "",
+		"file with an earlier checkpoint that the log must be consistent with")
 	cmd.Flags().StringVar(&key, "key", "", "file with the log's public key (default: log.pub in DIR)")
 	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	return cmd
@@ -95,7 +102,7 @@ func printReport(out io.Writer, format, dir string, r *verify.Report) error {
 		}
 	}
 	if n := len(r.Findings) + r.More; n > 0 {
-		return fmt.Errorf("log verify: %s: %d things do not fit (tree size %d)", dir, n, r.Size)
+		return fmt.Errorf("log verify: %s: %d problems found (tree size %d)", dir, n, r.Size)
 	}
 	return nil
 }
@@ -105,8 +112,11 @@ func proveCommand() *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use: "prove SERIAL", Short: "Prove that a certificate is in a log", Args: cli.OneArg,
-		Long: "Makes a proof that the entries of a serial (hex) are in a log. With -o json it is a file that `chancery log\n" +
-			"check-proof` verifies without the log. Exit code 2: not found, and not all logs could be read.",
+		Long: "Creates an inclusion proof for the log entries of a serial (hex). `chancery log check-proof` " +
+			"verifies the\n" +
+			"output of -o json without the log.\n" +
+			"\n" +
+			"Exit code 2: the serial was not found, and some logs could not be read.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err
@@ -126,7 +136,7 @@ func proveCommand() *cobra.Command {
 		},
 	}
 	where.add(cmd)
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "text, or json for a proof to keep")
+	cmd.Flags().StringVarP(&format, "output", "o", "text", "text, or json for a proof to save")
 	return cmd
 }
 
@@ -134,11 +144,12 @@ func checkProofCommand() *cobra.Command {
 	var key, cert string
 	cmd := &cobra.Command{
 		Use: "check-proof FILE --key FILE", Short: "Verify a proof without the log", Args: cli.OneArg,
-		Long: "Verifies a proof of `chancery log prove -o json` with the log's public key: that the log has signed a tree with these\n" +
-			"entries. With --cert, also that they are about this very certificate.",
+		Long: "Uses the log's public key to verify a proof from `chancery log prove -o json`: the log signed a tree " +
+			"that contains\n" +
+			"these entries. With --cert, it also checks that the entries describe that certificate.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if key == "" {
-				return errors.New("log check-proof: no --key; it should name a file with the log's public key (log.pub)")
+				return errors.New("log check-proof: --key is required: the file with the log's public key (log.pub)")
 			}
 			public, err := readKey(key)
 			if err != nil {
@@ -163,7 +174,7 @@ func checkProofCommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&key, "key", "", "file with the log's public key")
-	cmd.Flags().StringVar(&cert, "cert", "", "file with the certificate (PEM) that the proof should be about")
+	cmd.Flags().StringVar(&cert, "cert", "", "PEM certificate that the proof must describe")
 	return cmd
 }
 
@@ -171,9 +182,12 @@ func searchCommand() *cobra.Command {
 	var where sources
 	var since, format string
 	cmd := &cobra.Command{
-		Use: "search [ID|SERIAL]", Short: "Find what was issued to whom", Args: cli.MaybeOneArg,
-		Long: "Prints the entries of a SPIFFE ID or serial (hex), or of a time on. They are not verified: see `chancery log verify`.\n" +
-			"Exit code 2: not all logs could be read; those are named.",
+		Use: "search [ID|SERIAL]", Short: "Search the logs by SPIFFE ID, serial or time", Args: cli.MaybeOneArg,
+		Long: "Prints the entries for a SPIFFE ID or serial (hex), or those since a given time. The entries are not " +
+			"verified; see\n" +
+			"`chancery log verify`.\n" +
+			"\n" +
+			"Exit code 2: some logs could not be read (each is listed).",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err
@@ -194,8 +208,9 @@ func searchCommand() *cobra.Command {
 		},
 	}
 	where.add(cmd)
-	cmd.Flags().StringVar(&since, "since", "", "from this time on: RFC 3339, or a duration back from now, such as 2h")
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "text, or json: one object a line")
+	cmd.Flags().StringVar(&since, "since", "",
+		"only entries since this time: RFC 3339, a date, or a duration ago such as 2h or 7d")
+	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json (one object per line)")
 	return cmd
 }
 
@@ -208,7 +223,7 @@ func readFile(path string) ([]byte, error) {
 	const most = 2 << 20
 	data, err := io.ReadAll(io.LimitReader(f, most+1))
 	if err == nil && len(data) > most {
-		err = fmt.Errorf("%s has more than %d bytes", path, most)
+		err = fmt.Errorf("%s is larger than %d bytes", path, most)
 	}
 	return data, err
 }

@@ -23,7 +23,7 @@ func parseQuery(args []string, since string, now time.Time) (q verify.Query, err
 	}
 	switch {
 	case len(args) == 0 && since == "":
-		return q, errors.New("nothing to look for; give a SPIFFE ID, a serial, or --since")
+		return q, errors.New("no search criteria; specify a SPIFFE ID, a serial or --since")
 	case len(args) == 0:
 	case strings.HasPrefix(args[0], "spiffe://"):
 		id, err := trust.ParseID(args[0])
@@ -85,7 +85,7 @@ func printProof(out io.Writer, p *verify.Proof, publicKey string, certificate []
 		fmt.Fprintf(out, "entry %d (%d hashes to the root): %s\n", f.Index, len(p.Entries[i].Proof), describe(f))
 	}
 	if certificate != nil {
-		fmt.Fprintln(out, "The certificate is the one that the intent announced.")
+		fmt.Fprintln(out, "The certificate matches the logged intent.")
 	}
 	return nil
 }

@@ -21,8 +21,8 @@ type sources struct {
 }
 
 func (s *sources) add(cmd *cobra.Command) {
-	cmd.Flags().StringArrayVar(&s.dirs, "log", nil, "folder of a log; may be given for each replica")
-	cmd.Flags().StringVarP(&s.config, "config", "c", "", "config file of a server, instead of --log: its log")
+	cmd.Flags().StringArrayVar(&s.dirs, "log", nil, "log directory; repeat for each replica")
+	cmd.Flags().StringVarP(&s.config, "config", "c", "", "config file of a server whose log to read, instead of --log")
 }
 
 // incomplete is an error that says which logs were not read.
@@ -43,13 +43,13 @@ func (s *sources) open(ctx context.Context) (readers []*verify.Reader, missing [
 	dirs := s.dirs
 	switch {
 	case s.config != "" && len(dirs) > 0:
-		return nil, nil, errors.New("--log and -c are both given; use one")
+		return nil, nil, errors.New("--log and -c are mutually exclusive")
 	case s.config != "":
 		if dirs, missing, err = s.listed(ctx, keys); err != nil {
 			return nil, nil, err
 		}
 	case len(dirs) == 0:
-		return nil, nil, errors.New("which log? Use --log DIR, or -c with the config of its server")
+		return nil, nil, errors.New("no log specified: use --log DIR or -c FILE, or set CHANCERY_CONFIG")
 	}
 	for _, dir := range dirs {
 		r, err := verify.OpenReader(dir, keys[dir])
@@ -69,7 +69,7 @@ func (s *sources) listed(ctx context.Context, keys map[string]string) (dirs []st
 		return nil, nil, err
 	}
 	if settings.IssuanceLog == "" {
-		return nil, nil, fmt.Errorf("config %s: there is no issuanceLog", s.config)
+		return nil, nil, fmt.Errorf("config %s: issuanceLog is not set", s.config)
 	}
 	listed, err := settings.Listed(ctx)
 	if err != nil {

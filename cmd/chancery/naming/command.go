@@ -26,8 +26,8 @@ const patience = 30 * time.Second
 func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "naming", Short: "Show which identities may serve which service", Args: cli.Group, RunE: cli.Help,
-		Long: "Shows secure naming: the identities that may serve a service, as agents are told for the SDS name service:NAMESPACE/NAME.\n" +
-			"docs/naming.md says what names them.",
+		Long: "Shows secure naming: the identities that may serve a service, as sent to agents for the SDS name\n" +
+			"service:NAMESPACE/NAME. docs/naming.md describes where they come from.",
 	}
 	cmd.AddCommand(showCommand(), listCommand())
 	return cmd
@@ -63,9 +63,13 @@ func showCommand() *cobra.Command {
 	c := new(common)
 	why := false
 	cmd := &cobra.Command{
-		Use: "show NAMESPACE/NAME [--why] -c FILE|--admin SOCKET", Short: "Show who may serve a service", Args: cli.OneArg,
-		Long: "Prints the identities that may serve a service, one a line. With --why each is followed by the objects that name it, and what is wrong with\n" +
-			"objects that speak of the service. A service that nothing says anything of is an error; one that nobody may serve is not.",
+		Use: "show NAMESPACE/NAME [--why] -c FILE|--admin SOCKET", Short: "Show the identities that may serve a service",
+		Args: cli.OneArg,
+		Long: "Prints the identities that may serve a service, one per line. --why adds the objects that grant each " +
+			"identity, and\n" +
+			"any problems in objects that refer to the service. An unknown service is an error; a known service " +
+			"with no\n" +
+			"identities is not.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := naming.CheckName(args[0]); err != nil {
 				return fmt.Errorf("naming show: %w", err)
@@ -75,12 +79,14 @@ func showCommand() *cobra.Command {
 				return err
 			}
 			if len(resp.GetServices()) != 1 {
-				return errors.New("naming show: the server's answer is about no service, or several; it may be of another version than this command")
+				return errors.New(
+					"naming show: the server did not return exactly one service; its version may differ from this " +
+						"command's")
 			}
 			return show(cmd.OutOrStdout(), c.format, why, resp, time.Now())
 		},
 	}
-	cmd.Flags().BoolVar(&why, "why", false, "say which objects name each identity")
+	cmd.Flags().BoolVar(&why, "why", false, "show the objects that grant each identity")
 	c.add(cmd)
 	return cmd
 }
@@ -88,8 +94,9 @@ func showCommand() *cobra.Command {
 func listCommand() *cobra.Command {
 	c := new(common)
 	cmd := &cobra.Command{
-		Use: "list -c FILE|--admin SOCKET", Short: "List the services and who may serve them", Args: cli.NoArgs,
-		Long: "Prints each service that is known, with the identities that may serve it, by name; the first thousand.",
+		Use: "list -c FILE|--admin SOCKET", Short: "List services and the identities that may serve them",
+		Args: cli.NoArgs,
+		Long: "Prints the first 1,000 known services, sorted by name, with the identities that may serve each.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := c.ask(cmd.Context(), "list", "")
 			if err != nil {
@@ -155,7 +162,7 @@ func show(out io.Writer, format string, why bool, resp *chanceryv1.ShowNamingRes
 		text(out, &s, now)
 	}
 	if !s.Known {
-		return fmt.Errorf("naming show: nothing says that there is a service %s; `chancery naming list` has those that are known", s.Service)
+		return fmt.Errorf("naming show: unknown service %s; `chancery naming list` shows the known services", s.Service)
 	}
 	return nil
 }
@@ -163,12 +170,13 @@ func show(out io.Writer, format string, why bool, resp *chanceryv1.ShowNamingRes
 func text(out io.Writer, s *serviceJSON, now time.Time) {
 	line := func(format string, args ...any) { fmt.Fprintln(out, process.Printable(fmt.Sprintf(format, args...))) }
 	if s.Known && len(s.Identities) == 0 {
-		line("nobody may serve %s", s.Service)
+		line("no identity may serve %s", s.Service)
 	}
 	for _, id := range s.Identities {
 		left := ""
 		if id.Until != nil {
-			left = fmt.Sprintf("  (leaves in %s: nothing names it any more)", max(0, id.Until.Sub(now)).Round(time.Second))
+			left = fmt.Sprintf("  (removed in %s: no object grants it any more)",
+				max(0, id.Until.Sub(now)).Round(time.Second))
 		}
 		line("%s%s", id.ID, left)
 		for _, b := range id.Because {
@@ -182,7 +190,7 @@ func text(out io.Writer, s *serviceJSON, now time.Time) {
 		line("problem: %s", p)
 	}
 	for _, t := range s.Trouble {
-		line("trouble: %s", t)
+		line("error: %s", t)
 	}
 }
 
@@ -197,7 +205,7 @@ func list(out io.Writer, format string, resp *chanceryv1.ShowNamingResponse) err
 	line := func(format string, args ...any) { fmt.Fprintln(out, process.Printable(fmt.Sprintf(format, args...))) }
 	for _, s := range all.Services {
 		if len(s.Identities) == 0 {
-			line("%s: nobody", s.Service)
+			line("%s: none", s.Service)
 			continue
 		}
 		line("%s:", s.Service)
@@ -209,7 +217,7 @@ func list(out io.Writer, format string, resp *chanceryv1.ShowNamingResponse) err
 		line("and %d more services", all.Omitted)
 	}
 	for _, t := range all.Trouble {
-		line("trouble: %s", t)
+		line("error: %s", t)
 	}
 	return nil
 }

@@ -27,13 +27,16 @@ import (
 
 // Command returns `chancery replica`.
 func Command() *cobra.Command {
-	cmd := &cobra.Command{Use: "replica", Short: "Show the servers that share a store, and forget one that is gone", Args: cli.Group, RunE: cli.Help}
+	cmd := &cobra.Command{Use: "replica", Short: "List the servers that share a store, or remove one",
+		Args: cli.Group, RunE: cli.Help}
 	var file, format string
 	lists := &cobra.Command{
-		Use: "list -c FILE", Short: "Show the servers that share the store", Args: cli.NoArgs,
-		Long: "Prints each server that the authority document lists: its log, when it was last heard of, the version of the document that\n" +
-			"it works by, whether it renews issuers, whether it was declared dead. It asks the server that runs here; while none runs it\n" +
-			"reads the store.",
+		Use: "list -c FILE", Short: "List the servers that share the store", Args: cli.NoArgs,
+		Long: "Prints each replica in the authority document: its log, when it was last seen, the document version " +
+			"it uses,\n" +
+			"and whether it is the leader or was declared dead. Queries the local server, or reads the store if " +
+			"no\n" +
+			"server is running.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err
@@ -51,11 +54,14 @@ func Command() *cobra.Command {
 	}
 	lists.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	forgets := &cobra.Command{
-		Use: "forget -c FILE NAME", Short: "Declare a server dead that will not come back", Args: cli.OneArg,
-		Long: "Declares a server dead: the next issuer does not wait for it any more, and it leaves the authority document once all that it\n" +
-			"issued has ended. Its certificates stay valid; what it issued can be found, to be revoked, in its issuance log only.\n" +
-			"One that comes back with its log is there again. One that lost its log or its state.mark is registered anew at its next start.\n" +
-			"It asks the server that runs here; while none runs it changes the store.",
+		Use: "forget -c FILE NAME", Short: "Declare a permanently stopped replica dead", Args: cli.OneArg,
+		Long: "Declares a replica dead: issuer changes no longer wait for it, and it is removed from the authority " +
+			"document\n" +
+			"once all certificates it issued have expired. They stay valid, and only its issuance log can " +
+			"identify them\n" +
+			"for revocation. A replica that restarts with its log rejoins; one that lost its log or its " +
+			"state.mark\n" +
+			"registers again. Uses the local server, or changes the store directly if no server is running.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := server.Load(file)
 			if err != nil {
@@ -65,7 +71,7 @@ func Command() *cobra.Command {
 		},
 	}
 	for _, sub := range []*cobra.Command{lists, forgets} {
-		sub.Flags().StringVarP(&file, "config", "c", "", "config file of a server on the store (YAML)")
+		sub.Flags().StringVarP(&file, "config", "c", "", "config file of any server that uses the store (YAML)")
 		cmd.AddCommand(sub)
 	}
 	return cmd

@@ -35,12 +35,22 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "revoke SERIAL|SPIFFE-ID|--issued-before T|--node N [--dry-run] -c FILE|--admin SOCKET",
 		Short: "Revoke certificates and identities",
-		Long: "Revokes a certificate by its serial (hex), all of an identity, all that was issued before a time, or all that was issued to\n" +
-			"the pods of a node; the last two can be combined. With --dry-run nothing changes: it prints what would be revoked.\n\n" +
-			"What is revoked goes onto the CRLs, which agents get at once, and renews nothing. A SPIFFE ID gets no certificate at all until\n" +
-			"`chancery restore`; in the other cases whoever has a good token gets a new one. Connections that stand go on until\n" +
-			"their next handshake. docs/revocation.md says who enforces what.\n\n" +
-			"Exit code 2: INCOMPLETE. Logs of other replicas could not be read, or the CRLs are not out yet; it is tried again.",
+		Long: "Revokes a certificate by serial (hex), all certificates of a SPIFFE ID, all issued before a time, or " +
+			"all issued to\n" +
+			"the pods of a node. The last two can be combined. --dry-run prints what would be revoked and changes " +
+			"nothing.\n" +
+			"\n" +
+			"Revoked certificates are added to the CRLs, which agents receive immediately, and cannot be used for " +
+			"renewal.\n" +
+			"A revoked SPIFFE ID gets no certificates until `chancery restore`; in the other cases a workload " +
+			"with a valid\n" +
+			"token gets a new one. Established connections continue until their next handshake. " +
+			"docs/revocation.md\n" +
+			"describes enforcement.\n" +
+			"\n" +
+			"Exit code 2 (INCOMPLETE): other replicas' logs could not be read, or the CRLs are not published yet. " +
+			"The server\n" +
+			"retries.",
 		Args: cli.MaybeOneArg,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
@@ -63,10 +73,13 @@ func Command() *cobra.Command {
 	}
 	server.Add(cmd)
 	cmd.Flags().BoolVar(&ask.dryRun, "dry-run", false, "only print what would be revoked")
-	cmd.Flags().StringVar(&ask.before, "issued-before", "", "all that was issued before: RFC 3339, or a duration back from now, such as 2h")
-	cmd.Flags().StringVar(&ask.node, "node", "", "all that was issued to pods of a node: CLUSTER/NODE, or NODE where there is one cluster")
-	cmd.Flags().StringVar(&ask.reason, "reason", "", strings.Join(distribution.Reasons(), ", ")+" (default: not said)")
-	cmd.Flags().DurationVar(&ask.wait, "wait", 5*time.Second, "how long to wait for agents to have it, at most 30s")
+	cmd.Flags().StringVar(&ask.before, "issued-before", "",
+		"revoke certificates issued before this time: RFC 3339, a date, or a duration ago such as 2h or 7d")
+	cmd.Flags().StringVar(&ask.node, "node", "",
+		"revoke certificates issued to the pods of a node: CLUSTER/NODE, or NODE if there is one cluster")
+	cmd.Flags().StringVar(&ask.reason, "reason", "", strings.Join(distribution.Reasons(), ", ")+
+		" (default: unspecified)")
+	cmd.Flags().DurationVar(&ask.wait, "wait", 5*time.Second, "how long to wait for agents to acknowledge, at most 30s")
 	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	cmd.AddCommand(listCommand())
 	return cmd
@@ -84,9 +97,9 @@ func (a *asked) request(args []string, now time.Time) (*chanceryv1.RevokeRequest
 	p := new(chanceryv1.Predicate)
 	switch {
 	case len(args) > 0 && (a.before != "" || a.node != ""):
-		return nil, errors.New("a serial or SPIFFE ID cannot be combined with --issued-before or --node; it is revoked whatever these say")
+		return nil, errors.New("a serial or SPIFFE ID cannot be combined with --issued-before or --node")
 	case len(args) == 0 && a.before == "" && a.node == "":
-		return nil, errors.New("what? Give a serial (hex), a SPIFFE ID, --issued-before or --node")
+		return nil, errors.New("nothing to revoke; specify a serial (hex), a SPIFFE ID, --issued-before or --node")
 	case len(args) > 0 && strings.HasPrefix(args[0], "spiffe:"):
 		id, err := trust.ParseID(args[0])
 		if err != nil {
@@ -109,7 +122,7 @@ func (a *asked) request(args []string, now time.Time) (*chanceryv1.RevokeRequest
 	}
 	p.Node = a.node
 	if a.wait < 0 {
-		return nil, fmt.Errorf("--wait %s is negative; give a duration from 0s to 30s", a.wait)
+		return nil, fmt.Errorf("--wait %s is negative; use 0s to 30s", a.wait)
 	}
 	return &chanceryv1.RevokeRequest{Predicate: p, Reason: a.reason, DryRun: a.dryRun, Wait: durationpb.New(a.wait)}, nil
 }
@@ -118,9 +131,13 @@ func listCommand() *cobra.Command {
 	var server admin.Flags
 	var format string
 	cmd := &cobra.Command{
-		Use: "list -c FILE|--admin SOCKET", Short: "Show what is revoked, and who has it", Args: cli.NoArgs,
-		Long: "Prints the revocations that stand, how many agents have the last CRLs, and who does not enforce them.\n" +
-			"Exit code 2: INCOMPLETE. Logs of other replicas cannot be read, or the CRLs are not out yet; it is tried again.",
+		Use: "list -c FILE|--admin SOCKET", Short: "List revocations and their delivery to agents", Args: cli.NoArgs,
+		Long: "Prints the current revocations, how many agents have the latest CRLs, and which consumers do not " +
+			"enforce them.\n" +
+			"\n" +
+			"Exit code 2 (INCOMPLETE): other replicas' logs could not be read, or the CRLs are not published yet. " +
+			"The server\n" +
+			"retries.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err
@@ -145,8 +162,10 @@ func listCommand() *cobra.Command {
 func RestoreCommand() *cobra.Command {
 	var server admin.Flags
 	cmd := &cobra.Command{
-		Use: "restore SPIFFE-ID -c FILE|--admin SOCKET", Short: "Let a revoked identity have certificates again", Args: cli.OneArg,
-		Long: "Ends the revocation of an identity: it may have new certificates. Those that were revoked stay revoked.",
+		Use: "restore SPIFFE-ID -c FILE|--admin SOCKET", Short: "Allow a revoked identity to get certificates again",
+		Args: cli.OneArg,
+		Long: "Lifts the revocation of a SPIFFE ID so that it can get new certificates. Revoked certificates stay " +
+			"revoked.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := trust.ParseID(args[0])
 			if err != nil {

@@ -91,9 +91,9 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 		return v.incomplete(v.Delayed)
 	}
 	if v.DryRun {
-		fmt.Fprintf(out, "DRY RUN: nothing is changed. Revoking %s would mean ", v.Predicate)
+		fmt.Fprintf(out, "DRY RUN: nothing was changed. Revoking %s would affect ", v.Predicate)
 	} else {
-		fmt.Fprintf(out, "Revoked: %s (revocation %s). It means ", v.Predicate, v.Revocation)
+		fmt.Fprintf(out, "Revoked: %s (revocation %s). This affects ", v.Predicate, v.Revocation)
 	}
 	fmt.Fprintf(out, "%s.\n", certificates(v.Count))
 	for _, c := range v.Certificates {
@@ -108,7 +108,9 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 	}
 	switch {
 	case v.Count == 0 && v.Predicate.Serial != "":
-		fmt.Fprintln(out, "No log here has a certificate with this serial that has not ended. It goes onto every CRL that there is all the same.")
+		fmt.Fprintln(out,
+			"No log on this server has an unexpired certificate with this serial. The serial is added to every "+
+				"CRL anyway.")
 	case v.DryRun && v.Count > 0 && v.Predicate.Serial == "" && v.Predicate.SPIFFEID == "":
 		fmt.Fprintf(out, "WARNING: workloads that use these certificates fail new connections for several seconds, until they have renewed.\n"+
 			"To avoid that, replace the certificates first: run `chancery rotate start --issuer --now` and `chancery rotate status -w`,\n"+
@@ -126,7 +128,7 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 func certificates(n uint64) string {
 	switch n {
 	case 0:
-		return "no certificate that has not ended"
+		return "no unexpired certificates"
 	case 1:
 		return "1 certificate"
 	}
@@ -142,18 +144,22 @@ func (a audienceJSON) print(out io.Writer) {
 			fmt.Fprintf(out, "  - %s\n", process.Printable(w))
 		}
 	}
-	fmt.Fprintln(out, "Connections that stand go on until their next handshake. Consumers that look at no CRL, such as Envoy's SPIFFE validator (SDS\n"+
-		"name ALL), accept what is revoked until it ends, unless a whole identity is revoked and they use the policy filters.")
+	fmt.Fprintln(out,
+		"Established connections continue until their next handshake. Consumers that do not check CRLs, such "+
+			"as Envoy's\n"+
+			"SPIFFE validator (SDS name ALL), accept a revoked certificate until it expires, unless the whole "+
+			"identity is\n"+
+			"revoked and they use the policy filters.")
 }
 
 // incomplete is the error with exit code 2, if something was left out.
 func (a audienceJSON) incomplete(delayed string) error {
 	var words []string
 	if len(a.MissingLogs) > 0 {
-		words = append(words, "INCOMPLETE: what these have issued is not looked at here: "+strings.Join(a.MissingLogs, "; "))
+		words = append(words, "INCOMPLETE: certificates issued by these replicas were not checked: "+strings.Join(a.MissingLogs, "; "))
 	}
 	if delayed != "" {
-		words = append(words, "INCOMPLETE: what is stored is not all in effect yet; the server tries again: "+delayed)
+		words = append(words, "INCOMPLETE: the stored revocations are not all in effect yet; the server is retrying: "+delayed)
 	}
 	if len(words) == 0 {
 		return nil

@@ -17,14 +17,17 @@ import (
 
 // AuthorityCommand returns `chancery authority`.
 func AuthorityCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "authority", Short: "Make and show the authorities of a server", Args: cli.Group, RunE: cli.Help}
+	cmd := &cobra.Command{Use: "authority", Short: "Create and show the root and issuer certificates",
+		Args: cli.Group, RunE: cli.Help}
 	var file, format, root string
 	init := &cobra.Command{
-		Use: "init -c FILE", Short: "Make root and issuer, or adopt plugged-in ones", Args: cli.NoArgs,
-		Long: "Makes the authority document of the server whose config is given: with a new root and issuer, or, where the config\n" +
-			"names a plugged-in issuer, with that. Writes the roots to roots.pem beside the state. Nothing that exists is changed.\n" +
-			"With --root, the root is kept elsewhere: only its certificate is taken, and the issuer comes from the config's parent,\n" +
-			"or by `authority csr` and `authority import`.",
+		Use: "init -c FILE", Short: "Create a root and an issuer, or adopt plugged-in ones", Args: cli.NoArgs,
+		Long: "Creates the server's authority document with a new root and issuer, or with the plugged-in issuer in " +
+			"the config,\n" +
+			"and writes the roots to roots.pem in the state directory. Existing state is never changed.\n" +
+			"With --root, the root key stays external: only its certificate is stored, and the issuer comes from " +
+			"the\n" +
+			"configured parent CA, or from `authority csr` and `authority import`.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, roots, err := loadWithRoots(file, root)
 			if err != nil {
@@ -33,7 +36,7 @@ func AuthorityCommand() *cobra.Command {
 			return server.InitWithRoots(cmd.Context(), s, roots, cmd.OutOrStdout())
 		},
 	}
-	init.Flags().StringVar(&root, "root", "", "PEM file with the certificate of a root whose key is kept elsewhere")
+	init.Flags().StringVar(&root, "root", "", "PEM certificate of an external root, whose key is not stored here")
 	show := &cobra.Command{
 		Use: "show -c FILE", Short: "Show the authorities of every trust domain", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -59,9 +62,11 @@ func AuthorityCommand() *cobra.Command {
 func csrCommand(file *string) *cobra.Command {
 	var fresh bool
 	cmd := &cobra.Command{
-		Use: "csr -c FILE", Short: "Print a request for the next issuer's certificate, for a root that is kept elsewhere", Args: cli.NoArgs,
-		Long: "Makes the key of the next issuer, where the config says that keys lie, and prints a certificate signing request (PEM)\n" +
-			"for the CA that keeps the root. The same request is printed again until its certificate is imported.",
+		Use: "csr -c FILE", Short: "Print a CSR for the next issuer, to be signed by an external root",
+		Args: cli.NoArgs,
+		Long: "Generates the next issuer's key in the configured key store and prints a certificate signing request " +
+			"(PEM)\n" +
+			"for the external CA. The same request is printed until its certificate is imported.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := server.Load(*file)
 			if err != nil {
@@ -74,17 +79,20 @@ func csrCommand(file *string) *cobra.Command {
 			return pem.Encode(cmd.OutOrStdout(), &pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})
 		},
 	}
-	cmd.Flags().BoolVar(&fresh, "new", false, "drop an open request and its key, and make new ones")
+	cmd.Flags().BoolVar(&fresh, "new", false, "discard the pending request and its key, and generate new ones")
 	return cmd
 }
 
 // importCommand returns `chancery authority import`.
 func importCommand(file *string) *cobra.Command {
 	return &cobra.Command{
-		Use: "import -c FILE CHAIN.pem", Short: "Take an issuer's certificate that was signed elsewhere into use", Args: cli.OneArg,
-		Long: "Takes the certificate that the request of `authority csr` was answered with, followed by those between it and the root,\n" +
-			"if there are any. The chain is checked as a whole: key, usage, path, root, lifetime, lints. One that fails changes nothing.\n" +
-			"A server that runs signs with the new issuer once connected agents have its CRL, after 10 s at the latest.",
+		Use: "import -c FILE CHAIN.pem", Short: "Activate an issuer certificate signed by an external root",
+		Args: cli.OneArg,
+		Long: "Imports the certificate issued for the request from `authority csr`, followed by any intermediates. " +
+			"The key,\n" +
+			"key usage, path, root, lifetime and lints are checked; an invalid chain changes nothing. A running " +
+			"server\n" +
+			"signs with the new issuer once connected agents have its CRL, or after 10 s at most.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			chain, err := readCertificates(args[0])
 			if err != nil {

@@ -41,7 +41,7 @@ func BootstrapCommand() *cobra.Command {
 		},
 	}
 	init.Flags().StringVarP(&file, "config", "c", "", "config file of the server (YAML)")
-	init.Flags().StringVar(&root, "root", "", "PEM file with the certificate of a root whose key is kept elsewhere")
+	init.Flags().StringVar(&root, "root", "", "PEM certificate of an external root, whose key is not stored here")
 	cmd.AddCommand(prepare, init)
 	return cmd
 }

@@ -38,15 +38,19 @@ func Command() *cobra.Command {
 func exportCommand() *cobra.Command {
 	var file, out string
 	cmd := &cobra.Command{
-		Use: "export -c FILE -o OUT", Short: "Write the authority document, sealed, to a file", Args: cli.NoArgs,
-		Long: "Writes the authority document to a new file with mode 0600, as the store has it: authenticated, and with sealed keys. It asks\n" +
-			"the server that runs here, which knows the document even if the store is lost; while none runs it reads the store. With\n" +
-			"`-o -` it prints the export.\n\n" +
-			"It does not hold the sealing key, keys that lie in key stores or plugged-in files, and logs. docs/recovery.md says what to\n" +
-			"keep besides, and how to restore.",
+		Use: "export -c FILE -o OUT", Short: "Export the sealed authority document to a file", Args: cli.NoArgs,
+		Long: "Writes the authority document to a new file with mode 0600, authenticated and with sealed keys, as " +
+			"in the store.\n" +
+			"`-o -` writes to standard output. It queries the local server, which has the document even if the " +
+			"store is\n" +
+			"lost, or reads the store if no server is running.\n" +
+			"\n" +
+			"The export does not include the sealing key, keys in key stores or plugged-in files, or logs. " +
+			"docs/recovery.md\n" +
+			"describes what else to back up, and how to restore.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if out == "" {
-				return errors.New("state export: where to? Use -o FILE")
+				return errors.New("state export: no output file specified; use -o FILE")
 			}
 			s, err := server.Load(file)
 			if err != nil {
@@ -59,7 +63,7 @@ func exportCommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "config file of the server (YAML)")
-	cmd.Flags().StringVarP(&out, "output", "o", "", "file to write, which must not exist yet; - for standard output")
+	cmd.Flags().StringVarP(&out, "output", "o", "", "file to create (must not exist), or - for standard output")
 	return cmd
 }
 
@@ -87,7 +91,7 @@ func export(ctx context.Context, s *server.Settings, path string, stdout, stderr
 	if path == "-" {
 		say = stderr
 	} else if _, err := os.Lstat(path); err == nil {
-		return fmt.Errorf("%s exists already; name another file", path)
+		return fmt.Errorf("%s already exists; choose another file name", path)
 	}
 	data, err := take(ctx, s, process.UserName(uint32(os.Getuid())))
 	if err != nil {
@@ -99,19 +103,19 @@ func export(ctx context.Context, s *server.Settings, path string, stdout, stderr
 	}
 	e, _, err := document.OpenExport(data, sealer) // what came from the server, and can be restored with the key that is configured here
 	if err != nil {
-		return fmt.Errorf("the export could not be restored: %w", err)
+		return fmt.Errorf("the export would not be restorable: %w", err)
 	}
 	if path == "-" {
 		_, err = stdout.Write(data)
 	} else if err = durable.Place(path, data, 0o600); errors.Is(err, fs.ErrExist) {
-		err = fmt.Errorf("%s exists already; name another file", path)
+		err = fmt.Errorf("%s already exists; choose another file name", path)
 	}
 	if err != nil {
 		return err
 	}
 	fmt.Fprintf(say, "Exported version %d of the authority document of %s.\n", e.Version, strings.Join(e.TrustDomains, ", "))
 	if e.Source == document.ExportFromServer {
-		fmt.Fprintln(say, "The store did not give the newest document: this is the one that the server works by.")
+		fmt.Fprintln(say, "The store did not return the latest document; this is the version that the server is using.")
 	}
 	fmt.Fprintln(say, "Not included, and needed to restore:")
 	for _, what := range e.NotIncluded {

@@ -41,12 +41,18 @@ func importCommand() *cobra.Command {
 	var ask asked
 	cmd := &cobra.Command{
 		Use: "import -c FILE IN --as NAME --confirm TRUST-DOMAIN", Short: "Restore the state of a server from an export", Args: cli.OneArg,
-		Long: "Restores the authority document of an export into the store that the config names: one without a document, or over an\n" +
-			"older or newer one of the same authority. It gets a version above all that was seen, as do CRLs and bundles, so that no\n" +
-			"server or agent takes it for a step back. --as names the admin, who goes into the audit log and into the document.\n\n" +
-			"All servers on the store must be stopped, unless it has no document. What was changed since the export is lost, revocations\n" +
-			"among them; it says how many it knows of. --dry-run prints what would happen, and changes nothing. docs/recovery.md has all\n" +
-			"steps.",
+		Long: "Restores an exported authority document into the configured store, which must be empty or hold a " +
+			"document of the\n" +
+			"same CA. The restored document, its CRLs and its bundles get higher versions than any seen before, " +
+			"so that no\n" +
+			"server or agent treats them as a rollback. The name in --as is recorded in the audit log and in the " +
+			"document.\n" +
+			"\n" +
+			"Unless the store is empty, stop all servers that use it first. Changes made since the export, " +
+			"including\n" +
+			"revocations, are lost; the command lists those it can find. --dry-run prints what would happen and " +
+			"changes\n" +
+			"nothing. docs/recovery.md has the full procedure.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := server.Load(file)
 			if err != nil {
@@ -59,10 +65,12 @@ func importCommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "config file of the server (YAML)")
-	cmd.Flags().StringVar(&ask.as, "as", "", "name of the admin who restores")
-	cmd.Flags().StringVar(&ask.confirm, "confirm", "", "the trust domain, as a confirmation")
-	cmd.Flags().Uint64Var(&ask.above, "above", 0, "a version that an agent or another server has seen; what is restored gets a higher one")
-	cmd.Flags().StringSliceVar(&ask.stopped, "stopped", nil, "name of a replica that is stopped, though it was seen a moment ago")
+	cmd.Flags().StringVar(&ask.as, "as", "", "name of the administrator, for the audit log")
+	cmd.Flags().StringVar(&ask.confirm, "confirm", "", "trust domain name, to confirm the import")
+	cmd.Flags().Uint64Var(&ask.above, "above", 0,
+		"highest version that an agent or another server has seen; the restored version is higher")
+	cmd.Flags().StringSliceVar(&ask.stopped, "stopped", nil,
+		"name of a replica that was seen recently but is known to be stopped")
 	cmd.Flags().BoolVar(&ask.dryRun, "dry-run", false, "only print what would happen")
 	return cmd
 }
@@ -74,11 +82,13 @@ func (a *asked) check(td string) error {
 	odd := func(r rune) bool { return !unicode.IsPrint(r) }
 	switch {
 	case a.as == "" && !a.dryRun:
-		return errors.New("who restores? Use --as NAME; it goes into the audit log and into the document")
+		return errors.New("--as NAME is required; it is recorded in the audit log and in the authority document")
 	case len(a.as) > maxAs || strings.ContainsFunc(a.as, odd):
-		return fmt.Errorf("--as should be a name of at most %d bytes that can be printed", maxAs)
+		return fmt.Errorf("--as must be printable and at most %d bytes long", maxAs)
 	case a.confirm != td && !a.dryRun:
-		return fmt.Errorf("this replaces the authority document of trust domain %s: confirm it with --confirm %[1]s, or look first with --dry-run", td)
+		return fmt.Errorf(
+			"this replaces the authority document of trust domain %s: confirm it with --confirm %[1]s, or preview "+
+				"it with --dry-run", td)
 	}
 	return nil
 }
@@ -133,7 +143,7 @@ func restore(ctx context.Context, s *server.Settings, path string, ask asked, ou
 	}
 	fmt.Fprintf(out, "Restored as version %d, by %s. Start the servers.\n", next.Version, process.Printable(actor))
 	if err := s.WriteRoots(next); err != nil {
-		return fmt.Errorf("the state is restored, but the file with the roots for agents is not written: %w", err)
+		return fmt.Errorf("the state was restored, but writing the roots file for agents failed: %w", err)
 	}
 	return nil
 }
@@ -148,7 +158,7 @@ func cmpOr(a, b string) string {
 // read reads the export.
 func (r *restoring) read(path string) (err error) {
 	if r.sealer, err = keys.LoadSealer(r.settings.State.SealingKey); err != nil {
-		return fmt.Errorf("%w; an export can be restored with the sealing key that it was made with only", err)
+		return fmt.Errorf("%w; restoring an export requires the sealing key that it was created with", err)
 	}
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a pipe would be waited for
 	if err != nil {
@@ -187,9 +197,10 @@ func (r *restoring) look(ctx context.Context) (err error) {
 	r.present, err = document.Decode(r.data, r.version, r.sealer)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%s holds something that is not of this authority (%w): move it away first, or %s", place, err, place.Another())
+		return fmt.Errorf("%s contains data that does not belong to this CA (%w): move it away first, or %s",
+			place, err, place.Another())
 	case r.present.Of(r.settings.Domain()) == nil:
-		return fmt.Errorf("%s holds the authorities of another trust domain: %s", place, place.Another())
+		return fmt.Errorf("%s contains the authorities of another trust domain: %s", place, place.Another())
 	}
 	return r.checkStopped(ctx)
 }
@@ -205,7 +216,7 @@ func (r *restoring) load(ctx context.Context) (data []byte, version uint64, err 
 		st, err = place.Create(ctx, quiet)
 	}
 	if errors.Is(err, store.ErrLocked) {
-		return nil, 0, fmt.Errorf("%w, which is a server or another command; stop it first", err)
+		return nil, 0, fmt.Errorf("%w (a server or another command); stop it first", err)
 	} else if err != nil {
 		return nil, 0, err
 	}
@@ -240,10 +251,13 @@ func (r *restoring) checkStopped(ctx context.Context) error {
 		return err
 	}
 	if !held && strings.HasPrefix(by, importName) {
-		return fmt.Errorf("another `chancery state import` works on %s, or was cut off: look what it did, and try again in half a minute", place)
+		return fmt.Errorf(
+			"another `chancery state import` is running on %s, or was interrupted: check its result, and retry in "+
+				"30 s", place)
 	}
 	if !held && !slices.Contains(r.ask.stopped, by) {
-		return fmt.Errorf("replica %s holds the lease of %s: stop all servers on it, and try again in half a minute", process.Printable(by), place)
+		return fmt.Errorf("replica %s holds the lease of %s: stop all servers that use the store, and retry in 30 s",
+			process.Printable(by), place)
 	}
 	r.holder = holder
 	return nil
@@ -299,7 +313,8 @@ func (r *restoring) write(ctx context.Context, next *document.Document, actor st
 	// This server has seen the document now; it would refuse to start without a mark that says so.
 	sum := sha256.Sum256(data)
 	if err := replica.WriteMark(r.settings.Place().Mark(), r.settings.Domain(), r.sealer, replica.Mark{Version: next.Version, Hash: hex.EncodeToString(sum[:])}); err != nil {
-		return fmt.Errorf("the state is restored, as version %d, but the mark is not written: %w", next.Version, err)
+		return fmt.Errorf("the state was restored as version %d, but writing the high-water mark failed: %w",
+			next.Version, err)
 	}
 	return nil
 }

@@ -17,9 +17,10 @@ import (
 func resealCommand() *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
-		Use: "reseal -c FILE", Short: "Seal the state again with a new sealing key", Args: cli.NoArgs,
-		Long: "Asks the running server to seal the state with the first key of the sealing key file. Once it succeeds, the other\n" +
-			"keys can be removed from the file. docs/recovery.md has all steps.",
+		Use: "reseal -c FILE", Short: "Re-encrypt the state with a new sealing key", Args: cli.NoArgs,
+		Long: "Makes the running server seal the state with the first key in the sealing key file. After it " +
+			"succeeds, the other\n" +
+			"keys can be removed from the file. docs/recovery.md has the full procedure.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := server.Load(file)
 			if err != nil {
@@ -36,7 +37,8 @@ func resealCommand() *cobra.Command {
 			if keys := resp.GetRemainingKeys(); len(keys) > 0 {
 				return fmt.Errorf("state reseal: keep the old sealing key: the keys %q in Secrets still need it. Replace them with `chancery rotate start --root`, then reseal again", keys)
 			}
-			fmt.Fprintln(cmd.OutOrStdout(), "The state is sealed with the first key. Make a new export: earlier ones need the old key.")
+			fmt.Fprintln(cmd.OutOrStdout(),
+				"The state is sealed with the first key. Create a new export: earlier exports need the old key.")
 			return nil
 		},
 	}

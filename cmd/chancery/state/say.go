@@ -24,7 +24,8 @@ func (r *restoring) say(ctx context.Context, out io.Writer, next *document.Docum
 		fmt.Fprintln(out, process.Printable(checkup.OneLine(fmt.Sprintf(format, args...))))
 	}
 	e := r.export
-	say("Export of %s: version %d, made %s by replica %s (%s ago).", strings.Join(e.TrustDomains, ", "), e.Version, e.Time.Format(time.RFC3339), e.Replica,
+	say("Export of %s: version %d, created %s by replica %s (%s ago).",
+		strings.Join(e.TrustDomains, ", "), e.Version, e.Time.Format(time.RFC3339), e.Replica,
 		checkup.Span(max(0, time.Since(e.Time))))
 	for _, name := range slices.Sorted(maps.Keys(r.from.Domains)) {
 		state := r.from.Domains[name]
@@ -39,8 +40,9 @@ func (r *restoring) say(ctx context.Context, out io.Writer, next *document.Docum
 	r.sayKeys(ctx, say)
 	if r.present == nil {
 		say("%s has no document; it gets version %d.", r.settings.Place(), next.Version)
-		say("If a key was found to be compromised after the export, it is not tainted in it: rotate it again.")
-		say("Revocations made after the export are not in it. The audit logs have them (events \"admin\", detail \"revoke\"): revoke them again.")
+		say("Keys tainted after the export are not tainted in it: rotate any compromised key again.")
+		say("Revocations made after the export are lost. Find them in the audit logs (event \"admin\", detail " +
+			"\"revoke\") and revoke them again.")
 		return
 	}
 	say("%s has version %d, which is replaced by version %d.", r.settings.Place(), r.version, next.Version)
@@ -67,7 +69,8 @@ func lost(has, gets *document.Document) (all []string) {
 			}
 		}
 		if had, gets := old.PublicBundleKey(), now.PublicBundleKey(); had != nil && gets != nil && !bytes.Equal(had, gets) {
-			all = append(all, fmt.Sprintf("the bundle key %s: agents that have pinned it take no roots and no CRLs that are signed by %s", trust.KeyFingerprint(had), trust.KeyFingerprint(gets)))
+			all = append(all, fmt.Sprintf("the bundle key %s: agents that pinned it reject roots and CRLs signed by %s",
+				trust.KeyFingerprint(had), trust.KeyFingerprint(gets)))
 		}
 		for i := range old.Revocations {
 			v := &old.Revocations[i]
@@ -76,7 +79,7 @@ func lost(has, gets *document.Document) (all []string) {
 			case at < 0 && v.Restored == nil:
 				all = append(all, fmt.Sprintf("the revocation of %s by %s at %s: revoke it again", v.Predicate.String(), v.Actor, v.Time.UTC().Format(time.RFC3339)))
 			case at >= 0 && v.Restored != nil && now.Revocations[at].Restored == nil:
-				all = append(all, fmt.Sprintf("that %s was restored: restore it again", v.Predicate.String()))
+				all = append(all, fmt.Sprintf("the restoration of %s: restore it again", v.Predicate.String()))
 			}
 		}
 	}
@@ -96,7 +99,7 @@ func (r *restoring) sayKeys(ctx context.Context, say func(string, ...any)) {
 	defer cancel()
 	kept, err := r.settings.KeyPlace().Open(ctx, r.sealer, slog.New(slog.DiscardHandler))
 	if err == nil && kept == nil {
-		err = errors.New("the config names no key store; set `keys`")
+		err = errors.New("no key store is configured; set `keys`")
 	}
 	if kept != nil {
 		defer kept.Close()
@@ -107,9 +110,9 @@ func (r *restoring) sayKeys(ctx context.Context, say func(string, ...any)) {
 			_, why = kept.Open(ctx, ref)
 		}
 		if why != nil {
-			say("  key %s: MISSING, what it is of will not sign: %v", ref, why)
+			say("  key %s: MISSING, its CA cannot sign: %v", ref, why)
 		} else {
-			say("  key %s: is there", ref)
+			say("  key %s: found", ref)
 		}
 	}
 }

@@ -22,9 +22,9 @@ import (
 func (r *restoring) askServer(ctx context.Context) error {
 	socket := r.settings.AdminSocket()
 	if err := adminsocket.Probe(ctx, socket); err == nil {
-		return fmt.Errorf("a server answers on %s: stop it, and all others on this store", socket)
+		return fmt.Errorf("a server is running on %s: stop it and all others that use this store", socket)
 	} else if !errors.Is(err, adminsocket.ErrDown) {
-		return fmt.Errorf("whether a server runs here cannot be seen: %w", err)
+		return fmt.Errorf("cannot determine whether a local server is running: %w", err)
 	}
 	return nil
 }
@@ -42,7 +42,9 @@ func (r *restoring) readBoard(ctx context.Context) error {
 	}
 	for _, n := range b.Others() {
 		if since := time.Since(n.Seen); since < quiet && !slices.Contains(r.ask.stopped, n.Replica) {
-			return fmt.Errorf("replica %s wrote into the store %d s ago: stop all servers on it, and try again in %d s, or, if it is stopped, say so with --stopped %[1]s",
+			return fmt.Errorf(
+				"replica %s wrote to the store %d s ago: stop all servers that use it and retry in %d s, or pass "+
+					"--stopped %[1]s if it is stopped",
 				process.Printable(n.Replica), int(since.Seconds()), int((quiet-since).Seconds())+1)
 		}
 	}
@@ -55,7 +57,7 @@ func (r *restoring) marked() (uint64, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
 	} else if err != nil {
-		return 0, fmt.Errorf("%w; move it away, and give the highest version that is known as --above", err)
+		return 0, fmt.Errorf("%w; move it away, and pass the highest known version as --above", err)
 	}
 	return m.Version, nil
 }

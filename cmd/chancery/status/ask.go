@@ -27,7 +27,7 @@ var (
 	// ErrDown: nobody listens on the socket.
 	ErrDown = adminsocket.ErrDown
 	// ErrSilent: somebody listens, and does not answer.
-	ErrSilent = errors.New("the server does not answer")
+	ErrSilent = errors.New("the server did not respond")
 )
 
 // Ask returns what a running server says of its health on its admin socket.
@@ -35,11 +35,11 @@ func Ask(ctx context.Context, socket string) (*checkup.State, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	if err := adminsocket.Probe(ctx, socket); err != nil {
-		return nil, fmt.Errorf("asking the server on admin socket %s: %w", socket, err)
+		return nil, fmt.Errorf("querying the server on admin socket %s: %w", socket, err)
 	}
 	conn, err := grpc.NewClient("unix:"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
-		return nil, fmt.Errorf("asking the server on admin socket %s: %w", socket, err)
+		return nil, fmt.Errorf("querying the server on admin socket %s: %w", socket, err)
 	}
 	defer conn.Close()
 	resp, err := chanceryv1.NewAdminClient(conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
@@ -47,10 +47,10 @@ func Ask(ctx context.Context, socket string) (*checkup.State, error) {
 	case status.Code(err) == codes.DeadlineExceeded:
 		err = fmt.Errorf("%w within %s", ErrSilent, askTimeout)
 	case status.Code(err) == codes.Unimplemented:
-		err = errors.New("the server is of an older version, which has no status; start it with this one")
+		err = errors.New("the server is too old to report its status; restart it with this version")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("asking the server on admin socket %s: %w", socket, err)
+		return nil, fmt.Errorf("querying the server on admin socket %s: %w", socket, err)
 	}
 	return stateOf(resp)
 }
@@ -76,7 +76,7 @@ func stateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 	for _, c := range r.GetCertificates() {
 		cert, err := x509.ParseCertificate(c.GetCertificate())
 		if err != nil {
-			return nil, fmt.Errorf("the server's answer: %s certificate: %w", c.GetKind(), err)
+			return nil, fmt.Errorf("invalid %s certificate in the server's response: %w", c.GetKind(), err)
 		}
 		one := checkup.NewCertificate(c.GetKind(), c.GetState(), c.GetInUse(), cert, s.Time)
 		one.Tainted = timeOf(c.GetTainted())

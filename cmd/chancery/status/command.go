@@ -19,14 +19,15 @@ import (
 )
 
 // ExitCodes is what the help of status and doctor says of them.
-const ExitCodes = "Exit code 0: all is well. 2: the worst finding is a warning. 3: it is critical. 1: the command could not do its\n" +
-	"work, such as with a wrong flag or config. docs/operations.md lists all findings."
+const ExitCodes = "Exit codes: 0 healthy, 2 warnings, 3 critical findings, 1 the command failed (for example, an " +
+	"invalid flag or\n" +
+	"config). docs/operations.md lists all findings."
 
 // Command returns `chancery status`.
 func Command() *cobra.Command {
 	var file, format string
 	cmd := &cobra.Command{
-		Use: "status -c FILE", Short: "Ask a running server how it is", Args: cli.NoArgs,
+		Use: "status -c FILE", Short: "Show the health of a running server", Args: cli.NoArgs,
 		Long: "Asks the server whose config is given, over its admin socket, and prints the chain with the life that is left, the\n" +
 			"health of each key, what was issued and refused, logs and clusters; then what is wrong. For root and the server's\n" +
 			"own user. `chancery doctor` looks at more.\n\n" + ExitCodes,
@@ -74,9 +75,10 @@ func run(ctx context.Context, socket, format string, out io.Writer) error {
 func FindingOf(err error, socket string) (checkup.Finding, bool) {
 	switch {
 	case errors.Is(err, ErrDown):
-		return checkup.Found("server.down", checkup.Critical, "server", "does not listen on %s", socket), true
+		return checkup.Found("server.down", checkup.Critical, "server", "is not listening on %s", socket), true
 	case errors.Is(err, ErrSilent):
-		return checkup.Found("server.silent", checkup.Critical, "server", "has not answered on %s within %s", socket, askTimeout), true
+		return checkup.Found("server.silent", checkup.Critical, "server", "did not respond on %s within %s",
+			socket, askTimeout), true
 	}
 	return checkup.Finding{}, false
 }

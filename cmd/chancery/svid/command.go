@@ -35,15 +35,20 @@ func Command(usual ...string) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.fetch(cmd.Context(), cmd.OutOrStdout()) },
 	}
 	watch := &cobra.Command{
-		Use: "watch", Short: "Print them at each renewal, until interrupted", Args: cli.NoArgs, PreRunE: f.check,
+		Use: "watch", Short: "Print the caller's SVIDs and bundles at each renewal, until interrupted",
+		Args: cli.NoArgs, PreRunE: f.check,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return process.Ended(cmd.Context(), f.watch(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr()))
 		},
 	}
 	for _, sub := range []*cobra.Command{fetch, watch} {
-		sub.Flags().StringVar(&f.socket, "socket", "", "the agent's socket; default $SPIFFE_ENDPOINT_SOCKET, else the first that answers of "+strings.Join(usual, ", "))
-		sub.Flags().StringVarP(&f.format, "output", "o", "text", "text, json (watch: one object a line) or pem (with the private key)")
-		sub.Flags().StringVar(&f.write, "write", "", "also write svid.pem, svid_key.pem, bundle.pem and crl.pem (empty if there are no CRLs) into this folder, as a set, mode 0600")
+		sub.Flags().StringVar(&f.socket, "socket", "",
+			"agent socket; default: $SPIFFE_ENDPOINT_SOCKET, else the first that is listening of "+strings.Join(usual, ", "))
+		sub.Flags().StringVarP(&f.format, "output", "o", "text",
+			"text, json (watch: one object per line) or pem (includes the private key)")
+		sub.Flags().StringVar(&f.write, "write", "",
+			"also write svid.pem, svid_key.pem, bundle.pem and crl.pem (empty without CRLs) to this directory, "+
+				"atomically, with mode 0600")
 		cmd.AddCommand(sub)
 	}
 	return cmd
@@ -119,7 +124,8 @@ func (f *flags) connect(ctx context.Context) (*workloadapi.Client, string, error
 	}
 	client, err := workloadapi.New(ctx, workloadapi.WithAddr(addr), workloadapi.WithDialOptions(grpc.WithChainStreamInterceptor(f.declareKeyUse, f.crls.intercept)))
 	if err != nil {
-		return nil, "", fmt.Errorf("%s: %q is no address of an agent, such as unix:///run/chancery/agent.sock: %w", from, addr, err)
+		return nil, "", fmt.Errorf("%s: invalid agent address %q (example: unix:///run/chancery/agent.sock): %w",
+			from, addr, err)
 	}
 	return client, addr, nil
 }
@@ -136,7 +142,7 @@ func (f *flags) declareKeyUse(ctx context.Context, desc *grpc.StreamDesc, conn *
 func (f *flags) address() (addr, from string, err error) {
 	if f.socket != "" {
 		if scheme, _, ok := strings.Cut(f.socket, "://"); ok && scheme != "unix" {
-			return "", "", fmt.Errorf("--socket %q: give a path, or unix:// and a path", f.socket)
+			return "", "", fmt.Errorf("invalid --socket %q: expected a path or unix://PATH", f.socket)
 		}
 		abs, err := filepath.Abs(strings.TrimPrefix(f.socket, "unix://"))
 		if err != nil {
@@ -150,10 +156,12 @@ func (f *flags) address() (addr, from string, err error) {
 	for _, path := range f.usual {
 		if conn, err := net.DialTimeout("unix", path, time.Second); err == nil {
 			conn.Close()
-			return "unix://" + path, "the usual socket", nil
+			return "unix://" + path, "default socket", nil
 		}
 	}
-	return "", "", fmt.Errorf("no agent answers on %s; start one (`chancery dev` is the quickest) or name its socket with --socket", strings.Join(f.usual, " or "))
+	return "", "", fmt.Errorf(
+		"no agent is listening on %s; start one (for example with `chancery dev`) or specify its socket with "+
+			"--socket", strings.Join(f.usual, " or "))
 }
 
 // explain says what a user can do about an error of the Workload API.
@@ -163,11 +171,14 @@ func explain(addr string, err error) error {
 	case status.Code(err) == codes.PermissionDenied:
 		return fmt.Errorf("the agent on %s has no identity for this user (uid %d): %s", addr, os.Getuid(), message)
 	case errors.Is(err, context.DeadlineExceeded) || status.Code(err) == codes.DeadlineExceeded:
-		return fmt.Errorf("the agent on %s has no identity to give yet; its log says why", addr)
+		return fmt.Errorf("the agent on %s has no identity yet; see its log", addr)
 	case status.Code(err) == codes.Unimplemented:
-		return fmt.Errorf("what answers on %s is no agent: it does not know the SPIFFE Workload API; an agent's socket is named by `socket` in its config (%s)", addr, message)
+		return fmt.Errorf(
+			"%s is not an agent socket: it does not serve the SPIFFE Workload API; see `socket` in the agent's "+
+				"config (%s)", addr, message)
 	case status.Code(err) == codes.Unavailable:
-		return fmt.Errorf("no agent answers on %s: is it running, and is this its socket? (%s)", addr, message)
+		return fmt.Errorf("no agent is listening on %s; check the path and that the agent is running (%s)",
+			addr, message)
 	}
-	return fmt.Errorf("asking the agent on %s: %w", addr, err)
+	return fmt.Errorf("querying the agent on %s: %w", addr, err)
 }

@@ -48,7 +48,7 @@ func (c *crls) parse() ([]*x509.RevocationList, error) {
 	for _, der := range c.ders {
 		list, err := x509.ParseRevocationList(der)
 		if err != nil {
-			return nil, fmt.Errorf("reading a CRL of the agent's answer: %w", err)
+			return nil, fmt.Errorf("parsing a CRL in the agent's response: %w", err)
 		}
 		out = append(out, list)
 	}

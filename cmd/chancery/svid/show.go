@@ -130,7 +130,7 @@ func showPEM(out io.Writer, c *workloadapi.X509Context) error {
 func ownRoots(c *workloadapi.X509Context) ([]byte, error) {
 	bundle, err := c.Bundles.GetX509BundleForTrustDomain(c.DefaultSVID().ID.TrustDomain())
 	if err != nil {
-		return nil, fmt.Errorf("reading the agent's answer: %w", err)
+		return nil, fmt.Errorf("reading the agent's response: %w", err)
 	}
 	return trust.EncodeCertificates(bundle.X509Authorities()...), nil
 }

@@ -77,11 +77,11 @@ func writeSet(dir string, files map[string][]byte) error {
 func explainAccess(err error) error {
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("%w; the folder should be writable by this user (uid %d)", err, os.Getuid())
+		return fmt.Errorf("%w; the directory must be writable by this user (uid %d)", err, os.Getuid())
 	case errors.Is(err, unix.EROFS):
-		return fmt.Errorf("%w; choose a folder that can be written", err)
+		return fmt.Errorf("%w; choose a writable directory", err)
 	case errors.Is(err, unix.ENOTDIR):
-		return fmt.Errorf("%w; name a folder, or one that can be made", err)
+		return fmt.Errorf("%w; specify a directory, or a path where one can be created", err)
 	}
 	return err
 }
@@ -113,7 +113,7 @@ func lockDir(dir string) (*os.File, error) {
 // checkForeign refuses, before anything is written, a folder in which something else lies under our names.
 func checkForeign(dir string, files []string) error {
 	inTheWay := func(path string) error {
-		return fmt.Errorf("%s is in the way and was not made by this command; remove it or choose another folder", path)
+		return fmt.Errorf("%s already exists and was not created by this command; remove it or choose another directory", path)
 	}
 	path := filepath.Join(dir, current)
 	if target, err := os.Readlink(path); err == nil && !strings.HasPrefix(target, setPrefix) || err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -18,7 +18,7 @@ func CleanSerial(s string) (string, error) {
 		b = b[1:]
 	}
 	if err != nil || len(b) == 0 || len(b) > 20 {
-		return "", fmt.Errorf("%q is no serial; it should be hex, of up to 20 bytes", s)
+		return "", fmt.Errorf("invalid serial %q: expected up to 20 bytes in hex", s)
 	}
 	return hex.EncodeToString(b), nil
 }
@@ -30,7 +30,9 @@ func TimeOrAgo(flag, s string, now time.Time) (time.Time, error) {
 	}
 	t, err := time.Parse(time.RFC3339, s)
 	if err != nil {
-		return t, fmt.Errorf("%s %q should be a time like 2026-11-30T08:00:00Z or a duration like 2h", flag, s)
+		return t, fmt.Errorf(
+			"invalid %s %q: expected a time like 2026-11-30T08:00:00Z, a date like 2026-11-30, or a duration like "+
+				"2h or 7d", flag, s)
 	}
 	return t, nil
 }

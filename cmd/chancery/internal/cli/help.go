@@ -22,7 +22,7 @@ func Group(cmd *cobra.Command, args []string) error {
 			known = append(known, c.Name())
 		}
 	}
-	return fmt.Errorf("%sthere is no command %q; known are %s", prefix(cmd), args[0], strings.Join(known, ", "))
+	return fmt.Errorf("%sunknown command %q; available commands: %s", prefix(cmd), args[0], strings.Join(known, ", "))
 }
 
 // NoArgs is the Args of a command that takes flags only.
@@ -30,7 +30,7 @@ func NoArgs(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%sit takes no argument, only flags; got %q", prefix(cmd), args[0])
+	return fmt.Errorf("%sunexpected argument %q; this command takes only flags", prefix(cmd), args[0])
 }
 
 // OneArg is the Args of a command that takes exactly one, which its Use names.
@@ -52,16 +52,16 @@ func between(cmd *cobra.Command, args []string, least, most int) error {
 	}
 	switch {
 	case len(args) < least:
-		return fmt.Errorf("%san argument is missing; use it as %s", prefix(cmd), how)
+		return fmt.Errorf("%smissing argument; usage: %s", prefix(cmd), how)
 	case len(args) > most:
-		return fmt.Errorf("%s%q is an argument too many; use it as %s", prefix(cmd), args[most], how)
+		return fmt.Errorf("%sunexpected argument %q; usage: %s", prefix(cmd), args[most], how)
 	}
 	return nil
 }
 
 // FlagError says where the flags of a command are listed.
 func FlagError(cmd *cobra.Command, err error) error {
-	return fmt.Errorf("%s%w; --help lists the flags", prefix(cmd), err)
+	return fmt.Errorf("%s%w; see --help", prefix(cmd), err)
 }
 
 // prefix names a command in front of an error, as its own errors do: without the program's name, which comes first anyway.

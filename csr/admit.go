@@ -20,7 +20,7 @@ func (s *Service) admit(ctx context.Context, c caller) *Denial {
 	if b, ok := errors.AsType[*admission.Busy](err); ok {
 		return busy(b.RetryAfter, b.Detail)
 	}
-	d := &Denial{Code: codes.Canceled, Reason: ReasonBusy, Detail: "the caller gave up waiting"}
+	d := &Denial{Code: codes.Canceled, Reason: ReasonBusy, Detail: "the caller canceled the request while it was queued"}
 	if errors.Is(err, context.DeadlineExceeded) {
 		d.Code = codes.DeadlineExceeded
 	}

@@ -49,16 +49,16 @@ func readCredentials(ctx context.Context) (credentialsOf, *Denial) {
 	}
 	md, _ := metadata.FromIncomingContext(ctx)
 	if v := md.Get("authorization"); len(v) > 1 {
-		return c, unauthenticated(ReasonTokenMalformed, "there are %d authorization values; send one", len(v))
+		return c, unauthenticated(ReasonTokenMalformed, "got %d authorization headers; send one", len(v))
 	} else if len(v) == 1 {
 		scheme, token, ok := strings.Cut(v[0], " ")
 		if !ok || !strings.EqualFold(scheme, "Bearer") || token == "" {
-			return c, unauthenticated(ReasonTokenMalformed, "the authorization value is not of the form: Bearer TOKEN")
+			return c, unauthenticated(ReasonTokenMalformed, "the authorization header is not of the form: Bearer TOKEN")
 		}
 		c.token = token
 	}
 	if v := md.Get("clusterid"); len(v) > 1 {
-		return c, unauthenticated(ReasonCluster, "there are %d clusterid values; send one", len(v))
+		return c, unauthenticated(ReasonCluster, "got %d clusterid headers; send one", len(v))
 	} else if len(v) == 1 {
 		c.cluster = v[0]
 	}
@@ -132,7 +132,8 @@ func (s *Service) authenticateApart(ctx context.Context) (c caller, d *Denial) {
 // taken out of the config, would else show only once certificates alone are not enough, for a whole fleet at a time.
 func (s *Service) warnOfToken(c caller, d *Denial) {
 	if s.denials.Allow() {
-		s.logger.Warn("token refused; renewing by certificate until that needs a token again", "reason", d.Reason, "detail", shorten(d.Detail),
+		s.logger.Warn("token rejected; renewing by client certificate until a token is required again",
+			"reason", d.Reason, "detail", shorten(d.Detail),
 			"remote", c.remote, "spiffe_id", c.ID.String())
 	}
 }
@@ -148,7 +149,8 @@ func (s *Service) byToken(ctx context.Context, cred credentialsOf) (caller, *Den
 	}
 	who.Cluster, who.Method = name, MethodToken
 	if who.ID, err = trust.WorkloadID(s.present(), who.Namespace, who.ServiceAccount); err != nil {
-		return caller{}, unauthenticated(ReasonTokenMalformed, "namespace and service account make no SPIFFE ID: %v", err)
+		return caller{}, unauthenticated(ReasonTokenMalformed,
+			"namespace and service account do not form a valid SPIFFE ID: %v", err)
 	}
 	who.AttestedAt = time.Now()
 	c := caller{Caller: who, remote: cred.remote}
@@ -174,7 +176,8 @@ func (s *Service) cluster(name string) (string, ClusterConfig, *Denial) {
 	if c, ok := s.clusters[name]; ok && name != "" {
 		return name, c, nil
 	}
-	return "", ClusterConfig{}, unauthenticated(ReasonCluster, "clusterid %.80q is not configured here; known are %v", name, s.clusterNames())
+	return "", ClusterConfig{}, unauthenticated(ReasonCluster, "clusterid %.80q is not configured; known clusters: %v",
+		name, s.clusterNames())
 }
 
 func (s *Service) clusterNames() []string {
@@ -199,11 +202,12 @@ func (s *Service) byCertificate(ctx context.Context, cred credentialsOf) (caller
 	}
 	namespace, account, ok := id.Workload()
 	if !ok || id.Reserved() {
-		return caller{}, unauthenticated(ReasonSVID, "%s is not a workload's identity", id)
+		return caller{}, unauthenticated(ReasonSVID, "%s is not a workload identity", id)
 	}
 	att, err := ca.AttestationOf(cred.certs[0])
 	if err != nil || att == nil {
-		return caller{}, unauthenticated(ReasonSVID, "the certificate of %s does not say when a token last proved it; come with a token", id)
+		return caller{}, unauthenticated(ReasonSVID,
+			"the certificate of %s has no token attestation time; authenticate with a token", id)
 	}
 	if d := cmp.Or(s.notRevoked(id, cred.certs[0]), s.notTainted(paths)); d != nil {
 		return caller{}, d
@@ -217,7 +221,8 @@ func (s *Service) byCertificate(ctx context.Context, cred credentialsOf) (caller
 		limit = DefaultMaxRenewalAge
 	}
 	if age := time.Since(att.Time); age > limit {
-		return caller{}, unauthenticated(ReasonAttestationAge, "the last token of %s was seen %s ago; after %s a token is needed", id, age.Round(time.Second), limit)
+		return caller{}, unauthenticated(ReasonAttestationAge,
+			"%s last presented a token %s ago; a token is required after %s", id, age.Round(time.Second), limit)
 	}
 	if err := checkAlive(ctx, cluster.Cluster, namespace, account, att); err != nil {
 		return caller{}, asDenial(err)
@@ -240,9 +245,10 @@ func (s *Service) notRevoked(id trust.ID, cert *x509.Certificate) *Denial {
 	}
 	switch revoked, sure := set.Certificate(cert); {
 	case revoked:
-		return unauthenticated(ReasonSVIDRevoked, "certificate %x is revoked; come with a token", cert.SerialNumber)
+		return unauthenticated(ReasonSVIDRevoked, "certificate %x is revoked; authenticate with a token",
+			cert.SerialNumber)
 	case !sure:
-		return notReady(errors.New("what is revoked is being read from the issuance log"))
+		return notReady(errors.New("revocations are still being loaded from the issuance log"))
 	}
 	return nil
 }
@@ -258,7 +264,9 @@ func (s *Service) notTainted(paths [][]*x509.Certificate) *Denial {
 	if len(paths) == 0 { // a token came
 		return nil
 	}
-	return unauthenticated(ReasonSVIDTainted, "certificate %x leads to a root by a tainted authority only; come with a token", paths[0][0].SerialNumber)
+	return unauthenticated(ReasonSVIDTainted,
+		"certificate %x chains to a root only through a tainted authority; authenticate with a token",
+		paths[0][0].SerialNumber)
 }
 
 // stillAllowed looks once more, before anything is signed: requests wait for their turn, those of a batch one after the other.

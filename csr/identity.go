@@ -45,9 +45,10 @@ func (s *Service) identity(ctx context.Context, call *IssuerCall, c caller, a as
 	namespace, account, ok := id.Workload()
 	switch {
 	case id.Reserved() || !ok:
-		return grant{}, notAllowed("%s is not a workload's identity", id)
+		return grant{}, notAllowed("%s is not a workload identity", id)
 	case c.Method != MethodToken || c.PodUID == "":
-		return grant{}, &Denial{Code: codes.PermissionDenied, Reason: ReasonTokenNoPod, Detail: fmt.Sprintf("to ask for %s, %s needs its pod's token", id, c.ID)}
+		return grant{}, &Denial{Code: codes.PermissionDenied, Reason: ReasonTokenNoPod, Detail: fmt.Sprintf(
+			"to request %s, %s needs its pod's token", id, c.ID)}
 	}
 	if err := s.clusters[c.Cluster].Cluster.OnNode(ctx, c.Caller, namespace, account); err != nil {
 		return grant{}, asDenial(err)

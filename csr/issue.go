@@ -92,7 +92,7 @@ type Service struct {
 // NewService returns a service.
 func NewService(c Config) (*Service, error) {
 	if len(c.Clusters) == 0 {
-		return nil, errors.New("no clusters configured: nobody could ask for a certificate")
+		return nil, errors.New("no clusters configured: no caller could authenticate")
 	}
 	if c.Present == nil {
 		c.Present = func() trust.Domain { return c.Domain }
@@ -237,7 +237,8 @@ func (s *Service) note(ctx context.Context, c caller, g grant, agent []byte, lea
 }
 
 func revoked(id trust.ID) *Denial {
-	return &Denial{Code: codes.PermissionDenied, Reason: ReasonRevoked, Detail: fmt.Sprintf("%s is revoked; it gets no certificate before an admin restores it", id)}
+	return &Denial{Code: codes.PermissionDenied, Reason: ReasonRevoked, Detail: fmt.Sprintf(
+		"%s is revoked; it gets no certificate until an admin restores it", id)}
 }
 
 // refusal maps the errors of package ca.

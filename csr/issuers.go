@@ -52,13 +52,15 @@ func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *
 	grant, ok := c.Grants[call.ID.WithDomain(c.Domain)] // the caller's identity is the same in each domain of the line
 	switch {
 	case !ok:
-		return nil, denied(codes.PermissionDenied, ReasonIdentity, "%s may not have an issuer: it is not listed in issuers of the server's config", call.ID)
+		return nil, denied(codes.PermissionDenied, ReasonIdentity,
+			"%s may not request an issuer certificate: it is not listed under issuers in the server's config", call.ID)
 	case call.Method != MethodToken:
-		return nil, denied(codes.PermissionDenied, ReasonNoCredential, "%s should come with a token: for an issuer a certificate is not enough", call.ID)
+		return nil, denied(codes.PermissionDenied, ReasonNoCredential,
+			"%s must authenticate with a token to request an issuer certificate", call.ID)
 	}
 	r := new(chanceryv1.SignIssuerRequest)
 	if err := call.Read(r); err != nil {
-		return nil, denied(codes.InvalidArgument, ReasonCSR, "the request does not parse: %v", err)
+		return nil, denied(codes.InvalidArgument, ReasonCSR, "cannot parse the request: %v", err)
 	}
 	ttl, d := issuersLifetimeOf(r, grant)
 	if d != nil {
@@ -114,11 +116,11 @@ func issuersLifetimeOf(r *chanceryv1.SignIssuerRequest, g DownstreamGrant) (time
 // issuersParseCSR returns the key of a request that proves possession of it. The subject is not looked at: issuers are named by us.
 func issuersParseCSR(der []byte, td trust.Domain) (crypto.PublicKey, error) {
 	if len(der) == 0 || len(der) > issuersMaxCSR {
-		return nil, fmt.Errorf("the CSR has %d bytes of DER; 1 to %d are read", len(der), issuersMaxCSR)
+		return nil, fmt.Errorf("the CSR has %d bytes of DER; expected 1 to %d", len(der), issuersMaxCSR)
 	}
 	req, err := x509.ParseCertificateRequest(der)
 	if err != nil {
-		return nil, fmt.Errorf("the CSR does not parse: %w", err)
+		return nil, fmt.Errorf("cannot parse the CSR: %w", err)
 	}
 	if _, err := ca.TypeOf(req.PublicKey); err != nil {
 		return nil, fmt.Errorf("the CSR's key: %w", err)
@@ -127,7 +129,8 @@ func issuersParseCSR(der []byte, td trust.Domain) (crypto.PublicKey, error) {
 		return nil, fmt.Errorf("the CSR's signature does not prove possession of its key: %w", err)
 	}
 	if len(req.DNSNames)+len(req.EmailAddresses)+len(req.IPAddresses) > 0 || len(req.URIs) > 1 || len(req.URIs) == 1 && req.URIs[0].String() != td.URI() {
-		return nil, fmt.Errorf("the CSR asks for names; an issuer of this trust domain may have the URI %s only", td.URI())
+		return nil, fmt.Errorf("the CSR requests other names; an issuer of this trust domain may have only the URI %s",
+			td.URI())
 	}
 	return req.PublicKey, nil
 }

@@ -25,13 +25,13 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 			Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, 1, 5},
 		}, []string{"api", "authenticator", "outcome"}),
 		deniedUnlogged: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "chancery_csr_denials_not_logged_total", Help: "Refusals left out of the audit log because there were too many a second.",
+			Name: "chancery_csr_denials_not_logged_total", Help: "Refusals omitted from the audit log by its rate limit.",
 		}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "chancery_csr_panics_total", Help: "Requests that ended in a panic. Each is a bug.",
+			Name: "chancery_csr_panics_total", Help: "Requests that panicked. Each is a bug.",
 		}),
 		handshakes: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "chancery_csr_handshakes_refused_total", Help: "Connections closed because more came than there was time for handshakes; agents come again.",
+			Name: "chancery_csr_handshakes_refused_total", Help: "Connections closed because the TLS handshake queue was overloaded; agents retry.",
 		}),
 	}
 	r.MustRegister(m.requests, m.deniedUnlogged, m.panics, m.handshakes)

@@ -88,7 +88,7 @@ func (s *Service) issueBatch(ctx context.Context, read func(proto.Message) error
 		return nil, s.refuse(c, badCSR("the batch has %d requests; send 1 to %d", n, maxBatch), start)
 	}
 	if n := len(r.GetAgent()); n != 0 && n != evidence.AgentID {
-		return nil, s.refuse(c, badCSR("the agent's ID has %d bytes; it should have %d, or none", n, evidence.AgentID), start)
+		return nil, s.refuse(c, badCSR("agent ID is %d bytes long; expected %d, or none", n, evidence.AgentID), start)
 	}
 	shared := call.Chains()
 	resp := &chanceryv1.IssueResponse{Bundle: shared.Bundle(), Checkpoints: s.checkpoints()}
@@ -157,7 +157,7 @@ func (d *Denial) message(c caller) string {
 	case d.Code == codes.Internal:
 		return "internal error; see the server's log"
 	case d.Code == codes.Unavailable:
-		return "not possible now: " + d.Reason + "; the server's log says why"
+		return "temporarily unavailable: " + d.Reason + "; see the server's log"
 	case c.ID.IsZero():
 		return "the caller could not be authenticated: " + d.Reason
 	}

@@ -29,7 +29,7 @@ const noNodeAgents = "the cluster does not support node agents"
 func (s *Service) podIdentity(ctx context.Context, call *IssuerCall, c caller, id trust.ID, uid string) (grant, *Denial) {
 	namespace, account, ok := id.Workload()
 	if !ok || id.Reserved() {
-		return grant{}, notAllowed("%s is not a workload's identity", id)
+		return grant{}, notAllowed("%s is not a workload identity", id)
 	}
 	cluster, ok := s.clusters[c.Cluster].Cluster.(NodeCluster)
 	if !ok {

@@ -24,14 +24,14 @@ func LimitPublicCalls(open []string, ours ...string) tap.ServerInHandle {
 	slots, opened := make(chan struct{}, MaxPublicCalls), make(chan struct{}, MaxPublicCalls)
 	return func(ctx context.Context, info *tap.Info) (context.Context, error) {
 		if slices.Contains(open, info.FullMethodName) {
-			return take(ctx, opened, "%d calls of this method are under way; try again later")
+			return take(ctx, opened, "%d calls of this method are in progress; try again later")
 		}
 		for _, service := range ours {
 			if rest, ok := strings.CutPrefix(info.FullMethodName, "/"+service); ok && strings.HasPrefix(rest, "/") {
 				return ctx, nil
 			}
 		}
-		return take(ctx, slots, "%d calls of health and reflection are under way; try again later")
+		return take(ctx, slots, "%d health and reflection calls are in progress; try again later")
 	}
 }
 

@@ -22,7 +22,7 @@ const maxCSR = 16 << 10
 // decodePEM returns the DER of a PEM request.
 func decodePEM(s string) ([]byte, *Denial) {
 	if len(s) > 2*maxCSR { // before the decoder works on it
-		return nil, badCSR("the CSR has %d bytes of PEM; at most %d are read", len(s), 2*maxCSR)
+		return nil, badCSR("the CSR has %d bytes of PEM; the limit is %d", len(s), 2*maxCSR)
 	}
 	block, rest := pem.Decode([]byte(s))
 	switch {
@@ -31,7 +31,7 @@ func decodePEM(s string) ([]byte, *Denial) {
 	case block.Type != "CERTIFICATE REQUEST" && block.Type != "NEW CERTIFICATE REQUEST":
 		return nil, badCSR("the PEM block is a %.40q; expected a CERTIFICATE REQUEST", block.Type)
 	case strings.TrimSpace(string(rest)) != "":
-		return nil, badCSR("there is more behind the first PEM block; send one CSR")
+		return nil, badCSR("trailing data after the first PEM block; send one CSR")
 	}
 	return block.Bytes, nil
 }
@@ -41,11 +41,11 @@ func decodePEM(s string) ([]byte, *Denial) {
 // domain of ours (decision D17).
 func parseCSR(der []byte, id trust.ID, says func(name string) bool) (crypto.PublicKey, *Denial) {
 	if len(der) == 0 || len(der) > maxCSR {
-		return nil, badCSR("the CSR has %d bytes of DER; 1 to %d are read", len(der), maxCSR)
+		return nil, badCSR("the CSR has %d bytes of DER; expected 1 to %d", len(der), maxCSR)
 	}
 	req, err := pkcs10.Parse(der)
 	if err != nil {
-		return nil, badCSR("the CSR does not parse: %v", err)
+		return nil, badCSR("cannot parse the CSR: %v", err)
 	}
 	if _, err := ca.TypeOf(req.PublicKey); err != nil {
 		return nil, badCSR("the CSR's key: %v", err)
@@ -93,18 +93,19 @@ func dotted(octets []byte) string {
 func onlyURI(value []byte, id trust.ID, says func(name string) bool) error {
 	der, names := cryptobyte.String(value), cryptobyte.String(nil)
 	if !der.ReadASN1(&names, cbasn1.SEQUENCE) || !der.Empty() {
-		return fmt.Errorf("the CSR's subject alternative names do not parse")
+		return fmt.Errorf("cannot parse the CSR's subject alternative names")
 	}
 	for first := true; !names.Empty(); first = false {
 		var name cryptobyte.String
 		var tag cbasn1.Tag
 		switch {
 		case !names.ReadAnyASN1(&name, &tag):
-			return fmt.Errorf("the CSR's subject alternative names do not parse")
+			return fmt.Errorf("cannot parse the CSR's subject alternative names")
 		case tag != cbasn1.Tag(6).ContextSpecific():
-			return fmt.Errorf("the CSR asks for a name of type %d (%.80q); only the SPIFFE ID as a URI is issued", tag&0x1f, []byte(name))
+			return fmt.Errorf("the CSR requests a name of type %d (%.80q); only the SPIFFE ID as a URI is issued",
+				tag&0x1f, []byte(name))
 		case !says(string(name)):
-			return fmt.Errorf("the CSR asks for the URI %.120q; the identity is %s", []byte(name), id)
+			return fmt.Errorf("the CSR requests the URI %.120q; the identity is %s", []byte(name), id)
 		case !first:
 			return fmt.Errorf("the CSR has more than one URI; an SVID has exactly one, %s", id)
 		}

@@ -119,7 +119,8 @@ func (s *Service) recoverPanic(srv any, stream grpc.ServerStream, info *grpc.Str
 	defer func() {
 		if p := recover(); p != nil {
 			s.metrics.panics.Inc()
-			s.logger.Error("request ended in a panic", "method", info.FullMethod, "reason", fmt.Sprint(p), "stack", string(debug.Stack()))
+			s.logger.Error("request handler panicked",
+				"method", info.FullMethod, "reason", fmt.Sprint(p), "stack", string(debug.Stack()))
 			err = status.Error(codes.Internal, "internal error; see the server's log")
 		}
 	}()

@@ -135,7 +135,7 @@ func (a *Admission) Acquire(ctx context.Context, r Request) error {
 
 // full is the refusal of one that there is no room for. Caller holds mu.
 func (a *Admission) full() *Busy {
-	return a.busy(fmt.Sprintf("%d requests wait already", a.config.MaxQueue))
+	return a.busy(fmt.Sprintf("%d requests are already queued", a.config.MaxQueue))
 }
 
 // due returns when a request is due that comes now.

@@ -27,7 +27,7 @@ import (
 const DefaultHandshakeWait = 2 * time.Second
 
 // errBusy is why a connection was closed.
-var errBusy = errors.New("too many handshakes at once: this one was not begun in time")
+var errBusy = errors.New("too many concurrent TLS handshakes: timed out waiting for a slot")
 
 // HandshakeConfig says how many at a time.
 type HandshakeConfig struct {

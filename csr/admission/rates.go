@@ -48,7 +48,8 @@ func limited(l *rate.Limiter, what, name string) *Busy {
 	// bucket would sink ever deeper.
 	seconds := (1 - l.Tokens()) / float64(l.Limit())
 	wait := time.Duration(min(seconds, maxRetry.Seconds()) * float64(time.Second))
-	return &Busy{fmt.Sprintf("the rate of %s%s (%v a second) is used up", what, name, float64(l.Limit())), max(wait, time.Millisecond)}
+	return &Busy{fmt.Sprintf("rate limit exceeded for %s%s (%v per second)",
+		what, name, float64(l.Limit())), max(wait, time.Millisecond)}
 }
 
 // limiters is a bounded set of token buckets by name.

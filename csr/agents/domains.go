@@ -71,7 +71,8 @@ func (h *Hub) keepFormer(s *stream, names []string) {
 // checkDomains reports what is wrong with what an agent says of trust domains.
 func checkDomains(m *chanceryv1.SyncRequest) error {
 	if n := len(m.GetUnknownAuthorities()); n > maxUnknown {
-		return status.Errorf(codes.InvalidArgument, "%d trust domains are said to have unknown authorities; at most %d are read", n, maxUnknown)
+		return status.Errorf(codes.InvalidArgument,
+			"%d trust domains reported with unknown authorities; the limit is %d", n, maxUnknown)
 	}
 	for _, d := range m.GetUnknownAuthorities() {
 		if _, err := trust.ParseDomain(d); err != nil {
@@ -79,11 +80,13 @@ func checkDomains(m *chanceryv1.SyncRequest) error {
 		}
 	}
 	if n := len(m.GetFormerNames()); n > maxFormer {
-		return status.Errorf(codes.InvalidArgument, "%d names of former trust domains are reported; at most %d are read", n, maxFormer)
+		return status.Errorf(codes.InvalidArgument, "%d names of former trust domains reported; the limit is %d",
+			n, maxFormer)
 	}
 	for _, name := range m.GetFormerNames() {
 		if len(name) > maxFormerBytes {
-			return status.Errorf(codes.InvalidArgument, "a name of a former trust domain has %d bytes; at most %d are read", len(name), maxFormerBytes)
+			return status.Errorf(codes.InvalidArgument,
+				"a name of a former trust domain is %d bytes long; the limit is %d", len(name), maxFormerBytes)
 		}
 	}
 	return nil

@@ -310,6 +310,6 @@ func (h *Hub) register(r prometheus.Registerer) {
 		}
 		return float64(h.current.version)
 	})
-	h.gone = prometheus.NewCounter(prometheus.CounterOpts{Name: "chancery_csr_sync_refused_total", Help: "Updates that an agent said it did not apply."})
+	h.gone = prometheus.NewCounter(prometheus.CounterOpts{Name: "chancery_csr_sync_refused_total", Help: "Updates that an agent rejected."})
 	r.MustRegister(h.gone)
 }

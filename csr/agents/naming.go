@@ -98,7 +98,7 @@ func (n *naming) look(s *service) bool {
 	next, err := encodeService(m)
 	if err != nil { // the agents keep what they have: a list of which a part is missing would be a lie
 		n.seldom.Do(func() {
-			n.warn("agents are not told who may serve a service", "service", s.name, "reason", err.Error())
+			n.warn("cannot send a service's identities to agents", "service", s.name, "reason", err.Error())
 		})
 		next = nil
 	}
@@ -112,7 +112,7 @@ func (n *naming) look(s *service) bool {
 // encodeService returns an answer as a field of an update.
 func encodeService(m *chanceryv1.ServiceIdentities) ([]byte, error) {
 	if k := len(m.GetSpiffeIds()); k > maxIdentities {
-		return nil, fmt.Errorf("%d identities; at most %d can be", k, maxIdentities)
+		return nil, fmt.Errorf("%d identities; the limit is %d", k, maxIdentities)
 	}
 	const field = 10 // SyncUpdate.naming
 	b, err := proto.Marshal(m)
@@ -133,7 +133,8 @@ func (h *Hub) ask(s *stream, names []string) {
 	room := min(maxAsked-n.asked, maxPlaceAsked-n.byPlace[s.place]) + len(s.services)
 	if len(names) > room {
 		n.seldom.Do(func() {
-			n.warn("agents ask for more services than there is room for; they are not told of the rest", "agent", s.id, "asked", len(names), "room", room)
+			n.warn("too many service subscriptions; ignoring the excess",
+				"agent", s.id, "asked", len(names), "room", room)
 		})
 		names = names[:room]
 	}
@@ -253,14 +254,16 @@ func (s *stream) newNames() {
 // checkServices reports what is wrong with the services that an agent asks for.
 func checkServices(names []string) error {
 	if n := len(names); n > maxServices {
-		return status.Errorf(codes.InvalidArgument, "%d services are asked for; at most %d can be", n, maxServices)
+		return status.Errorf(codes.InvalidArgument, "%d services requested; the limit is %d", n, maxServices)
 	}
 	for i, name := range names {
 		if !isService(name) {
-			return status.Errorf(codes.InvalidArgument, "service %.80q is asked for; a name is NAMESPACE/NAME, of at most %d bytes", name, maxService)
+			return status.Errorf(codes.InvalidArgument,
+				"invalid service name %.80q; expected NAMESPACE/NAME, of at most %d bytes", name, maxService)
 		}
 		if i > 0 && name <= names[i-1] {
-			return status.Errorf(codes.InvalidArgument, "service %q is asked for after %q; expected in order, and each once", name, names[i-1])
+			return status.Errorf(codes.InvalidArgument, "service %q follows %q; services must be sorted and unique",
+				name, names[i-1])
 		}
 	}
 	return nil

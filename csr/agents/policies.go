@@ -193,7 +193,8 @@ func (s *PolicyStream) Ask(said []*chanceryv1.PolicyWorkload) {
 		it, err := d.add(s, w)
 		if err != nil {
 			d.seldom.Do(func() {
-				d.config.Logger.Warn("agents are not told the policies of some of their workloads", "agent", s.agent, "workload", w.GetNamespace()+"/"+w.GetName(), "reason", err.Error())
+				d.config.Logger.Warn("refusing an agent's policy subscription",
+					"agent", s.agent, "workload", w.GetNamespace()+"/"+w.GetName(), "reason", err.Error())
 			})
 			continue
 		}
@@ -222,7 +223,9 @@ func (s *PolicyStream) own(w *chanceryv1.PolicyWorkload) error {
 	}
 	namespace, account, _ := id.Workload()
 	if w.GetNamespace() != namespace || w.GetServiceAccount() != account {
-		return fmt.Errorf("it asks for the policies of account %.100q in namespace %.100q; expected those of its own identity", w.GetServiceAccount(), w.GetNamespace())
+		return fmt.Errorf(
+			"requested the policies of service account %.100q in namespace %.100q, which is not the agent's "+
+				"identity", w.GetServiceAccount(), w.GetNamespace())
 	}
 	return nil
 }
@@ -242,7 +245,8 @@ func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*it
 	}
 	it := &item{key: strings.Clone(w.GetKey()), stream: s, bytes: 2*len(name) + len(w.GetKey()) + 400}
 	if d.all >= maxAll || d.bytes+it.bytes > maxAllBytes || d.byPlace[s.place]+it.bytes > policiesMaxPlaceBytes {
-		return nil, fmt.Errorf("there is room for %d workloads, and for %d bytes of those of one node or address", maxAll, policiesMaxPlaceBytes)
+		return nil, fmt.Errorf("subscription limit reached: %d workloads in total, and %d bytes per node or address",
+			maxAll, policiesMaxPlaceBytes)
 	}
 	e := d.entries[string(name)]
 	if e == nil {
@@ -354,7 +358,8 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 		if err != nil { // the agent keeps what it has: a set of which a part is missing would be a lie
 			it.untold, it.trouble = false, err.Error()
 			d.seldom.Do(func() {
-				d.config.Logger.Warn("an agent is not told the policies of a workload", "agent", s.agent, "workload", it.entry.name, "reason", err.Error())
+				d.config.Logger.Warn("cannot send a workload's policies to an agent",
+					"agent", s.agent, "workload", it.entry.name, "reason", err.Error())
 			})
 			continue
 		}

@@ -30,12 +30,15 @@ const (
 // CheckWorkloads reports what is wrong with what an agent says of its workloads.
 func CheckWorkloads(said []*chanceryv1.PolicyWorkload) error {
 	if n := len(said); n > maxWorkloads {
-		return status.Errorf(codes.InvalidArgument, "policies of %d workloads are asked for; at most %d can be", n, maxWorkloads)
+		return status.Errorf(codes.InvalidArgument, "policies requested for %d workloads; the limit is %d",
+			n, maxWorkloads)
 	}
 	keys := make(map[string]bool, len(said))
 	for _, w := range said {
 		if n := len(w.GetKey()); n == 0 || n > maxKey || keys[w.GetKey()] {
-			return status.Errorf(codes.InvalidArgument, "a workload has the key %.80q of %d bytes; expected 1 to %d, once in a request", w.GetKey(), n, maxKey)
+			return status.Errorf(codes.InvalidArgument,
+				"invalid workload key %.80q (%d bytes); it must be 1 to %d bytes long and unique in the request",
+				w.GetKey(), n, maxKey)
 		}
 		keys[w.GetKey()] = true
 		if err := check(w); err != nil {
@@ -50,27 +53,31 @@ func check(w *chanceryv1.PolicyWorkload) error {
 		return status.Errorf(codes.InvalidArgument, "workload %.80q: "+format, append([]any{w.GetKey()}, args...)...)
 	}
 	if !isName(w.GetNamespace()) {
-		return wrong("namespace %.80q; expected 1 to %d printable letters without /", w.GetNamespace(), policiesMaxWord)
+		return wrong("invalid namespace %.80q; expected 1 to %d printable characters without /",
+			w.GetNamespace(), policiesMaxWord)
 	}
 	for _, word := range []struct{ field, value string }{{"service account", w.GetServiceAccount()}, {"name", w.GetName()}} {
 		if word.value != "" && !isName(word.value) {
-			return wrong("%s %.80q; expected at most %d printable letters without /", word.field, word.value, policiesMaxWord)
+			return wrong("invalid %s %.80q; expected at most %d printable characters without /",
+				word.field, word.value, policiesMaxWord)
 		}
 	}
 	if n := len(w.GetLabels()); n > maxLabels {
-		return wrong("%d labels; at most %d are read", n, maxLabels)
+		return wrong("%d labels; the limit is %d", n, maxLabels)
 	}
 	for key, value := range w.GetLabels() {
 		if key == "" || len(key) > maxLabelKey || len(value) > maxLabelValue {
-			return wrong("label %.80q has a key of %d bytes and a value of %d; expected 1 to %d and at most %d", key, len(key), len(value), maxLabelKey, maxLabelValue)
+			return wrong("label %.80q has a key of %d bytes and a value of %d bytes; expected 1 to %d and at most %d",
+				key, len(key), len(value), maxLabelKey, maxLabelValue)
 		}
 	}
 	if n := len(w.GetRejections()); n > maxRejections {
-		return wrong("%d rejections; at most %d are read", n, maxRejections)
+		return wrong("%d rejections; the limit is %d", n, maxRejections)
 	}
 	for _, r := range w.GetRejections() {
 		if len(r.GetResource()) > maxKey || len(r.GetConsumer()) > maxKey || len(r.GetWhy()) > maxWhy {
-			return wrong("a rejection with a resource of %d bytes, a consumer of %d, words of %d; at most %d, %d and %d are read",
+			return wrong(
+				"rejection is too large: resource %d bytes, consumer %d, message %d; the limits are %d, %d and %d",
 				len(r.GetResource()), len(r.GetConsumer()), len(r.GetWhy()), maxKey, maxKey, maxWhy)
 		}
 	}
@@ -94,11 +101,11 @@ func read(w *chanceryv1.PolicyWorkload) (policy.Workload, error) {
 		return out, nil
 	}
 	if n := len(w.GetGateway()); n > maxGateway {
-		return out, fmt.Errorf("the gateway has %d bytes; at most %d are read", n, maxGateway)
+		return out, fmt.Errorf("gateway is %d bytes long; the limit is %d", n, maxGateway)
 	}
 	out.Gateway = new(policy.Gateway)
 	if err := strictjson.Unmarshal([]byte(w.GetGateway()), out.Gateway); err != nil {
-		return out, fmt.Errorf("the gateway is not one: %w", err)
+		return out, fmt.Errorf("invalid gateway: %w", err)
 	}
 	if out.Gateway.Name == "" {
 		return out, errors.New("the gateway has no name")

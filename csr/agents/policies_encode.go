@@ -34,7 +34,7 @@ func (d *PolicyRegistry) encode(set *policy.Set) (*policiesEncoded, error) {
 		return nil, err
 	}
 	if len(data) > maxSet {
-		return nil, fmt.Errorf("%d bytes of policies count for it; at most %d can be sent", len(data), maxSet)
+		return nil, fmt.Errorf("the workload's policy set is %d bytes long; the limit is %d", len(data), maxSet)
 	}
 	if len(d.cache) > 2*len(d.entries)+64 {
 		maps.DeleteFunc(d.cache, func(_ uint64, p weak.Pointer[policiesEncoded]) bool { return p.Value() == nil })

@@ -53,11 +53,13 @@ func encodeReadings(all []Reading) []byte {
 
 func checkReadings(all []*chanceryv1.PolicyReading) error {
 	if n := len(all); n > MaxReadings {
-		return fmt.Errorf("it says of %d clusters and kinds how far they were read; at most %d are read", n, MaxReadings)
+		return fmt.Errorf("%d resource versions reported; the limit is %d", n, MaxReadings)
 	}
 	for _, r := range all {
 		if c, k := len(r.GetCluster()), len(r.GetKind()); c == 0 || c > policiesMaxWord || k == 0 || k > maxKind {
-			return fmt.Errorf("it says how far a cluster was read whose name has %d bytes, of a kind of %d; expected 1 to %d, and 1 to %d", c, k, policiesMaxWord, maxKind)
+			return fmt.Errorf(
+				"resource version has a cluster name of %d bytes and a kind of %d bytes; expected 1 to %d and 1 to %d",
+				c, k, policiesMaxWord, maxKind)
 		}
 	}
 	return nil

@@ -83,7 +83,7 @@ func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
 		case <-h.ending:
 			return &moved{"the server is stopping", stopSpread}
 		case <-over.C:
-			return &moved{"the stream has come to its end; open another one", moveSpread}
+			return &moved{"the stream reached its maximum age; reconnect", moveSpread}
 		case <-changed:
 		case <-s.look.C:
 		}
@@ -184,16 +184,17 @@ func (h *Hub) receive(s *stream, consumers *evidence.Stream, g grpc.ServerStream
 
 func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	if n := len(m.GetServed()); n > maxServed {
-		return status.Errorf(codes.InvalidArgument, "%d SVIDs are served; at most %d can be reported", n, maxServed)
+		return status.Errorf(codes.InvalidArgument, "%d served SVIDs reported; the limit is %d", n, maxServed)
 	}
 	for _, x := range m.GetServed() {
 		if len(x.GetSpiffeId()) > 2048 || len(x.GetSerial()) > 20 || len(x.GetCertificateHash()) > 32 {
-			return status.Errorf(codes.InvalidArgument, "an SVID is reported with an ID of %d bytes, a serial of %d, a hash of %d; at most 2048, 20 and 32 are read",
+			return status.Errorf(codes.InvalidArgument,
+				"reported SVID is too large: ID %d bytes, serial %d, hash %d; the limits are 2048, 20 and 32",
 				len(x.GetSpiffeId()), len(x.GetSerial()), len(x.GetCertificateHash()))
 		}
 	}
 	if n := len(m.GetDocumentMark().GetMac()); n > maxMark {
-		return status.Errorf(codes.InvalidArgument, "a document's mark has %d bytes; at most %d are read", n, maxMark)
+		return status.Errorf(codes.InvalidArgument, "high-water mark MAC is %d bytes long; the limit is %d", n, maxMark)
 	}
 	if err := evidence.Check(m.GetConsumers(), time.Now()); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
@@ -284,10 +285,11 @@ func (h *Hub) NotEnforcing(now time.Time) []string {
 	}
 	h.issuedMu.Unlock()
 	if len(istio) > 0 {
-		out = append(out, some(istio)+" have certificates by the Istio API, whose proxies get no CRL from here")
+		out = append(out, some(istio)+
+			" have certificates from the Istio API; their proxies get no CRLs from this server")
 	}
 	if len(native) > 0 {
-		out = append(out, some(native)+" have certificates, and no agent that is connected to this server says that it serves them")
+		out = append(out, some(native)+" have certificates, but no agent connected to this server reports serving them")
 	}
 	if n := len(out); n > maxSaid {
 		out = append(out[:maxSaid], fmt.Sprintf("and %d more", n-maxSaid))

@@ -51,7 +51,7 @@ type signed struct {
 // NewBundles returns bundles that have not been signed yet.
 func NewBundles(c Config) *Bundles { return &Bundles{config: c} }
 
-var errNone = errors.New("this server signs no bundles")
+var errNone = errors.New("this server does not sign bundles")
 
 // Signed returns a bundle with its signature, or why there is none: whoever has pinned the key takes no other.
 func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
@@ -70,7 +70,8 @@ func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
 		return nil, fmt.Errorf("encoding a bundle: %w", err)
 	}
 	if len(encoded) > trust.MaxSignedBundle { // nobody would take it
-		return nil, fmt.Errorf("the bundle of %s has %d bytes; at most %d are signed", b.Domain(), len(encoded), trust.MaxSignedBundle)
+		return nil, fmt.Errorf("the bundle of %s is %d bytes long; the limit is %d",
+			b.Domain(), len(encoded), trust.MaxSignedBundle)
 	}
 	x := by.Sign(encoded)
 	m := &chanceryv1.SignedBundle{Bundle: x.Bundle, Signature: x.Signature, Key: x.Key}

@@ -40,7 +40,7 @@ func (f *Federation) Signed(own trust.Domain, version uint64, bundles []*trust.B
 		return f.message, nil
 	}
 	if n := len(sorted); n > MaxFederated {
-		return nil, fmt.Errorf("%d foreign trust domains; agents are told of %d at most", n, MaxFederated)
+		return nil, fmt.Errorf("%d federated trust domains; at most %d can be sent to agents", n, MaxFederated)
 	}
 	m := &chanceryv1.Federation{TrustDomain: own.String(), Version: version}
 	for _, b := range sorted {
@@ -48,10 +48,11 @@ func (f *Federation) Signed(own trust.Domain, version uint64, bundles []*trust.B
 	}
 	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	if err != nil {
-		return nil, fmt.Errorf("encoding what agents are told of foreign trust domains: %w", err)
+		return nil, fmt.Errorf("encoding federated bundles: %w", err)
 	}
 	if n := len(encoded); n > trust.MaxSignedFederation { // nobody would take it
-		return nil, fmt.Errorf("the bundles of foreign trust domains have %d bytes; agents are told of %d at most", n, trust.MaxSignedFederation)
+		return nil, fmt.Errorf("the federated bundles total %d bytes; at most %d can be sent to agents",
+			n, trust.MaxSignedFederation)
 	}
 	x := by.SignFederation(encoded)
 	f.own, f.bundles, f.by, f.looked = own, sorted, by, version

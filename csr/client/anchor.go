@@ -77,7 +77,9 @@ func OpenAnchor(c AnchorConfig) (*Anchor, error) {
 	}
 	err := a.load()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		c.Logger.Error("what was kept of the trust domain's bundle is of no use; the bundle key is pinned anew at the next contact with a server that serverRoots vouch for",
+		c.Logger.Error(
+			"cannot load the pinned trust state; the bundle key will be pinned again from the next server that "+
+				"verifies against serverRoots",
 			"file", c.File, "reason", err.Error())
 	}
 	return a, nil
@@ -98,7 +100,7 @@ func (a *Anchor) parse(data []byte) error {
 		return err
 	}
 	if len(c.Left) > maxLeft {
-		return fmt.Errorf("it has %d roots that left; at most %d are kept", len(c.Left), maxLeft)
+		return fmt.Errorf("%d removed roots; the limit is %d", len(c.Left), maxLeft)
 	}
 	signed := trust.SignedBundle{Bundle: c.Bundle, Signature: c.Signature, Key: c.Key}
 	if err := signed.Verify(nil); err != nil {
@@ -111,7 +113,7 @@ func (a *Anchor) parse(data []byte) error {
 	var left [][sha256.Size]byte
 	for _, l := range c.Left {
 		if len(l) != sha256.Size {
-			return fmt.Errorf("a hash of a root has %d bytes", len(l))
+			return fmt.Errorf("invalid root hash of %d bytes", len(l))
 		}
 		left = append(left, [sha256.Size]byte(l))
 	}
@@ -153,28 +155,29 @@ func ParseBundle(domain trust.Domain, b *chanceryv1.Bundle) (*trust.Bundle, erro
 		return nil, err
 	}
 	if bundle.Of(domain) == nil {
-		return nil, fmt.Errorf("the server answered with the bundle of %q; expected %s", own, domain)
+		return nil, fmt.Errorf("the server returned the bundle of %q; expected %s", own, domain)
 	}
 	return bundle, nil
 }
 
 func parseKin(b *chanceryv1.Bundle) ([]*trust.Bundle, error) {
 	if n := len(b.GetKin()); n > maxKin {
-		return nil, fmt.Errorf("%d trust domains of the same authority; at most %d are allowed", n, maxKin)
+		return nil, fmt.Errorf("%d migration bundles; the limit is %d", n, maxKin)
 	}
 	var out []*trust.Bundle
 	for i, k := range b.GetKin() {
 		d, err := trust.ParseDomain(k.GetTrustDomain())
 		if err != nil {
-			return nil, fmt.Errorf("kin %d: %w", i, err)
+			return nil, fmt.Errorf("migration bundle %d: %w", i, err)
 		}
 		if i > 0 && d.String() <= b.GetKin()[i-1].GetTrustDomain() {
-			return nil, fmt.Errorf("kin %d: %s comes after %s; expected the order of their names, each once", i, d, b.GetKin()[i-1].GetTrustDomain())
+			return nil, fmt.Errorf("migration bundle %d: %s follows %s; trust domains must be sorted and unique",
+				i, d, b.GetKin()[i-1].GetTrustDomain())
 		}
 		var roots []*x509.Certificate
 		if len(k.GetRoots()) > 0 { // a former domain has none
 			if roots, err = ParseCertificates(k.GetRoots()); err != nil {
-				return nil, fmt.Errorf("kin %s: %w", d, err)
+				return nil, fmt.Errorf("migration bundle %s: %w", d, err)
 			}
 		}
 		one, err := trust.NewBundle(d, b.GetGeneration(), roots)
@@ -214,11 +217,14 @@ func (a *Anchor) Take(plain *chanceryv1.Bundle, signed *chanceryv1.SignedBundle)
 	defer a.mu.Unlock()
 	if signed == nil {
 		if a.key != nil {
-			return nil, fmt.Errorf("the bundle is not signed; it should be, by the key %s, as those before were%s", trust.KeyFingerprint(a.key), a.remedy())
+			return nil, fmt.Errorf("the bundle is not signed; expected a signature by the pinned key %s%s",
+				trust.KeyFingerprint(a.key), a.remedy())
 		}
 		bundle, err := ParseBundle(a.config.Domain, plain)
 		if err == nil && bundle.Domain() != a.config.Domain {
-			return nil, fmt.Errorf("the server answered with the bundle of %q; expected %s, since nothing signs that it has taken its place", bundle.Domain(), a.config.Domain)
+			return nil, fmt.Errorf(
+				"the server returned the bundle of %q; expected %s, because no signed bundle shows a trust domain "+
+					"migration", bundle.Domain(), a.config.Domain)
 		}
 		return bundle, err
 	}
@@ -237,7 +243,8 @@ func (a *Anchor) TakeAnswer(chain []*x509.Certificate, plain *chanceryv1.Bundle,
 		return bundle, err
 	}
 	if _, _, err := trust.Verify(chain, trust.Only(newest), time.Now()); err != nil {
-		return nil, trust.NewOlder(fmt.Sprintf("%s, and those do not vouch for the answer: %v", older, err))
+		return nil, trust.NewOlder(fmt.Sprintf(
+			"%s, and the issued certificate does not verify against the newer roots: %v", older, err))
 	}
 	return newest, nil
 }
@@ -272,14 +279,18 @@ func (a *Anchor) take(s trust.SignedBundle) (b *trust.Bundle, news bool, err err
 	if a.bundle != nil {
 		switch {
 		case b.Generation() < a.bundle.Generation():
-			return nil, false, trust.NewOlder(fmt.Sprintf("the roots are of generation %d of the bundle; generation %d was there before", b.Generation(), a.bundle.Generation()))
+			return nil, false, trust.NewOlder(fmt.Sprintf(
+				"the roots are from bundle generation %d; generation %d was already seen",
+				b.Generation(), a.bundle.Generation()))
 		case b.Generation() == a.bundle.Generation() && !b.SameRoots(a.bundle):
-			return nil, false, fmt.Errorf("there are two bundles of generation %d with different roots, signed by one key%s", b.Generation(), a.remedy())
+			return nil, false, fmt.Errorf("the same key signed two bundles of generation %d with different roots%s",
+				b.Generation(), a.remedy())
 		}
 		news = b.Generation() > a.bundle.Generation()
 	} else {
 		news = true
-		a.config.Logger.Info("the bundle key is pinned", "key", trust.KeyFingerprint(s.Key), "trust_domain", a.config.Domain.String(), "file", a.config.File)
+		a.config.Logger.Info("pinned the bundle key",
+			"key", trust.KeyFingerprint(s.Key), "trust_domain", a.config.Domain.String(), "file", a.config.File)
 	}
 	if news {
 		a.leave(b)
@@ -326,7 +337,8 @@ func (a *Anchor) save() {
 		err = durable.Replace(a.config.File, append(data, '\n'), 0o600)
 	}
 	if err != nil {
-		a.config.Logger.Error("the trust domain's bundle cannot be kept: after a restart the one before would count", "file", a.config.File, "reason", err.Error())
+		a.config.Logger.Error("cannot save the pinned trust state; a restart would load the previous bundle",
+			"file", a.config.File, "reason", err.Error())
 		return
 	}
 	a.dirty = false

@@ -21,7 +21,7 @@ func (a *Anchor) Update(u *chanceryv1.SyncUpdate, last *trust.Bundle, now time.T
 		return bundle.WithCRLs(last.CRLs()), nil
 	}
 	if n := len(u.GetIssuers()); n > trust.MaxCRLs {
-		return nil, fmt.Errorf("%d certificates of issuers; at most %d are allowed", n, trust.MaxCRLs)
+		return nil, fmt.Errorf("%d issuer certificates; the limit is %d", n, trust.MaxCRLs)
 	}
 	var issuers []*x509.Certificate
 	for i, der := range u.GetIssuers() {
@@ -57,7 +57,7 @@ func (a *Anchor) Introduce(signed *chanceryv1.SignedBundle, vouches func(*trust.
 		return err
 	}
 	if err := vouches(bundle); err != nil {
-		return fmt.Errorf("by its own bundle: %w", err)
+		return fmt.Errorf("verifying against the update's own bundle: %w", err)
 	}
 	_, err = a.Take(nil, signed)
 	return err

@@ -29,7 +29,7 @@ func (c *Client) seen() logs {
 // may not be older than known. Of other servers' logs it knows what they told it some time ago.
 func (c *Client) seeCheckpoints(texts []string, known logs) {
 	if len(texts) > maxLogs {
-		c.alarm("malformed", "the server has more issuance logs than are kept in mind", "logs", len(texts), "kept", maxLogs)
+		c.alarm("malformed", "the server has too many issuance logs to track", "logs", len(texts), "kept", maxLogs)
 		texts = texts[:maxLogs]
 	}
 	c.mu.Lock()
@@ -37,12 +37,12 @@ func (c *Client) seeCheckpoints(texts []string, known logs) {
 	for i, text := range texts {
 		next, err := ParseCheckpoint(text)
 		if err != nil {
-			c.alarm("malformed", "a checkpoint of an issuance log cannot be read", "reason", err.Error())
+			c.alarm("malformed", "cannot parse an issuance log checkpoint", "reason", err.Error())
 			continue
 		}
 		last := c.checkpoints[next.Origin]
 		if last == nil && len(c.checkpoints) >= maxLogs {
-			c.alarm("malformed", "the server has more issuance logs than are kept in mind", "log", next.Origin, "kept", maxLogs)
+			c.alarm("malformed", "the server has too many issuance logs to track", "log", next.Origin, "kept", maxLogs)
 			continue
 		}
 		if c.isContradicted(next, known[next.Origin], last, i == 0) {
@@ -72,7 +72,9 @@ func (c *Client) isContradicted(next, before, meanwhile *Checkpoint, own bool) b
 			continue
 		}
 		if kind, why := o.Contradicts(next, o.before); kind != "" {
-			c.alarm(kind, "an issuance log contradicts what it said before; verify it with the earlier checkpoint", "log", next.Origin,
+			c.alarm(kind,
+				"issuance log checkpoint contradicts an earlier one; verify the log with the earlier checkpoint",
+				"log", next.Origin,
 				"reason", why, "earlier", o.Text, "later", next.Text)
 			return true
 		}

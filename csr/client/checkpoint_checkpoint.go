@@ -31,23 +31,23 @@ type Checkpoint struct {
 // ParseCheckpoint reads a checkpoint.
 func ParseCheckpoint(text string) (*Checkpoint, error) {
 	if len(text) > maxBytes {
-		return nil, fmt.Errorf("it has %d bytes; at most %d are read", len(text), maxBytes)
+		return nil, fmt.Errorf("checkpoint is %d bytes long; the limit is %d", len(text), maxBytes)
 	}
 	_, err := note.Open([]byte(text), note.VerifierList())
 	unverified, ok := errors.AsType[*note.UnverifiedNoteError](err)
 	if !ok {
-		return nil, errors.New("it is not a signed note")
+		return nil, errors.New("checkpoint is not a signed note")
 	}
 	lines := strings.Split(unverified.Note.Text, "\n")
 	if len(lines) < 4 || lines[0] == "" {
-		return nil, errors.New("it has not the three lines origin, size and root hash")
+		return nil, errors.New("checkpoint must have three lines: origin, size and root hash")
 	}
 	c := &Checkpoint{Origin: lines[0], Text: text, root: lines[2]}
 	if c.Size, err = strconv.ParseInt(lines[1], 10, 64); err != nil || c.Size < 0 || strconv.FormatInt(c.Size, 10) != lines[1] {
-		return nil, fmt.Errorf("its size is %.40q", lines[1])
+		return nil, fmt.Errorf("invalid checkpoint size %.40q", lines[1])
 	}
 	if root, err := base64.StdEncoding.Strict().DecodeString(lines[2]); err != nil || len(root) != 32 {
-		return nil, fmt.Errorf("its root hash is %.80q", lines[2])
+		return nil, fmt.Errorf("invalid checkpoint root hash %.80q", lines[2])
 	}
 	for _, s := range unverified.Note.UnverifiedSigs {
 		if s.Name == c.Origin {
@@ -55,7 +55,7 @@ func ParseCheckpoint(text string) (*Checkpoint, error) {
 		}
 	}
 	if len(c.keys) == 0 {
-		return nil, fmt.Errorf("it is not signed by its origin %.200q", c.Origin)
+		return nil, fmt.Errorf("checkpoint is not signed by its origin %.200q", c.Origin)
 	}
 	slices.Sort(c.keys)
 	return c, nil
@@ -66,11 +66,12 @@ func ParseCheckpoint(text string) (*Checkpoint, error) {
 func (c *Checkpoint) Contradicts(other *Checkpoint, later bool) (kind, why string) {
 	switch {
 	case !slices.ContainsFunc(c.keys, func(k uint32) bool { return slices.Contains(other.keys, k) }):
-		return "key", fmt.Sprintf("it is signed with key %08x; those before were with %08x", other.keys, c.keys)
+		return "key", fmt.Sprintf("checkpoint is signed with key %08x; earlier ones were signed with %08x",
+			other.keys, c.keys)
 	case other.Size == c.Size && other.root != c.root:
-		return "changed", fmt.Sprintf("its root hash at size %d is %s; it was %s", c.Size, other.root, c.root)
+		return "changed", fmt.Sprintf("root hash at size %d is %s; it was %s", c.Size, other.root, c.root)
 	case later && other.Size < c.Size:
-		return "shrunk", fmt.Sprintf("it has %d entries; %d were there before", other.Size, c.Size)
+		return "shrunk", fmt.Sprintf("the log has %d entries; it had %d before", other.Size, c.Size)
 	}
 	return "", ""
 }

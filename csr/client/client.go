@@ -172,12 +172,13 @@ func (c *Client) token(ctx context.Context, haveSVID bool) (string, error) {
 	token, err := c.config.Token(ctx)
 	if err == nil {
 		if end, ok := TokenExpiry(token); ok && time.Now().After(end) {
-			err = fmt.Errorf("the token ended at %s; is it still being refreshed?", end.UTC().Format(time.RFC3339))
+			err = fmt.Errorf("token expired at %s; check that it is being refreshed", end.UTC().Format(time.RFC3339))
 		}
 	}
 	if err != nil && haveSVID {
 		// The server will not take the certificate for ever: say so while there is time.
-		c.config.Logger.Warn("no token to send; calling by certificate while the server allows it", "spiffe_id", c.config.ID.String(), "reason", err.Error())
+		c.config.Logger.Warn("no token available; authenticating by client certificate while the server allows it",
+			"spiffe_id", c.config.ID.String(), "reason", err.Error())
 		return "", nil
 	}
 	return token, err
@@ -186,7 +187,7 @@ func (c *Client) token(ctx context.Context, haveSVID bool) (string, error) {
 func (c *Client) request(id trust.ID, key crypto.Signer) (*chanceryv1.CertificateRequest, error) {
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{URIs: []*url.URL{id.URL()}}, key)
 	if err != nil {
-		return nil, fmt.Errorf("making CSR: %w", err)
+		return nil, fmt.Errorf("creating CSR: %w", err)
 	}
 	req := &chanceryv1.CertificateRequest{Csr: der, SpiffeId: id.String()}
 	if c.config.TTL > 0 {
@@ -208,7 +209,7 @@ func (c *Client) call(
 	}
 	c.seeCheckpoints(resp.GetCheckpoints(), known)
 	if n := len(resp.GetResults()); n != len(requests) {
-		return nil, fmt.Errorf("the server answered with %d results; expected %d", n, len(requests))
+		return nil, fmt.Errorf("the server returned %d results; expected %d", n, len(requests))
 	}
 	return resp, nil
 }
@@ -255,7 +256,7 @@ func refusedBy(err error) error {
 		}
 	}
 	if r.Reason == "" { // not the server's word, but the connection's: its text says what is wrong
-		return fmt.Errorf("asking the server: %w", err)
+		return fmt.Errorf("calling the server: %w", err)
 	}
 	return r
 }

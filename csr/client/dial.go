@@ -115,7 +115,9 @@ func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 	news, err := false, error(nil)
 	if !pinned {
 		if err = c.introduce(ctx, a); err != nil {
-			c.config.Logger.Warn("no bundle key is pinned yet, and this server is not one of the configured trust domain, nor can it show that it has taken its place",
+			c.config.Logger.Warn(
+				"no bundle key is pinned yet, and the server is neither in the configured trust domain nor able to "+
+					"prove a migration from it",
 				"server", a.String(), "trust_domain", c.config.Domain.String(), "reason", err.Error())
 		}
 		return err == nil
@@ -125,11 +127,13 @@ func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 		news, err = c.config.Anchor.Offer(signed)
 	}
 	if err != nil {
-		c.config.Logger.Warn("a server whose certificate is under no known root brings no roots that could be believed", "server", a.String(), "reason", err.Error())
+		c.config.Logger.Warn(
+			"the server's certificate is under an unknown root, and the server sent no verifiable roots",
+			"server", a.String(), "reason", err.Error())
 		return false
 	}
 	if news {
-		c.config.Logger.Info("roots that the pinned bundle key has signed came from a server that could not be verified before",
+		c.config.Logger.Info("accepted roots signed by the pinned bundle key from a previously unverifiable server",
 			"server", a.String(), "generation", c.config.Anchor.Bundle().Generation())
 	}
 	return news

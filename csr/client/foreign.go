@@ -69,8 +69,9 @@ func OpenFederation(c FederationConfig) *Federation {
 	}
 	d := &Federation{config: c, changed: make(chan struct{})}
 	d.file = &CacheFile{
-		Path: c.File, Logger: c.Logger, Useless: "what was kept of foreign trust domains is of no use; they are trusted again once a server has said so",
-		Lost: "what is known of foreign trust domains cannot be kept: after a restart what was before would count",
+		Path: c.File, Logger: c.Logger, Useless: "cannot load the cached federated bundles; federated trust domains are not trusted until a server " +
+			"sends them",
+		Lost: "cannot save the federated bundles; a restart would load the previous ones",
 	}
 	d.file.Read(foreignMaxFile, d.parse)
 	return d
@@ -105,7 +106,8 @@ func (d *Federation) read(s trust.SignedFederation) (*word, error) {
 		return nil, fmt.Errorf("reading signed federation: %w", err)
 	}
 	if d.config.Anchor.Bundle().Of(own) == nil {
-		return nil, fmt.Errorf("reading signed federation: it is for agents of %s, which is none of the own trust domains", own)
+		return nil, fmt.Errorf(
+			"reading signed federation: it is for agents of %s, which is not one of this agent's trust domains", own)
 	}
 	w := &word{version: m.GetVersion()}
 	if w.bundles, err = parse(&m); err != nil {
@@ -120,7 +122,7 @@ func (d *Federation) read(s trust.SignedFederation) (*word, error) {
 
 func parse(m *chanceryv1.Federation) ([]*trust.Bundle, error) {
 	if n := len(m.GetBundles()); n > maxDomains {
-		return nil, fmt.Errorf("%d trust domains; at most %d are allowed", n, maxDomains)
+		return nil, fmt.Errorf("%d trust domains; the limit is %d", n, maxDomains)
 	}
 	var out []*trust.Bundle
 	for i, b := range m.GetBundles() {
@@ -129,7 +131,7 @@ func parse(m *chanceryv1.Federation) ([]*trust.Bundle, error) {
 			return nil, err
 		}
 		if i > 0 && td.String() <= out[i-1].Domain().String() {
-			return nil, fmt.Errorf("%s comes after %s; expected the order of their names, each once", td, out[i-1].Domain())
+			return nil, fmt.Errorf("%s follows %s; trust domains must be sorted and unique", td, out[i-1].Domain())
 		}
 		roots, err := ParseCertificates(b.GetRoots())
 		if len(b.GetRoots()) == 0 {
@@ -167,9 +169,11 @@ func (d *Federation) Take(m *chanceryv1.SignedFederation) error {
 		d.save()
 		return nil
 	case next.version < was.version:
-		return trust.NewOlder(fmt.Sprintf("what is said of foreign trust domains is of version %d of the document; version %d was there before", next.version, was.version))
+		return trust.NewOlder(fmt.Sprintf(
+			"the federated bundles are from document version %d; version %d was already seen",
+			next.version, was.version))
 	default:
-		return fmt.Errorf("there are two words on foreign trust domains of version %d, signed by one key", next.version)
+		return fmt.Errorf("the same key signed two different sets of federated bundles of version %d", next.version)
 	}
 	if d.signed, d.word, d.dirty = s, next, true; !same {
 		close(d.changed)

@@ -21,7 +21,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: "chancery_agent_sync_connected", Help: "Open streams over which the server keeps roots and CRLs up to date.",
 		}),
 		lastUpdate: f.NewGauge(prometheus.GaugeOpts{
-			Name: "chancery_agent_sync_last_update_timestamp_seconds", Help: "Unix time of the last roots and CRLs that were taken over.",
+			Name: "chancery_agent_sync_last_update_timestamp_seconds", Help: "Unix time at which roots and CRLs were last applied.",
 		}),
 		updates: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "chancery_agent_sync_updates_total", Help: "Roots and CRLs from the server, by result (applied, refused, older).",

@@ -87,8 +87,8 @@ func OpenNaming(c NamingConfig) *NamingTable {
 		config: c, all: map[string]*entry{}, asks: make(chan struct{}), changed: make(chan struct{}), known: map[string][]trust.ID{}, refused: map[string]string{},
 	}
 	t.file = &CacheFile{
-		Path: c.File, Logger: c.Logger, Useless: "what was kept of who may serve services is of no use; who asks for them waits for a server's word",
-		Lost: "what is known of who may serve services cannot be kept: after a restart what was before would count",
+		Path: c.File, Logger: c.Logger, Useless: "cannot load the cached secure naming data; proxies wait until a server sends it",
+		Lost: "cannot save the secure naming data; a restart would load the previous data",
 	}
 	t.file.Read(namingMaxFile, t.parse)
 	return t
@@ -101,7 +101,7 @@ func (t *NamingTable) parse(data []byte) error {
 		return err
 	}
 	if n := len(c.Services); n > maxServices {
-		return fmt.Errorf("it has %d services; at most %d are kept", n, maxServices)
+		return fmt.Errorf("%d services; the limit is %d", n, maxServices)
 	}
 	known := map[string][]trust.ID{}
 	for _, s := range c.Services {
@@ -110,7 +110,7 @@ func (t *NamingTable) parse(data []byte) error {
 			return err
 		}
 		if _, twice := known[s.Name]; twice {
-			return fmt.Errorf("service %s occurs twice", s.Name)
+			return fmt.Errorf("duplicate service %s", s.Name)
 		}
 		known[s.Name] = ids
 	}
@@ -124,10 +124,10 @@ func (t *NamingTable) parse(data []byte) error {
 // read checks what is said of a service.
 func read(name string, identities []string) ([]trust.ID, error) {
 	if !ValidService(name) {
-		return nil, fmt.Errorf("service %.80q: a name is NAMESPACE/NAME", name)
+		return nil, fmt.Errorf("invalid service name %.80q; expected NAMESPACE/NAME", name)
 	}
 	if n := len(identities); n > maxIdentities {
-		return nil, fmt.Errorf("service %s has %d identities; at most %d are read", name, n, maxIdentities)
+		return nil, fmt.Errorf("service %s has %d identities; the limit is %d", name, n, maxIdentities)
 	}
 	ids := make([]trust.ID, 0, len(identities)) // not nil: that nobody may serve it is known
 	for _, text := range identities {
@@ -150,13 +150,13 @@ func ValidService(name string) bool {
 // Hold has a service asked for, until Drop is called as often.
 func (t *NamingTable) Hold(name string) error {
 	if !ValidService(name) {
-		return fmt.Errorf("service %.80q: a name is NAMESPACE/NAME", name)
+		return fmt.Errorf("invalid service name %.80q; expected NAMESPACE/NAME", name)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.all[name]
 	if (e == nil || e.gone) && len(t.all)-t.leaving >= maxServices && !t.makeRoom() {
-		return fmt.Errorf("service %s: %d services are asked for already, which is all that there is room for", name, maxServices)
+		return fmt.Errorf("service %s: the limit of %d subscribed services is reached", name, maxServices)
 	}
 	switch {
 	case e == nil:
@@ -300,12 +300,13 @@ func (t *NamingTable) Take(all []*chanceryv1.ServiceIdentities) {
 		}
 		ids, err := read(name, s.GetSpiffeIds())
 		if err == nil && s.GetUnknown() && len(ids) > 0 {
-			err = errors.New("it is said to be unknown, and to have identities")
+			err = errors.New("service is marked unknown but has identities")
 		}
 		if err != nil {
 			if t.refused[name] != err.Error() {
 				t.refused[name] = err.Error()
-				t.config.Logger.Error("what a server says of a service is refused; what was said before stands", "service", name, "reason", err.Error())
+				t.config.Logger.Error("rejected a service's identities from the server; keeping the previous ones",
+					"service", name, "reason", err.Error())
 			}
 			continue
 		}

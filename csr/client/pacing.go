@@ -20,7 +20,7 @@ type pacing struct {
 func (p *pacing) after(err error, lived time.Duration) (wait time.Duration, say string) {
 	if status.Code(err) == codes.Unimplemented { // an older server: that is no trouble, and no news the second time
 		if !p.told {
-			say = "the server does not know Sync: revocations do not reach this agent"
+			say = "the server does not support Sync; revocations will not reach this agent"
 		}
 		p.told = true
 		return jitter(withoutSync), say
@@ -46,7 +46,7 @@ func (p *pacing) after(err error, lived time.Duration) (wait time.Duration, say 
 	case toldToGo(err): // nobody said when to come, and all may be told at once
 		return wait + mrand.N(moveSpread), ""
 	}
-	return wait, "not in touch with the server; the last good roots and CRLs stay"
+	return wait, "not connected to the server; keeping the last good roots and CRLs"
 }
 
 // jitter spreads a fleet whose server came back: from a half to one and a half.

@@ -26,7 +26,7 @@ func NewParent(c Config) *Parent {
 func (p *Parent) Sign(ctx context.Context, csr []byte) ([]*x509.Certificate, error) {
 	c := p.client
 	if c.config.Token == nil {
-		return nil, errors.New("no token to come with")
+		return nil, errors.New("no token to authenticate with")
 	}
 	req := &chanceryv1.SignIssuerRequest{Csr: csr}
 	if c.config.TTL > 0 {

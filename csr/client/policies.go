@@ -99,8 +99,8 @@ func OpenPolicies(c PolicyConfig) *PolicyTable {
 	t := &PolicyTable{config: c, asks: make(chan struct{}), wake: make(chan struct{}, 1), waits: make(chan struct{}, 1)}
 	t.workload, t.key = c.Workload, keyOf(c.Workload)
 	t.file = &CacheFile{
-		Path: c.File, Logger: c.Logger, Useless: "the policies that were kept are of no use; until a server says which count, everything is denied",
-		Lost: "the policies that count cannot be kept: after a restart those before would count",
+		Path: c.File, Logger: c.Logger, Useless: "cannot load the cached policies; all requests are denied until a server sends policies",
+		Lost: "cannot save the policies; a restart would load the previous ones",
 	}
 	t.file.Read(policiesMaxFile, t.load)
 	return t
@@ -139,7 +139,9 @@ func (t *PolicyTable) read(data []byte) (*policy.Set, error) {
 		return nil, err
 	}
 	if is := keyOf(set.Workload); is != t.key {
-		return nil, fmt.Errorf("they are of another workload: of namespace %.100q, account %.100q, with %d labels; expected those of namespace %q, account %q, with %d labels as in the config",
+		return nil, fmt.Errorf(
+			"the policies are for another workload (namespace %.100q, service account %.100q, %d labels); the "+
+				"config has namespace %q, service account %q, %d labels",
 			set.Workload.Namespace, set.Workload.ServiceAccount, len(set.Workload.Labels), t.workload.Namespace, t.workload.ServiceAccount, len(t.workload.Labels))
 	}
 	set.Workload.Name = t.workload.Name
@@ -252,7 +254,8 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 	defer t.tell()
 	set, err := t.read(s.GetSet())
 	if err == nil && set.Generation != s.GetGeneration() {
-		err = fmt.Errorf("they are of generation %d, and said to be of %d", set.Generation, s.GetGeneration())
+		err = fmt.Errorf("the policy set has generation %d, but the update declares %d",
+			set.Generation, s.GetGeneration())
 	}
 	var said readings
 	if err == nil {
@@ -275,7 +278,10 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 		return
 	}
 	if anyway != nil {
-		t.config.Logger.Error("older policies are taken: servers that can read them have had no newer ones for long, as after the API server was restored from a backup", "for", olderGrace.String(), "reason", anyway.Error())
+		t.config.Logger.Error(
+			"accepting older policies: servers with a working watch have had no newer ones for the grace period, "+
+				"as happens after an API server is restored from a backup",
+			"for", olderGrace.String(), "reason", anyway.Error())
 	}
 	known := t.known.with(said, anyway != nil)
 	t.dirty = t.dirty || news || !maps.Equal(known, t.known)
@@ -300,7 +306,8 @@ func (t *PolicyTable) refuse(generation uint64, err error) {
 		if asOlder(err) { // a server may be a moment behind
 			level = slog.LevelWarn
 		}
-		t.config.Logger.Log(context.Background(), level, "policies that a server says are refused; those before stand", "generation", generation, "reason", err.Error())
+		t.config.Logger.Log(context.Background(), level, "rejected policies from the server; keeping the previous ones",
+			"generation", generation, "reason", err.Error())
 	}
 	t.refused = &PolicyRefused{generation, err.Error()}
 }

@@ -47,11 +47,13 @@ func (r *reading) check(all readings) error {
 	at := place{r.Cluster, r.Kind}
 	switch _, twice := all[at]; {
 	case len(all) >= maxReadings:
-		return fmt.Errorf("it says how far more than %d kinds and clusters were read", maxReadings)
+		return fmt.Errorf("more than %d resource versions", maxReadings)
 	case r.Cluster == "" || len(r.Cluster) > maxCluster || r.Kind == "" || len(r.Kind) > maxKind:
-		return fmt.Errorf("it says how far a cluster was read whose name has %d bytes, of a kind of %d; expected 1 to %d, and 1 to %d", len(r.Cluster), len(r.Kind), maxCluster, maxKind)
+		return fmt.Errorf(
+			"resource version has a cluster name of %d bytes and a kind of %d bytes; expected 1 to %d and 1 to %d",
+			len(r.Cluster), len(r.Kind), maxCluster, maxKind)
 	case twice:
-		return fmt.Errorf("it says twice how far %s of cluster %q were read", r.Kind, r.Cluster)
+		return fmt.Errorf("duplicate resource version for %s in cluster %q", r.Kind, r.Cluster)
 	}
 	return nil
 }
@@ -117,13 +119,15 @@ type older struct {
 
 // Error names the first.
 func (o *older) Error() string {
-	text := fmt.Sprintf("they are older than those before: the server has read %s of cluster %q up to revision %d, and another one had up to %d",
+	text := fmt.Sprintf(
+		"the policies are older than the current ones: the server has read %s of cluster %q up to revision "+
+			"%d, but another server had reached %d",
 		o.lower[0].GetKind(), o.lower[0].GetCluster(), o.said[0], o.lower[0].GetRevision())
 	if n := len(o.lower) - 1; n > 0 {
-		text += fmt.Sprintf(" (and so with %d others)", n)
+		text += fmt.Sprintf(" (and %d more)", n)
 	}
 	if o.failing {
-		text += "; it cannot read them now"
+		text += "; the server's watch is failing"
 	}
 	return text
 }

@@ -28,13 +28,13 @@ const (
 
 var (
 	// errUnconnected: there was no connection in time.
-	errUnconnected = errors.New("there was no connection")
+	errUnconnected = errors.New("could not connect")
 	// errSilent: the server took the call, and said nothing.
-	errSilent = errors.New("the server has said nothing")
+	errSilent = errors.New("no response from the server")
 	// errBehind: another server has newer roots, CRLs or policies, and this one does not get them.
 	errBehind = errors.New("another server has had newer roots, CRLs or policies for a while")
 	// errDisowned: the root above the server's certificate has left, or the certificate was revoked.
-	errDisowned = errors.New("nothing vouches for the server any more")
+	errDisowned = errors.New("the server's certificate is no longer trusted")
 )
 
 // over is how a stream ended that had brought something: no other server is tried in the same breath.

@@ -117,7 +117,7 @@ func (s *Servers) Find(ctx context.Context) ([]Address, Failures) {
 			}
 		case <-more.C:
 			for _, name := range pending {
-				failed = append(failed, Failure{name, errors.New("the name is not looked up in time")})
+				failed = append(failed, Failure{name, errors.New("DNS lookup timed out")})
 			}
 			return s.order(out), failed
 		}
@@ -195,7 +195,7 @@ func (f Failures) Error() string {
 	if len(all) == 1 {
 		return "server " + all[0]
 	}
-	return "no server could be asked: " + strings.Join(all, "; ")
+	return "all servers failed: " + strings.Join(all, "; ")
 }
 
 // Unwrap returns the errors one by one.
@@ -221,8 +221,9 @@ func (u *Untrusted) Error() string {
 	if file == "" {
 		file = "the agent's serverRoots"
 	}
-	return fmt.Sprintf("the server's certificate is under no root that is known here (%v): if the roots have changed meanwhile, run `chancery authority show -o pem -c SERVER.yaml` on a server "+
-		"and put what it prints into %s", u.Cause, file)
+	return fmt.Sprintf(
+		"the server's certificate is not under a known root (%v): if the roots have changed, run `chancery "+
+			"authority show -o pem -c SERVER.yaml` on a server and put its output into %s", u.Cause, file)
 }
 
 // Unwrap returns the error of the call.

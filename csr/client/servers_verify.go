@@ -26,7 +26,7 @@ func VerifyServer(chain []*x509.Certificate, b *trust.Bundle) error {
 // VerifyAnyServer is Verify for a server of whatever trust domain, under roots of which it is not known for which domains they vouch.
 func VerifyAnyServer(chain []*x509.Certificate, roots []*x509.Certificate) error {
 	if len(chain) == 0 {
-		return errors.New("verifying server: it shows no certificate")
+		return errors.New("verifying server: no certificate presented")
 	}
 	id, err := trust.LeafID(chain[0])
 	if err != nil {

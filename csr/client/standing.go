@@ -50,6 +50,7 @@ func (c *Client) overStanding(ctx context.Context, s *Connection, do func(contex
 	case unable(err):
 		c.servers.Note(s.To, true)
 	}
-	c.config.Logger.Debug("no new SVID over the stream's connection; opening another one", "server", s.To.String(), "reason", err.Error())
+	c.config.Logger.Debug("renewal over the Sync connection failed; opening a new connection",
+		"server", s.To.String(), "reason", err.Error())
 	return false, err
 }

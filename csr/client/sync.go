@@ -283,10 +283,12 @@ func (w *talk) takeForeign(m *chanceryv1.SignedFederation) {
 	}
 	w.foreign = err.Error()
 	if _, older := errors.AsType[*trust.Older](err); older {
-		w.Client.config.Logger.Info("this server knows less of foreign trust domains than one before", "reason", err.Error())
+		w.Client.config.Logger.Info("this server has older federated bundles than a previous one",
+			"reason", err.Error())
 		return
 	}
-	w.Client.config.Logger.Error("what the server says of foreign trust domains is refused; what was said before stands", "reason", err.Error())
+	w.Client.config.Logger.Error("rejected federated bundles from the server; keeping the previous ones",
+		"reason", err.Error())
 }
 
 // cues are what to wait for before something is said.
@@ -388,7 +390,7 @@ func receive(ctx context.Context, stream grpc.BidiStreamingClient[chanceryv1.Syn
 		for {
 			u, err := stream.Recv()
 			if errors.Is(err, io.EOF) {
-				err = errors.New("the server ended the stream")
+				err = errors.New("the server closed the stream")
 			}
 			if err != nil {
 				ended <- err
@@ -436,7 +438,8 @@ func (w *talk) take(u *chanceryv1.SyncUpdate) {
 		if w.why != older.Error() {
 			w.why = older.Error()
 			metrics.updates.WithLabelValues("older").Inc()
-			logger.Info("this server has older CRLs or roots than one before; waiting for it to catch up", "version", u.GetVersion(), "reason", w.why)
+			logger.Info("this server has older CRLs or roots than a previous one; waiting for it to catch up",
+				"version", u.GetVersion(), "reason", w.why)
 		}
 		return
 	}
@@ -445,7 +448,8 @@ func (w *talk) take(u *chanceryv1.SyncUpdate) {
 		w.open, w.state.Refused = u, clip(err.Error(), maxRefusal)
 		if !again || w.why != err.Error() {
 			metrics.updates.WithLabelValues("refused").Inc()
-			logger.Error("roots and CRLs from the server refused; the last good ones stay", "version", u.GetVersion(), "reason", err.Error())
+			logger.Error("rejected roots and CRLs from the server; keeping the last good ones",
+				"version", u.GetVersion(), "reason", err.Error())
 		}
 		w.why = err.Error()
 		return
@@ -461,7 +465,8 @@ func (w *talk) take(u *chanceryv1.SyncUpdate) {
 	metrics.updates.WithLabelValues("applied").Inc()
 	metrics.lastUpdate.SetToCurrentTime()
 	w.look()
-	logger.Debug("roots and CRLs taken over", "version", u.GetVersion(), "generation", bundle.Generation(), "crls", len(bundle.CRLs().DER()))
+	logger.Debug("applied roots and CRLs",
+		"version", u.GetVersion(), "generation", bundle.Generation(), "crls", len(bundle.CRLs().DER()))
 }
 
 // look sees whether what is trusted now vouches for the server of the stream, as it did when that began. Its key may be another's by
@@ -476,7 +481,8 @@ func (w *talk) look() {
 	info, _ := p.AuthInfo.(credentials.TLSInfo)
 	_, _, err = trust.Verify(info.State.PeerCertificates, bundle.Of, time.Now())
 	if _, ended := errors.AsType[x509.CertificateInvalidError](err); err != nil && !ended {
-		w.Client.config.Logger.Info("nothing vouches any more for the certificate that the server has shown on this stream; opening another one", "reason", err.Error())
+		w.Client.config.Logger.Info("the server's certificate on this stream is no longer trusted; reconnecting",
+			"reason", err.Error())
 		w.leave()
 		w.disowned = time.After(mrand.N(cmp.Or(w.Client.config.behind, leaveSpread)))
 	}

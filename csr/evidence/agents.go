@@ -27,29 +27,34 @@ func Check(m *chanceryv1.ConsumersState, now time.Time) error {
 		return nil
 	}
 	if n := len(m.GetAgent()); n != AgentID {
-		return fmt.Errorf("consumers: the agent's ID has %d bytes; it should have %d", n, AgentID)
+		return fmt.Errorf("consumers: agent ID is %d bytes long; expected %d", n, AgentID)
 	}
 	if n := len(m.GetHeld()); n > maxHeld {
-		return fmt.Errorf("consumers: %d issuers are held; at most %d can be reported", n, maxHeld)
+		return fmt.Errorf("consumers: %d issuers reported; the limit is %d", n, maxHeld)
 	}
 	if n := len(m.GetLagging()); n > maxLagging {
-		return fmt.Errorf("consumers: %d are named as behind; at most %d can be", n, maxLagging)
+		return fmt.Errorf("consumers: %d lagging consumers reported; the limit is %d", n, maxLagging)
 	}
 	most := now.Add(ca.LeafTTLLimit + time.Hour)
 	if t := m.GetUntil(); t != nil && (t.CheckValid() != nil || t.AsTime().After(most) || t.GetSeconds() < 0) {
-		return fmt.Errorf("consumers: the last SVID ends at %v; no SVID of this server ends after %s", t, most.UTC().Format(time.RFC3339))
+		return fmt.Errorf("consumers: invalid latest SVID expiry %v; no SVID from this server expires after %s",
+			t, most.UTC().Format(time.RFC3339))
 	}
 	for _, h := range m.GetHeld() {
 		if n := len(h.GetIssuer()); n == 0 || n > maxIssuer {
-			return fmt.Errorf("consumers: an issuer is named by %d bytes; it should be 1 to %d", n, maxIssuer)
+			return fmt.Errorf("consumers: issuer key ID is %d bytes long; expected 1 to %d", n, maxIssuer)
 		}
 		if t := h.GetUntil(); t == nil || t.CheckValid() != nil || t.AsTime().After(most) || t.GetSeconds() < 0 {
-			return fmt.Errorf("consumers: SVIDs of issuer %x end at %v; no SVID of this server ends after %s", h.GetIssuer(), t, most.UTC().Format(time.RFC3339))
+			return fmt.Errorf(
+				"consumers: SVIDs of issuer %x have invalid expiry %v; no SVID from this server expires after %s",
+				h.GetIssuer(), t, most.UTC().Format(time.RFC3339))
 		}
 	}
 	for _, x := range m.GetLagging() {
 		if len(x.GetName()) > maxName || len(x.GetWhy()) > maxWhy {
-			return fmt.Errorf("consumers: one is described in %d and %d bytes; at most %d and %d are read", len(x.GetName()), len(x.GetWhy()), maxName, maxWhy)
+			return fmt.Errorf(
+				"consumers: lagging consumer has a name of %d bytes and a reason of %d bytes; the limits are %d and "+
+					"%d", len(x.GetName()), len(x.GetWhy()), maxName, maxWhy)
 		}
 	}
 	return nil
@@ -157,7 +162,8 @@ func (s *Stream) statement(m *chanceryv1.ConsumersState, now time.Time) statemen
 	x := statement{stream: s, began: s.began, kin: s.reads&ReadsKin != 0, at: now.UnixMilli(), blind: m == nil, low: m.GetGeneration(), ends: uint32(max(0, m.GetUntil().GetSeconds()))}
 	if x.blind {
 		x.life = uint32(s.ledger.config.MaxLife / time.Second)
-		x.why = "it is of a version that does not say who uses its certificates, and counts as long as it renews: update it, or override the gate"
+		x.why = "its version does not report consumers, so it blocks the gate as long as it renews: upgrade it, or " +
+			"override the gate"
 		return x
 	}
 	if m.GetUntil().GetNanos() > 0 {
@@ -191,7 +197,8 @@ func (l *Ledger) put(e *entry, x statement) error {
 		for i := range e.said {
 			if o := &e.said[i]; o.stream != nil && o.stream != x.stream && o.began > x.began {
 				e.twice = true
-				l.config.Logger.Warn("two agents use one table of consumers, as from a copied disk; each should have its own", "agent", e.name)
+				l.config.Logger.Warn(
+					"two agents share one consumer table, as happens with a copied disk; each needs its own", "agent", e.name)
 				break
 			}
 		}
@@ -202,7 +209,8 @@ func (l *Ledger) put(e *entry, x statement) error {
 	if len(e.said) >= maxSaid && !x.blind {
 		i := slices.IndexFunc(e.said, func(o statement) bool { return o.stream == nil })
 		if i < 0 {
-			return fmt.Errorf("consumers: %d streams say that they are one agent; each should have a table of its own", len(e.said)+1)
+			return fmt.Errorf("consumers: %d streams claim the same agent ID; each agent needs its own consumer table",
+				len(e.said)+1)
 		}
 		x.low = min(x.low, e.said[i].low)
 		x.held = append(x.held, leaf{issuer: 0, until: e.said[i].until(x.at)})

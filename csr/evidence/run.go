@@ -106,7 +106,9 @@ func (l *Ledger) Reserve(ctx context.Context, notAfter time.Time) (until time.Ti
 			l.mu.Lock()
 			l.cut = time.Now()
 			l.mu.Unlock()
-			l.config.Logger.Warn("others could not be told of a longer certificate, so it gets the usual life", "not_after", notAfter.UTC(), "usual", l.config.Life)
+			l.config.Logger.Warn(
+				"cannot announce a longer certificate lifetime to other replicas; using the default lifetime",
+				"not_after", notAfter.UTC(), "usual", l.config.Life)
 			return l.usual(), nil
 		case <-ticker.C:
 		}
@@ -170,7 +172,7 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 	now := time.Now()
 	l.take(now)
 	if len(goal.Leave) > board.MaxLeave {
-		return errors.New("too many issuers are to be left at once")
+		return errors.New("too many issuers are being retired at once")
 	}
 	if !l.acknowledged || !l.goal.Equal(goal) || l.since != since {
 		l.phase = phase{true, goal, since}

@@ -86,17 +86,20 @@ func (e *entry) judge(a *aim, words bool) (v verdict) {
 		x := &e.said[i]
 		said := func() string {
 			if x.stream == nil {
-				return strings.TrimPrefix(fmt.Sprintf("%s; silent since %s; the last certificate that it spoke of ends at %s", x.why, moment(x.at), stamp(x.until(a.now))), "; ")
+				return strings.TrimPrefix(fmt.Sprintf(
+					"%s; disconnected since %s; its last reported certificate expires at %s",
+					x.why, moment(x.at), stamp(x.until(a.now))), "; ")
 			}
 			if a.kin && !x.kin && !x.blind {
-				return "it is of a version that knows no second trust domain of one authority: update it"
+				return "its version does not support trust domain migration: upgrade it"
 			}
 			for _, issuer := range a.leave {
 				if pod := x.pods[issuer]; pod != "" && x.why == "" {
 					return "pod " + pod + " still has an SVID from the old issuer"
 				}
 			}
-			return cmp.Or(x.why, fmt.Sprintf("its consumers have generation %d of the bundle, and certificates of %d issuers", x.low, len(x.held)))
+			return cmp.Or(x.why, fmt.Sprintf("its consumers have bundle generation %d and certificates from %d issuers",
+				x.low, len(x.held)))
 		}
 		if x.blind && (a.generation > 0 || len(a.leave) > 0) || a.kin && !x.kin || a.generation > 0 && x.low < a.generation {
 			behind(v.last, x.stream != nil, said)
@@ -106,7 +109,9 @@ func (e *entry) judge(a *aim, words bool) (v verdict) {
 		}
 	}
 	given := func() string {
-		return fmt.Sprintf("it was given a certificate at %s that ends at %s, and has said nothing to this server since", moment(e.given[len(e.given)-1].at), stamp(v.last))
+		return fmt.Sprintf(
+			"it was issued a certificate at %s that expires at %s, and has not reported to this server since",
+			moment(e.given[len(e.given)-1].at), stamp(v.last))
 	}
 	if a.generation > 0 && len(e.said) == 0 {
 		behind(v.last, false, given)
@@ -119,7 +124,8 @@ func (e *entry) judge(a *aim, words bool) (v verdict) {
 
 // called says of a client how long it has not called.
 func (e *entry) called() string {
-	return fmt.Sprintf("has not called again since %s; its certificate ends at %s", moment(e.answered), stamp(e.until(0)))
+	return fmt.Sprintf("has not called again since %s; its certificate expires at %s",
+		moment(e.answered), stamp(e.until(0)))
 }
 
 // proved reports whether it is known that a consumer which is not behind was so after some time; ask, whether it would tell if asked.
@@ -206,7 +212,8 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 				b.Here = false
 				out.Behind = append(out.Behind, b)
 				if len(sample) < 10*board.MaxSample {
-					sample = append(sample, board.Laggard{Consumer: b.Consumer, Name: "one who was served before this server's last start", Why: "has said nothing to this server since"})
+					sample = append(sample, board.Laggard{Consumer: b.Consumer, Name: "a consumer from before this server's last start",
+						Why: "has not reported to this server since"})
 				}
 			}
 		}
@@ -238,7 +245,9 @@ func (l *Ledger) drop(s *shard, consumer uint64, e *entry, a *aim) {
 		before.now = 0
 		if e.judge(&before, false).behind {
 			l.names.Do(func() {
-				l.config.Logger.Info("an agent has said nothing here until the last certificate ended that it was given by this server, which does not wait for it any more", "agent", e.name)
+				l.config.Logger.Info(
+					"no longer waiting for an agent: it did not report before its last certificate from this server "+
+						"expired", "agent", e.name)
 			})
 		}
 	}
@@ -260,7 +269,8 @@ func (l *Ledger) others(out *sets, sample *[]board.Laggard, now time.Time) {
 	}
 	l.calls.Range(func(k, c any) bool {
 		if k := k.(by); c.(*Calls).n.Load() > 0 && (slices.Contains(l.goal.Leave, k.issuer) || k.generation < l.goal.Generation) {
-			add(what, fmt.Sprintf("%s %d", k.issuer, k.generation), fmt.Sprintf("by issuer %s, with generation %d of the bundle, a moment ago", k.issuer, k.generation), now.Add(l.config.MaxLife))
+			add(what, fmt.Sprintf("%s %d", k.issuer, k.generation), fmt.Sprintf(
+				"by issuer %s, with bundle generation %d, a moment ago", k.issuer, k.generation), now.Add(l.config.MaxLife))
 		}
 		return true
 	})
@@ -268,7 +278,7 @@ func (l *Ledger) others(out *sets, sample *[]board.Laggard, now time.Time) {
 		return
 	}
 	if issuer, end := l.config.Own(); slices.Contains(l.goal.Leave, issuer) && now.Before(end) {
-		add("this server's own certificate", "", "is of issuer "+issuer, end)
+		add("this server's own certificate", "", "is from issuer "+issuer, end)
 	}
 }
 
@@ -307,7 +317,7 @@ func plain(why string) int {
 	if strings.HasPrefix(why, board.NeedsAction) {
 		return -1
 	}
-	for _, ours := range []string{"has not called", "has said nothing", "it was given", "its consumers have"} {
+	for _, ours := range []string{"has not called", "has not reported", "it was issued", "its consumers have"} {
 		if strings.HasPrefix(why, ours) {
 			return 1
 		}

@@ -54,11 +54,11 @@ func (a *audience) UnmarshalJSON(b []byte) error {
 // are for checkTimes.
 func (v *Verifier) readClaims(payload []byte) (*verdict, error) {
 	malformed := func(format string, args ...any) error {
-		return refuse(csr.ReasonTokenMalformed, "the token's claims: "+format, args...)
+		return refuse(csr.ReasonTokenMalformed, "invalid token claims: "+format, args...)
 	}
 	var w wireClaims
 	if err := json.Unmarshal(payload, &w); err != nil {
-		return nil, malformed("they are no JSON object of the right types")
+		return nil, malformed("not a JSON object with the expected types")
 	}
 	t := &verdict{audiences: w.Audience, unlisted: !slices.Contains(v.issuers, w.Issuer)}
 	if t.unlisted && !v.mayAsk(w.Issuer) {
@@ -128,13 +128,13 @@ func (w *wireClaims) caller() (csr.Caller, error) {
 	}
 	if k.Node != nil {
 		if c.Node = k.Node.Name; len(validation.IsDNS1123Subdomain(c.Node)) > 0 {
-			return c, errors.New("kubernetes.io node: its name is no DNS-1123 subdomain")
+			return c, errors.New("kubernetes.io node: name is not a DNS-1123 subdomain")
 		}
 	}
 	if w.ID != "" {
 		c.CredentialID = "JTI=" + w.ID // as the API server writes it into its own audit log
 		if len(w.ID) > 256 || !printable(w.ID) {
-			return c, errors.New("jti should be at most 256 printable characters")
+			return c, errors.New("jti must be at most 256 printable characters")
 		}
 	}
 	return c, nil
@@ -145,7 +145,7 @@ func ParseUser(s string) (namespace, account string, err error) {
 	rest, ok := strings.CutPrefix(s, "system:serviceaccount:")
 	namespace, account, ok2 := strings.Cut(rest, ":")
 	if !ok || !ok2 {
-		return "", "", fmt.Errorf("%.80q is no service account; it should be system:serviceaccount:NAMESPACE:NAME", s)
+		return "", "", fmt.Errorf("%.80q is not a service account; expected system:serviceaccount:NAMESPACE:NAME", s)
 	}
 	return namespace, account, CheckAccount(namespace, account)
 }
@@ -153,10 +153,10 @@ func ParseUser(s string) (namespace, account string, err error) {
 // CheckAccount checks the names of a namespace and a service account as the API server does.
 func CheckAccount(namespace, account string) error {
 	if len(validation.IsDNS1123Label(namespace)) > 0 {
-		return fmt.Errorf("namespace %.80q is no DNS-1123 label", namespace)
+		return fmt.Errorf("namespace %.80q is not a DNS-1123 label", namespace)
 	}
 	if len(validation.IsDNS1123Subdomain(account)) > 0 {
-		return fmt.Errorf("service account %.80q is no DNS-1123 subdomain", account)
+		return fmt.Errorf("service account %.80q is not a DNS-1123 subdomain", account)
 	}
 	return nil
 }
@@ -164,10 +164,10 @@ func CheckAccount(namespace, account string) error {
 // CheckPod checks what a token, or an answer about it, says of its pod.
 func CheckPod(name, uid string) error {
 	if len(validation.IsDNS1123Subdomain(name)) > 0 {
-		return errors.New("its name is no DNS-1123 subdomain")
+		return errors.New("name is not a DNS-1123 subdomain")
 	}
 	if uid == "" || len(uid) > 128 || !printable(uid) {
-		return errors.New("its uid should be 1 to 128 printable characters")
+		return errors.New("uid must be 1 to 128 printable characters")
 	}
 	return nil
 }

@@ -58,7 +58,7 @@ func (v *Verifier) mayAsk(issuer string) bool {
 
 func (v *Verifier) wrongIssuer(issuer string) error {
 	if len(v.issuers) == 1 {
-		return refuse(csr.ReasonTokenIssuer, "the token's issuer is %.200q; it should be %q", issuer, v.issuers[0])
+		return refuse(csr.ReasonTokenIssuer, "the token's issuer is %.200q; expected %q", issuer, v.issuers[0])
 	}
-	return refuse(csr.ReasonTokenIssuer, "the token's issuer is %.200q; it should be one of %q", issuer, v.issuers)
+	return refuse(csr.ReasonTokenIssuer, "the token's issuer is %.200q; expected one of %q", issuer, v.issuers)
 }

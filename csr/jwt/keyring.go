@@ -92,7 +92,7 @@ func (r *keyring) replace(ctx context.Context) error {
 	// Only now: who sees this attempt must see its keys too.
 	prev := r.last.Swap(&attempt{time.Now(), err})
 	if err != nil && (prev == nil || prev.err == nil || prev.err.Error() != err.Error()) { // else it would fill the log
-		r.log.Error("loading token keys failed; the last good keys, if any, stay in force", "error", err)
+		r.log.Error("loading token keys failed; keeping the last good keys, if any", "error", err)
 	}
 	return err
 }

@@ -88,18 +88,20 @@ func parseKeySet(data []byte) (set keySet, skipped []string, err error) {
 		Keys []json.RawMessage `json:"keys"`
 	}
 	if err := json.Unmarshal(data, &raw); err != nil {
-		return nil, nil, errors.New("it is no JSON Web Key Set; it should be like {\"keys\": [...]}")
+		return nil, nil, errors.New("not a JSON Web Key Set; expected {\"keys\": [...]}")
 	}
 	if len(raw.Keys) > maxKeys {
 		return nil, nil, fmt.Errorf("the key set has %d keys; at most %d are allowed", len(raw.Keys), maxKeys)
 	}
 	for i, r := range raw.Keys {
 		if hasSecret(r) {
-			return nil, nil, fmt.Errorf("key %d is a private or symmetric key; the set should hold public keys only, and this one should be replaced, as it may have been read", i)
+			return nil, nil, fmt.Errorf(
+				"key %d is a private or symmetric key; the set must hold only public keys; replace this key, because "+
+					"it may have been exposed", i)
 		}
 		k, err := parseKey(r)
 		if err == nil && slices.ContainsFunc(set, func(o *key) bool { return o.id == k.id && o.alg == k.alg && sameKind(o, k) }) {
-			err = fmt.Errorf("key ID %.80q occurs twice", k.id)
+			err = fmt.Errorf("duplicate key ID %.80q", k.id)
 		}
 		if err != nil {
 			skipped = append(skipped, fmt.Sprintf("key %d: %v", i, err))
@@ -108,7 +110,7 @@ func parseKeySet(data []byte) (set keySet, skipped []string, err error) {
 		set = append(set, k)
 	}
 	if len(set) == 0 {
-		return nil, skipped, fmt.Errorf("the key set has no key that can be used; left out: %q", skipped)
+		return nil, skipped, fmt.Errorf("the key set has no usable key; skipped: %q", skipped)
 	}
 	return set, skipped, nil
 }
@@ -134,16 +136,16 @@ func parseKey(raw []byte) (*key, error) {
 		Alg  string `json:"alg"`
 	}
 	if err := json.Unmarshal(raw, &kind); err != nil {
-		return nil, errors.New("it is no JSON Web Key")
+		return nil, errors.New("not a JSON Web Key")
 	}
 	if !slices.Contains([]string{"RSA", "EC", "OKP"}, kind.Type) {
-		return nil, fmt.Errorf("its kty is %.40q", kind.Type)
+		return nil, fmt.Errorf("unsupported kty %.40q", kind.Type)
 	}
 	if kind.Use != "" && kind.Use != "sig" {
-		return nil, fmt.Errorf("its use is %.40q, not sig", kind.Use)
+		return nil, fmt.Errorf("use is %.40q, not sig", kind.Use)
 	}
 	if kind.Alg != "" && !slices.Contains(algorithms, jose.SignatureAlgorithm(kind.Alg)) {
-		return nil, fmt.Errorf("its alg is %.40q", kind.Alg)
+		return nil, fmt.Errorf("unsupported alg %.40q", kind.Alg)
 	}
 	var jwk jose.JSONWebKey
 	if err := jwk.UnmarshalJSON(raw); err != nil {
@@ -151,10 +153,10 @@ func parseKey(raw []byte) (*key, error) {
 	}
 	k := &key{id: jwk.KeyID, alg: jwk.Algorithm, public: jwk.Key}
 	if p, ok := jwk.Key.(*rsa.PublicKey); ok && p.N.BitLen() < minRSABits {
-		return nil, fmt.Errorf("it has %d bits; at least %d are needed", p.N.BitLen(), minRSABits)
+		return nil, fmt.Errorf("key has %d bits; at least %d are required", p.N.BitLen(), minRSABits)
 	}
 	if !slices.ContainsFunc(algorithms, k.fits) {
-		return nil, errors.New("its alg does not fit its type")
+		return nil, errors.New("alg does not match the key type")
 	}
 	return k, nil
 }

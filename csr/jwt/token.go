@@ -28,16 +28,16 @@ type parsedToken struct {
 // parseToken takes a compact JWS apart. It is strict about base64, so that a token has one form only.
 func parseToken(token string) (*parsedToken, error) {
 	malformed := func(why string) error {
-		return refuse(csr.ReasonTokenMalformed, "the token is no compact JWS: %s", why)
+		return refuse(csr.ReasonTokenMalformed, "the token is not a compact JWS: %s", why)
 	}
 	parts := strings.SplitN(token, ".", 4)
 	if len(parts) != 3 {
-		return nil, malformed("it should have three parts, with dots between")
+		return nil, malformed("expected three parts separated by dots")
 	}
 	p := &parsedToken{token: token}
 	for i, part := range parts {
 		if strings.ContainsAny(part, "\r\n") { // which the decoder would skip
-			return nil, malformed("a line break")
+			return nil, malformed("it contains a line break")
 		}
 		b, err := base64.RawURLEncoding.Strict().DecodeString(part)
 		if err != nil {
@@ -58,7 +58,7 @@ func parseToken(token string) (*parsedToken, error) {
 		return p, nil
 	}
 	if err != nil || len(jws.Signatures) != 1 {
-		return nil, malformed("its header cannot be read") // the error may quote the header
+		return nil, malformed("cannot parse its header") // the error may quote the header
 	}
 	h := jws.Signatures[0].Protected
 	if _, ok := h.ExtraHeaders["crit"]; ok {

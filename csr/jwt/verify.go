@@ -95,17 +95,20 @@ func New(cfg Config) (*Verifier, error) {
 func (cfg *Config) check() error {
 	switch {
 	case cfg.Issuer == "":
-		return errors.New("issuer is empty; it should be the \"iss\" of the cluster's tokens, such as https://kubernetes.default.svc")
+		return errors.New(
+			"issuer is empty; set it to the \"iss\" of the cluster's tokens, such as https://kubernetes.default.svc")
 	case len(cfg.Audiences) == 0:
-		return errors.New("audiences is empty; it should list what tokens are made for, such as istio-ca")
+		return errors.New("audiences is empty; list the accepted token audiences, such as istio-ca")
 	case slices.Contains(cfg.Audiences, ""):
 		return errors.New("audiences has an empty entry")
 	case slices.Contains(cfg.Audiences, cfg.Issuer):
-		return fmt.Errorf("audiences has the issuer %q, which is the API server's own audience: every pod's default token would be accepted; use an audience of its own, such as istio-ca", cfg.Issuer)
+		return fmt.Errorf(
+			"audiences has the issuer %q, which is the API server's own audience: every pod's default token would "+
+				"be accepted; use a dedicated audience, such as istio-ca", cfg.Issuer)
 	case cfg.Keys == nil && cfg.Ask == nil:
-		return errors.New("neither keys nor an issuer to ask; one is needed to verify tokens")
+		return errors.New("neither keys nor TokenReview is configured; one is required to verify tokens")
 	case cfg.Keys != nil && cfg.Poll < time.Second:
-		return errors.New("poll should be 1 s or more")
+		return errors.New("poll must be at least 1s")
 	}
 	return cfg.checkAdditional()
 }
@@ -270,13 +273,15 @@ func (v *Verifier) asked(ctx context.Context, p *parsedToken, now time.Time) (*v
 // checkTimes checks audience and times, on every call.
 func (v *Verifier) checkTimes(t *verdict, now time.Time) error {
 	if !slices.ContainsFunc(t.audiences, func(a string) bool { return slices.Contains(v.audiences, a) }) {
-		return refuse(csr.ReasonTokenAudience, "the token is for %.200q; one of %q is needed", t.audiences, v.audiences)
+		return refuse(csr.ReasonTokenAudience, "the token's audience is %.200q; expected one of %q",
+			t.audiences, v.audiences)
 	}
 	if !now.Before(t.expires) {
 		return refuse(csr.ReasonTokenExpired, "the token expired at %s", t.expires.UTC().Format(time.RFC3339))
 	}
 	if now.Add(leeway).Before(t.notBefore) {
-		return refuse(csr.ReasonTokenExpired, "the token is not valid before %s; is a clock wrong?", t.notBefore.UTC().Format(time.RFC3339))
+		return refuse(csr.ReasonTokenExpired, "the token is not valid before %s; check for clock skew",
+			t.notBefore.UTC().Format(time.RFC3339))
 	}
 	return nil
 }

@@ -36,7 +36,8 @@ func (c calls[T]) run(ctx context.Context, f func(context.Context) (T, error)) (
 	case <-ctx.Done():
 	}
 	var zero T
-	return zero, fmt.Errorf("waiting for one of %d calls to end: %w", cap(c.slots), cmp.Or(ctx.Err(), context.DeadlineExceeded))
+	return zero, fmt.Errorf("waiting for one of %d concurrent calls to finish: %w",
+		cap(c.slots), cmp.Or(ctx.Err(), context.DeadlineExceeded))
 }
 
 // shared is run, except that calls with the same key share one call of f. A caller that goes away does not end it for
@@ -47,7 +48,7 @@ func (c calls[T]) shared(ctx context.Context, key string, f func(context.Context
 	case r := <-ch:
 		v, ok := r.Val.(T)
 		if !ok && r.Err == nil {
-			r.Err = errors.New("no answer")
+			r.Err = errors.New("no response")
 		}
 		return v, r.Err
 	case <-ctx.Done():

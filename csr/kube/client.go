@@ -30,7 +30,7 @@ func NewClient(path string) (*Client, error) {
 	}
 	client, err := newClient(cfg)
 	if err != nil {
-		return nil, fmt.Errorf("making a client from kubeconfig %q: %w", path, err)
+		return nil, fmt.Errorf("creating a client from kubeconfig %q: %w", path, err)
 	}
 	return client, nil
 }

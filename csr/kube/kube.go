@@ -43,7 +43,7 @@ func ParseMode(s string) (Mode, error) {
 	case "always":
 		return Always, nil
 	}
-	return Never, fmt.Errorf("tokenReview is %.40q; it should be never, fallback or always", s)
+	return Never, fmt.Errorf("tokenReview is %.40q; expected never, fallback or always", s)
 }
 
 // String returns the mode as configs spell it.
@@ -218,11 +218,11 @@ func (c *Cluster) tokensConfig(cfg Config) jwt.Config {
 func (cfg *Config) check() error {
 	switch {
 	case cfg.Name == "":
-		return errors.New("name is empty; it should be what callers send as clusterid, such as Kubernetes")
+		return errors.New("name is empty; set it to the clusterid that callers send, such as Kubernetes")
 	case len(cfg.Name) > 253 || strings.ContainsFunc(cfg.Name, func(r rune) bool { return r <= ' ' || r > '~' }):
-		return errors.New("name should be at most 253 printable ASCII characters without spaces")
+		return errors.New("name must be at most 253 printable ASCII characters without spaces")
 	case cfg.TokenReview < Never || cfg.TokenReview > Always:
-		return errors.New("tokenReview should be never, fallback or always")
+		return errors.New("tokenReview must be never, fallback or always")
 	case cfg.Discovery && (cfg.JWKSFile != "" || cfg.TokenReview == Always):
 		return errors.New("discovery cannot be combined with jwksFile or tokenReview always")
 	case cfg.Discovery && !strings.HasPrefix(cfg.Issuer, "https://"):
@@ -234,7 +234,7 @@ func (cfg *Config) check() error {
 	case cfg.TokenReview != Never && cfg.Client == nil:
 		return fmt.Errorf("tokenReview %s needs kubeconfig", cfg.TokenReview)
 	case cfg.TokenReview == Always && cfg.JWKSFile != "":
-		return errors.New("jwksFile is never used with tokenReview always; leave one of them out")
+		return errors.New("jwksFile is never used with tokenReview always; remove one of them")
 	}
 	for _, issuer := range cfg.AdditionalIssuers {
 		if cfg.Discovery && !strings.HasPrefix(issuer, "https://") {
@@ -244,7 +244,8 @@ func (cfg *Config) check() error {
 	for _, a := range cfg.NodeAgents {
 		ns, sa, _ := strings.Cut(a, "/")
 		if err := jwt.CheckAccount(ns, sa); err != nil {
-			return fmt.Errorf("nodeAgents: %.80q should be namespace/serviceaccount, such as istio-system/ztunnel: %w", a, err)
+			return fmt.Errorf("nodeAgents: %.80q must be namespace/serviceaccount, such as istio-system/ztunnel: %w",
+				a, err)
 		}
 	}
 	return nil

@@ -29,7 +29,7 @@ func (c *Cluster) checkPod(ctx context.Context, caller *csr.Caller, now time.Tim
 		if c.unbound {
 			return nil
 		}
-		return deny(codes.Unauthenticated, csr.ReasonTokenNoPod, "the token is bound to no pod")
+		return deny(codes.Unauthenticated, csr.ReasonTokenNoPod, "the token is not bound to a pod")
 	}
 	if c.pods == nil {
 		return nil
@@ -37,7 +37,7 @@ func (c *Cluster) checkPod(ctx context.Context, caller *csr.Caller, now time.Tim
 	name := podName{caller.Namespace, caller.PodName}
 	p, gone := c.pods.named(name, caller.PodUID, now)
 	if gone {
-		return podGone("pod %s/%s with the token's UID is gone", name.namespace, name.name)
+		return podGone("pod %s/%s with the token's UID no longer exists", name.namespace, name.name)
 	}
 	if p == nil || p.node == "" { // not seen, or seen before it had a node
 		var err error
@@ -46,7 +46,7 @@ func (c *Cluster) checkPod(ctx context.Context, caller *csr.Caller, now time.Tim
 		}
 	}
 	if p.uid != caller.PodUID {
-		return podGone("pod %s/%s has another UID than the token's", name.namespace, name.name)
+		return podGone("pod %s/%s has a different UID than the token", name.namespace, name.name)
 	}
 	if err := p.check(caller.ServiceAccount, caller.Node, now); err != nil {
 		return err
@@ -63,7 +63,7 @@ func (p *pod) check(account, node string, now time.Time) error {
 	case node != "" && p.node != node:
 		return deny(codes.Unauthenticated, csr.ReasonPodMismatch, "pod %s/%s is on node %q, not %q", p.namespace, p.name, p.node, node)
 	case !p.alive(now):
-		return podGone("pod %s/%s has ended or was deleted", p.namespace, p.name)
+		return podGone("pod %s/%s has terminated or was deleted", p.namespace, p.name)
 	}
 	return nil
 }
@@ -83,9 +83,10 @@ func (c *Cluster) getPod(ctx context.Context, n podName) (*pod, error) {
 	})
 	switch {
 	case apierrors.IsNotFound(err):
-		return nil, podGone("there is no pod %s/%s", n.namespace, n.name)
+		return nil, podGone("pod %s/%s not found", n.namespace, n.name)
 	case err != nil:
-		return nil, deny(codes.Unavailable, csr.ReasonPodUnknown, "the watch does not vouch for pod %s/%s, and asking for it failed: %v", n.namespace, n.name, err)
+		return nil, deny(codes.Unavailable, csr.ReasonPodUnknown,
+			"the pod watch cannot confirm pod %s/%s, and looking it up failed: %v", n.namespace, n.name, err)
 	}
 	return p, nil
 }
@@ -104,7 +105,9 @@ func (c *Cluster) listPods(ctx context.Context, namespace, node string) (podList
 		return c.podsOf(l), nil
 	})
 	if err != nil {
-		return podList{}, deny(codes.Unavailable, csr.ReasonPodUnknown, "the watch does not vouch for such a pod, and asking for those of namespace %s on node %q failed: %v", namespace, node, err)
+		return podList{}, deny(codes.Unavailable, csr.ReasonPodUnknown,
+			"the pod watch cannot confirm such a pod, and listing the pods of namespace %s on node %q failed: %v",
+			namespace, node, err)
 	}
 	return l, nil
 }
@@ -128,12 +131,12 @@ func (c *Cluster) Alive(ctx context.Context, namespace, account, node string, ha
 	}
 	var h podHash
 	if copy(h[:], hash) != len(hash) || len(hash) != len(h) {
-		return podGone("the SVID's pod hash is %d bytes long; it should be %d", len(hash), len(h))
+		return podGone("the SVID's pod hash is %d bytes long; expected %d", len(hash), len(h))
 	}
 	now := time.Now()
 	p, gone := c.pods.hashed(h, now)
 	if gone {
-		return podGone("the SVID's pod in namespace %s is gone", namespace)
+		return podGone("the SVID's pod in namespace %s no longer exists", namespace)
 	}
 	if p == nil {
 		l, err := c.listPods(ctx, namespace, node)
@@ -143,9 +146,10 @@ func (c *Cluster) Alive(ctx context.Context, namespace, account, node string, ha
 		i := slices.IndexFunc(l.pods, func(p *pod) bool { return p.hash == h })
 		switch {
 		case i < 0 && !l.all:
-			return deny(codes.Unavailable, csr.ReasonPodUnknown, "namespace %s has too many pods to look for the SVID's", namespace)
+			return deny(codes.Unavailable, csr.ReasonPodUnknown,
+				"namespace %s has too many pods to search for the SVID's pod", namespace)
 		case i < 0:
-			return podGone("no pod of namespace %s on node %q is the SVID's", namespace, node)
+			return podGone("no pod of namespace %s on node %q matches the SVID", namespace, node)
 		}
 		p = l.pods[i]
 	}

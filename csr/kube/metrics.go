@@ -21,7 +21,7 @@ func newMetrics(reg prometheus.Registerer, c *Cluster) (*metrics, error) {
 	m := &metrics{
 		outcomes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "chancery_kube_tokens_total",
-			Help: "Tokens verified, by reason of the denial, or OK.",
+			Help: "Token verifications, by denial reason, or OK.",
 		}, []string{"reason"}),
 		reviews: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "chancery_kube_token_review_seconds",
@@ -47,7 +47,7 @@ func newMetrics(reg prometheus.Registerer, c *Cluster) (*metrics, error) {
 	}
 	if c.pods != nil {
 		all = append(all,
-			gauge("chancery_kube_pods", "Pods that the watch knows.", func() float64 { return float64(c.pods.size()) }),
+			gauge("chancery_kube_pods", "Pods in the watch cache.", func() float64 { return float64(c.pods.size()) }),
 			gauge("chancery_kube_pod_watch_synced", "1 if the pod watch is synced, else 0.", func() float64 {
 				if c.pods.missing(time.Now()) != "" {
 					return 0
@@ -66,7 +66,7 @@ func newMetrics(reg prometheus.Registerer, c *Cluster) (*metrics, error) {
 func lookups(result string, value func() uint64) prometheus.Collector {
 	return prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name:        "chancery_kube_token_cache_total",
-		Help:        "Look-ups of a token's verdict in the cache, by result: hit or miss.",
+		Help:        "Token cache lookups, by result: hit or miss.",
 		ConstLabels: prometheus.Labels{"result": result},
 	}, func() float64 { return float64(value()) })
 }

@@ -55,10 +55,11 @@ func (c *Cluster) checkNodeAgent(caller csr.Caller, wanted string) error {
 	agent := caller.Namespace + "/" + caller.ServiceAccount
 	switch {
 	case c.pods == nil:
-		return refuse(csr.ReasonNoPodWatch, "service account %s asks for %s, not for itself; only node agents may, "+
-			"and not in cluster %s: its pods are not watched", agent, wanted, c.name)
+		return refuse(csr.ReasonNoPodWatch,
+			"service account %s requested %s, which is not its own identity; only node agents may do that, and "+
+				"not in cluster %s, whose pods are not watched", agent, wanted, c.name)
 	case caller.Method != csr.MethodToken || caller.PodUID == "":
-		return refuse(csr.ReasonTokenNoPod, "asking for another pod needs a token that is bound to a pod")
+		return refuse(csr.ReasonTokenNoPod, "requesting another pod's identity requires a pod-bound token")
 	case caller.Cluster != "" && caller.Cluster != c.name:
 		return refuse(csr.ReasonCluster, "the caller belongs to cluster %s, not %s", caller.Cluster, c.name)
 	case !c.agents[agent]:

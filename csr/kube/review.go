@@ -32,7 +32,7 @@ func (c *Cluster) review(ctx context.Context, token string) (jwt.Answer, error) 
 		a, err = c.reviews.shared(ctx, token, ask)
 	}
 	if d := (*csr.Denial)(nil); err != nil && !errors.As(err, &d) {
-		return jwt.Answer{}, deny(codes.Unavailable, csr.ReasonNotReady, "asking for a TokenReview: %v", err)
+		return jwt.Answer{}, deny(codes.Unavailable, csr.ReasonNotReady, "requesting a TokenReview: %v", err)
 	}
 	return a, err
 }
@@ -58,7 +58,8 @@ func (c *Cluster) readReview(s *authn.TokenReviewStatus) (csr.Caller, error) {
 		return refuse("not authenticated: %.300s", s.Error)
 	}
 	if !slices.ContainsFunc(s.Audiences, func(a string) bool { return slices.Contains(c.audiences, a) }) {
-		return csr.Caller{}, deny(codes.Unauthenticated, csr.ReasonTokenAudience, "TokenReview: valid for %.200q; one of %q is needed", s.Audiences, c.audiences)
+		return csr.Caller{}, deny(codes.Unauthenticated, csr.ReasonTokenAudience,
+			"TokenReview: the token's audience is %.200q; expected one of %q", s.Audiences, c.audiences)
 	}
 	ns, sa, err := jwt.ParseUser(s.User.Username)
 	if err != nil {

@@ -52,7 +52,7 @@ func Parse(der []byte) (*Request, error) {
 	var outer, algorithm, signature, message cryptobyte.String
 	switch {
 	case !in.ReadASN1(&outer, cbasn1.SEQUENCE):
-		return nil, errors.New("it is not one DER SEQUENCE")
+		return nil, errors.New("not a single DER SEQUENCE")
 	case !in.Empty():
 		return nil, errors.New("trailing data")
 	case !outer.ReadASN1Element(&message, cbasn1.SEQUENCE):
@@ -60,7 +60,7 @@ func Parse(der []byte) (*Request, error) {
 	case !outer.ReadASN1Element(&algorithm, cbasn1.SEQUENCE):
 		return nil, errors.New("no signatureAlgorithm")
 	case !readBits(&outer, &signature) || !outer.Empty():
-		return nil, errors.New("no signature, or more behind it")
+		return nil, errors.New("missing signature, or trailing data after it")
 	}
 	r := &Request{message: message, signature: signature}
 	if err := r.readInfo(message); err != nil {
@@ -96,7 +96,7 @@ func (r *Request) readInfo(message cryptobyte.String) error {
 	case !info.ReadASN1Element(&spki, cbasn1.SEQUENCE):
 		return errors.New("no subjectPKInfo")
 	case !info.ReadASN1(&attributes, cbasn1.Tag(0).ContextSpecific().Constructed()) || !info.Empty():
-		return errors.New("no attributes, or more behind them")
+		return errors.New("missing attributes, or trailing data after them")
 	}
 	var err error
 	if r.PublicKey, err = parseKey(spki); err != nil {
@@ -121,14 +121,14 @@ func readName(name cryptobyte.String) ([]Attribute, error) {
 	for !name.Empty() {
 		var set cryptobyte.String
 		if !name.ReadASN1(&set, cbasn1.SET) {
-			return nil, errors.New("the subject does not parse")
+			return nil, errors.New("malformed subject")
 		}
 		for !set.Empty() {
 			var pair cryptobyte.String
 			var a Attribute
 			if !set.ReadASN1(&pair, cbasn1.SEQUENCE) || !pair.ReadASN1((*cryptobyte.String)(&a.OID), cbasn1.OBJECT_IDENTIFIER) ||
 				!pair.ReadAnyASN1((*cryptobyte.String)(&a.Value), &a.Tag) || !pair.Empty() {
-				return nil, errors.New("the subject does not parse")
+				return nil, errors.New("malformed subject")
 			}
 			out = append(out, a)
 		}
@@ -143,19 +143,19 @@ func (r *Request) readAttributes(in cryptobyte.String) error {
 		var attribute, oid, values cryptobyte.String
 		if !in.ReadASN1(&attribute, cbasn1.SEQUENCE) || !attribute.ReadASN1(&oid, cbasn1.OBJECT_IDENTIFIER) ||
 			!attribute.ReadASN1(&values, cbasn1.SET) || !attribute.Empty() {
-			return errors.New("an attribute does not parse")
+			return errors.New("malformed attribute")
 		}
 		if string(oid) != oidExtensionRequest {
 			continue
 		}
 		var list cryptobyte.String
 		if !values.ReadASN1(&list, cbasn1.SEQUENCE) || !values.Empty() {
-			return errors.New("the requested extensions do not parse")
+			return errors.New("malformed requested extensions")
 		}
 		for !list.Empty() {
 			oid, value, ok := readExtension(&list)
 			if !ok {
-				return errors.New("a requested extension does not parse")
+				return errors.New("malformed requested extension")
 			}
 			for _, other := range seen {
 				if bytes.Equal(oid, other) {

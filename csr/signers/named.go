@@ -47,11 +47,14 @@ func (s *Signer) Named(ctx context.Context, n Named) (*Signed, *Refusal) {
 func (s *Signer) named(ctx context.Context, n Named, who audit.Requester) (_ *Signed, asked string, _ *Refusal) {
 	allowed := s.config.Requesters[n.User]
 	if allowed == nil {
-		return nil, "", never(ReasonRequester, "user %.200q may not have certificates of this signer: it is not listed in signing.csrSigner.requesters of the server's config", n.User)
+		return nil, "", never(ReasonRequester,
+			"user %.200q may not use this signer: it is not listed under signing.csrSigner.requesters in the "+
+				"server's config", n.User)
 	}
 	for _, u := range n.Usages {
 		if !slices.Contains(usages, u) {
-			return nil, "", never(ReasonUsages, "usage %.100q is not issued; the usages are %s", u, strings.Join(usages, ", "))
+			return nil, "", never(ReasonUsages, "usage %.100q is not allowed; the allowed usages are %s",
+				u, strings.Join(usages, ", "))
 		}
 	}
 	id, req, r := readNamed(n.Request)
@@ -62,7 +65,8 @@ func (s *Signer) named(ctx context.Context, n Named, who audit.Requester) (_ *Si
 	case id.Reserved():
 		return nil, id.String(), never(ReasonNames, "paths under /chancery/ are reserved; %s is never issued this way", id)
 	case !allowed.AllowsPath(id):
-		return nil, id.String(), never(ReasonNames, "user %.200q may not have %s: its ids in signing.csrSigner.requesters do not cover that", n.User, id)
+		return nil, id.String(), never(ReasonNames,
+			"user %.200q may not request %s: its ids in signing.csrSigner.requesters do not match it", n.User, id)
 	}
 	ttl := n.Lifetime
 	if ttl > 0 {
@@ -78,11 +82,12 @@ func (s *Signer) named(ctx context.Context, n Named, who audit.Requester) (_ *Si
 // readNamed reads a request for one SPIFFE ID.
 func readNamed(text []byte) (trust.ID, *pkcs10.Request, *Refusal) {
 	if len(text) > 2*maxCSR { // before the decoder works on it
-		return trust.ID{}, nil, never(ReasonRequest, "spec.request has %d bytes of PEM; at most %d are read", len(text), 2*maxCSR)
+		return trust.ID{}, nil, never(ReasonRequest, "spec.request has %d bytes of PEM; the limit is %d",
+			len(text), 2*maxCSR)
 	}
 	block, rest := pem.Decode(text)
 	if block == nil || block.Type != "CERTIFICATE REQUEST" || strings.TrimSpace(string(rest)) != "" {
-		return trust.ID{}, nil, never(ReasonRequest, "spec.request should be one PEM block of type CERTIFICATE REQUEST")
+		return trust.ID{}, nil, never(ReasonRequest, "spec.request must be one PEM block of type CERTIFICATE REQUEST")
 	}
 	req, r := parse(block.Bytes)
 	if r != nil {
@@ -109,7 +114,7 @@ func readNamed(text []byte) (trust.ID, *pkcs10.Request, *Refusal) {
 func noAuthority(der []byte) error {
 	x, err := x509.ParseCertificateRequest(der)
 	if err != nil {
-		return fmt.Errorf("the PKCS #10 request does not parse: %w", err)
+		return fmt.Errorf("cannot parse the PKCS #10 request: %w", err)
 	}
 	for _, e := range x.Extensions {
 		if !e.Id.Equal(asn1.ObjectIdentifier{2, 5, 29, 19}) {
@@ -120,7 +125,8 @@ func noAuthority(der []byte) error {
 			MaxPathLen int  `asn1:"optional,default:-1"`
 		}
 		if rest, err := asn1.Unmarshal(e.Value, &constraints); err != nil || len(rest) > 0 || constraints.IsCA {
-			return errors.New("the request asks for a CA certificate (basicConstraints); this signer issues none")
+			return errors.New(
+				"the request asks for a CA certificate (basicConstraints), which this signer does not issue")
 		}
 	}
 	return nil
@@ -139,14 +145,14 @@ func namesOf(req *pkcs10.Request) (uris []string, err error) {
 	}
 	der, names := cryptobyte.String(req.SAN), cryptobyte.String(nil)
 	if !der.ReadASN1(&names, cbasn1.SEQUENCE) || !der.Empty() {
-		return nil, errors.New("the request's subject alternative names do not parse")
+		return nil, errors.New("cannot parse the request's subject alternative names")
 	}
 	for !names.Empty() {
 		var name cryptobyte.String
 		var tag cbasn1.Tag
 		switch {
 		case !names.ReadAnyASN1(&name, &tag):
-			return nil, errors.New("the request's subject alternative names do not parse")
+			return nil, errors.New("cannot parse the request's subject alternative names")
 		case tag != cbasn1.Tag(6).ContextSpecific():
 			return nil, fmt.Errorf("the request asks for a name of type %d (%.80q); only a SPIFFE ID as a URI is issued", tag&0x1f, []byte(name))
 		case len(uris) > 0:

@@ -43,7 +43,8 @@ func (s *Signer) Pod(ctx context.Context, p Pod) (*Signed, *Refusal) {
 
 func (s *Signer) pod(ctx context.Context, p Pod, who audit.Requester) (*Signed, *Refusal) {
 	if len(p.Annotations) > 0 {
-		return nil, never(ReasonAnnotations, "no annotations are known here, and the volume has userAnnotations %.200s", strings.Join(slices.Sorted(maps.Keys(p.Annotations)), ", "))
+		return nil, never(ReasonAnnotations, "userAnnotations are not supported, but the volume has %.200s",
+			strings.Join(slices.Sorted(maps.Keys(p.Annotations)), ", "))
 	}
 	id, err := trust.WorkloadID(s.config.Domain, p.Namespace, p.ServiceAccount)
 	if err != nil {
@@ -54,7 +55,7 @@ func (s *Signer) pod(ctx context.Context, p Pod, who audit.Requester) (*Signed, 
 		return nil, r
 	}
 	if p.MaxLife < leastLife {
-		return nil, never(ReasonRequest, "maxExpirationSeconds is %s; it should be at least %s", p.MaxLife, leastLife)
+		return nil, never(ReasonRequest, "maxExpirationSeconds is %s; it must be at least %s", p.MaxLife, leastLife)
 	}
 	hash := csr.PodHash(s.config.Cluster, p.UID)
 	// The API server has compared the request with the pod, which may have gone since.
@@ -81,7 +82,9 @@ func keyOf(der []byte) (crypto.PublicKey, *Refusal) {
 	case err != nil:
 		return nil, never(ReasonNames, "%v", err)
 	case len(names) > 0:
-		return nil, never(ReasonNames, "stubPKCS10Request asks for %.200q; it should have no names, the identity is the pod's", names[0])
+		return nil, never(ReasonNames,
+			"stubPKCS10Request asks for %.200q; it must have no names, because the identity comes from the pod",
+			names[0])
 	}
 	return req.PublicKey, nil
 }
@@ -89,14 +92,14 @@ func keyOf(der []byte) (crypto.PublicKey, *Refusal) {
 // parse reads a request and checks the proof of possession.
 func parse(der []byte) (*pkcs10.Request, *Refusal) {
 	if len(der) == 0 || len(der) > maxCSR {
-		return nil, never(ReasonRequest, "the PKCS #10 request has %d bytes of DER; 1 to %d are read", len(der), maxCSR)
+		return nil, never(ReasonRequest, "the PKCS #10 request has %d bytes of DER; expected 1 to %d", len(der), maxCSR)
 	}
 	req, err := pkcs10.Parse(der)
 	if err != nil {
-		return nil, never(ReasonRequest, "the PKCS #10 request does not parse: %v", err)
+		return nil, never(ReasonRequest, "cannot parse the PKCS #10 request: %v", err)
 	}
 	if _, err := ca.TypeOf(req.PublicKey); err != nil { // before the signature, whose cost grows with the key
-		return nil, never(ReasonKeyType, "%v; such as keyType ECDSAP256", err)
+		return nil, never(ReasonKeyType, "%v; use a keyType such as ECDSAP256", err)
 	}
 	if err := req.CheckSignature(); err != nil {
 		return nil, never(ReasonRequest, "the PKCS #10 request's signature does not prove possession of its key: %v", err)

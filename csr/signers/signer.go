@@ -139,7 +139,7 @@ func (s *Signer) sign(ctx context.Context, o order) (*Signed, *Refusal) {
 		return nil, later(csr.ReasonNotReady, "%v", err)
 	}
 	if s.revoked(o.id) || s.revoked(id) {
-		return nil, later(csr.ReasonRevoked, "%s is revoked; it gets no certificate before an admin restores it", id)
+		return nil, later(csr.ReasonRevoked, "%s is revoked; it gets no certificate until an admin restores it", id)
 	}
 	issuer := shared.Issuer()
 	draft, err := s.draft(issuer, o, id)
@@ -206,11 +206,13 @@ func (s *Signer) draft(i *ca.Issuer, o order, id trust.ID) (*ca.Draft, error) {
 			r.TTL += o.most - life
 		}
 	}
-	return nil, fmt.Errorf("%w: no lifetime between %s and %s comes out of profile %s", ca.ErrNotReady, o.least, o.most, s.config.Profile.Name())
+	return nil, fmt.Errorf("%w: no lifetime between %s and %s is allowed by profile %s",
+		ca.ErrNotReady, o.least, o.most, s.config.Profile.Name())
 }
 
 func tooShort(i *ca.Issuer, least time.Duration) error {
-	return fmt.Errorf("%w: the issuer's chain ends at %s, and certificates of pods live for %s at least", ca.ErrNotReady, i.NotAfter().UTC().Format(time.RFC3339), least)
+	return fmt.Errorf("%w: the issuer's chain expires at %s, and pod certificates must be valid for at least %s",
+		ca.ErrNotReady, i.NotAfter().UTC().Format(time.RFC3339), least)
 }
 
 func (s *Signer) answer(o order, id trust.ID, cert *ca.Certificate, leaf *x509.Certificate, i *ca.Issuer) *Signed {

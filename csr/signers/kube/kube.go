@@ -66,7 +66,7 @@ func New(c Config, signer *signers.Signer) (*Controller, error) {
 	metav1.AddToGroupVersion(scheme, certificatesv1.SchemeGroupVersion)
 	client, err := kube.Group(cfg, transport, scheme, certificatesv1.SchemeGroupVersion)
 	if err != nil {
-		return nil, fmt.Errorf("making a client from kubeconfig %q: %w", c.Kubeconfig, err)
+		return nil, fmt.Errorf("creating a client from kubeconfig %q: %w", c.Kubeconfig, err)
 	}
 	ctl := &Controller{config: c, client: client, http: transport, metrics: newMetrics(c.Metrics)}
 	if c.PodSigner != "" {
@@ -85,12 +85,12 @@ func (c *Controller) Run(ctx context.Context) error {
 		if !wait(ctx, c.config.Drives) {
 			return nil
 		}
-		c.config.Logger.Info("this replica signs for Kubernetes")
+		c.config.Logger.Info("this replica is signing Kubernetes certificate requests")
 		c.drive(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
-		c.config.Logger.Info("this replica does not sign for Kubernetes any more; another one drives")
+		c.config.Logger.Info("this replica stopped signing Kubernetes certificate requests: it is no longer the leader")
 	}
 }
 
@@ -138,10 +138,12 @@ func (c *Controller) Trouble() map[string]error {
 func hint(err error, resource, signer string) error {
 	switch {
 	case apierrors.IsForbidden(err), apierrors.IsInvalid(err) && strings.Contains(err.Error(), `not permitted to "sign"`):
-		return fmt.Errorf("%w; its account should have the rights to list and watch %s, to update %s/status, and the verb sign on signers %s, all of certificates.k8s.io, as in deploy/kubernetes/signing/rbac.yaml",
+		return fmt.Errorf(
+			"%w; the server's service account needs permission to list and watch %s, to update %s/status, and the "+
+				"verb sign on signers %s, all in certificates.k8s.io, as in deploy/kubernetes/signing/rbac.yaml",
 			err, resource, resource, signer)
 	case apierrors.IsNotFound(err):
-		return fmt.Errorf("%w; the API server should serve certificates.k8s.io/v1 %s (Kubernetes 1.37)", err, resource)
+		return fmt.Errorf("%w; the API server must serve certificates.k8s.io/v1 %s (Kubernetes 1.37)", err, resource)
 	}
 	return err
 }

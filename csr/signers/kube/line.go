@@ -260,7 +260,8 @@ func (l *line) try(ctx context.Context, r *request, o runtime.Object) error {
 			if !refused.Final {
 				return refused
 			}
-			l.c.config.Logger.Info("request for a certificate denied", "resource", l.kind.resource(), "request", r.key(), "reason", refused.Reason, "detail", refused.Detail)
+			l.c.config.Logger.Info("certificate request denied",
+				"resource", l.kind.resource(), "request", r.key(), "reason", refused.Reason, "detail", refused.Detail)
 		} else {
 			l.c.metrics.outcome(l.kind.resource(), "ok")
 		}
@@ -294,7 +295,8 @@ func (l *line) done(ctx context.Context, r *request, err error) {
 		if apierrors.IsConflict(err) {
 			level = l.c.config.Logger.Debug
 		}
-		level("request for a certificate waits; it is tried again", "resource", l.kind.resource(), "request", r.key(), "reason", err.Error())
+		level("certificate request failed; will retry",
+			"resource", l.kind.resource(), "request", r.key(), "reason", err.Error())
 	}
 	pause := min(backoffFirst<<min(r.tries, 10), backoffMost)
 	r.tries++
@@ -338,7 +340,7 @@ func (l *line) late() error {
 	case late == 0:
 		return nil
 	case first == nil:
-		return errors.New("requests come faster than they are signed")
+		return errors.New("requests arrive faster than they are signed")
 	}
-	return fmt.Errorf("%d requests wait for more than %s; %s: %w", late, troubling, first.key(), first.err)
+	return fmt.Errorf("%d requests have been pending for more than %s; %s: %w", late, troubling, first.key(), first.err)
 }

@@ -12,10 +12,10 @@ type metrics struct {
 func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
 		decided: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "chancery_kubernetes_requests_total", Help: "Decisions on requests for certificates in Kubernetes' own APIs, by resource and outcome: ok, or the reason.",
+			Name: "chancery_kubernetes_requests_total", Help: "Decisions on Kubernetes certificate requests, by resource and outcome: ok, or the reason.",
 		}, []string{"resource", "outcome"}),
 		failed: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "chancery_kubernetes_status_failures_total", Help: "Statuses of requests that could not be written; each is tried again.",
+			Name: "chancery_kubernetes_status_failures_total", Help: "Failed status updates of Kubernetes certificate requests; each is retried.",
 		}, []string{"resource"}),
 		reg: reg,
 	}
@@ -29,7 +29,7 @@ func (m *metrics) outcome(resource, outcome string) {
 
 func (m *metrics) waiting(resource string, count func() float64) {
 	m.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_kubernetes_requests_waiting", Help: "Requests for certificates in Kubernetes' own APIs that are not settled yet, where this replica drives.",
+		Name: "chancery_kubernetes_requests_waiting", Help: "Pending Kubernetes certificate requests, on the leader.",
 		ConstLabels: prometheus.Labels{"resource": resource},
 	}, count))
 }

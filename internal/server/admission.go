@@ -43,14 +43,16 @@ func ParseAdmission(c AdmissionConfig) (admission.Config, error) {
 		return admission.Config{}, err
 	}
 	if c.MaxInFlight < 0 || c.MaxQueue < 0 {
-		return admission.Config{}, errors.New("admission: maxInFlight and maxQueue should not be negative; 0 or absent means the default")
+		return admission.Config{}, errors.New(
+			"admission: maxInFlight and maxQueue must not be negative; 0 or unset means the default")
 	}
 	for _, r := range []struct {
 		name string
 		rate RateConfig
 	}{{"perIdentity", c.PerIdentity}, {"perNode", c.PerNode}, {"global", c.Global}} {
 		if r.rate != (RateConfig{}) && (r.rate.PerSecond <= 0 || r.rate.Burst < 0) {
-			return admission.Config{}, fmt.Errorf("admission.%s: perSecond should be above 0, and burst not negative; leave %[1]s out for no bound", r.name)
+			return admission.Config{}, fmt.Errorf(
+				"admission.%s: perSecond must be above 0 and burst must not be negative; omit %[1]s for no limit", r.name)
 		}
 	}
 	return admission.Config{

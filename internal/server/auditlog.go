@@ -27,8 +27,8 @@ func RetryAuditLog(ctx context.Context, log *audit.Log, logger *slog.Logger) {
 			return
 		case <-ticker.C:
 		}
-		if log.Err() != nil && log.Append(audit.Record{Event: audit.Started, Detail: "the audit log can be written again"}) == nil {
-			logger.Info("the audit log can be written again")
+		if log.Err() != nil && log.Append(audit.Record{Event: audit.Started, Detail: "the audit log is writable again"}) == nil {
+			logger.Info("the audit log is writable again")
 		}
 	}
 }

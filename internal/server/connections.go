@@ -43,10 +43,12 @@ func ParseConnections(c ConnectionsConfig) (t ConnectionTimes, err error) {
 		return t, err
 	}
 	if t.MaxAge != 0 && (t.MaxAge < minAge || t.MaxAge > maxAge) {
-		return t, fmt.Errorf("connections.maxAge: %s should be from %s to %s; leave it out for the default", t.MaxAge, minAge, maxAge)
+		return t, fmt.Errorf("connections.maxAge: %s must be between %s and %s; omit it for the default",
+			t.MaxAge, minAge, maxAge)
 	}
 	if t.DrainDelay > maxDelay {
-		return t, fmt.Errorf("connections.drainDelay: %s should be at most %s, by which a stop takes longer", t.DrainDelay, maxDelay)
+		return t, fmt.Errorf("connections.drainDelay: %s must be at most %s; it delays every shutdown",
+			t.DrainDelay, maxDelay)
 	}
 	return t, nil
 }

@@ -48,7 +48,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 		return err
 	}
 	if err := replica.CheckUnseen(s.place.Mark(), s.domain, s.State.SealingKey); err != nil {
-		return fmt.Errorf("no authorities are made: %w", err)
+		return fmt.Errorf("cannot create the authorities: %w", err)
 	}
 	sealer, err := keys.LoadSealer(s.State.SealingKey)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -95,7 +95,8 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	s.printWarnings(out, doc, roots)
 	fmt.Fprintf(out, "Agents need the roots in %s (serverRoots).\n", s.rootsFile())
 	if s.Issuer == nil {
-		fmt.Fprintln(out, s.keys.Describe(fmt.Sprintf("Private keys lie in %s, sealed with %s.", s.place, s.State.SealingKey)))
+		fmt.Fprintln(out, s.keys.Describe(fmt.Sprintf("Private keys are stored in %s, sealed with %s.",
+			s.place, s.State.SealingKey)))
 	}
 	fmt.Fprintf(out, "Keep %s apart from backups of the state: both together are the CA.\n", s.State.SealingKey)
 	if s.parent != nil {
@@ -116,8 +117,10 @@ func (e *existsError) Is(target error) bool { return target == store.ErrConflict
 
 // alreadyMade makes up for a crash between document and roots.pem, and for an issuance log that the config names since.
 func alreadyMade(ctx context.Context, s *Settings, st store.Store, data []byte, version uint64) error {
-	have := error(&existsError{fmt.Sprintf("the authorities of this server exist already, in the state %s, and were not changed: `chancery authority show -c %s` prints them, "+
-		"`chancery server -c %[2]s` starts with them; for new ones beside them, %[3]s", s.place, s.file, s.place.Another())})
+	have := error(&existsError{fmt.Sprintf(
+		"the authorities of this server already exist in the state %s and were not changed: `chancery "+
+			"authority show -c %s` prints them and `chancery server -c %[2]s` starts with them; to create a "+
+			"separate CA, %[3]s", s.place, s.file, s.place.Another())})
 	_, err := os.Lstat(s.rootsFile())
 	rootsMissing := errors.Is(err, fs.ErrNotExist)
 	if !rootsMissing && s.IssuanceLog == "" {
@@ -129,7 +132,9 @@ func alreadyMade(ctx context.Context, s *Settings, st store.Store, data []byte, 
 		doc, err = authority.DecodeDocument(data, version, sealer)
 	}
 	if err != nil {
-		return &existsError{fmt.Sprintf("the authorities of this server exist already, in the state %s, and were not changed; but this config cannot use them: %v", s.place, err)}
+		return &existsError{fmt.Sprintf(
+			"the authorities of this server already exist in the state %s and were not changed, but this config "+
+				"cannot use them: %v", s.place, err)}
 	}
 	if rootsMissing {
 		if err := s.WriteRoots(doc); err != nil {
@@ -142,7 +147,7 @@ func alreadyMade(ctx context.Context, s *Settings, st store.Store, data []byte, 
 		return err
 	}
 	if made {
-		have = fmt.Errorf("%w; the issuance log %s was missing and has been made", have, s.IssuanceLog)
+		have = fmt.Errorf("%w; the issuance log %s was missing and has been created", have, s.IssuanceLog)
 	}
 	return have
 }

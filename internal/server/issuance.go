@@ -50,8 +50,10 @@ func OpenIssuanceLog(dir string, log *audit.Log, logger *slog.Logger) (*issuelog
 	}
 	l, err := issuelog.Open(issuelog.Config{Dir: dir, Logger: logger})
 	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("%w; restore it, or, if it is lost, `chancery replica forget` this server (docs/recovery.md). "+
-			"If there has never been one, run `chancery authority init -c FILE` once; if another server has this name, set another state.replica", err)
+		err = fmt.Errorf(
+			"%w; restore it or, if it is lost, run `chancery replica forget` for this server (docs/recovery.md). "+
+				"If it never existed, run `chancery authority init -c FILE` once; if another server has this name, "+
+				"set a different state.replica", err)
 	}
 	if err != nil {
 		return nil, authority.LogState{}, err
@@ -86,7 +88,7 @@ func AttachIssuanceLog(ctx context.Context, dir string, c authority.Config, doc 
 		return false, err
 	}
 	if err := replica.AttachLog(ctx, c.Store, c.Sealer, cmp.Or(c.Replica, "server"), c.IssuanceLog); err != nil {
-		return false, fmt.Errorf("making the issuance log of an authority that exists: %w", err)
+		return false, fmt.Errorf("creating the issuance log for an existing authority: %w", err)
 	}
 	return true, nil
 }
@@ -94,6 +96,6 @@ func AttachIssuanceLog(ctx context.Context, dir string, c authority.Config, doc 
 // IssuanceLogEntries is the metric of a log's size.
 func IssuanceLogEntries(l *issuelog.Log) prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_ca_issuance_log_entries", Help: "Entries of the issuance log: intents, certificates and failures.",
+		Name: "chancery_ca_issuance_log_entries", Help: "Entries in the issuance log: intents, certificates and failures.",
 	}, func() float64 { return float64(l.Size()) })
 }

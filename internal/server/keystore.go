@@ -95,11 +95,13 @@ func ParseKeys(c KeysConfig) (*KeySettings, error) {
 	}
 	switch {
 	case c.places() > 1:
-		return nil, errors.New("keys: more than one of dir, secrets, pkcs11 and kms is set; set the one where keys should lie")
+		return nil, errors.New("keys: more than one of dir, secrets, pkcs11 and kms is set; set only one")
 	case (c.Dir != "") != (c.PassphraseFile != ""):
-		return nil, errors.New("keys: dir and passphraseFile belong together: the folder of the keys, and the file with the passphrase that encrypts them")
+		return nil, errors.New(
+			"keys: dir and passphraseFile must be set together: the key directory, and the file with the " +
+				"passphrase that encrypts the keys")
 	case (c.PKCS11 != "" || c.KMS != "") && (p.kind == ca.Ed25519 || p.kind == ca.MLDSA65):
-		return nil, errors.New("keys.type: tokens and clouds make keys of type p256, p384 and rsa")
+		return nil, errors.New("keys.type: pkcs11 and kms support only p256, p384 and rsa")
 	case c.PKCS11 != "":
 		if p.token, err = pkcs11.ParseURI(c.PKCS11); err != nil {
 			return nil, fmt.Errorf("keys.pkcs11: %w", err)
@@ -116,7 +118,7 @@ func ParseKeys(c KeysConfig) (*KeySettings, error) {
 
 func (c *SecretsConfig) check() error {
 	if (c.Kubeconfig != "") == c.InCluster {
-		return errors.New("keys.secrets: set one of kubeconfig and inCluster, which say how to reach the API server")
+		return errors.New("keys.secrets: set exactly one of kubeconfig and inCluster, to reach the API server")
 	}
 	if err := kube.CheckNamespace(c.Namespace); err != nil {
 		return fmt.Errorf("keys.secrets.namespace: %w", err)
@@ -152,13 +154,16 @@ func (p *KeySettings) Open(ctx context.Context, sealer *keys.Sealer, logger *slo
 func (p *KeySettings) Describe(sealed string) string {
 	switch {
 	case p.config.Dir != "":
-		return fmt.Sprintf("Private keys lie in %s, encrypted with the passphrase in %s.", p.config.Dir, p.config.PassphraseFile)
+		return fmt.Sprintf("Private keys are stored in %s, encrypted with the passphrase in %s.",
+			p.config.Dir, p.config.PassphraseFile)
 	case p.config.Secrets != nil:
-		return fmt.Sprintf("Private keys lie in Secrets of namespace %s, sealed with the sealing key: who has both is the CA.", p.config.Secrets.Namespace)
+		return fmt.Sprintf(
+			"Private keys are stored in Secrets in namespace %s, sealed with the sealing key: anyone with both "+
+				"controls the CA.", p.config.Secrets.Namespace)
 	case p.token != nil:
-		return "Private keys lie in the token, and never leave it."
+		return "Private keys are stored in the token and never leave it."
 	case p.cloud != nil:
-		return fmt.Sprintf("Private keys lie in %s, and never leave it.", p.cloud)
+		return fmt.Sprintf("Private keys are stored in %s and never leave it.", p.cloud)
 	}
 	return sealed
 }

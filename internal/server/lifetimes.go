@@ -43,12 +43,15 @@ func ParseLifetimes(c LifetimesConfig, leaf time.Duration) (*Lifetimes, error) {
 	l := &Lifetimes{cmp.Or(root, ca.DefaultRootTTL), cmp.Or(issuer, ca.DefaultIssuerTTL)}
 	switch least := max(leastIssuer, 2*leaf); {
 	case c.Issuer != "" && l.Issuer < least: // the default may cut leaves short, as it did before there was a choice
-		return nil, fmt.Errorf("lifetimes.issuer: %s is below %s; it should be at least twice profile.defaultTTL, since an issuer is renewed at half of its life, and %s",
+		return nil, fmt.Errorf(
+			"lifetimes.issuer: %s is below %s; it must be at least twice profile.defaultTTL, because an issuer is "+
+				"renewed at half its lifetime, and at least %s",
 			l.Issuer, least, leastIssuer)
 	case l.Issuer > ca.IssuerTTLLimit:
 		return nil, fmt.Errorf("lifetimes.issuer: %s is above %s", l.Issuer, ca.IssuerTTLLimit)
 	case l.Root < 2*l.Issuer:
-		return nil, fmt.Errorf("lifetimes.root: %s is below %s; it should be at least twice lifetimes.issuer", l.Root, 2*l.Issuer)
+		return nil, fmt.Errorf("lifetimes.root: %s is below %s; it must be at least twice lifetimes.issuer",
+			l.Root, 2*l.Issuer)
 	case l.Root > ca.RootTTLLimit:
 		return nil, fmt.Errorf("lifetimes.root: %s is above %s", l.Root, ca.RootTTLLimit)
 	}

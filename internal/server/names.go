@@ -40,7 +40,9 @@ func ParseNames(names []string, listen string) (dns []string, ips []netip.Addr, 
 		case err != nil && isHostName(n):
 			dns = append(dns, n)
 		default:
-			return nil, nil, fmt.Errorf("serverNames[%d]: %q is no name that clients can reach a server by; give DNS names such as chancery.example, or IPs", i, n)
+			return nil, nil, fmt.Errorf(
+				"serverNames[%d]: %q is not a valid server name; use a DNS name such as chancery.example, or an IP "+
+					"address", i, n)
 		}
 	}
 	return dns, ips, nil
@@ -52,7 +54,7 @@ const maxAliases = 32
 // ParseAliases reads `trustDomainAliases`.
 func ParseAliases(all []string, own trust.Domain) ([]trust.Domain, error) {
 	if len(all) > maxAliases {
-		return nil, fmt.Errorf("trustDomainAliases lists %d trust domains; at most %d are read", len(all), maxAliases)
+		return nil, fmt.Errorf("trustDomainAliases lists %d trust domains; the limit is %d", len(all), maxAliases)
 	}
 	var aliases []trust.Domain
 	for i, name := range all {
@@ -61,7 +63,7 @@ func ParseAliases(all []string, own trust.Domain) ([]trust.Domain, error) {
 		case err != nil:
 			return nil, fmt.Errorf("trustDomainAliases[%d]: %w", i, err)
 		case d == own:
-			return nil, fmt.Errorf("trustDomainAliases[%d]: %s is trustDomain itself; list others, or leave it out", i, d)
+			return nil, fmt.Errorf("trustDomainAliases[%d]: %s is trustDomain itself; remove it", i, d)
 		case slices.Contains(aliases, d):
 			return nil, fmt.Errorf("trustDomainAliases[%d]: %s is listed twice", i, d)
 		}

@@ -135,8 +135,9 @@ func (p *ParentSettings) webFor(td trust.Domain) (renewal.Parent, error) {
 // CheckRoots checks the roots given to `authority init` against the config: with a parent they are needed.
 func (p *ParentSettings) CheckRoots(roots []*x509.Certificate) error {
 	if p != nil && len(roots) == 0 {
-		return errors.New("a parent is configured, so the root is kept elsewhere: give its certificate with --root FILE. " +
-			"It is pinned: no answer of the parent's can change it")
+		return errors.New(
+			"a parent is configured, so the root is external: pass its certificate with --root FILE. It is " +
+				"pinned, and the parent's responses cannot change it")
 	}
 	return nil
 }

@@ -24,7 +24,8 @@ type signer struct {
 
 func (s signer) sign(ctx context.Context, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester) ([]*x509.Certificate, error) {
 	if r := s.authority.Document().Rotating(s.domain); r != nil && r.Migration != nil { // it would pin one root, of one trust domain
-		return nil, fmt.Errorf("%w: no issuer for a server below while trust domain %s migrates to %s", ca.ErrNotReady, r.Migration.From, r.Migration.To)
+		return nil, fmt.Errorf("%w: cannot sign an issuer for a downstream CA while trust domain %s migrates to %s",
+			ca.ErrNotReady, r.Migration.From, r.Migration.To)
 	}
 	chain, err := s.authority.SignIssuer(ctx, pub, terms, who)
 	if err != nil {
@@ -38,7 +39,7 @@ func (s signer) sign(ctx context.Context, pub crypto.PublicKey, terms ca.IssuerT
 			return err
 		}
 		if r := state.Rotation; root.ID != given.Root || root.Tainted != nil || r != nil && r.Migration != nil {
-			return fmt.Errorf("root %s does not sign any more", given.Root)
+			return fmt.Errorf("root %s no longer signs", given.Root)
 		}
 		all, changed := document.RecordDownstream(state.Below, given, time.Now())
 		if !changed {
@@ -48,7 +49,7 @@ func (s signer) sign(ctx context.Context, pub crypto.PublicKey, terms ca.IssuerT
 		return nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("%w: the issuer is not noted in the authority document: %w", ca.ErrNotReady, err)
+		return nil, fmt.Errorf("%w: cannot record the issuer in the authority document: %w", ca.ErrNotReady, err)
 	}
 	return chain, nil
 }

@@ -215,7 +215,7 @@ func (p *ParentSettings) parseLifetime() error {
 	if p.kind == "cfssl" {
 		p.lifetime = 0
 		if p.config.Lifetime != "" {
-			return errors.New("parent.lifetime: with cfssl the lifetime is that of the profile there; leave it out")
+			return errors.New("parent.lifetime: with cfssl the signing profile sets the lifetime; remove this setting")
 		}
 		return nil
 	}
@@ -241,7 +241,7 @@ func (p *ParentSettings) parseKind() error {
 	switch c := p.config; p.kind {
 	case "files":
 		if (c.Files.CACerts == "") == (c.Files.TLS == "") {
-			return errors.New(": set one of cacerts and tls, the one whose layout the folder has")
+			return errors.New(": set exactly one of cacerts and tls, to match the directory's layout")
 		}
 	case "chancery":
 		if err := process.CheckAddress("server", c.Chancery.Server); err != nil {

@@ -62,7 +62,7 @@ func WatchReadiness(ctx context.Context, c ReadinessConfig) {
 			}
 		case err != nil && was == nil:
 			why.told(err, time.Now())
-			c.Logger.Error("not ready any more", "reason", err.Error())
+			c.Logger.Error("no longer ready", "reason", err.Error())
 		case err != nil && why.due(err, time.Now()): // /readyz says it on loopback only
 			why.told(err, time.Now())
 			c.Logger.Warn("not ready", "reason", err.Error())

@@ -149,7 +149,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	}
 	s.grpc = csr.NewServer(service, s.own, append(below, s.desk.SiblingService())...)
 	s.report = s.newReport()
-	s.registry.MustRegister(process.Expiries{Help: "Seconds until a certificate of the authority, or the server's own, ends, by certificate.",
+	s.registry.MustRegister(process.Expiries{Help: "Seconds until a certificate of the authority, or the server's own, expires.",
 		Name: "chancery_ca_certificate_expiry_seconds", Read: s.expiries})
 	return s, nil
 }
@@ -267,18 +267,20 @@ func (s *Server) firstLog(ctx context.Context) error {
 	}
 	c.InLine(doc)
 	if now := doc.Present(c.domain).String(); now != c.TrustDomain {
-		s.logger.Warn("trustDomain in the config is not what this authority is now, since it migrated or does; it works all the same", "trustDomain", c.TrustDomain, "present", now)
+		s.logger.Warn(
+			"trustDomain in the config is not the authority's current trust domain because of a migration; the "+
+				"config still works", "trustDomain", c.TrustDomain, "present", now)
 	}
 	made, err := FirstIssuanceLog(c.IssuanceLog, authority.Config{Domain: c.domain, Replica: c.place.Replica()}, doc)
 	if made {
-		s.logger.Info("issuance log made", "dir", c.IssuanceLog, "replica", c.place.Replica())
+		s.logger.Info("issuance log created", "dir", c.IssuanceLog, "replica", c.place.Replica())
 	}
 	return err
 }
 
 func newSampler(reg prometheus.Registerer, logger *slog.Logger) *ca.Sampler {
 	found := prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "chancery_ca_lint_findings_total", Help: "Issued certificates of the background sample that failed an RFC lint. Each is a bug.",
+		Name: "chancery_ca_lint_findings_total", Help: "Sampled certificates that failed an RFC lint after issuance. Each one is a bug.",
 	})
 	reg.MustRegister(found)
 	return &ca.Sampler{Logger: logger, Found: found.Inc}
@@ -312,10 +314,10 @@ func (s *Server) ready() error {
 	}
 	own := s.own()
 	if own == nil {
-		return errors.New("the server has no certificate of its own yet")
+		return errors.New("the server has no certificate yet")
 	}
 	if end := own.NotAfter(); time.Now().After(end) {
-		return fmt.Errorf("the server's own certificate ended at %s", end.UTC().Format(time.RFC3339))
+		return fmt.Errorf("the server's own certificate expired at %s", end.UTC().Format(time.RFC3339))
 	}
 	for _, err := range []error{s.health.Err(s.authority.KeyName()), s.authority.Whole(), s.health.Err(s.authority.SecondKey()), s.authority.Err(), s.board.Err()} {
 		if err != nil {
@@ -451,12 +453,13 @@ func (s *Server) Close() {
 	}
 	if s.issuance != nil { // after the log that it mirrors
 		if err := s.issuance.Close(); err != nil {
-			s.logger.Error("closing the issuance log; the next start puts its last entries into the tree", "reason", err.Error())
+			s.logger.Error("cannot close the issuance log; the next start adds its last entries to the tree",
+				"reason", err.Error())
 		}
 	}
 	if s.keys != nil {
 		if err := s.keys.Close(); err != nil {
-			s.logger.Warn("key store not closed", "reason", err.Error())
+			s.logger.Warn("cannot close the key store", "reason", err.Error())
 		}
 	}
 	if s.store != nil {

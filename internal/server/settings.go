@@ -182,8 +182,10 @@ func (s *Settings) parseState() (err error) {
 		return err
 	}
 	if s.place.Shared() && s.keys.Local() {
-		return fmt.Errorf("keys.dir and state.%s are both set; the other servers on a shared store could not use keys that lie in a folder of this one (decision D12): "+
-			"leave keys out, which seals them into the state, or name a token, a cloud or Secrets that all servers reach", s.place.Kind())
+		return fmt.Errorf(
+			"keys.dir and state.%s are both set; every server on a shared store needs access to the keys, and a "+
+				"directory is local to one: remove keys to seal them in the state, or use pkcs11, kms or secrets",
+			s.place.Kind())
 	}
 	return nil
 }
@@ -191,21 +193,28 @@ func (s *Settings) parseState() (err error) {
 func (s *Settings) checkPresent() error {
 	switch {
 	case s.AuditLog == "":
-		return errors.New("auditLog is missing; name a file, such as audit.jsonl")
+		return errors.New("auditLog is missing; set a file, such as audit.jsonl")
 	case len(s.Clusters) == 0:
-		return errors.New("clusters is empty, so nobody could ask for a certificate; it should list whose tokens are accepted")
+		return errors.New(
+			"clusters is empty, so no caller could request a certificate; list the clusters whose tokens are " +
+				"accepted")
 	case s.Issuer != nil && s.Issuer.CACerts != "" && s.Issuer.TLS != "":
-		return errors.New("issuer: cacerts and tls are both set; set the one whose layout the folder has")
+		return errors.New("issuer: cacerts and tls are both set; set the one that matches the directory's layout")
 	case s.Issuer != nil && s.Issuer.CACerts == "" && s.Issuer.TLS == "":
-		return errors.New("issuer: set cacerts or tls to a folder, or leave issuer out")
+		return errors.New("issuer: set cacerts or tls to a directory, or remove issuer")
 	case s.Parent != nil && s.Lifetimes != (LifetimesConfig{}):
-		return errors.New("parent and lifetimes are both set; the root is the parent's, and the issuer's lifetime is parent.lifetime, so leave lifetimes out")
+		return errors.New(
+			"parent and lifetimes are both set; the root belongs to the parent and parent.lifetime sets the " +
+				"issuer's lifetime, so remove lifetimes")
 	case s.Issuer != nil && s.Parent != nil:
-		return errors.New("issuer and parent are both set; set issuer for a key that somebody else renews in files, parent for one that this server makes")
+		return errors.New(
+			"issuer and parent are both set; use issuer for files that are renewed externally, or parent for a " +
+				"key that this server generates")
 	case s.Issuer != nil && s.Lifetimes != (LifetimesConfig{}):
-		return errors.New("issuer and lifetimes are both set; a plugged-in issuer brings its own lifetimes along, so leave lifetimes out")
+		return errors.New(
+			"issuer and lifetimes are both set; a plugged-in issuer has its own lifetimes, so remove lifetimes")
 	case s.Issuer != nil && s.Keys != (KeysConfig{}):
-		return errors.New("issuer and keys are both set; a plugged-in issuer brings its key along, so leave keys out")
+		return errors.New("issuer and keys are both set; a plugged-in issuer has its own key, so remove keys")
 	}
 	return nil
 }
@@ -214,9 +223,12 @@ func (s *Settings) checkPresent() error {
 func (s *Settings) checkFiles() error {
 	written := []process.File{
 		{Field: "state.sqlite", Path: s.State.SQLite}, {Field: "state.sealingKey", Path: s.State.SealingKey}, {Field: "auditLog", Path: s.AuditLog},
-		{Field: "the mark of the state", Path: s.place.Mark()},
+		{Field: "the high-water mark file", Path: s.place.Mark()},
 		{Field: "issuanceLog", Path: s.IssuanceLog}, {Field: "addrFile", Path: s.AddrFile}, {Field: "keys.dir", Path: s.Keys.Dir},
-		{Field: "the roots for agents", Path: s.rootsFile()}, {Field: "the admin socket", Path: s.AdminSocket()}, {Field: "the keys of tokens", Path: s.PolicyKeys()}, {Field: "the last good policies", Path: s.PolicyObjects()},
+		{Field: "the roots file for agents",
+			Path: s.rootsFile()}, {Field: "the admin socket", Path: s.AdminSocket()}, {Field: "the JWKS cache",
+			Path: s.PolicyKeys()}, {Field: "the policy cache",
+			Path: s.PolicyObjects()},
 	}
 	file, err := filepath.Abs(s.file)
 	if err != nil {
@@ -238,7 +250,7 @@ func (s *Settings) checkFiles() error {
 	}
 	read = append(append(read, s.federation.Files()...), s.Policy.Read()...)
 	for _, path := range s.Parent.Paths() {
-		read = append(read, process.File{Field: "a file of parent", Path: *path})
+		read = append(read, process.File{Field: "a file named in parent", Path: *path})
 	}
 	return process.CheckDistinct(written, read)
 }

@@ -159,13 +159,14 @@ func (s Service) ImportIssuer(ctx context.Context, r *chanceryv1.ImportIssuerReq
 		return nil, err
 	}
 	if n := len(r.GetCertificates()); n > trust.MaxCertificates {
-		return nil, status.Errorf(codes.InvalidArgument, "%d certificates; at most %d are read", n, trust.MaxCertificates)
+		return nil, status.Errorf(codes.InvalidArgument, "got %d certificates; the limit is %d",
+			n, trust.MaxCertificates)
 	}
 	var chain []*x509.Certificate
 	for i, der := range r.GetCertificates() {
 		cert, err := x509.ParseCertificate(der)
 		if err != nil {
-			return nil, status.Errorf(codes.InvalidArgument, "certificate %d does not parse: %v", i, err)
+			return nil, status.Errorf(codes.InvalidArgument, "cannot parse certificate %d: %v", i, err)
 		}
 		chain = append(chain, cert)
 	}

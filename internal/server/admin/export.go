@@ -34,7 +34,8 @@ func (e Exporter) Export(ctx context.Context) ([]byte, error) {
 		err = e.Authority.CheckStored(ctx, data, version)
 	}
 	if err != nil {
-		e.Logger.Warn("the state is exported from memory: the store does not give the newest document", "reason", err.Error())
+		e.Logger.Warn("exporting the state from memory: the store did not return the latest document",
+			"reason", err.Error())
 		known := e.Authority.Document()
 		source, version = document.ExportFromServer, known.Version
 		if data, err = known.Encode(e.Sealer); err != nil {

@@ -15,10 +15,15 @@ type metrics struct {
 
 var (
 	confirmedDesc = prometheus.NewDesc("chancery_ca_store_confirmed_timestamp_seconds", "When the store last confirmed the authority document.", nil, nil)
-	failingDesc   = prometheus.NewDesc("chancery_ca_store_failing", "1 if the store did not answer, or gave what is refused, when it was asked last, else 0.", nil, nil)
-	versionDesc   = prometheus.NewDesc("chancery_ca_document_version", "Version of the authority document that this server works by.", nil, nil)
-	drivesDesc    = prometheus.NewDesc("chancery_ca_drives", "1 if the authority document names this server as the one that renews issuers, else 0.", nil, nil)
-	seenDesc      = prometheus.NewDesc("chancery_ca_replica_seen_timestamp_seconds", "When another server on the store was last heard of, by its own clock; 0 if never.", []string{"replica"}, nil)
+	failingDesc   = prometheus.NewDesc("chancery_ca_store_failing",
+		"1 if the last read of the store failed or returned a document that was rejected, else 0.", nil, nil)
+	versionDesc = prometheus.NewDesc("chancery_ca_document_version",
+		"Version of the authority document that this server uses.", nil, nil)
+	drivesDesc = prometheus.NewDesc("chancery_ca_drives",
+		"1 if the authority document names this server as the leader, else 0.", nil, nil)
+	seenDesc = prometheus.NewDesc("chancery_ca_replica_seen_timestamp_seconds",
+		"Last heartbeat of another replica, by that replica's clock; 0 if there was none.",
+		[]string{"replica"}, nil)
 )
 
 // Describe implements prometheus.Collector.

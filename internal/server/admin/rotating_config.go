@@ -51,16 +51,23 @@ func ParseRotation(c RotationConfig, leaf, root time.Duration, elsewhere bool) (
 		return t, fmt.Errorf("rotation.reissueRate: %d is negative", c.ReissueRate)
 	}
 	if t.Readers > maxReaders {
-		return t, fmt.Errorf("rotation.readers: %s is above %s; each rotation of a root waits that long", t.Readers, maxReaders)
+		return t, fmt.Errorf("rotation.readers: %s is above %s; every root rotation waits that long",
+			t.Readers, maxReaders)
 	}
 	switch least := 4 * (leaf + t.Readers); {
 	case t.RootMaxAge == 0:
 	case elsewhere:
-		return t, fmt.Errorf("rotation.rootMaxAge: with a plugged-in issuer or a parent the root is kept elsewhere, and this server cannot replace it; leave it out")
+		return t, fmt.Errorf(
+			"rotation.rootMaxAge: with a plugged-in issuer or a parent the root is external, and this server " +
+				"cannot rotate it; remove the setting")
 	case t.RootMaxAge < least:
-		return t, fmt.Errorf("rotation.rootMaxAge: %s is below %s; it should be at least four times profile.maxTTL and rotation.readers together, as long as a rotation may take", t.RootMaxAge, least)
+		return t, fmt.Errorf(
+			"rotation.rootMaxAge: %s is below %s; it must be at least four times the sum of profile.maxTTL and "+
+				"rotation.readers, to allow for the length of a rotation", t.RootMaxAge, least)
 	case t.RootMaxAge > root/2:
-		return t, fmt.Errorf("rotation.rootMaxAge: %s is above %s; it should be at most half of lifetimes.root, so that there is time left if a rotation has to wait", t.RootMaxAge, root/2)
+		return t, fmt.Errorf(
+			"rotation.rootMaxAge: %s is above %s; it must be at most half of lifetimes.root, to leave time for a "+
+				"delayed rotation", t.RootMaxAge, root/2)
 	}
 	return t, nil
 }

@@ -118,7 +118,7 @@ func (d *Rotations) ChangeRotation(ctx context.Context, q *chanceryv1.ChangeRota
 func asked(q *chanceryv1.StartRotationRequest) (what staged.Asked, err error) {
 	what = staged.Asked{Kind: document.AuthorityKind(q.GetKind()), Reason: document.ReasonAsked}
 	if what.Kind != document.KindRoot && what.Kind != document.KindIssuer {
-		return what, status.Errorf(codes.InvalidArgument, "%.40q cannot be rotated; it should be root or issuer", q.GetKind())
+		return what, status.Errorf(codes.InvalidArgument, "cannot rotate %.40q; use root or issuer", q.GetKind())
 	}
 	switch q.GetReason() {
 	case "":
@@ -127,7 +127,8 @@ func asked(q *chanceryv1.StartRotationRequest) (what staged.Asked, err error) {
 	case Compromised:
 		what.Reason = document.ReasonCompromised
 	default:
-		return what, status.Errorf(codes.InvalidArgument, "reason %.40q is not known; it should be now, empty or %s", q.GetReason(), Compromised)
+		return what, status.Errorf(codes.InvalidArgument, "unknown reason %.40q; use now, %s or none",
+			q.GetReason(), Compromised)
 	}
 	what.Migrate, err = target(q)
 	return what, err
@@ -137,7 +138,8 @@ func asked(q *chanceryv1.StartRotationRequest) (what staged.Asked, err error) {
 func refusal(err error) error {
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return status.Error(codes.Unavailable, "it was not done in time, and whether it will be is not known: look with `chancery rotate status`: "+err.Error())
+		return status.Error(codes.Unavailable,
+			"the request timed out and may still take effect; check with `chancery rotate status`: "+err.Error())
 	case errors.Is(err, context.Canceled):
 		return status.FromContextError(err).Err()
 	}
@@ -150,14 +152,19 @@ var RotationChanges = []string{"pause", "resume", "abort", "rollback", "override
 // check looks whether there is what a change names. The manager looks again, at the document that it changes.
 func (d *Rotations) check(q *chanceryv1.ChangeRotationRequest) error {
 	if !slices.Contains(RotationChanges, q.GetChange()) {
-		return status.Errorf(codes.InvalidArgument, "change %.40q is not known; it should be one of %s", q.GetChange(), strings.Join(RotationChanges, ", "))
+		return status.Errorf(codes.InvalidArgument, "unknown change %.40q; use one of %s",
+			q.GetChange(), strings.Join(RotationChanges, ", "))
 	}
 	s := d.config.Manager.Status()
 	if s.Rotation == nil {
-		return status.Errorf(codes.FailedPrecondition, "no rotation is under way, nor a migration, so there is nothing to %s; `chancery rotate status` shows how the last ones ended", q.GetChange())
+		return status.Errorf(codes.FailedPrecondition,
+			"no rotation or migration is in progress, so there is nothing to %s; `chancery rotate status` shows "+
+				"past ones", q.GetChange())
 	}
 	if id := q.GetRotation(); id != "" && id != s.Rotation.ID {
-		return status.Errorf(codes.FailedPrecondition, "rotation %.40q is not under way; %s of the %s is, in phase %s", id, s.Rotation.ID, s.Rotation.Kind, s.Rotation.Phase)
+		return status.Errorf(codes.FailedPrecondition,
+			"rotation %.40q is not in progress; the current one is %s of the %s, in phase %s",
+			id, s.Rotation.ID, s.Rotation.Kind, s.Rotation.Phase)
 	}
 	if q.GetChange() != "override" && q.GetChange() != "retire" {
 		return nil
@@ -175,9 +182,10 @@ func (d *Rotations) check(q *chanceryv1.ChangeRotationRequest) error {
 func CheckBecause(text string) error {
 	switch {
 	case strings.TrimSpace(text) == "":
-		return errors.New("why? An override needs a reason, which goes into the audit log: --because TEXT")
+		return errors.New("an override requires a reason for the audit log: --because TEXT")
 	case len(text) > MaxBecause || strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }):
-		return fmt.Errorf("the reason of an override (--because) should be one line of at most %d bytes that can be printed", MaxBecause)
+		return fmt.Errorf("the reason for an override (--because) must be one line of at most %d printable bytes",
+			MaxBecause)
 	}
 	return nil
 }

@@ -20,7 +20,8 @@ import (
 func target(q *chanceryv1.StartRotationRequest) (*stages.Target, error) {
 	if q.GetToDomain() == "" {
 		if q.Share != nil || len(q.GetNamespaces()) > 0 {
-			return nil, status.Error(codes.InvalidArgument, "a share, or namespaces, are for a migration to another trust domain (to_domain), and none is named")
+			return nil, status.Error(codes.InvalidArgument,
+				"a share or namespaces apply only to a migration, but no target trust domain (to_domain) is given")
 		}
 		return nil, nil
 	}
@@ -29,7 +30,8 @@ func target(q *chanceryv1.StartRotationRequest) (*stages.Target, error) {
 	case err != nil:
 		return nil, status.Errorf(codes.InvalidArgument, "to_domain: %v", err)
 	case q.GetKind() != string(document.KindRoot) || q.GetReason() != "":
-		return nil, status.Errorf(codes.InvalidArgument, "a migration to trust domain %s is a rotation of the root, without a reason", to)
+		return nil, status.Errorf(codes.InvalidArgument,
+			"a migration to trust domain %s must be a root rotation without a reason", to)
 	}
 	t := &stages.Target{Domain: to, Share: stages.All, Namespaces: q.GetNamespaces()}
 	switch {
@@ -46,9 +48,13 @@ func RefusesMigration(aliases, federated []trust.Domain) func(trust.Domain) erro
 	return func(to trust.Domain) error {
 		switch {
 		case slices.Contains(aliases, to):
-			return fmt.Errorf("trust domain %s is among trustDomainAliases, which are issued to nobody: take it out there on each server first", to)
+			return fmt.Errorf(
+				"trust domain %s is in trustDomainAliases, and aliases are never issued; remove it there on every "+
+					"server first", to)
 		case slices.Contains(federated, to):
-			return fmt.Errorf("trust domain %s is federated (`federation` in the config): its identities are others' (decision D24). End that on each server first, or take another name", to)
+			return fmt.Errorf(
+				"trust domain %s is federated (`federation` in the config), and a trust domain cannot be both local "+
+					"and federated; remove it there on every server first, or choose another name", to)
 		}
 		return nil
 	}
@@ -66,7 +72,7 @@ func FormerUses(of func(trust.Domain) ([]agents.Former, int)) func(trust.Domain)
 			if more := len(f.Names) - maxNamed; more > 0 {
 				names += fmt.Sprintf(" and %d more", more)
 			}
-			all = append(all, staged.Use{Kind: "names", Who: f.Agent, Detail: "its consumers ask for " + names, Count: uint64(n)})
+			all = append(all, staged.Use{Kind: "names", Who: f.Agent, Detail: "its consumers request " + names, Count: uint64(n)})
 		}
 		return all
 	}

@@ -37,7 +37,7 @@ func (r RootsFile) Run(ctx context.Context) error {
 			}
 		}
 		if err != nil && !told {
-			r.Logger.Warn("the file with the roots for agents is not up to date", "file", r.Path, "reason", err.Error())
+			r.Logger.Warn("cannot update the roots file for agents", "file", r.Path, "reason", err.Error())
 		}
 		told = err != nil
 		select {
@@ -56,6 +56,6 @@ func (r RootsFile) bring(pem []byte) error {
 	if err := r.Write(); err != nil {
 		return err
 	}
-	r.Logger.Info("the file with the roots for agents was written", "file", r.Path)
+	r.Logger.Info("roots file for agents updated", "file", r.Path)
 	return nil
 }

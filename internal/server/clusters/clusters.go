@@ -76,7 +76,7 @@ func (c *Cluster) WasReady() bool { return c.seen.Load() }
 
 func (c *Cluster) gauge() prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_server_cluster_ready", Help: "1 if the cluster's tokens can be verified and its pods are known, else 0.",
+		Name: "chancery_server_cluster_ready", Help: "1 if the cluster's tokens can be verified and its pods are synced, else 0.",
 		ConstLabels: prometheus.Labels{"cluster": c.Name},
 	}, func() float64 {
 		if c.Ready() != nil {
@@ -103,10 +103,11 @@ func (c *Cluster) Note(logger *slog.Logger) {
 	err := c.Ready()
 	switch lost := err != nil && c.seen.Load(); {
 	case lost && !c.lost:
-		logger.Warn("cluster lost; its requests that need it get Unavailable until it is back", "cluster", c.Name, "reason", err.Error())
+		logger.Warn("cluster unavailable; requests that depend on it fail with Unavailable until it recovers",
+			"cluster", c.Name, "reason", err.Error())
 		c.lost = true
 	case err == nil && c.lost:
-		logger.Info("cluster is back", "cluster", c.Name)
+		logger.Info("cluster recovered", "cluster", c.Name)
 		c.lost = false
 	}
 }

@@ -63,7 +63,8 @@ func Parse(configs []Config) (*Clusters, error) {
 	for i, c := range configs {
 		field := fmt.Sprintf("clusters[%d]", i)
 		if first, twice := seen[c.Name]; twice {
-			return nil, fmt.Errorf("%s.name: %q is the name of clusters[%d] already; each needs its own", field, c.Name, first)
+			return nil, fmt.Errorf("%s.name: %q is already the name of clusters[%d]; names must be unique",
+				field, c.Name, first)
 		}
 		seen[c.Name] = i
 		if c.Kubeconfig != "" && c.InCluster {
@@ -100,13 +101,16 @@ func (cs *Clusters) WithServer(field, name string) (Config, error) {
 	}
 	switch {
 	case len(found) == 0 && name == "":
-		return Config{}, fmt.Errorf("%s: no entry of clusters has kubeconfig or inCluster, and the API server has to be reached", field)
+		return Config{}, fmt.Errorf(
+			"%s: API server access is required, but no entry of clusters has kubeconfig or inCluster", field)
 	case len(found) == 0:
-		return Config{}, fmt.Errorf("%s: %q is no name in clusters", field, name)
+		return Config{}, fmt.Errorf("%s: %q is not in clusters", field, name)
 	case len(found) > 1:
-		return Config{}, fmt.Errorf("%s is missing: %d entries of clusters have kubeconfig or inCluster; name the one that is meant", field, len(found))
+		return Config{}, fmt.Errorf("%s is missing: %d entries of clusters have kubeconfig or inCluster; name one",
+			field, len(found))
 	case found[0].Kubeconfig == "" && !found[0].InCluster:
-		return Config{}, fmt.Errorf("%s: cluster %q has neither kubeconfig nor inCluster, and its API server has to be reached", field, name)
+		return Config{}, fmt.Errorf(
+			"%s: cluster %q has neither kubeconfig nor inCluster, but API server access is required", field, name)
 	}
 	return found[0], nil
 }

@@ -57,7 +57,7 @@ type known struct {
 func NewBundleSource(c BundlesConfig) *BundleSource { return &BundleSource{config: c} }
 
 // ErrNoBundleKey: the authority was made by an older version, and nobody has made the key since.
-var ErrNoBundleKey = errors.New("the authority document has no bundle key yet; the server that renews issuers makes it")
+var ErrNoBundleKey = errors.New("the authority document has no bundle key yet; the leader creates it")
 
 // of works out what the document in use says, unless that was done.
 func (s *BundleSource) of() *known {
@@ -153,7 +153,9 @@ func (s *BundleSource) Mind(ctx context.Context) {
 		s.config.Logger.Warn("bundles are not signed yet; agents that start now pin no key", "reason", err.Error())
 		return
 	}
-	s.config.Logger.Error("bundles are not signed: agents that have pinned the bundle key take no roots and no CRLs from this server, and go on with the last ones",
+	s.config.Logger.Error(
+		"bundles are not signed: agents that pinned the bundle key reject roots and CRLs from this server and "+
+			"keep their current ones",
 		"reason", err.Error())
 }
 
@@ -161,7 +163,7 @@ func (s *BundleSource) Mind(ctx context.Context) {
 func (s *BundleSource) make(ctx context.Context) error {
 	c := s.config
 	if c.Authority.Document().Domains[c.Domain.String()] == nil {
-		return fmt.Errorf("the authority document has nothing for trust domain %s", c.Domain)
+		return fmt.Errorf("the authority document has no entry for trust domain %s", c.Domain)
 	}
 	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: "server", Detail: "making the bundle key, which an authority of an older version lacks"}); err != nil {
 		return err
@@ -177,7 +179,8 @@ func (s *BundleSource) make(ctx context.Context) error {
 		return err
 	}
 	if b := c.Authority.Document().State(c.Domain).BundleKey; b != nil {
-		c.Logger.Info("bundle key made: agents pin it, and take roots that are signed by it only", "fingerprint", trust.KeyFingerprint(b.Public))
+		c.Logger.Info("bundle key created: agents pin it and accept only roots that it signs",
+			"fingerprint", trust.KeyFingerprint(b.Public))
 	}
 	return nil
 }

@@ -163,7 +163,7 @@ func (d *Desk) mark() *chanceryv1.DocumentMark {
 func (d *Desk) seen(_ context.Context, m *chanceryv1.DocumentMark) {
 	if err := d.config.Authority.CheckMark(m.GetVersion(), m.GetTainted(), m.GetMac()); err != nil {
 		d.strange.Do(func() { // an agent can make up as many as it likes
-			d.config.Logger.Warn("an agent brings a mark of the document that is none", "reason", err.Error())
+			d.config.Logger.Warn("agent sent an invalid high-water mark", "reason", err.Error())
 		})
 	}
 }
@@ -240,7 +240,7 @@ func (d Desk) tell(signed *chanceryv1.SignedBundle) {
 	m.Federation = d.told.foreign
 	m.Reissue = d.reissue(l.Leave)
 	if err := d.hub.Publish(m); err != nil { // a fault of ours
-		d.config.Logger.Error("agents are not told of roots and CRLs", "reason", err.Error())
+		d.config.Logger.Error("cannot send roots and CRLs to agents", "reason", err.Error())
 	}
 }
 
@@ -258,7 +258,8 @@ func (d *Desk) announce(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, announceTime)
 	defer cancel()
 	if all, have := d.hub.Wait(ctx); have < all {
-		d.config.Logger.Warn("not every agent has the CRL of the new issuer before it signs", "agents", all, "acknowledged", have)
+		d.config.Logger.Warn("some agents have not acknowledged the new issuer's CRL before its activation",
+			"agents", all, "acknowledged", have)
 	}
 	return d.manager.Acknowledged(ctx, version)
 }
@@ -278,11 +279,13 @@ func (d Desk) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*chancer
 	}
 	var known bool
 	if r.Reason, known = reasons[q.GetReason()]; !known {
-		return nil, status.Errorf(codes.InvalidArgument, "reason %.60q is not known; use one of %s", q.GetReason(), strings.Join(Reasons(), ", "))
+		return nil, status.Errorf(codes.InvalidArgument, "unknown reason %.60q; use one of %s",
+			q.GetReason(), strings.Join(Reasons(), ", "))
 	}
 	if r.Serial != "" && r.Serial == d.config.Own() {
-		return nil, status.Errorf(codes.FailedPrecondition, "serial %s is that of the server's own certificate, without which no agent would talk to it: restart the server, "+
-			"which makes it use another, and revoke it then", r.Serial)
+		return nil, status.Errorf(codes.FailedPrecondition,
+			"serial %s is the server's own certificate, which agents need to connect: restart the server to "+
+				"replace it, then revoke it", r.Serial)
 	}
 	if q.GetDryRun() {
 		if err := d.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "revoke --dry-run " + r.Predicate.String()}); err != nil {
@@ -382,10 +385,11 @@ func (d Desk) predicate(p *chanceryv1.Predicate) (out authority.Predicate, err e
 	case !ok && len(d.config.Clusters) == 1:
 		cluster, name = d.config.Clusters[0], node
 	case !ok:
-		return out, fmt.Errorf("node %.80q: several clusters are configured, so name it as CLUSTER/NODE", node)
+		return out, fmt.Errorf("node %.80q: several clusters are configured; use CLUSTER/NODE", node)
 	}
 	if !slices.Contains(d.config.Clusters, cluster) {
-		return out, fmt.Errorf("node %.80q: cluster %.80q is not configured here; known are %v", node, cluster, d.config.Clusters)
+		return out, fmt.Errorf("node %.80q: cluster %.80q is not configured; configured clusters: %v",
+			node, cluster, d.config.Clusters)
 	}
 	out.Cluster, out.Node = cluster, name
 	return out, nil

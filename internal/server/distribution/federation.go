@@ -34,7 +34,8 @@ func (d Desk) federation() *chanceryv1.SignedFederation {
 	}
 	if f.trouble != err.Error() {
 		f.trouble = err.Error()
-		d.config.Logger.Error("agents are not told of foreign trust domains as they are now; what they were told stands", "reason", f.trouble)
+		d.config.Logger.Error("cannot send updated federated bundles to agents; they keep the previous ones",
+			"reason", f.trouble)
 	}
 	return f.last
 }

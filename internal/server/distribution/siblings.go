@@ -65,9 +65,9 @@ func (d Desk) reselect() bool {
 	return before == nil || !s.Equal(&before.Lists)
 }
 
-const undeclared = "the root's key is kept elsewhere and no siblings are declared. While a certificate is revoked, " +
-	"Envoy has this CA's CRLs only and refuses all workloads of any other CA under the same roots. " +
-	"If there is one, such as another cluster's or istiod, declare it under siblings in the server's config"
+const undeclared = "the root's key is external and no siblings are declared. While a certificate is revoked, Envoy has " +
+	"only this CA's CRLs and rejects all workloads of any other CA under the same roots. If there is one, " +
+	"such as another cluster's CA or istiod, declare it under siblings in the server's config"
 
 // selection never returns nil.
 func (d Desk) selection() *siblings.Selection {

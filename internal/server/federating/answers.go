@@ -60,10 +60,12 @@ func (d *Desk) RefreshTrust(ctx context.Context, q *chanceryv1.RefreshTrustReque
 	case err != nil:
 		return nil, err
 	case td.IsZero() && len(d.relation) == 0:
-		return nil, status.Error(codes.FailedPrecondition, "the config names nobody to federate with (`federation`), so there is nothing to fetch")
+		return nil, status.Error(codes.FailedPrecondition,
+			"the config has no `federation` entries, so there is nothing to fetch")
 	case !td.IsZero() && d.relation[td] == nil:
-		return nil, status.Errorf(codes.FailedPrecondition, "there is no relationship with trust domain %s in `federation` of the config, so there is nowhere to fetch its bundle; "+
-			"`chancery trust import` takes one from a file", td)
+		return nil, status.Errorf(codes.FailedPrecondition,
+			"trust domain %s is not in `federation` in the config, so it has no bundle endpoint; use `chancery "+
+				"trust import` to load its bundle from a file", td)
 	}
 	if err := d.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: strings.TrimSpace("trust refresh " + td.String())}); err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
@@ -131,11 +133,15 @@ func (d *Desk) forgetFor(ctx context.Context, actor string, td trust.Domain, q *
 	r := d.relation[td]
 	switch {
 	case len(q.GetBundle()) > 0 || q.GetOlder():
-		return nil, status.Error(codes.InvalidArgument, "to forget a trust domain no bundle is given, and no older")
+		return nil, status.Error(codes.InvalidArgument,
+			"a request to forget a trust domain must not set bundle or older")
 	case r != nil:
-		return nil, status.Errorf(codes.FailedPrecondition, "the config federates with %s (%s), so its bundle would be fetched again; take it out of `federation` on each server and restart them", td, r.URL)
+		return nil, status.Errorf(codes.FailedPrecondition,
+			"the config federates with %s (%s), so its bundle would be fetched again; remove it from `federation` "+
+				"on every server and restart them", td, r.URL)
 	case d.config.Authority.Document().Foreign[td.String()] == nil:
-		return nil, status.Errorf(codes.FailedPrecondition, "there is no bundle of a foreign trust domain %s; `chancery trust list` shows those that there are", td)
+		return nil, status.Errorf(codes.FailedPrecondition,
+			"no bundle is stored for federated trust domain %s; `chancery trust list` shows the stored ones", td)
 	}
 	err := d.forget(ctx, td, actor, "trust forget "+td.String(), d.config.Authority.Change, func(*document.FederatedDomain) bool { return true })
 	if err != nil {
@@ -148,7 +154,8 @@ func (d *Desk) forgetFor(ctx context.Context, actor string, td trust.Domain, q *
 func refusal(err error) error {
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return status.Error(codes.Unavailable, "it was not done in time, and whether it will be is not known: look with `chancery trust list`: "+err.Error())
+		return status.Error(codes.Unavailable,
+			"the request timed out and may still take effect; check with `chancery trust list`: "+err.Error())
 	case errors.Is(err, context.Canceled):
 		return status.FromContextError(err).Err()
 	}
@@ -208,7 +215,8 @@ func (d *Desk) domains(only trust.Domain) ([]*chanceryv1.TrustedDomain, error) {
 	}
 	i := slices.IndexFunc(all, func(x *chanceryv1.TrustedDomain) bool { return x.TrustDomain == only.String() })
 	if i < 0 {
-		return nil, status.Errorf(codes.FailedPrecondition, "there are no roots of trust domain %s here; `chancery trust list` shows of which there are", only)
+		return nil, status.Errorf(codes.FailedPrecondition,
+			"no roots are known for trust domain %s; `chancery trust list` shows the known trust domains", only)
 	}
 	return all[i : i+1], nil
 }

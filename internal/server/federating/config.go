@@ -91,16 +91,18 @@ func Parse(all []RelationshipConfig, e *EndpointConfig, own trust.Domain, aliase
 			return nil, fmt.Errorf("%s.%w", field, err)
 		}
 		if first, twice := seen[r.Domain]; twice {
-			return nil, fmt.Errorf("%s.trustDomain: %s is that of federation[%d] already; a trust domain has one bundle", field, r.Domain, first)
+			return nil, fmt.Errorf("%s.trustDomain: %s is already used by federation[%d]; a trust domain has one bundle",
+				field, r.Domain, first)
 		}
 		seen[r.Domain] = i
 		if r.Domain == own {
-			return nil, fmt.Errorf("%s.trustDomain: %s is our own; name a foreign one", field, own)
+			return nil, fmt.Errorf("%s.trustDomain: %s is the local trust domain; name another one", field, own)
 		}
 		for k, a := range aliases {
 			if r.Domain == a {
-				return nil, fmt.Errorf("%s.trustDomain: %s is trustDomainAliases[%d], too; identities of an alias count as ours and have no roots of their own, "+
-					"those of a federated domain do not: it should be in one of both (decision D24)", field, a, k)
+				return nil, fmt.Errorf(
+					"%s.trustDomain: %s is also trustDomainAliases[%d]; an alias shares the local roots and a federated "+
+						"trust domain has its own, so list it in only one of the two", field, a, k)
 			}
 		}
 		p.relations = append(p.relations, r)
@@ -125,9 +127,12 @@ func parseRelation(c *RelationshipConfig) (r relation, err error) {
 	}
 	switch {
 	case c.Roots != "" && r.Profile != federation.Web:
-		return r, fmt.Errorf("roots: with %s the endpoint is verified by the bundle of %s; leave roots out, or use %s", r.Profile, r.EndpointID.Domain(), federation.Web)
+		return r, fmt.Errorf("roots: with %s the endpoint is verified against the bundle of %s; remove roots, or use %s",
+			r.Profile, r.EndpointID.Domain(), federation.Web)
 	case c.Bootstrap != "" && !r.SelfServing():
-		return r, fmt.Errorf("bootstrap: only an endpoint with %s and an endpointID of %s is verified by that domain's own bundle; leave bootstrap out", federation.SPIFFE, r.Domain)
+		return r, fmt.Errorf(
+			"bootstrap: applies only to an endpoint with %s and an endpointID in %s, which is verified against "+
+				"that trust domain's own bundle; remove bootstrap", federation.SPIFFE, r.Domain)
 	}
 	return r, nil
 }
@@ -138,7 +143,7 @@ func (p *Place) parseEndpoint() (err error) {
 		return nil
 	}
 	if c.Listen == "" {
-		return fmt.Errorf("bundleEndpoint.listen is missing; name an address such as 0.0.0.0:8444")
+		return fmt.Errorf("bundleEndpoint.listen is missing; set an address such as 0.0.0.0:8444")
 	}
 	if err := process.CheckAddress("bundleEndpoint.listen", c.Listen); err != nil {
 		return err
@@ -146,13 +151,17 @@ func (p *Place) parseEndpoint() (err error) {
 	files := c.Certificate != "" || c.Key != ""
 	switch profile := federation.Profile(c.Profile); {
 	case profile == "":
-		return fmt.Errorf("bundleEndpoint.profile is missing; it is %s with a certificate of a public CA, %s with the server's own SVID", federation.Web, federation.SPIFFE)
+		return fmt.Errorf(
+			"bundleEndpoint.profile is missing; use %s with a certificate from a public CA, or %s with the "+
+				"server's own SVID", federation.Web, federation.SPIFFE)
 	case profile != federation.Web && profile != federation.SPIFFE:
-		return fmt.Errorf("bundleEndpoint.profile: %.40q is not known; it should be %s or %s", c.Profile, federation.Web, federation.SPIFFE)
+		return fmt.Errorf("bundleEndpoint.profile: %.40q is unknown; use %s or %s",
+			c.Profile, federation.Web, federation.SPIFFE)
 	case profile == federation.Web && (c.Certificate == "" || c.Key == ""):
-		return fmt.Errorf("bundleEndpoint: with %s, both certificate and key should name a file", federation.Web)
+		return fmt.Errorf("bundleEndpoint: %s requires both certificate and key", federation.Web)
 	case profile == federation.SPIFFE && files:
-		return fmt.Errorf("bundleEndpoint: with %s the server shows its own SVID; leave certificate and key out", federation.SPIFFE)
+		return fmt.Errorf("bundleEndpoint: with %s the server presents its own SVID; remove certificate and key",
+			federation.SPIFFE)
 	}
 	if p.hint, err = process.Duration("bundleEndpoint.refreshHint", c.RefreshHint); err != nil {
 		return err
@@ -161,7 +170,8 @@ func (p *Place) parseEndpoint() (err error) {
 	case c.RefreshHint == "":
 		p.hint = defaultHint
 	case p.hint < shortestHint || p.hint > longestHint || p.hint%time.Second != 0:
-		return fmt.Errorf("bundleEndpoint.refreshHint: %s should be between %s and %s, in whole seconds; 5m is usual", p.hint, shortestHint, longestHint)
+		return fmt.Errorf("bundleEndpoint.refreshHint: %s must be between %s and %s, in whole seconds; 5m is typical",
+			p.hint, shortestHint, longestHint)
 	}
 	return nil
 }

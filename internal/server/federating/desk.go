@@ -84,8 +84,9 @@ func Open(c Config) (*Desk, error) {
 	}
 	for i, a := range c.Aliases {
 		if c.Authority.Document().Foreign[a.String()] != nil {
-			return nil, fmt.Errorf("trustDomainAliases[%d]: %s is federated, by a bundle that was fetched or imported, and cannot be an alias, too (decision D24); "+
-				"leave the alias out, and `chancery trust forget %s` first if it is to be one", i, a, a)
+			return nil, fmt.Errorf(
+				"trustDomainAliases[%d]: %s has a fetched or imported bundle, and a federated trust domain cannot "+
+					"also be an alias; remove the alias, or run `chancery trust forget %s` before adding it", i, a, a)
 		}
 	}
 	d.poller = federation.NewPoller(federation.PollerConfig{Clients: clients, Polls: c.Authority.Drives, Hint: d.hint, Take: d.take, Logger: c.Logger})
@@ -169,7 +170,7 @@ func (d *Desk) tls() *tls.Config {
 			if own := d.config.Own(); own != nil {
 				return own.TLSCertificate(), nil
 			}
-			return nil, errors.New("the server has no certificate of its own yet")
+			return nil, errors.New("the server has no certificate yet")
 		},
 	}
 }
@@ -238,16 +239,18 @@ func (d *Desk) take(ctx context.Context, r federation.Relationship, b *spiffebun
 // say tells the log what came, and what is odd about it.
 func (d *Desk) say(b *spiffebundle.Bundle, v document.FederationVerdict) {
 	td := b.Domain.String()
-	d.config.Logger.Info("bundle of a federated trust domain taken over", "trust_domain", td, "sequence", b.Sequence, "roots", len(b.Roots))
+	d.config.Logger.Info("federated bundle updated", "trust_domain", td, "sequence", b.Sequence, "roots", len(b.Roots))
 	if v.Unordered {
-		d.config.Logger.Warn("the bundle of a federated trust domain has changed and its spiffe_sequence has not, which it should; which one is newer cannot be told",
+		d.config.Logger.Warn(
+			"federated bundle changed but its spiffe_sequence did not; cannot tell which version is newer",
 			"trust_domain", td, "sequence", b.Sequence)
 	}
 	if len(b.Roots) == 0 {
-		d.config.Logger.Warn("the bundle of a federated trust domain has no root: none of its certificates is accepted any more", "trust_domain", td)
+		d.config.Logger.Warn("federated bundle has no roots; certificates of that trust domain are no longer accepted",
+			"trust_domain", td)
 	}
 	for _, why := range b.Ignored {
-		d.config.Logger.Info("part of the bundle of a federated trust domain passed over", "trust_domain", td, "reason", why)
+		d.config.Logger.Info("ignoring part of a federated bundle", "trust_domain", td, "reason", why)
 	}
 }
 
@@ -291,10 +294,12 @@ func (d *Desk) drop(ctx context.Context) {
 		err := d.forget(ctx, td, "server "+d.config.Authority.Replica(), "federation: forget "+td.String()+", with which the config does not federate any more",
 			d.config.Authority.Drive, (*document.FederatedDomain).Fetched)
 		if err != nil {
-			d.config.Logger.Warn("a foreign trust domain that has left the config is not forgotten yet", "trust_domain", td.String(), "reason", err.Error())
+			d.config.Logger.Warn("cannot yet remove a federated trust domain that is no longer in the config",
+				"trust_domain", td.String(), "reason", err.Error())
 			continue
 		}
-		d.config.Logger.Info("a foreign trust domain that has left the config is forgotten", "trust_domain", td.String())
+		d.config.Logger.Info("removed a federated trust domain that is no longer in the config",
+			"trust_domain", td.String())
 	}
 }
 

@@ -44,7 +44,7 @@ func (k *keyPair) read() error {
 	}
 	// At the start one that has ended is shown, and reported: that nothing can be issued would be worse than that nobody federates.
 	if end := pair.Leaf.NotAfter; time.Now().After(end) && k.current.Load() != nil {
-		return fmt.Errorf("certificate %s ended at %s", k.certificate, end.UTC().Format(time.RFC3339))
+		return fmt.Errorf("certificate %s expired at %s", k.certificate, end.UTC().Format(time.RFC3339))
 	}
 	k.seen = data
 	k.current.Store(&pair)
@@ -64,14 +64,16 @@ func (k *keyPair) run(ctx context.Context) {
 		}
 		err := k.read()
 		if before := k.err(); err != nil && (before == nil || before.Error() != err.Error()) {
-			k.logger.Error("certificate of the bundle endpoint not read again; the last one stays", "reason", err.Error())
+			k.logger.Error("cannot reload the bundle endpoint certificate; keeping the current one",
+				"reason", err.Error())
 		}
 		k.failed.Store(nil)
 		if err != nil {
 			k.failed.Store(&err)
 		}
 		if now := k.current.Load(); now != was {
-			k.logger.Info("bundle endpoint has a new certificate", "not_after", now.Leaf.NotAfter.UTC().Format(time.RFC3339))
+			k.logger.Info("bundle endpoint certificate reloaded",
+				"not_after", now.Leaf.NotAfter.UTC().Format(time.RFC3339))
 			was = now
 		}
 	}
@@ -96,7 +98,7 @@ func readFile(path string) ([]byte, error) {
 	case err != nil:
 		return nil, fmt.Errorf("reading %s: %w", path, err)
 	case len(data) > trust.MaxPEMBytes:
-		return nil, fmt.Errorf("%s has more than %d bytes", path, trust.MaxPEMBytes)
+		return nil, fmt.Errorf("%s is larger than %d bytes", path, trust.MaxPEMBytes)
 	}
 	return data, nil
 }

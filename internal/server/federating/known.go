@@ -38,7 +38,8 @@ func (d *Desk) known() *known {
 	for name, stored := range doc.Foreign {
 		td, err := trust.ParseDomain(name)
 		if err != nil {
-			d.config.Logger.Error("the authority document names a foreign trust domain that is none", "reason", err.Error())
+			d.config.Logger.Error("the authority document has an invalid federated trust domain name",
+				"reason", err.Error())
 			continue
 		}
 		if was != nil && was.foreign[td] != nil && slices.Equal(was.foreign[td].stored.Bundle, stored.Bundle) {
@@ -47,7 +48,7 @@ func (d *Desk) known() *known {
 		}
 		one := &federated{stored: stored}
 		if one.bundle, one.err = spiffebundle.Parse(td, stored.Bundle); one.err != nil {
-			d.config.Logger.Error("a stored bundle of a foreign trust domain cannot be read", "reason", one.err.Error())
+			d.config.Logger.Error("cannot parse a stored federated bundle", "reason", one.err.Error())
 		}
 		k.foreign[td] = one
 	}
@@ -78,7 +79,8 @@ func (d *Desk) verifier(r *relation, of trust.Domain) (*trust.Bundle, error) {
 	}
 	data, err := readFile(r.bootstrap)
 	if err != nil {
-		return nil, fmt.Errorf("bootstrap: %w; put the bundle of %s there, or give it to `chancery trust import %s FILE`", err, r.Domain, r.Domain)
+		return nil, fmt.Errorf("bootstrap: %w; put the bundle of %s there, or run `chancery trust import %s FILE`",
+			err, r.Domain, r.Domain)
 	}
 	b, err := spiffebundle.Parse(r.Domain, data)
 	if err != nil {
@@ -92,11 +94,13 @@ func (d *Desk) verifier(r *relation, of trust.Domain) (*trust.Bundle, error) {
 func (d *Desk) refuseOurs(doc *document.Document, td trust.Domain) error {
 	switch key, ok := doc.Line(td); {
 	case ok && td == doc.Present(key):
-		return fmt.Errorf("trust domain %s is our own; only foreign ones are federated", td)
+		return fmt.Errorf("trust domain %s is the local trust domain and cannot be federated", td)
 	case ok:
-		return fmt.Errorf("trust domain %s is one of our own, of a migration, and its identities count as ours; only foreign ones are federated", td)
+		return fmt.Errorf("trust domain %s belongs to this CA through a migration and cannot be federated", td)
 	case slices.Contains(d.config.Aliases, td):
-		return fmt.Errorf("trust domain %s is in trustDomainAliases: its identities count as ours and it has no roots of its own; take it out there to federate with it (decision D24)", td)
+		return fmt.Errorf(
+			"trust domain %s is in trustDomainAliases, and an alias cannot also be federated; remove it there "+
+				"first", td)
 	}
 	return nil
 }

@@ -10,12 +10,21 @@ import (
 type metrics struct{ desk *Desk }
 
 var (
-	rootsDesc    = prometheus.NewDesc("chancery_trust_bundle_roots", "Roots in the bundle of a trust domain. 0: nothing of it is trusted.", []string{"trust_domain"}, nil)
-	sequenceDesc = prometheus.NewDesc("chancery_trust_bundle_sequence", "Number of the bundle of a trust domain: the generation of an own one, spiffe_sequence of a foreign one.", []string{"trust_domain"}, nil)
-	sinceDesc    = prometheus.NewDesc("chancery_trust_bundle_since_timestamp_seconds", "When the bundle of a foreign trust domain was taken over.", []string{"trust_domain"}, nil)
-	successDesc  = prometheus.NewDesc("chancery_federation_success_timestamp_seconds", "When this server last fetched the bundle of a foreign trust domain; 0 if not since its start. Only the server that renews issuers does so each time that it is due.", []string{"trust_domain"}, nil)
-	failingDesc  = prometheus.NewDesc("chancery_federation_failing", "1 if this server's last try to fetch the bundle of a foreign trust domain failed, else 0.", []string{"trust_domain"}, nil)
-	failuresDesc = prometheus.NewDesc("chancery_federation_failures_total", "Fetches of the bundle of a foreign trust domain that failed.", []string{"trust_domain"}, nil)
+	rootsDesc = prometheus.NewDesc("chancery_trust_bundle_roots",
+		"Roots in the bundle of a trust domain. With 0, none of its certificates are trusted.",
+		[]string{"trust_domain"}, nil)
+	sequenceDesc = prometheus.NewDesc("chancery_trust_bundle_sequence",
+		"Sequence number of a bundle: the generation of a local trust domain, or the spiffe_sequence of a "+
+			"federated one.", []string{"trust_domain"}, nil)
+	sinceDesc = prometheus.NewDesc("chancery_trust_bundle_since_timestamp_seconds",
+		"When the bundle of a federated trust domain was last updated.", []string{"trust_domain"}, nil)
+	successDesc = prometheus.NewDesc("chancery_federation_success_timestamp_seconds",
+		"When this server last fetched the bundle of a federated trust domain; 0 if not since it started. "+
+			"Only the leader fetches on schedule.", []string{"trust_domain"}, nil)
+	failingDesc = prometheus.NewDesc("chancery_federation_failing",
+		"1 if this server's last fetch of a federated bundle failed, else 0.", []string{"trust_domain"}, nil)
+	failuresDesc = prometheus.NewDesc("chancery_federation_failures_total", "Failed fetches of a federated bundle.",
+		[]string{"trust_domain"}, nil)
 )
 
 // Describe implements prometheus.Collector.

@@ -39,7 +39,9 @@ func (d *Desk) allRead(ctx context.Context) error {
 }
 
 func mayNotRead(less []string) error {
-	return fmt.Errorf("replica %s does not say that it reads documents with foreign trust domains (format %d): update each server first, or, where one will not come back, `chancery replica forget NAME`",
+	return fmt.Errorf(
+		"replica %s has not reported support for federated trust domains (document format %d): upgrade every "+
+			"server first, or run `chancery replica forget NAME` for one that is gone for good",
 		strings.Join(less, ", "), document.Format)
 }
 

@@ -67,16 +67,16 @@ func Parse(c *Config, own trust.Domain, known []clusters.Config) (*Place, error)
 		return nil, nil
 	}
 	if len(c.Clusters)+len(c.Rules) == 0 {
-		return nil, errors.New("naming: clusters and rules are both empty, so nothing could be said of any service; set one, or leave naming out")
+		return nil, errors.New("naming: clusters and rules are both empty; set one, or remove naming")
 	}
 	p := &Place{root: c.RootNamespace, clusterDomain: c.ClusterDomain}
 	process.SetDefault(&p.root, "istio-system")
 	process.SetDefault(&p.clusterDomain, "cluster.local")
 	if err := naming.CheckName(p.root + "/x"); err != nil {
-		return nil, fmt.Errorf("naming.rootNamespace: %.80q should be the name of a namespace", p.root)
+		return nil, fmt.Errorf("naming.rootNamespace: %.80q is not a valid namespace name", p.root)
 	}
 	if err := naming.CheckName("x/" + p.clusterDomain); err != nil || strings.HasPrefix(p.clusterDomain, "*") {
-		return nil, fmt.Errorf("naming.clusterDomain: %.80q should be a DNS name, such as cluster.local", p.clusterDomain)
+		return nil, fmt.Errorf("naming.clusterDomain: %.80q must be a DNS name, such as cluster.local", p.clusterDomain)
 	}
 	for i, one := range c.Clusters {
 		parsed, err := parseCluster(one, own, known)
@@ -85,7 +85,7 @@ func Parse(c *Config, own trust.Domain, known []clusters.Config) (*Place, error)
 		}
 		for _, other := range p.clusters {
 			if other.name == parsed.name {
-				return nil, fmt.Errorf("naming.clusters[%d].name: %q occurs twice", i, one.Name)
+				return nil, fmt.Errorf("naming.clusters[%d].name: %q is listed twice", i, one.Name)
 			}
 		}
 		p.clusters = append(p.clusters, parsed)
@@ -105,17 +105,19 @@ func parseCluster(c ClusterConfig, own trust.Domain, known []clusters.Config) (o
 			continue
 		}
 		if k.Kubeconfig == "" && !k.InCluster {
-			return out, fmt.Errorf("name: cluster %q of `clusters` has neither kubeconfig nor inCluster, so its objects cannot be read", c.Name)
+			return out, fmt.Errorf(
+				"name: cluster %q in `clusters` has neither kubeconfig nor inCluster, so its objects cannot be read",
+				c.Name)
 		}
 		out.kubeconfig = k.Kubeconfig
 		return out, nil
 	}
-	return out, fmt.Errorf("name: %.80q is none of the server's `clusters`", c.Name)
+	return out, fmt.Errorf("name: %.80q is not in the server's `clusters`", c.Name)
 }
 
 func (p *Place) parseRules(rules []RuleConfig) error {
 	if len(rules) > maxRules {
-		return fmt.Errorf("naming.rules: %d rules; at most %d are read", len(rules), maxRules)
+		return fmt.Errorf("naming.rules: %d rules; the limit is %d", len(rules), maxRules)
 	}
 	seen := map[string]int{}
 	for i, r := range rules {
@@ -123,17 +125,19 @@ func (p *Place) parseRules(rules []RuleConfig) error {
 			return fmt.Errorf("naming.rules[%d].service: %w", i, err)
 		}
 		if first, twice := seen[r.Service]; twice {
-			return fmt.Errorf("naming.rules[%d].service: %q is that of rules[%d] already; put all its identities into one list", i, r.Service, first)
+			return fmt.Errorf("naming.rules[%d].service: %q is already in rules[%d]; put all its identities in one list",
+				i, r.Service, first)
 		}
 		seen[r.Service] = i
 		if len(r.Identities) > naming.MaxNamed {
-			return fmt.Errorf("naming.rules[%d].identities: %d identities; at most %d are read", i, len(r.Identities), naming.MaxNamed)
+			return fmt.Errorf("naming.rules[%d].identities: %d identities; the limit is %d",
+				i, len(r.Identities), naming.MaxNamed)
 		}
 		rule := naming.RuleConfig{Service: r.Service}
 		for j, text := range r.Identities {
 			id, err := trust.ParseID(text)
 			if err == nil && id.Reserved() {
-				err = fmt.Errorf("%s is one of Chancery's own, which serves nothing else", id)
+				err = fmt.Errorf("%s is reserved for Chancery and cannot serve a service", id)
 			}
 			if err != nil {
 				return fmt.Errorf("naming.rules[%d].identities[%d]: %w", i, j, err)

@@ -59,7 +59,7 @@ func (p *Place) Open(env Env) (*Desk, error) {
 		return nil, nil
 	}
 	d := &Desk{env: env, changed: func(...string) {}, counted: prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "chancery_naming_changes_total", Help: "Changes of who may serve a service.",
+		Name: "chancery_naming_changes_total", Help: "Changes to the identities that may serve a service.",
 	})}
 	d.bring()
 	c := naming.Config{
@@ -175,7 +175,7 @@ func (d *Desk) bring() (news bool) {
 	w := &word{revoked: map[trust.ID]bool{}}
 	var err error
 	if w.aliases, err = trust.NewAliases(d.env.Domain, others...); err != nil {
-		d.env.Logger.Error("naming goes by the trust domain of the config alone", "reason", err.Error())
+		d.env.Logger.Error("secure naming is using only the trust domain from the config", "reason", err.Error())
 		w.aliases, _ = trust.NewAliases(d.env.Domain)
 	}
 	if state := doc.Of(d.env.Domain); state != nil {
@@ -237,7 +237,8 @@ func (d *Desk) Former(from trust.Domain) (uses []staged.Use) {
 		uses = append(uses, staged.Use{Kind: "names", Who: o, Detail: ids[i].String()})
 	}
 	if all > len(uses) {
-		uses = append(uses, staged.Use{Kind: "names", Who: "objects and rules of secure naming", Detail: "in all", Count: uint64(all)})
+		uses = append(uses, staged.Use{Kind: "names", Who: "objects and rules of secure naming", Detail: "in total",
+			Count: uint64(all)})
 	}
 	return uses
 }
@@ -286,7 +287,7 @@ func (d *Desk) trouble(long time.Duration) (all []string) {
 			all = append(all, "cluster "+r.name+": "+t)
 		}
 		if unread := r.cluster.Unread(); len(unread) > 0 && len(trouble) == 0 {
-			all = append(all, fmt.Sprintf("cluster %s: not read yet: %v", r.name, unread))
+			all = append(all, fmt.Sprintf("cluster %s: not synced yet: %v", r.name, unread))
 		}
 	}
 	return all
@@ -297,22 +298,28 @@ func (d *Desk) register() {
 		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, value))
 	}
 	d.env.Metrics.MustRegister(d.counted)
-	gauge("chancery_naming_services", "Services of which it is known who may serve them.", nil, func() float64 {
+	gauge("chancery_naming_services", "Services with secure naming data.", nil, func() float64 {
 		n, _ := d.engine.Size()
 		return float64(n)
 	})
-	gauge("chancery_naming_leaving", "Identities that may still serve a service though nothing names them any more.", nil, func() float64 {
-		_, n := d.engine.Size()
-		return float64(n)
-	})
+	gauge("chancery_naming_leaving",
+		"Identities that are still allowed to serve a service although no object or rule names them any more.",
+		nil, func() float64 {
+			_, n := d.engine.Size()
+			return float64(n)
+		})
 	for _, r := range d.readers {
 		labels := prometheus.Labels{"cluster": r.name}
-		gauge("chancery_naming_cluster_unread", "Kinds of objects of the cluster that have never been read: while there are any, nothing is said of any service.", labels, func() float64 {
-			return float64(len(r.cluster.Unread()))
-		})
-		gauge("chancery_naming_cluster_failing", "Kinds of objects of the cluster that cannot be read now: what was last read of them counts.", labels, func() float64 {
-			return float64(len(r.Trouble(0)))
-		})
+		gauge("chancery_naming_cluster_unread",
+			"Resource kinds of the cluster that have never synced. No secure naming data is served until this is "+
+				"0.", labels, func() float64 {
+				return float64(len(r.cluster.Unread()))
+			})
+		gauge("chancery_naming_cluster_failing",
+			"Resource kinds of the cluster whose watch is failing. Cached data is used for them.",
+			labels, func() float64 {
+				return float64(len(r.Trouble(0)))
+			})
 	}
 }
 
@@ -322,7 +329,8 @@ const maxShown = 1000
 // ShowNaming implements chancery.v1.Admin.
 func (d *Desk) ShowNaming(ctx context.Context, q *chanceryv1.ShowNamingRequest) (*chanceryv1.ShowNamingResponse, error) {
 	if d == nil {
-		return nil, status.Error(codes.FailedPrecondition, "this server knows of no services: its config has no `naming`")
+		return nil, status.Error(codes.FailedPrecondition,
+			"secure naming is not enabled: the server's config has no `naming`")
 	}
 	actor, err := d.env.ActorOf(ctx)
 	if err != nil {
@@ -337,7 +345,8 @@ func (d *Desk) ShowNaming(ctx context.Context, q *chanceryv1.ShowNamingRequest) 
 	d.env.Note(actor, "naming show")
 	resp := &chanceryv1.ShowNamingResponse{Trouble: d.trouble(0)}
 	if _, standing := d.engine.Naming().Lookup(service); standing == trust.NamingUnread {
-		return nil, status.Error(codes.FailedPrecondition, "who may serve what is not known yet: each cluster has to be read once first; "+strings.Join(resp.Trouble, "; "))
+		return nil, status.Error(codes.FailedPrecondition,
+			"secure naming data is not available until every cluster has synced; "+strings.Join(resp.Trouble, "; "))
 	}
 	if service != "" {
 		resp.Services = []*chanceryv1.NamedService{explain(d.engine.Why(service))}

@@ -24,7 +24,7 @@ const (
 // known says who asks, or why nobody is answered.
 func (d *Controller) known(ctx context.Context, what string) error {
 	if d == nil {
-		return status.Error(codes.FailedPrecondition, "this server knows of no policies: its config has no `policy`")
+		return status.Error(codes.FailedPrecondition, "policies are not enabled: the server's config has no `policy`")
 	}
 	actor, err := d.env.ActorOf(ctx)
 	if err == nil {
@@ -69,7 +69,7 @@ func (d *Controller) ExportPolicies(ctx context.Context, _ *chanceryv1.ExportPol
 		return nil, err
 	}
 	if d.unread() {
-		return nil, status.Errorf(codes.FailedPrecondition, "not all policies were read yet: %q", d.trouble(0))
+		return nil, status.Errorf(codes.FailedPrecondition, "policy sources are not synced yet: %q", d.trouble(0))
 	}
 	text, err := json.Marshal(d.meshNow())
 	if err != nil {
@@ -89,7 +89,9 @@ func (d *Controller) ExportPolicies(ctx context.Context, _ *chanceryv1.ExportPol
 		resp.Workloads = append(resp.Workloads, one)
 	}
 	if size > maxExported {
-		return nil, status.Errorf(codes.ResourceExhausted, "objects and workloads have %d bytes; at most %d can be exported: work on the files, or on the cluster", size, maxExported)
+		return nil, status.Errorf(codes.ResourceExhausted,
+			"objects and workloads take %d bytes and the export limit is %d; use the files or the cluster "+
+				"directly", size, maxExported)
 	}
 	return resp, nil
 }
@@ -140,31 +142,37 @@ func (d *Controller) register() {
 	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
 		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, value))
 	}
-	gauge("chancery_policy_objects", "Objects that policies are read from.", nil, func() float64 {
+	gauge("chancery_policy_objects", "Policy objects read from all sources.", nil, func() float64 {
 		n, _ := d.intake.Counted()
 		return float64(n)
 	})
-	gauge("chancery_policy_invalid", "Objects of these that are not valid: their last good state counts, or they deny.", nil, func() float64 {
-		_, invalid := d.intake.Counted()
-		return float64(len(invalid))
-	})
-	gauge("chancery_policy_unread", "1 while not each source of policies has been read once, and agents are told nothing, else 0.", nil, func() float64 {
-		if d.unread() {
-			return 1
-		}
-		return 0
-	})
-	gauge("chancery_policy_failing", "Files and kinds of objects that cannot be read now: what was last read of them counts.", nil, func() float64 { return float64(len(d.trouble(0))) })
-	gauge("chancery_policy_workloads", "Workloads that agents ask the policies of.", nil, func() float64 { return float64(len(d.attacher.Workloads())) })
-	gauge("chancery_policy_rejected", "Workloads whose proxies reject what was compiled of their policies.", nil, func() float64 {
+	gauge("chancery_policy_invalid", "Invalid policy objects. Their last valid version applies; without one they deny.",
+		nil, func() float64 {
+			_, invalid := d.intake.Counted()
+			return float64(len(invalid))
+		})
+	gauge("chancery_policy_unread", "1 until every policy source has synced, else 0. Agents get no policies meanwhile.",
+		nil, func() float64 {
+			if d.unread() {
+				return 1
+			}
+			return 0
+		})
+	gauge("chancery_policy_failing",
+		"Policy files and resource kinds that cannot be read. Cached data is used for them.",
+		nil, func() float64 { return float64(len(d.trouble(0))) })
+	gauge("chancery_policy_workloads", "Workloads for which agents subscribe to policies.",
+		nil, func() float64 { return float64(len(d.attacher.Workloads())) })
+	gauge("chancery_policy_rejected", "Workloads whose proxies reject their compiled policies.", nil, func() float64 {
 		n, _ := Rejected(d.reports())
 		return float64(n)
 	})
-	gauge("chancery_policy_older", "Workloads whose agents keep newer policies than this server has read, and refuse its own.", nil, func() float64 {
-		n, _ := Older(d.reports())
-		return float64(n)
-	})
+	gauge("chancery_policy_older", "Workloads whose agents reject this server's policies because they have newer ones.",
+		nil, func() float64 {
+			n, _ := Older(d.reports())
+			return float64(n)
+		})
 	d.env.Metrics.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
-		Name: "chancery_policy_sets_total", Help: "Sets of policies that were worked out anew for a workload.",
+		Name: "chancery_policy_sets_total", Help: "Recomputations of a workload's policy set.",
 	}, func() float64 { return float64(d.attacher.Touched()) }))
 }

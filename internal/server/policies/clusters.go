@@ -135,7 +135,7 @@ func (r *reader) note(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.failed.note(err, time.Now()) && err != nil {
-		r.desk.env.Logger.Warn("statuses of policies are not written; it is tried again", "cluster", r.name, "reason", err.Error())
+		r.desk.env.Logger.Warn("cannot write policy statuses; retrying", "cluster", r.name, "reason", err.Error())
 	}
 }
 
@@ -153,7 +153,7 @@ func (r *reader) unwritten(long time.Duration) string {
 func (r *reader) trouble(long time.Duration) []string {
 	all := r.Trouble(long)
 	if len(all) == 0 && !r.whole() {
-		all = append(all, r.source+": not read yet")
+		all = append(all, r.source+": not synced yet")
 	}
 	return all
 }

@@ -174,21 +174,21 @@ func (p *Settings) checkSources() error {
 	c := &p.config
 	switch {
 	case len(c.Files)+len(c.Clusters) == 0:
-		return errors.New(": files and clusters are both empty, so there could be no policy; set one, or leave policy out")
+		return errors.New(": files and clusters are both empty; set one, or remove policy")
 	case len(c.Files) > maxPaths:
-		return fmt.Errorf(".files: %d paths; at most %d are followed: name a folder", len(c.Files), maxPaths)
+		return fmt.Errorf(".files: %d paths; the limit is %d, so list a directory instead", len(c.Files), maxPaths)
 	}
 	for i, f := range c.Files {
 		if f == "" {
-			return fmt.Errorf(".files[%d] is empty; it should be a file or a folder", i)
+			return fmt.Errorf(".files[%d] is empty; it must be a file or a directory", i)
 		}
 		if slices.Contains(c.Files[:i], f) {
-			return fmt.Errorf(".files[%d]: %s occurs twice", i, f)
+			return fmt.Errorf(".files[%d]: %s is listed twice", i, f)
 		}
 	}
 	process.SetDefault(&c.DefaultNamespace, "default")
 	if !isNamespace(c.DefaultNamespace) {
-		return fmt.Errorf(".defaultNamespace: %.80q should be the name of a namespace", c.DefaultNamespace)
+		return fmt.Errorf(".defaultNamespace: %.80q is not a valid namespace name", c.DefaultNamespace)
 	}
 	return nil
 }
@@ -198,22 +198,23 @@ func isNamespace(s string) bool { return !strings.Contains(s, "/") && naming.Che
 func (p *Settings) checkMesh() error {
 	c := &p.config
 	if c.RootNamespace != "" && !isNamespace(c.RootNamespace) {
-		return fmt.Errorf(".rootNamespace: %.80q should be the name of a namespace", c.RootNamespace)
+		return fmt.Errorf(".rootNamespace: %.80q is not a valid namespace name", c.RootNamespace)
 	}
 	p.mesh = policy.Mesh{RootNamespace: c.RootNamespace, SeveralProviders: c.SeveralProviders, Paths: policy.PathNormalization(c.PathNormalization), Compat: c.Compat}
 	all := []policy.PathNormalization{"", policy.PathNone, policy.PathBase, policy.PathMerge, policy.PathDecodeMerge}
 	if !slices.Contains(all, p.mesh.Paths) {
-		return fmt.Errorf(".pathNormalization: %.80q should be one of %s, %s, %s or %s", c.PathNormalization, all[1], all[2], all[3], all[4])
+		return fmt.Errorf(".pathNormalization: %.80q must be one of %s, %s, %s or %s",
+			c.PathNormalization, all[1], all[2], all[3], all[4])
 	}
 	if c.Compat != "" && c.Compat != "istio" {
-		return fmt.Errorf(`.compat: %.80q should be istio, or be left out`, c.Compat)
+		return fmt.Errorf(".compat: %.80q must be istio or unset", c.Compat)
 	}
 	return nil
 }
 
 func (p *Settings) checkProviders() error {
 	if n := len(p.config.Providers); n > maxProviders {
-		return fmt.Errorf(".providers: %d providers; at most %d are read", n, maxProviders)
+		return fmt.Errorf(".providers: %d providers; the limit is %d", n, maxProviders)
 	}
 	p.mesh.Providers = map[string]policy.Provider{}
 	for i := range p.config.Providers {
@@ -223,7 +224,7 @@ func (p *Settings) checkProviders() error {
 			return fmt.Errorf(".providers[%d].%w", i, err)
 		}
 		if _, twice := p.mesh.Providers[c.Name]; twice {
-			return fmt.Errorf(".providers[%d].name: %q occurs twice", i, c.Name)
+			return fmt.Errorf(".providers[%d].name: %q is listed twice", i, c.Name)
 		}
 		p.mesh.Providers[c.Name] = out
 	}
@@ -237,7 +238,7 @@ func parseProvider(c *ProviderConfig) (policy.Provider, error) {
 		HeadersToUpstreamOnAllow: c.HeadersToUpstreamOnAllow, HeadersToDownstreamOnAllow: c.HeadersToDownstreamOnAllow, HeadersToDownstreamOnDeny: c.HeadersToDownstreamOnDeny,
 	}
 	if c.Name == "" || len(c.Name) > 253 {
-		return out, errors.New("name: it should be what policies call the provider, of at most 253 bytes")
+		return out, errors.New("name: must be the name that policies use for the provider, at most 253 bytes")
 	}
 	var err error
 	if out.Timeout, err = process.Duration("timeout", c.Timeout); err != nil {
@@ -251,35 +252,35 @@ func parseProvider(c *ProviderConfig) (policy.Provider, error) {
 	}
 	switch {
 	case !slices.Contains([]string{"grpc", "http", "agent"}, c.Type):
-		return out, fmt.Errorf("type: %.80q should be grpc, http or agent", c.Type)
+		return out, fmt.Errorf("type: %.80q must be grpc, http or agent", c.Type)
 	case c.Type == "agent" && (c.Service != "" || c.Port != 0):
-		return out, errors.New("service, port: the provider agent is on the node itself; leave them out")
+		return out, errors.New("service, port: a provider of type agent runs on the node itself; remove them")
 	case c.Type != "agent" && naming.CheckName(ns+"/"+host) != nil:
-		return out, fmt.Errorf("service: %.80q should be HOST or NAMESPACE/HOST", c.Service)
+		return out, fmt.Errorf("service: %.80q must be HOST or NAMESPACE/HOST", c.Service)
 	case c.Type != "agent" && (c.Port < 1 || c.Port > 65535):
-		return out, fmt.Errorf("port: %d should be from 1 to 65535", c.Port)
+		return out, fmt.Errorf("port: %d must be between 1 and 65535", c.Port)
 	case c.Type != "http" && http:
-		return out, fmt.Errorf("pathPrefix and headers are of type http; leave them out with %s", c.Type)
+		return out, fmt.Errorf("pathPrefix and headers apply only to type http; remove them for %s", c.Type)
 	case c.PathPrefix != "" && !strings.HasPrefix(c.PathPrefix, "/"):
-		return out, fmt.Errorf("pathPrefix: %.80q should begin with /", c.PathPrefix)
+		return out, fmt.Errorf("pathPrefix: %.80q must start with /", c.PathPrefix)
 	case c.StatusOnError != 0 && (c.StatusOnError < 200 || c.StatusOnError > 599):
-		return out, fmt.Errorf("statusOnError: %d should be an HTTP status from 200 to 599", c.StatusOnError)
+		return out, fmt.Errorf("statusOnError: %d must be an HTTP status between 200 and 599", c.StatusOnError)
 	case out.Timeout > time.Hour:
-		return out, fmt.Errorf("timeout: %s should be at most 1h", out.Timeout)
+		return out, fmt.Errorf("timeout: %s must be at most 1h", out.Timeout)
 	case c.MaxBodyBytes == 0 && (c.PartialBody || c.PackAsBytes):
-		return out, errors.New("partialBody, packAsBytes: without maxBodyBytes no body is sent; set it, or leave them out")
+		return out, errors.New("partialBody, packAsBytes: no body is sent without maxBodyBytes; set it, or remove them")
 	}
 	return out, nil
 }
 
 func (p *Settings) checkKeys() error {
 	if n := len(p.config.JWKS.AllowNetworks); n > maxNetworks {
-		return fmt.Errorf(".jwks.allowNetworks: %d networks; at most %d are read", n, maxNetworks)
+		return fmt.Errorf(".jwks.allowNetworks: %d networks; the limit is %d", n, maxNetworks)
 	}
 	for i, text := range p.config.JWKS.AllowNetworks {
 		net, err := netip.ParsePrefix(text)
 		if err != nil || net != net.Masked() {
-			return fmt.Errorf(".jwks.allowNetworks[%d]: %.80q should be a network, such as 10.0.0.0/8", i, text)
+			return fmt.Errorf(".jwks.allowNetworks[%d]: %.80q must be a CIDR, such as 10.0.0.0/8", i, text)
 		}
 		p.networks = append(p.networks, net)
 	}
@@ -290,17 +291,17 @@ func (p *Settings) checkClusters(known *clusters.Clusters) error {
 	for i, c := range p.config.Clusters {
 		field := fmt.Sprintf(".clusters[%d]", i)
 		if c.Name == "" {
-			return fmt.Errorf("%s.name is missing; it should be that of an entry of `clusters`", field)
+			return fmt.Errorf("%s.name is missing; it must name an entry of `clusters`", field)
 		}
 		k, err := known.WithServer(field+".name", c.Name)
 		if err != nil {
 			return err
 		}
 		if slices.ContainsFunc(p.clusters, func(o cluster) bool { return o.name == c.Name }) {
-			return fmt.Errorf("%s.name: %q occurs twice", field, c.Name)
+			return fmt.Errorf("%s.name: %q is listed twice", field, c.Name)
 		}
 		if c.Status != "" && c.Status != "write" && c.Status != "none" {
-			return fmt.Errorf("%s.status: %.80q should be write or none", field, c.Status)
+			return fmt.Errorf("%s.status: %.80q must be write or none", field, c.Status)
 		}
 		p.clusters = append(p.clusters, cluster{c.Name, k.Kubeconfig, c.Status != "none"})
 	}
@@ -317,17 +318,18 @@ func (p *Settings) checkWebhook() error {
 	process.SetDefault(&own.Configuration, "chancery-policy")
 	switch {
 	case c.Listen == "":
-		return errors.New(".webhook.listen is missing; name an address such as 0.0.0.0:9444")
+		return errors.New(".webhook.listen is missing; set an address such as 0.0.0.0:9444")
 	case !isNamespace(own.Configuration):
-		return fmt.Errorf(".webhook.configuration: %.80q should be the name of a ValidatingWebhookConfiguration", c.Configuration)
+		return fmt.Errorf(".webhook.configuration: %.80q is not a valid ValidatingWebhookConfiguration name",
+			c.Configuration)
 	case c.Cluster == "" && len(p.clusters) != 1:
-		return fmt.Errorf(".webhook.cluster is missing: policy.clusters has %d entries; name the one that is meant", len(p.clusters))
+		return fmt.Errorf(".webhook.cluster is missing: policy.clusters has %d entries; name one", len(p.clusters))
 	}
 	if c.Cluster != "" {
 		p.webhookOf = slices.IndexFunc(p.clusters, func(o cluster) bool { return o.name == c.Cluster })
 	}
 	if p.webhookOf < 0 {
-		return fmt.Errorf(".webhook.cluster: %.80q is none of policy.clusters", c.Cluster)
+		return fmt.Errorf(".webhook.cluster: %.80q is not in policy.clusters", c.Cluster)
 	}
 	return process.CheckAddress(".webhook.listen", c.Listen)
 }

@@ -152,7 +152,7 @@ func (d *Controller) trouble(long time.Duration) (all []string) {
 	if d.files != nil {
 		all = append(all, d.files.Trouble(long)...)
 		if len(all) == 0 && !d.files.Whole() {
-			all = append(all, "files: not read yet")
+			all = append(all, "files: not synced yet")
 		}
 	}
 	if twice := d.twice.Load(); twice != nil {
@@ -167,7 +167,8 @@ func (d *Controller) trouble(long time.Duration) (all []string) {
 	var untold []string
 	for _, r := range d.reports() {
 		if r.Trouble != "" {
-			untold = append(untold, fmt.Sprintf("workload %s of %s keeps the policies that it had: %s", r.Workload, r.Agent, r.Trouble))
+			untold = append(untold, fmt.Sprintf("workload %s of %s keeps its previous policies: %s",
+				r.Workload, r.Agent, r.Trouble))
 		}
 	}
 	slices.Sort(untold)

@@ -157,7 +157,7 @@ func (w *Watcher) list() (found map[string]string, bad map[string]bool) {
 	for _, path := range w.config.Paths {
 		names, err := yamldoc.Files(path)
 		if err == nil && len(found)+len(names) > maxFiles {
-			err = fmt.Errorf("%s: with its files there are more than %d; put several objects into one file", path, maxFiles)
+			err = fmt.Errorf("%s: its files bring the total above %d; put several objects in one file", path, maxFiles)
 		}
 		if err != nil || !slices.Contains(names, path) { // whether a file is well, reading it shows
 			w.note(path, err)
@@ -218,11 +218,13 @@ func content(name string, most int64) ([]byte, error) {
 	}
 	defer f.Close()
 	if info, err := f.Stat(); err == nil && !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%s: it should be a regular file", name)
+		return nil, fmt.Errorf("%s: not a regular file", name)
 	}
 	data, err := io.ReadAll(io.LimitReader(f, most+1))
 	if err == nil && int64(len(data)) > most {
-		err = fmt.Errorf("%s: it has more than %d bytes, or all files together more than %d; split it, or leave out what is not needed", name, maxFile, maxBytes)
+		err = fmt.Errorf(
+			"%s: larger than %d bytes, or all files together exceed %d; split it, or remove unneeded objects",
+			name, maxFile, maxBytes)
 	}
 	return data, err
 }
@@ -235,7 +237,7 @@ func (w *Watcher) note(path string, err error) {
 	switch {
 	case err == nil && was != nil:
 		delete(w.trouble, path)
-		w.config.Logger.Info("file is read again", "file", path)
+		w.config.Logger.Info("policy file is readable again", "file", path)
 	case err != nil && was == nil:
 		w.trouble[path] = &trouble{err.Error(), time.Now()}
 	case err != nil && was.why != err.Error():
@@ -252,13 +254,13 @@ func (w *Watcher) note(path string, err error) {
 func (w *Watcher) meaning(path string) string {
 	for name, f := range w.files {
 		if (name == path || f.path == path) && f.taken {
-			return "file cannot be taken; what was last taken of it counts"
+			return "cannot load policy file; its last good version stays in effect"
 		}
 	}
 	if w.whole {
-		return "file cannot be taken; nothing of it counts"
+		return "cannot load policy file; ignoring it"
 	}
-	return "file cannot be taken, and was not since the start; until it is, or is taken away, nothing of any file counts"
+	return "cannot load policy file at startup; no policy file takes effect until it is fixed or removed"
 }
 
 func (w *Watcher) forget(name string, taken bool) {

@@ -29,7 +29,7 @@ func FormerUses(objects []policy.Object, from trust.Domain) (uses []staged.Use) 
 		}
 	}
 	if all > MaxFormerUses {
-		uses = append(uses, staged.Use{Kind: "allows", Who: "policies", Detail: "in all", Count: uint64(all)})
+		uses = append(uses, staged.Use{Kind: "allows", Who: "policies", Detail: "in total", Count: uint64(all)})
 	}
 	return uses
 }

@@ -51,9 +51,11 @@ func (d *Controller) check(o policy.Object) (errors, warnings []policy.Problem) 
 	}
 	switch p, is := d.meshNow().Providers[a.Provider]; {
 	case !is:
-		warnings = append(warnings, policy.Problem{Field: "spec.provider.name", Message: fmt.Sprintf("there is no provider %q: what the policy matches is denied until there is", a.Provider)})
+		warnings = append(warnings, policy.Problem{Field: "spec.provider.name", Message: fmt.Sprintf(
+			"provider %q does not exist: requests that match the policy are denied until it does", a.Provider)})
 	case p.Invalid != "":
-		warnings = append(warnings, policy.Problem{Field: "spec.provider.name", Message: fmt.Sprintf("provider %q cannot be asked, so that what the policy matches is denied: %s", a.Provider, p.Invalid)})
+		warnings = append(warnings, policy.Problem{Field: "spec.provider.name", Message: fmt.Sprintf(
+			"provider %q is unusable, so requests that match the policy are denied: %s", a.Provider, p.Invalid)})
 	}
 	return nil, warnings
 }
@@ -108,7 +110,7 @@ func (h *webhook) keep(ctx context.Context) {
 				return
 			}
 			if h.note(err); changed && err == nil {
-				d.env.Logger.Info("caBundle of the webhook for policies was put right", "configuration", d.place.webhook.Configuration)
+				d.env.Logger.Info("policy webhook caBundle updated", "configuration", d.place.webhook.Configuration)
 			}
 		} else {
 			h.note(nil)
@@ -133,7 +135,7 @@ func (h *webhook) note(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.failed.note(err, time.Now()) && err != nil {
-		h.desk.env.Logger.Warn("the webhook's configuration is not kept right; it is tried again", "reason", err.Error())
+		h.desk.env.Logger.Warn("cannot update the policy webhook configuration; retrying", "reason", err.Error())
 	}
 }
 

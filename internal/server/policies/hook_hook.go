@@ -45,7 +45,7 @@ func ServeWebhook(ctx context.Context, l net.Listener, own func() *trust.Identit
 				if id := own(); id != nil {
 					return id.TLSCertificate(), nil
 				}
-				return nil, errors.New("the server has no certificate of its own yet")
+				return nil, errors.New("the server has no certificate yet")
 			},
 		},
 	}

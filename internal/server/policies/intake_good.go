@@ -58,7 +58,8 @@ func (g *LastGood) Restore(in *Intake, parse func(data []byte, source string) po
 		err = strictjson.Kept(data, maxGood, goodVersion, &f, &f.Version)
 	}
 	if err != nil {
-		g.Logger.Warn("the last good states of policies are not known: an object that is not valid now denies what it is for", "file", g.File, "reason", err.Error())
+		g.Logger.Warn("cannot load the last valid policy versions: invalid objects deny the traffic that they target",
+			"file", g.File, "reason", err.Error())
 		return
 	}
 	for _, o := range f.Objects {
@@ -77,7 +78,9 @@ func (g *LastGood) Keep(ctx context.Context, in *Intake) error {
 		pause := goodPause
 		if err := g.store(in); err != nil {
 			pause = goodAgain
-			g.Logger.Warn("the last good states of policies are not stored; after a restart an object that is not valid then would deny what it is for", "reason", err.Error())
+			g.Logger.Warn(
+				"cannot store the last valid policy versions; after a restart, invalid objects would deny the traffic "+
+					"that they target", "reason", err.Error())
 		} else {
 			select {
 			case <-ctx.Done():
@@ -104,7 +107,7 @@ func (g *LastGood) store(in *Intake) error {
 		return nil
 	}
 	if len(data) > maxGood {
-		return fmt.Errorf("they have %d bytes; at most %d are kept", len(data), maxGood)
+		return fmt.Errorf("they take %d bytes; the limit is %d", len(data), maxGood)
 	}
 	if err := process.ReplaceFile(g.File, data, 0o600); err != nil {
 		return err

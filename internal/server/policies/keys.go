@@ -27,19 +27,20 @@ func (d *Controller) openKeys() error {
 			return fmt.Errorf("policy.jwks.roots: %w", err)
 		}
 		if c.Roots = x509.NewCertPool(); !c.Roots.AppendCertsFromPEM(data) {
-			return fmt.Errorf("policy.jwks.roots: %s has no certificate in PEM", file)
+			return fmt.Errorf("policy.jwks.roots: %s has no PEM certificate", file)
 		}
 	}
 	d.fetcher = fetch.New(c)
 	state, err := strictjson.Read(d.env.KeysFile, maxKeys)
 	if err == nil && len(state) > maxKeys {
-		err = fmt.Errorf("it has more than %d bytes", maxKeys)
+		err = fmt.Errorf("larger than %d bytes", maxKeys)
 	}
 	if err == nil {
 		err = d.fetcher.Restore(state)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		d.env.Logger.Warn("keys of tokens that were fetched before are not known; they are fetched anew", "file", d.env.KeysFile, "reason", err.Error())
+		d.env.Logger.Warn("cannot load the JWKS cache; fetching the keys again",
+			"file", d.env.KeysFile, "reason", err.Error())
 	}
 	return nil
 }
@@ -58,7 +59,9 @@ func (d *Controller) followKeys(ctx context.Context) error {
 		var again <-chan time.Time
 		if err := d.storeKeys(); err != nil {
 			again = time.After(keysAgain)
-			d.env.Logger.Warn("keys of tokens are not stored; after a restart they have to be fetched before tokens are taken", "reason", err.Error())
+			d.env.Logger.Warn(
+				"cannot store the JWKS cache; after a restart, tokens are rejected until the keys are fetched",
+				"reason", err.Error())
 		}
 		select {
 		case <-ctx.Done():

@@ -43,7 +43,7 @@ func NewReader(cfg *rest.Config, client *http.Client, name string) (*WebhookBund
 	}
 	c, err := kube.Group(cfg, client, scheme, admissionv1.SchemeGroupVersion)
 	if err != nil {
-		return nil, fmt.Errorf("making a client for %s: %w", resource, err)
+		return nil, fmt.Errorf("creating a client for %s: %w", resource, err)
 	}
 	return &WebhookBundle{c, name}, nil
 }
@@ -84,9 +84,12 @@ func (b *WebhookBundle) explain(err error) error {
 	case err == nil:
 		return nil
 	case apierrors.IsNotFound(err):
-		return fmt.Errorf("there is no ValidatingWebhookConfiguration %s, so that no API server asks: apply deploy/kubernetes/policy/webhook.yaml", b.name)
+		return fmt.Errorf(
+			"ValidatingWebhookConfiguration %s does not exist, so the API server does not call the webhook: apply "+
+				"deploy/kubernetes/policy/webhook.yaml", b.name)
 	case apierrors.IsForbidden(err):
-		return fmt.Errorf("%w; the server's account needs get and patch of it (deploy/kubernetes/policy/rbac.yaml)", err)
+		return fmt.Errorf(
+			"%w; the server's service account needs get and patch on it (deploy/kubernetes/policy/rbac.yaml)", err)
 	}
 	return fmt.Errorf("caBundle of ValidatingWebhookConfiguration %s: %w", b.name, err)
 }

@@ -52,10 +52,11 @@ func (d *Controller) takeMesh(file string, data []byte) error {
 		return fmt.Errorf("%s: %w", file, err)
 	}
 	for _, w := range next.Warnings {
-		d.env.Logger.Warn("what Istio's mesh config says is not all taken over", "file", file, "warning", w.String())
+		d.env.Logger.Warn("part of Istio's mesh config is not applied", "file", file, "warning", w.String())
 	}
 	if d.mesh.root != "" && d.place.mesh.RootNamespace == "" && next.RootNamespace != d.mesh.root {
-		return fmt.Errorf("%s: rootNamespace is %q now, and was %q when the server started: start it anew", file, next.RootNamespace, d.mesh.root)
+		return fmt.Errorf("%s: rootNamespace is now %q but was %q at startup: restart the server",
+			file, next.RootNamespace, d.mesh.root)
 	}
 	d.mesh.mu.Lock()
 	defer d.mesh.mu.Unlock()

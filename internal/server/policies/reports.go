@@ -98,13 +98,15 @@ func Older(reports []agents.PolicyReport) (n uint32, some []string) {
 			return ""
 		}
 		k := r.Newer[0]
-		text := fmt.Sprintf("it keeps what another server read of %s in cluster %s up to revision %d", k.GetKind(), k.GetCluster(), k.GetRevision())
+		text := fmt.Sprintf("it keeps another server's %s from cluster %s at revision %d",
+			k.GetKind(), k.GetCluster(), k.GetRevision())
 		switch read, ok := agents.SubscribedWorkload(r.Read, k); {
 		case !ok:
 		case read.Failing:
-			text += fmt.Sprintf(", and refuses what this server read up to %d, which cannot read them now", read.Revision)
+			text += fmt.Sprintf(", and rejects this server's revision %d; this server cannot read them now",
+				read.Revision)
 		default:
-			text += fmt.Sprintf(", and refuses what this server read up to %d", read.Revision)
+			text += fmt.Sprintf(", and rejects this server's revision %d", read.Revision)
 		}
 		return text
 	})

@@ -83,7 +83,7 @@ func (d *Controller) takeFile(path string, data []byte) error {
 		}
 		r := ReadObjects{Object: d.parse.ParseJSON(doc.JSON, doc.At(path)), JSON: doc.JSON}
 		if r.Ref.Kind == "" || r.Ref.Name == "" {
-			why := policy.Problem{Message: "it has no kind or name"}
+			why := policy.Problem{Message: "kind or name is missing"}
 			if len(r.Errors) > 0 {
 				why = r.Errors[0]
 			}
@@ -104,7 +104,8 @@ func (d *Controller) joined() (all []ReadObjects) {
 	for _, path := range slices.Sorted(maps.Keys(d.texts)) {
 		for _, r := range d.texts[path] {
 			if at, is := first[r.Ref]; is {
-				twice = append(twice, fmt.Sprintf("%s: %s is at %s, too; that one counts: take one away", r.Source, r.Ref, at))
+				twice = append(twice, fmt.Sprintf("%s: %s is also defined at %s, which takes precedence; remove one",
+					r.Source, r.Ref, at))
 				continue
 			}
 			first[r.Ref] = r.Source
@@ -113,7 +114,7 @@ func (d *Controller) joined() (all []ReadObjects) {
 	}
 	if was := d.twice.Swap(&twice); was == nil || !slices.Equal(*was, twice) {
 		for _, t := range twice {
-			d.env.Logger.Warn("a policy is in files twice", "reason", t)
+			d.env.Logger.Warn("a policy is defined twice in the policy files", "reason", t)
 		}
 	}
 	return all

@@ -92,8 +92,8 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
 		return nil, nil
 	}
 	if c.ClusterTrustBundle == nil && c.ConfigMaps == nil && c.Istio == nil {
-		return nil, fmt.Errorf("publishing: neither clusterTrustBundle nor configMaps nor istio is set; " +
-			"leave publishing out, or set one")
+		return nil, fmt.Errorf(
+			"publishing: none of clusterTrustBundle, configMaps and istio is set; set one, or remove publishing")
 	}
 	p := &Plan{force: c.Force, manager: c.FieldManager}
 	process.SetDefault(&p.manager, "chancery-"+td.String())
@@ -102,7 +102,7 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
 		return nil, err
 	}
 	if len(p.manager) > 128 || strings.ContainsFunc(p.manager, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return nil, fmt.Errorf("publishing.fieldManager: %.140q should be at most 128 printable characters; set a shorter one", p.manager)
+		return nil, fmt.Errorf("publishing.fieldManager: %.140q must be at most 128 printable characters", p.manager)
 	}
 	sync, err := within("publishing.kubeletSync", c.KubeletSync, time.Minute, time.Second, time.Hour)
 	if err != nil {
@@ -137,7 +137,7 @@ func within(field, s string, def, least, most time.Duration) (time.Duration, err
 	}
 	d, err := process.Duration(field, s)
 	if err == nil && (d < least || d > most) {
-		err = fmt.Errorf("%s: %s should be from %s to %s", field, d, least, most)
+		err = fmt.Errorf("%s: %s must be between %s and %s", field, d, least, most)
 	}
 	return d, err
 }
@@ -150,10 +150,13 @@ func (p *Plan) parseMaps(c *MapsConfig) (err error) {
 	process.SetDefault(&own.Name, "chancery-roots")
 	p.maps = &own
 	if p.selector, err = labels.Parse(c.NamespaceSelector); err != nil {
-		return fmt.Errorf("publishing.configMaps.namespaceSelector: %.200q is no label selector, such as istio-injection=enabled: %w", c.NamespaceSelector, err)
+		return fmt.Errorf("publishing.configMaps.namespaceSelector: %.200q is not a valid label selector, such as "+
+			"istio-injection=enabled: %w", c.NamespaceSelector, err)
 	}
 	if len(validation.IsDNS1123Subdomain(own.Name)) > 0 || own.Name == IstioName || own.Name == "istio-ca-crl" {
-		return fmt.Errorf("publishing.configMaps.name: %.80q should be a name for our own ConfigMap, such as chancery-roots; istio: true publishes %s", own.Name, IstioName)
+		return fmt.Errorf(
+			"publishing.configMaps.name: %.80q must be a valid name for Chancery's own ConfigMap, such as "+
+				"chancery-roots; istio: true publishes %s", own.Name, IstioName)
 	}
 	return nil
 }

@@ -75,9 +75,9 @@ func CheckSigner(field, name string) error {
 	domain, _, _ := strings.Cut(name, "/")
 	switch {
 	case !signerForm.MatchString(name) || !strings.Contains(domain, "."):
-		return fmt.Errorf("%s: %.80q should be DOMAIN/NAME, such as chancery.dev/workload", field, name)
+		return fmt.Errorf("%s: %.80q must be DOMAIN/NAME, such as chancery.dev/workload", field, name)
 	case domain == "kubernetes.io" || strings.HasSuffix(domain, ".kubernetes.io"):
-		return fmt.Errorf("%s: %.80q is Kubernetes' own; take a domain of yours", field, name)
+		return fmt.Errorf("%s: %.80q is reserved for Kubernetes; use your own domain", field, name)
 	}
 	return nil
 }
@@ -88,7 +88,7 @@ func Parse(c *Config, profile *ca.Profile, all *clusters.Clusters) (*Plan, error
 		return nil, nil
 	}
 	if c.PodCertificates == nil && c.CSRSigner == nil {
-		return nil, fmt.Errorf("signing: neither podCertificates nor csrSigner is set; leave signing out, or set one")
+		return nil, fmt.Errorf("signing: neither podCertificates nor csrSigner is set; set one, or remove signing")
 	}
 	p := &Plan{}
 	var err error
@@ -106,7 +106,9 @@ func Parse(c *Config, profile *ca.Profile, all *clusters.Clusters) (*Plan, error
 		}
 	}
 	if p.pods == p.named {
-		return nil, fmt.Errorf("signing.csrSigner.signerName: %q is that of podCertificates, too; each needs its own, as rights go by it", p.named)
+		return nil, fmt.Errorf(
+			"signing.csrSigner.signerName: %q is also used by podCertificates; the names must differ, because "+
+				"RBAC permissions are per signer", p.named)
 	}
 	return p, nil
 }
@@ -125,11 +127,15 @@ func (p *Plan) parsePods(c PodsConfig, profile *ca.Profile) (err error) {
 	}
 	switch {
 	case profile.MaxTTL() < leastLife:
-		return fmt.Errorf("%s: profile.maxTTL is %s, and the API takes no certificate of a pod that lives for less than %s", field, profile.MaxTTL(), leastLife)
+		return fmt.Errorf("%s: profile.maxTTL is %s, but the API rejects pod certificates with a lifetime below %s",
+			field, profile.MaxTTL(), leastLife)
 	case p.life < leastLife || p.life > profile.MaxTTL():
-		return fmt.Errorf("%s.lifetime: %s should be from %s, the API's minimum, to %s (profile.maxTTL)", field, p.life, leastLife, profile.MaxTTL())
+		return fmt.Errorf("%s.lifetime: %s must be between %s (the API's minimum) and %s (profile.maxTTL)",
+			field, p.life, leastLife, profile.MaxTTL())
 	case profile.Backdate() > maxBackdate:
-		return fmt.Errorf("%s: profile.backdate is %s; it should be at most %s, since the API takes no certificate that began five minutes ago", field, profile.Backdate(), maxBackdate)
+		return fmt.Errorf(
+			"%s: profile.backdate is %s; it must be at most %s, because the API rejects certificates backdated by "+
+				"five minutes or more", field, profile.Backdate(), maxBackdate)
 	}
 	return nil
 }
@@ -141,17 +147,19 @@ func (p *Plan) parseNamed(c NamedConfig) error {
 	}
 	p.named, p.root, p.requesters = c.SignerName, c.IncludeRoot, map[string]*ca.Profile{}
 	if len(c.Requesters) == 0 {
-		return fmt.Errorf("%s.requesters is empty, so nobody could have a certificate; list who may, such as system:serviceaccount:istio-system:istiod", field)
+		return fmt.Errorf("%s.requesters is empty, so every request would fail; list the allowed users, such as "+
+			"system:serviceaccount:istio-system:istiod", field)
 	}
 	for i, r := range c.Requesters {
 		one := fmt.Sprintf("%s.requesters[%d]", field, i)
 		switch {
 		case r.User == "":
-			return fmt.Errorf("%s.user is missing; it is a name as the API server knows it, such as system:serviceaccount:istio-system:istiod", one)
+			return fmt.Errorf(
+				"%s.user is missing; set a Kubernetes user name, such as system:serviceaccount:istio-system:istiod", one)
 		case p.requesters[r.User] != nil:
 			return fmt.Errorf("%s.user: %.80q is listed twice", one, r.User)
 		case len(r.IDs) == 0:
-			return fmt.Errorf("%s.ids is empty; list patterns of paths, such as /ns/*/sa/*", one)
+			return fmt.Errorf("%s.ids is empty; list path patterns, such as /ns/*/sa/*", one)
 		}
 		patterns, err := ca.NewProfile("ids", ca.ProfileConfig{IDPaths: r.IDs})
 		if err != nil {

@@ -65,7 +65,7 @@ func (c *Config) SetDefaults(auditLog string) error {
 	case !c.shared():
 		process.SetDefault(&c.Replica, "server") // there is no other, and hosts of containers change their names
 	case c.Replica == "" && err != nil:
-		return fmt.Errorf("state.replica: the host has no name to take (%w); set one", err)
+		return fmt.Errorf("state.replica: cannot use the host name as the default (%w); set a name", err)
 	default:
 		process.SetDefault(&c.Replica, strings.ToLower(host))
 	}
@@ -86,12 +86,15 @@ func (c *Config) check() error {
 	case n == 0:
 		return errors.New("state: set one of sqlite, postgres and kubernetes; sqlite names a file, such as state.db")
 	case n > 1:
-		return errors.New("state: more than one of sqlite, postgres and kubernetes is set; set the one where the state lies")
+		return errors.New("state: more than one of sqlite, postgres and kubernetes is set; set only one")
 	case c.SealingKey == "" && c.shared():
-		return errors.New("state.sealingKey is missing; name the file of the sealing key, which all servers on this store have, and which should not lie with the store")
+		return errors.New(
+			"state.sealingKey is missing; set the path of the sealing key, which all servers on this store share " +
+				"and which must be kept separate from the store")
 	}
 	if err := store.CheckName(c.Replica); err != nil {
-		return fmt.Errorf("state.replica: %.80q cannot be a replica's name: %w; set one such as server-1", c.Replica, err)
+		return fmt.Errorf("state.replica: %.80q is not a valid replica name: %w; use one such as server-1",
+			c.Replica, err)
 	}
 	if c.Postgres != nil {
 		if err := c.Postgres.Check(); err != nil {

@@ -60,7 +60,8 @@ func (p *Place) String() string {
 // Another says how to name another store in the config.
 func (p *Place) Another() string {
 	return map[string]string{
-		"sqlite": "name another file in state.sqlite", "postgres": "name another schema in state.postgres", "kubernetes": "set another state.kubernetes.name",
+		"sqlite": "set another file in state.sqlite", "postgres": "set another schema in state.postgres",
+		"kubernetes": "set another state.kubernetes.name",
 	}[p.Kind()]
 }
 
@@ -120,10 +121,12 @@ func (p *Place) checkDir() error {
 	}
 	info, err := os.Stat(dir)
 	if err == nil && !info.IsDir() {
-		err = fmt.Errorf("%s is not a folder", dir)
+		err = fmt.Errorf("%s is not a directory", dir)
 	}
 	if err != nil {
-		return errDir{fmt.Errorf("state.dir: %w; it should be a folder of this server alone, for admin.sock, roots.pem and state.mark", err)}
+		return errDir{fmt.Errorf(
+			"state.dir: %w; it must be a directory that only this server uses, for admin.sock, roots.pem and "+
+				"state.mark", err)}
 	}
 	return nil
 }
@@ -168,7 +171,8 @@ func (p *Place) Explain(err error, file string) error {
 	case errors.Is(err, store.ErrMissing):
 		return fmt.Errorf("%w: run `chancery authority init -c %s` once", err, file)
 	case errors.Is(err, store.ErrLocked):
-		return fmt.Errorf("%w, which is a server or another command; stop it, or name another file in state.sqlite of %s", err, file)
+		return fmt.Errorf("%w (a server or another command); stop it, or set another file in state.sqlite in %s",
+			err, file)
 	}
 	return err
 }

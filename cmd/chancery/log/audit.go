@@ -198,7 +198,8 @@ func (v *audited) print(out io.Writer, format string) error {
 	if format == "json" {
 		return process.WriteJSON(out, v)
 	}
-	fmt.Fprintf(out, "%d agents serve %d certificates; %d of them are in no log\n", v.Agents, v.Certificates, len(v.NotLogged))
+	fmt.Fprintf(out, "%d agents serve %d certificates; %d of them are not in any log\n",
+		v.Agents, v.Certificates, len(v.NotLogged))
 	for _, c := range v.NotLogged {
 		fmt.Fprintln(out, process.Printable(fmt.Sprintf("%s  serial %s  until %s  served by %s: %s",
 			c.SPIFFEID, c.Serial, c.NotAfter.Format(time.RFC3339), c.Agents[0], c.Problem)))

@@ -94,7 +94,9 @@ func printReport(out io.Writer, format, dir string, r *verify.Report) error {
 			fmt.Fprintf(out, "%d expired entries were pruned; only their hashes were checked\n", r.Pruned)
 		}
 		if r.Pending > 0 {
-			fmt.Fprintf(out, "%d entries wait in the journal; they enter the tree within a second, or when the server starts\n", r.Pending)
+			fmt.Fprintf(out,
+				"%d entries are pending in the journal; they are added to the tree within a second, or when the "+
+					"server starts\n", r.Pending)
 		}
 	} else {
 		for _, f := range r.Findings {

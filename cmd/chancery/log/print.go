@@ -80,7 +80,7 @@ func printProof(out io.Writer, p *verify.Proof, publicKey string, certificate []
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "%s has signed a tree of size %d, root %v, that holds:\n", c.Origin, c.Size, c.Root)
+	fmt.Fprintf(out, "%s signed a tree of size %d, root %v, that contains:\n", c.Origin, c.Size, c.Root)
 	for i, f := range found {
 		fmt.Fprintf(out, "entry %d (%d hashes to the root): %s\n", f.Index, len(p.Entries[i].Proof), describe(f))
 	}

@@ -113,14 +113,18 @@ func forget(ctx context.Context, s *server.Settings, name string, out io.Writer)
 	if err != nil {
 		return fmt.Errorf("replica forget: %w", err)
 	}
-	fmt.Fprintf(out, "Replica %s is declared dead: nothing waits for it. It leaves the document once what it issued has ended.\n", process.Printable(name))
+	fmt.Fprintf(out,
+		"Replica %s is declared dead and is no longer waited for. It is removed once its certificates have "+
+			"expired.\n", process.Printable(name))
 	resp, err := list(ctx, s)
 	if err != nil {
 		return nil // it is done
 	}
 	for _, r := range resp.GetReplicas() {
 		if since := time.Since(r.GetSeen().AsTime()); r.GetName() == name && r.GetSeen() != nil && since < quietFor {
-			fmt.Fprintf(out, "It was last heard of %s ago. If it still runs, it works on, and is there again after its next start: stop it.\n", checkup.Span(max(0, since)))
+			fmt.Fprintf(out,
+				"It was last seen %s ago. If it is still running, stop it: it keeps serving, and rejoins when it "+
+					"restarts.\n", checkup.Span(max(0, since)))
 		}
 	}
 	return nil

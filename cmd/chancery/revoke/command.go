@@ -178,7 +178,7 @@ func RestoreCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "%s may have certificates again. Those that were revoked stay revoked.\n", id)
+			fmt.Fprintf(cmd.OutOrStdout(), "%s can get certificates again. Revoked certificates stay revoked.\n", id)
 			return nil
 		},
 	}

@@ -107,7 +107,8 @@ func importCommand(file *string) *cobra.Command {
 				return fmt.Errorf("importing %s: %w", args[0], err)
 			}
 			out, cert := cmd.OutOrStdout(), chain[0]
-			fmt.Fprintf(out, "Issuer %x is active, until %s.\n", pki.KeyID(cert), cert.NotAfter.UTC().Format(time.RFC3339))
+			fmt.Fprintf(out, "Issuer %x is active and expires at %s.\n",
+				pki.KeyID(cert), cert.NotAfter.UTC().Format(time.RFC3339))
 			for _, warning := range pki.Warnings(s.Domain().String(), chain...) {
 				fmt.Fprintf(out, "Warning: %s.\n", warning)
 			}
@@ -115,7 +116,8 @@ func importCommand(file *string) *cobra.Command {
 				return nil
 			}
 			half := cert.NotBefore.Add(cert.NotAfter.Sub(cert.NotBefore) / 2)
-			fmt.Fprintf(out, "It should be renewed from %s on: `chancery authority csr -c %s`, and import.\n", half.UTC().Format(time.RFC3339), *file)
+			fmt.Fprintf(out, "Renew it after %s: run `chancery authority csr -c %s`, then import the certificate.\n",
+				half.UTC().Format(time.RFC3339), *file)
 			return nil
 		},
 	}

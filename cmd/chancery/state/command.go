@@ -125,7 +125,9 @@ func export(ctx context.Context, s *server.Settings, path string, stdout, stderr
 		fmt.Fprintf(say, "  key %s\n", process.Printable(ref))
 	}
 	if dir, err := filepath.Abs(filepath.Dir(path)); path != "-" && err == nil && dir == filepath.Dir(s.State.SealingKey) {
-		fmt.Fprintf(stderr, "Warning: the sealing key %s lies in the same folder: both together are the CA.\n", s.State.SealingKey)
+		fmt.Fprintf(stderr,
+			"Warning: the sealing key %s is in the same directory. Anyone with both files controls the CA.\n",
+			s.State.SealingKey)
 	}
 	return nil
 }

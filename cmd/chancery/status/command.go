@@ -28,9 +28,11 @@ func Command() *cobra.Command {
 	var file, format string
 	cmd := &cobra.Command{
 		Use: "status -c FILE", Short: "Show the health of a running server", Args: cli.NoArgs,
-		Long: "Asks the server whose config is given, over its admin socket, and prints the chain with the life that is left, the\n" +
-			"health of each key, what was issued and refused, logs and clusters; then what is wrong. For root and the server's\n" +
-			"own user. `chancery doctor` looks at more.\n\n" + ExitCodes,
+		Long: "Queries the server over its admin socket and prints any problems, then a summary of its " +
+			"certificates, keys,\n" +
+			"requests, logs and clusters. Run it as root or as the server's user. `chancery doctor` also checks\n" +
+			"files and the host.\n" +
+			"\n" + ExitCodes,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err

@@ -112,7 +112,7 @@ func (w *watcher) OnX509ContextUpdate(c *workloadapi.X509Context) {
 // OnX509ContextWatchError implements workloadapi.X509ContextWatcher; the client tries again by itself.
 func (w *watcher) OnX509ContextWatchError(err error) {
 	if status.Code(err) != codes.Canceled {
-		fmt.Fprintf(w.stderr, "chancery: %v; trying again\n", explain(w.addr, err))
+		fmt.Fprintf(w.stderr, "chancery: %v; retrying\n", explain(w.addr, err))
 	}
 }
 

@@ -91,18 +91,22 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	if err := s.WriteRoots(doc); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "Made the authorities of trust domain %s in %s.\n", s.domain, s.place)
+	fmt.Fprintf(out, "Created the authorities of trust domain %s in %s.\n", s.domain, s.place)
 	s.printWarnings(out, doc, roots)
 	fmt.Fprintf(out, "Agents need the roots in %s (serverRoots).\n", s.rootsFile())
 	if s.Issuer == nil {
 		fmt.Fprintln(out, s.keys.Describe(fmt.Sprintf("Private keys are stored in %s, sealed with %s.",
 			s.place, s.State.SealingKey)))
 	}
-	fmt.Fprintf(out, "Keep %s apart from backups of the state: both together are the CA.\n", s.State.SealingKey)
+	fmt.Fprintf(out, "Store %s separately from backups of the state: together they give full control of the CA.\n",
+		s.State.SealingKey)
 	if s.parent != nil {
-		fmt.Fprintf(out, "There is no issuer yet: the server asks its parent (%s) for one once it runs.\n", s.parent.Kind())
+		fmt.Fprintf(out, "There is no issuer yet: the server requests one from its parent (%s) when it starts.\n",
+			s.parent.Kind())
 	} else if len(roots) > 0 {
-		fmt.Fprintf(out, "There is no issuer yet: `chancery authority csr -c %s` makes a request for the root's CA to sign.\n", s.file)
+		fmt.Fprintf(out,
+			"There is no issuer yet: `chancery authority csr -c %s` creates a request for the root CA to sign.\n",
+			s.file)
 	}
 	return nil
 }

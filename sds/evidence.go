@@ -137,7 +137,8 @@ func (s *Server) prepare(sub *subscription, v *View) {
 				keep[name] = true
 				s.cfg.Metrics.kept.WithLabelValues("disk").Inc()
 			}
-			s.cfg.Logger.Debug("SVID not served; the proxy keeps what it has", "node", sub.nodeID(), "uid", sub.peer.UID, "reason", err.Error())
+			s.cfg.Logger.Debug("SVID not served; the proxy keeps its current one",
+				"node", sub.nodeID(), "uid", sub.peer.UID, "reason", err.Error())
 		}
 	}
 	sub.mu.Lock()
@@ -201,11 +202,14 @@ func (s *Server) waits(sub *subscription, v *View, d due) bool {
 	args := []any{"node", sub.node, "uid", sub.peer.UID, "resource", clip(d.name, maxNodeID), "root", fmt.Sprintf("%x", root)}
 	switch {
 	case !works:
-		s.cfg.Logger.Warn("a proxy gets its new SVID though it has not acknowledged the roots that vouch for it: what it has works no more", args...)
+		s.cfg.Logger.Warn(
+			"sending a new SVID although the proxy has not acknowledged its root: the current SVID is no longer "+
+				"usable", args...)
 		e.since, e.warned = time.Time{}, false
 	case waited >= patience && !e.warned:
 		e.warned = true
-		s.cfg.Logger.Warn("a proxy does not acknowledge new roots; it keeps the SVID that it has as long as that works", args...)
+		s.cfg.Logger.Warn(
+			"proxy has not acknowledged the new roots; it keeps its current SVID while that remains usable", args...)
 	}
 	return works
 }
@@ -294,7 +298,8 @@ func (s *Server) entered(sub *subscription, v *View) bool {
 		return true
 	}
 	s.cfg.Metrics.kept.WithLabelValues("disk").Inc()
-	s.cfg.Logger.Debug("SVID not served; the workload keeps what it has", "uid", sub.peer.UID, "reason", err.Error())
+	s.cfg.Logger.Debug("SVID not served; the workload keeps its current one",
+		"uid", sub.peer.UID, "reason", err.Error())
 	sub.mu.Lock()
 	sub.retryAt = time.After(retryAfter)
 	sub.mu.Unlock()

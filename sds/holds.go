@@ -27,11 +27,11 @@ type Subscriptions struct {
 // Hold has what a name stands for watched, or asked for, and reports whether Drop should take that back.
 func (h *Subscriptions) Hold(name string) bool {
 	var err error
-	what := "file name refused"
+	what := "cannot watch the files of a requested resource"
 	if ref, ok := FileRef(name); ok {
 		err = h.Files.Hold(ref)
 	} else if service, ok := IsService(name); ok && h.Services != nil {
-		what = "service name refused; who asks for it waits"
+		what = "cannot subscribe to the service's identities; the resource stays pending"
 		err = h.Services.Hold(service)
 	} else {
 		return false

@@ -25,13 +25,21 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return &Metrics{
 		streams: f.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "chancery_agent_streams",
-			Help: "Open streams on the agent's socket, by API.",
+			Help: "Open SDS and Workload API streams, by API (sds_sotw, sds_delta, workload_x509_svid, " +
+				"workload_x509_bundles).",
 		}, []string{"api"}),
-		pushes:   counter("pushes_total", "Responses sent on streams, by API.", "api"),
-		acks:     counter("acks_total", "Responses that a proxy acknowledged, by API.", "api"),
-		nacks:    counter("nacks_total", "Resources that a proxy rejected, by kind of resource.", "resource"),
-		unknown:  counter("unknown_names_total", "Resources asked for that do not exist for the caller, by kind of name.", "resource"),
-		kept:     counter("svids_kept_back_total", "Times that a proxy was not sent its new SVID yet, by reason (order, disk).", "reason"),
-		refusals: counter("attestation_failures_total", "Callers that were refused, by reason.", "reason"),
+		pushes: counter("pushes_total", "Responses sent on SDS and Workload API streams, by API.", "api"),
+		acks:   counter("acks_total", "SDS responses that a proxy acknowledged (ACK), by API.", "api"),
+		nacks: counter("nacks_total",
+			"SDS resources that a proxy rejected (NACK), by resource kind (default, identity, ROOTCA, "+
+				"trust_domain, ALL, service, file_cert, file_root, other).", "resource"),
+		unknown: counter("unknown_names_total",
+			"Requested SDS resources that do not exist for the caller, by resource kind.", "resource"),
+		kept: counter("svids_kept_back_total",
+			"Times that a new SVID was withheld from a consumer, by reason: order (the proxy has not acknowledged "+
+				"its root) or disk (it could not be recorded in the consumer table).", "reason"),
+		refusals: counter("attestation_failures_total",
+			"SDS and Workload API calls refused by attestation, by reason (uid_not_allowed, process_not_visible, "+
+				"process_exited, not_in_a_pod, pod_not_on_node, pod_list_unavailable, not_attested).", "reason"),
 	}
 }

@@ -112,7 +112,7 @@ func orNobody(roots []*x509.Certificate) []*x509.Certificate {
 var nobody = sync.OnceValue(func() *x509.Certificate {
 	cert, err := newNobody()
 	if err != nil { // neither input nor environment can bring this about
-		panic(fmt.Sprintf("making the certificate that stands for no roots: %v", err))
+		panic(fmt.Sprintf("creating the placeholder certificate for an empty bundle: %v", err))
 	}
 	return cert
 })

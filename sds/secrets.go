@@ -130,7 +130,7 @@ func (s *secretService) FetchSecrets(ctx context.Context, r *discoveryv3.Discove
 	d := s.compare(sub, seen)
 	s.reportAbsent(sub, d.absent)
 	if len(d.full) == 0 && len(d.absent) == 0 {
-		return nil, status.Error(codes.Unavailable, "nothing has been issued to this caller yet; try again")
+		return nil, status.Error(codes.Unavailable, "no identity has been issued to this caller yet; try again")
 	}
 	return &discoveryv3.DiscoveryResponse{VersionInfo: SecretVersionOf(d.full), Resources: secretsOf(d.full), TypeUrl: typeURL}, nil
 }
@@ -139,7 +139,8 @@ func checkType(got string) error {
 	if got == "" || got == typeURL { // a service of one type may leave it out
 		return nil
 	}
-	return status.Errorf(codes.InvalidArgument, "type_url is %.200q; this service has only %q", got, typeURL)
+	return status.Errorf(codes.InvalidArgument, "unsupported type_url %.200q; this service serves only %q",
+		got, typeURL)
 }
 
 func secretsOf(rs []*Secret) []*anypb.Any {
@@ -189,6 +190,7 @@ func (s *Server) settle(sub *subscription, nonce string, e *rpcstatus.Status) bo
 func (s *Server) reportAbsent(sub *subscription, names []string) {
 	for _, n := range names {
 		s.cfg.Metrics.unknown.WithLabelValues(string(KindOf(n))).Inc()
-		s.cfg.Logger.Info("unknown resource asked for", "node", sub.nodeID(), "uid", sub.peer.UID, "resource", clip(n, 256))
+		s.cfg.Logger.Info("unknown resource requested",
+			"node", sub.nodeID(), "uid", sub.peer.UID, "resource", clip(n, 256))
 	}
 }

@@ -165,7 +165,7 @@ func (s *Server) newGRPC(creds credentials.TransportCredentials) (*grpc.Server, 
 	return g, h
 }
 
-var errStopping = status.Error(codes.Unavailable, "the agent is stopping; connect again")
+var errStopping = status.Error(codes.Unavailable, "the agent is shutting down; reconnect")
 
 // drain ends all calls. Calls of the Workload API end by themselves; SDS streams wait for requests, which only the
 // end of their connection interrupts.

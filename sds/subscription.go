@@ -306,7 +306,8 @@ func (s *Server) currentOf(api string, e *entry, name string, a Answer) *Secret 
 	}
 	r, err := s.cache.Get(name, a.Version, a.Build)
 	if err != nil {
-		s.cfg.Logger.Error("secret not served; the proxy keeps what it has", "resource", name, "reason", err.Error())
+		s.cfg.Logger.Error("secret not served; the proxy keeps its current one",
+			"resource", name, "reason", err.Error())
 		return has
 	}
 	return r

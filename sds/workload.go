@@ -49,15 +49,17 @@ func deliver[T any](s *Server, stream grpc.ServerStreamingServer[T], api string,
 		now, kept := version(seen), false
 		switch {
 		case now == "" && sent != "":
-			return status.Error(codes.PermissionDenied, "no identity issued: all that was issued has been withdrawn")
+			return status.Error(codes.PermissionDenied,
+				"no identity issued: all of the caller's identities were withdrawn")
 		case now == sent:
 		case api == APIX509SVID && !s.entered(sub, seen): // the caller keeps what it has
 			kept = true
 		default:
 			msg, err := render(seen)
 			if err != nil {
-				s.cfg.Logger.Error("workload not served", "api", api, "uid", sub.peer.UID, "reason", err.Error())
-				return status.Error(codes.Internal, "the agent cannot hand out this identity; its log says why")
+				s.cfg.Logger.Error("cannot build the Workload API response",
+					"api", api, "uid", sub.peer.UID, "reason", err.Error())
+				return status.Error(codes.Internal, "the agent cannot serve this identity; see its log")
 			}
 			if err := stream.Send(msg); err != nil {
 				return err

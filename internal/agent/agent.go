@@ -70,7 +70,8 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	}
 	registry.MustRegister(Expiries(m.keepers)...)
 	registry.MustRegister(Evidence(m.keepers)...)
-	logger.Info("agent serves", "socket", s.Socket, "metrics", metrics.Addr().String(), "spiffe_id", s.Identity, "node_mode", s.Node != nil)
+	logger.Info("agent is serving",
+		"socket", s.Socket, "metrics", metrics.Addr().String(), "spiffe_id", s.Identity, "node_mode", s.Node != nil)
 	defer process.SayStopping(ctx, logger)()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return m.run(ctx) })

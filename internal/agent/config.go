@@ -15,112 +15,132 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// DefaultSocket is where agents serve.
+// DefaultSocket is the default path of the agent's socket.
 const DefaultSocket = "/run/chancery/agent.sock"
 
-const maxServers = 16 // named in a config
+const maxServers = 16 // entries in servers
 
-// Ends of the names of the files beside Bundle.
+// Suffixes of the files stored next to the bundle file.
 const (
 	endFederation = ".federation"
 	endNaming     = ".naming"
 	endPolicies   = ".policies"
 )
 
-// Config is the file of `chancery agent -c FILE`. Relative paths count from the file's folder.
+// Config is the file read by `chancery agent -c FILE`. Relative paths are resolved against the file's directory.
 type Config struct {
-	// Server is the gRPC address of the server, host:port. If the name has several addresses, each is a server. Required,
-	// unless Servers is set.
+	// Server is the server's gRPC address, as host:port. If the name resolves to several addresses, each is used as a
+	// server. Required, unless Servers is set.
 	Server string `json:"server,omitempty"`
-	// Servers lists the gRPC addresses of several servers with one state, host:port each, at most 16, instead of Server. Each
-	// call and each stream goes to one of them, drawn at random, and to the next one if that fails.
+	// Servers lists the gRPC addresses (host:port, at most 16) of replicas that share one state, instead of Server.
+	// Each call and each stream goes to a random one, and to the next if that fails. Default: none.
 	Servers []string `json:"servers,omitempty"`
-	// ServerRoots is a PEM file with the roots that vouch for the server, such as the roots.pem of `authority init`. It is
-	// read again for each connection. Required. Who can write it can pose as the server.
+	// ServerRoots is a PEM file with the roots that verify the server, such as the roots.pem written by `chancery
+	// authority init`. It is reread for each connection. Anyone who can write it can impersonate the server. Required.
 	ServerRoots string `json:"serverRoots"`
-	// TrustDomain of server and identity. Default: that of Identity, from which it may not differ. After a migration it may be any that
-	// the authority had, once the agent has pinned the bundle key.
+	// TrustDomain is the trust domain of the server and the identity. After a migration it may be any trust domain that
+	// the CA has had, once the agent has pinned the bundle key. Required with Node. Default: the trust domain of
+	// Identity, which it must match.
 	TrustDomain string `json:"trustDomain,omitempty"`
-	// Cluster is sent as clusterid. Default: not sent; the server then must know exactly one.
+	// Cluster is the cluster name, sent to the server as clusterid. Default: not sent, in which case the server must
+	// know exactly one cluster.
 	Cluster string `json:"cluster,omitempty"`
-	// TokenFile is the service-account token, read again for each request. Required. Who can read it can be this workload.
+	// TokenFile is the file with the service-account token. It is reread for each request. Anyone who can read it can
+	// impersonate this workload. Required.
 	TokenFile string `json:"tokenFile"`
-	// Socket is where SDS and the Workload API are served, a Unix socket. Default /run/chancery/agent.sock. Its folder
-	// should belong to the agent's user: who can write there can pose as the agent.
+	// Socket is the path, at most 107 bytes long, of the Unix socket that serves SDS, the SPIFFE Workload API and
+	// policies. Its directory should belong to the agent's user, because anyone who can write there can impersonate the
+	// agent. Default: /run/chancery/agent.sock.
 	Socket string `json:"socket,omitempty"`
-	// Consumers is the file with the table of those who were handed SVIDs, which rotations go by; mode 0600. Default: socket with
-	// .consumers at its end. On a disk that outlives the machine's restart, if the agent should be known again after one. Who can
-	// write it can have a rotation go on before this node's proxies are ready for it.
+	// Consumers is the file (mode 0600, with a lock file next to it) that records which processes received SVIDs. Root
+	// and issuer rotations rely on it. Put it on persistent storage if the agent should be recognized after a reboot.
+	// Losing it only costs time: rotations wait until the SVIDs already served expire. Anyone who can write it can make
+	// a rotation proceed before this node's proxies are ready. Default: Socket with .consumers appended, or
+	// agent.consumers in node.stateDir.
 	Consumers string `json:"consumers,omitempty"`
-	// Bundle is the file with the newest bundle and the bundle key that was pinned, mode 0600. Default: socket with .bundle at its
-	// end. With it an agent that was off while all roots were replaced finds back by itself. Beside it, with .federation, .naming and
-	// .policies at their ends, lie the bundles of foreign trust domains, the last word on who may serve the services that were asked for, and the
-	// last policies of the workload. Who can write them can have the agent trust other roots, and other peers, and let others in.
+	// Bundle is the file (mode 0600) with the latest trust bundle and the pinned bundle key. It lets an agent recover
+	// by itself if all roots were replaced while it was down. Files with the same name and the suffixes .federation,
+	// .naming and .policies hold the bundles of federated trust domains, the identities allowed to serve the requested
+	// services, and the workload's latest policies with their observed resource versions. Anyone who can write these
+	// files can make the agent trust other roots and peers and allow other callers. Default: Socket with .bundle
+	// appended, or agent.bundle in node.stateDir.
 	Bundle string `json:"bundle,omitempty"`
-	// Identity is the SPIFFE ID to fetch and serve, such as spiffe://cluster.local/ns/foo/sa/web. Required, unless Node is set.
+	// Identity is the SPIFFE ID to fetch and serve, such as spiffe://cluster.local/ns/foo/sa/web. Required, unless Node
+	// is set.
 	Identity string `json:"identity"`
-	// Node makes the agent serve every pod of its node instead of one identity. It requires TrustDomain. Default none.
+	// Node makes the agent serve every pod of its node instead of one identity. It requires TrustDomain, and cannot be
+	// combined with Identity, AllowUIDs, Labels, LabelsFile or Gateway. Default: none.
 	Node *NodeConfig `json:"node,omitempty"`
-	// Cache keeps SVIDs and their keys across restarts, encrypted. Default: on in node mode, otherwise off.
+	// Cache keeps SVIDs and their keys across restarts, encrypted. `{}` turns it on. Default: on in node mode,
+	// otherwise off.
 	Cache *CacheConfig `json:"cache,omitempty"`
-	// AllowUIDs lists the Unix users that are served, besides root and the agent's own. Default none.
+	// AllowUIDs lists the Unix user IDs that are served in addition to root and the agent's own user. Default: none.
 	AllowUIDs []uint32 `json:"allowUIDs,omitempty"`
-	// SVIDTTL is the lifetime to ask for. Default: the server's. The server moves it to between 5s and its maxTTL.
+	// SVIDTTL is the SVID lifetime to request, as a duration. The server clamps it to between 5s and its maxTTL.
+	// Default: the server's default lifetime.
 	SVIDTTL string `json:"svidTTL,omitempty"`
-	// Files lists folders whose PEM files are served as file-cert: and file-root: to every allowed user. In node mode a pod reads
-	// only their subdirectory NAMESPACE/SERVICEACCOUNT. Default none.
+	// Files lists directories whose PEM files are served to every allowed user as the SDS resources `file-cert:` and
+	// `file-root:`. In node mode a pod can read only their subdirectory NAMESPACE/SERVICEACCOUNT. Default: none.
 	Files []string `json:"files,omitempty"`
-	// Naming lists which identities a service may have, for the SDS name service:NS/NAME, whatever the server says of it. Default none: the
-	// server is asked.
+	// Naming lists the identities that may serve a service, for the SDS resource `service:NS/NAME`. An entry overrides
+	// the server's data for that service. Default: none; the identities come from the server.
 	Naming []NamingConfig `json:"naming,omitempty"`
-	// Labels are the workload's, which policies select it by; {} for none. Not beside LabelsFile. Without both no policies are served.
+	// Labels holds the workload's labels, which policies select on; use `{}` if it has none. It cannot be combined with
+	// LabelsFile. Default: none; without Labels or LabelsFile, no policies are served.
 	Labels map[string]string `json:"labels,omitempty"`
-	// LabelsFile is a file with the workload's labels as the downward API writes metadata.labels: lines KEY="VALUE". It is read again and again.
+	// LabelsFile is a file with the workload's labels, in the format in which the downward API writes metadata.labels:
+	// one KEY="VALUE" per line. It is read every 2s, and a change applies once it has been read twice. Anyone who can
+	// write it can change which policies apply. Default: none.
 	LabelsFile string `json:"labelsFile,omitempty"`
-	// Gateway is the Gateway object whose proxy the workload is, for policies that target it. Default: it is none.
+	// Gateway names the Gateway whose proxy this workload is, for policies with targetRefs. It requires Labels or
+	// LabelsFile. Default: none.
 	Gateway *GatewayConfig `json:"gateway,omitempty"`
-	// DenialsNamePolicies has the answers of ext_authz name the policy by which something is denied, to whoever was denied. Default false.
+	// DenialsNamePolicies makes ext_authz responses reveal to a denied client which policy denied it. Default: false.
 	DenialsNamePolicies bool `json:"denialsNamePolicies,omitempty"`
-	// Metrics is the HTTP address of /metrics, /healthz and /readyz, host:port. It is not authenticated. Default
-	// 127.0.0.1:9444. On a loopback address /readyz also says what is missing, and Go's profiles are served, under /debug/pprof/.
+	// Metrics is the HTTP address (host:port) of /metrics, /healthz and /readyz. It is not authenticated. On a loopback
+	// address, /readyz also reports why the agent is not ready, and Go profiles are served under /debug/pprof/.
+	// Default: 127.0.0.1:9444.
 	Metrics string `json:"metrics,omitempty"`
-	// AddrFile, if set, is written once the agent listens: a line metrics=HOST:PORT.
+	// AddrFile is a file to which the agent writes the line metrics=HOST:PORT once it is listening. Default: none.
 	AddrFile string `json:"addrFile,omitempty"`
 }
 
-// NamingConfig is one rule of secure naming.
+// NamingConfig is one secure naming rule.
 type NamingConfig struct {
-	// Service is the service's NAMESPACE/NAME. Required, and once in the list only.
+	// Service is the service, as NAMESPACE/NAME. It may occur only once in the list. Required.
 	Service string `json:"service"`
-	// Identities are the SPIFFE IDs that may serve it. At least one.
+	// Identities lists the SPIFFE IDs that may serve the service. It needs at least one: an empty list does not mean
+	// any identity. Required.
 	Identities []string `json:"identities"`
 }
 
-// GatewayConfig says which gateway or waypoint a workload is.
+// GatewayConfig identifies the gateway or waypoint that a workload implements.
 type GatewayConfig struct {
-	// Name is the Gateway object's, in the workload's namespace. Required.
+	// Name is the name of the Gateway object, in the workload's namespace. Required.
 	Name string `json:"name"`
-	// Class is the name of its GatewayClass. Default: policies that target a class do not count.
+	// Class is the name of its GatewayClass, for policies in the root namespace that target a class. Default: none;
+	// such policies do not apply.
 	Class string `json:"class,omitempty"`
-	// Waypoint says that it takes policies that target it, or a service, alone, never by its labels. Default false.
+	// Waypoint marks the gateway as a waypoint. Policies then apply if they target it, its class or one of its
+	// services, and never by its labels. Default: false.
 	Waypoint bool `json:"waypoint,omitempty"`
-	// Services are those that a waypoint stands for. Default none.
+	// Services lists the services that a waypoint serves. Default: none.
 	Services []GatewayServiceConfig `json:"services,omitempty"`
 }
 
-// GatewayServiceConfig is a service that a waypoint stands for.
+// GatewayServiceConfig is a service that a waypoint serves.
 type GatewayServiceConfig struct {
-	// Group of the object. Default: that of Service, which is empty.
+	// Group is the object's API group, such as networking.istio.io. Default: empty, the group of Service.
 	Group string `json:"group,omitempty"`
-	// Kind of the object, such as Service or ServiceEntry. Required.
+	// Kind is the object's kind, such as Service or ServiceEntry. Required.
 	Kind string `json:"kind"`
-	// Namespace of the object. Default: the workload's.
+	// Namespace is the object's namespace. Default: the workload's namespace.
 	Namespace string `json:"namespace,omitempty"`
-	// Name of the object. Required.
+	// Name is the object's name. Required.
 	Name string `json:"name"`
 }
 
-// Settings are a config file that was read and checked: defaults are set, paths absolute, values parsed.
+// Settings is a validated Config, with defaults set, paths made absolute and values parsed.
 type Settings struct {
 	Config
 	file   string
@@ -129,7 +149,7 @@ type Settings struct {
 	podUID func(sds.Peer) (string, error) // attests callers in node mode
 	ttl    time.Duration                  // 0 = the server's default
 	naming map[string][]trust.ID          // by NAMESPACE/NAME
-	rules  *policy.Workload               // whose policies count; nil: none are served
+	rules  *policy.Workload               // the workload whose policies are served; nil if none are
 }
 
 // Load reads a config file.
@@ -167,7 +187,7 @@ func parseConfig(data []byte, file string) (*Settings, error) {
 // Domain returns the configured trust domain.
 func (s *Settings) Domain() trust.Domain { return s.domain }
 
-// Addresses returns where the servers are, host:port each.
+// Addresses returns the host:port of each server.
 func (s *Settings) Addresses() []string {
 	if s.Server != "" {
 		return []string{s.Server}
@@ -175,21 +195,22 @@ func (s *Settings) Addresses() []string {
 	return s.Servers
 }
 
-// wrong names the file of what is wrong in it.
+// wrong prefixes an error with the name of the config file.
 func (s *Settings) wrong(err error) error { return fmt.Errorf("config %s: %w", s.file, err) }
 
 func (s *Settings) checkPresent() error {
 	if s.Server != "" && len(s.Servers) > 0 {
-		return errors.New("server and servers are both set; put all of them into servers")
+		return errors.New("server and servers are both set; list all addresses in servers")
 	}
 	if n := len(s.Servers); n > maxServers {
-		return fmt.Errorf("servers lists %d; at most %d can be named, or one name that has many addresses", n, maxServers)
+		return fmt.Errorf("servers has %d entries; list at most %d, or use one DNS name with many addresses",
+			n, maxServers)
 	}
 	for _, f := range []struct{ name, value, like string }{
-		{"server", strings.Join(s.Addresses(), ""), "give the server's host:port"},
-		{"serverRoots", s.ServerRoots, "name the roots.pem that `chancery authority init` wrote"},
-		{"tokenFile", s.TokenFile, "name the file of the service-account token"},
-		{"identity", s.Identity, "give a SPIFFE ID like spiffe://cluster.local/ns/NS/sa/SA"},
+		{"server", strings.Join(s.Addresses(), ""), "set it to the server's host:port"},
+		{"serverRoots", s.ServerRoots, "set it to the roots.pem that `chancery authority init` wrote"},
+		{"tokenFile", s.TokenFile, "set it to the service-account token file"},
+		{"identity", s.Identity, "set it to a SPIFFE ID such as spiffe://cluster.local/ns/NS/sa/SA"},
 	} {
 		if f.value == "" && (f.name != "identity" || s.Node == nil) {
 			return fmt.Errorf("%s is missing; %s", f.name, f.like)
@@ -205,7 +226,7 @@ func (s *Settings) checkPresent() error {
 		return err
 	}
 	if i := slices.Index(s.Files, ""); i >= 0 {
-		return fmt.Errorf("files[%d] is empty; name a folder, such as /etc/certs", i)
+		return fmt.Errorf("files[%d] is empty; set it to a directory such as /etc/certs", i)
 	}
 	return nil
 }
@@ -221,7 +242,7 @@ func (s *Settings) parse() (err error) {
 			return err
 		}
 		if slices.Contains(s.Servers[:i], addr) {
-			return fmt.Errorf("servers[%d]: %s occurs twice; name each server once", i, addr)
+			return fmt.Errorf("servers[%d]: %s occurs twice; list each server once", i, addr)
 		}
 	}
 	if err := process.CheckAddress("metrics", s.Metrics); err != nil {
@@ -239,7 +260,8 @@ func (s *Settings) parseIdentity() (err error) {
 		return fmt.Errorf("identity: %w", err)
 	}
 	if s.id.Reserved() {
-		return fmt.Errorf("identity: %s is one of Chancery's own, which no workload gets; give one like %s/ns/NS/sa/SA", s.id, s.id.Domain().URI())
+		return fmt.Errorf("identity: %s is reserved for Chancery; use an ID such as %s/ns/NS/sa/SA",
+			s.id, s.id.Domain().URI())
 	}
 	if s.TrustDomain != "" {
 		domain, err := trust.ParseDomain(s.TrustDomain)
@@ -247,14 +269,15 @@ func (s *Settings) parseIdentity() (err error) {
 			return fmt.Errorf("trustDomain: %w", err)
 		}
 		if domain != s.id.Domain() {
-			return fmt.Errorf("trustDomain is %s, but identity %s is of %s; they should be the same", domain, s.id, s.id.Domain())
+			return fmt.Errorf("trustDomain is %s, but identity %s is in trust domain %s; they must match",
+				domain, s.id, s.id.Domain())
 		}
 	}
 	s.domain = s.id.Domain()
 	return nil
 }
 
-// parseNaming reads the rules of secure naming.
+// parseNaming parses the secure naming rules.
 func (s *Settings) parseNaming() error {
 	s.naming = map[string][]trust.ID{}
 	for i, n := range s.Naming {
@@ -266,7 +289,9 @@ func (s *Settings) parseNaming() error {
 			return fmt.Errorf("naming[%d].service: %q occurs twice; put all its identities into one list", i, n.Service)
 		}
 		if len(n.Identities) == 0 {
-			return fmt.Errorf("naming[%d].identities is empty, which does not mean anyone; list who may serve %s", i, n.Service)
+			return fmt.Errorf(
+				"naming[%d].identities is empty, which does not mean any identity; list the SPIFFE IDs that may serve "+
+					"%s", i, n.Service)
 		}
 		for j, text := range n.Identities {
 			id, err := trust.ParseID(text)

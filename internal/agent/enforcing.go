@@ -48,9 +48,9 @@ func NotEnforcing(streams []sds.StreamStatus) []string {
 		n    int
 		text string
 	}{
-		{all, "subscriptions of ALL: Envoy's SPIFFE validator ignores CRLs"},
-		{elsewhere, "proxies with an SVID from here and roots from elsewhere: nothing brings them CRLs"},
-		{workloads, "streams of the Workload API: whether the program looks at the CRLs in it is not known; go-spiffe does not"},
+		{all, "subscriptions to ALL: Envoy's SPIFFE validator ignores CRLs"},
+		{elsewhere, "proxies with an SVID from this agent and roots from another source: they receive no CRLs"},
+		{workloads, "Workload API streams: the client may ignore the CRLs that it receives, as go-spiffe does"},
 	} {
 		if is.n > 0 {
 			out = append(out, fmt.Sprintf("%d %s", is.n, is.text))
@@ -69,7 +69,8 @@ func carriesCRLs(name string) bool {
 func (k *Keeper) notices() []string {
 	var out []string
 	if why := k.Withheld(); why != "" {
-		out = append(out, "CRLs are not served to its proxies, which would refuse peers that are not revoked: "+why)
+		out = append(out,
+			"CRLs are withheld from its proxies, which would otherwise reject peers that are not revoked: "+why)
 	}
 	if k.notEnforcing != nil {
 		out = append(out, k.notEnforcing()...)

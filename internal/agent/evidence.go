@@ -46,7 +46,9 @@ func (k *Keeper) apply(b *trust.Bundle) error {
 	if time.Since(k.since) < unfitTime || !k.pinned() {
 		return err
 	}
-	k.logger.Error("roots that do not vouch for the SVID in use are served with it: the bundle key has signed them, and there is no other SVID",
+	k.logger.Error(
+		"serving new roots although the current SVID does not verify against them: the bundle key signed them "+
+			"and no replacement SVID is available",
 		"spiffe_id", id.ID.String(), "generation", b.Generation(), "reason", err.Error())
 	return k.Enforce(b)
 }
@@ -75,7 +77,8 @@ func (k *Keeper) reissue(issuers [][]byte, within time.Duration) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.urged != id.Leaf() {
-		k.logger.Info("the server wants the SVID replaced before its time", "spiffe_id", id.ID.String(), "issuer", id.Leaf().AuthorityKeyId, "within", within.String())
+		k.logger.Info("server requested early renewal of the SVID",
+			"spiffe_id", id.ID.String(), "issuer", id.Leaf().AuthorityKeyId, "within", within.String())
 	}
 	k.urge(id.Leaf(), within)
 }

@@ -129,7 +129,7 @@ func ready(k *Keeper) error {
 		return errors.New("no identity yet")
 	}
 	if time.Now().After(id.NotAfter()) {
-		return fmt.Errorf("the identity ended at %s", id.NotAfter().UTC().Format(time.RFC3339))
+		return fmt.Errorf("the identity expired at %s", id.NotAfter().UTC().Format(time.RFC3339))
 	}
 	return nil
 }

@@ -14,7 +14,8 @@ import (
 // Expiries are collectors of the time that the keepers' SVIDs, roots and CRLs have left.
 func Expiries(keepers func() []*Keeper) []prometheus.Collector {
 	crls := process.Expiries{
-		Name: "chancery_agent_crl_expiry_seconds", Help: "Seconds until a CRL that is served ends, by its issuer's key.",
+		Name: "chancery_agent_crl_expiry_seconds",
+		Help: "Seconds until the next update of each served CRL, by the issuer's key (label certificate).",
 		Read: func() map[string]time.Time {
 			out := map[string]time.Time{}
 			for _, k := range keepers() {
@@ -26,7 +27,9 @@ func Expiries(keepers func() []*Keeper) []prometheus.Collector {
 		},
 	}
 	withheld := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_agent_crls_withheld", Help: "Identities whose proxies get no CRLs, because those that there are would cut off peers that are not revoked.",
+		Name: "chancery_agent_crls_withheld",
+		Help: "Identities whose proxies receive no CRLs, because the available CRLs would make them reject " +
+			"peers that are not revoked.",
 	}, func() float64 {
 		n := 0
 		for _, k := range keepers() {
@@ -41,7 +44,8 @@ func Expiries(keepers func() []*Keeper) []prometheus.Collector {
 
 func svidExpiries(keepers func() []*Keeper) prometheus.Collector {
 	return process.Expiries{
-		Name: "chancery_agent_svid_expiry_seconds", Help: "Seconds until an SVID or root ends, by certificate.",
+		Name: "chancery_agent_svid_expiry_seconds",
+		Help: "Seconds until an SVID or root expires, by certificate (a SPIFFE ID, or root and its key identifier).",
 		Read: func() map[string]time.Time {
 			out := map[string]time.Time{}
 			for _, k := range keepers() {
@@ -64,10 +68,10 @@ func svidExpiries(keepers func() []*Keeper) prometheus.Collector {
 // CountRenewals returns a function that counts the outcomes of tries to renew, and when one last succeeded.
 func CountRenewals(reg prometheus.Registerer) func(error) {
 	last := prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "chancery_agent_last_renewal_timestamp_seconds", Help: "Unix time of the last successful renewal.",
+		Name: "chancery_agent_last_renewal_timestamp_seconds", Help: "Unix time of the last successful SVID renewal.",
 	})
 	tries := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "chancery_agent_renewals_total", Help: "Tries to renew, by result (ok, error).",
+		Name: "chancery_agent_renewals_total", Help: "SVID renewal attempts, by result (ok, error).",
 	}, []string{"result"})
 	reg.MustRegister(last, tries)
 	return func(err error) {
@@ -108,17 +112,21 @@ func Evidence(keepers func() []*Keeper) []prometheus.Collector {
 		return consumers, lowest, newest
 	}
 	return []prometheus.Collector{
-		gauge("chancery_agent_consumers", "Processes that were handed an SVID that has not ended, connected or not.", func() float64 {
-			n, _, _ := states()
-			return float64(n)
-		}),
-		gauge("chancery_agent_bundle_generation", "Generation of the trust domain's bundle that is served; 0 before the first came by Sync.", func() float64 {
-			_, _, n := states()
-			return float64(n)
-		}),
-		gauge("chancery_agent_acknowledged_generation", "Lowest generation of the bundle that the agent and each of its consumers have acknowledged; 0 if that is not known of one.", func() float64 {
-			_, n, _ := states()
-			return float64(n)
-		}),
+		gauge("chancery_agent_consumers",
+			"Processes that received an SVID that has not expired, whether or not they are connected.", func() float64 {
+				n, _, _ := states()
+				return float64(n)
+			}),
+		gauge("chancery_agent_bundle_generation",
+			"Generation of the trust bundle being served; 0 until the first bundle arrives over Sync.", func() float64 {
+				_, _, n := states()
+				return float64(n)
+			}),
+		gauge("chancery_agent_acknowledged_generation",
+			"Lowest bundle generation acknowledged by the agent and all its consumers; 0 if it is unknown for any "+
+				"consumer.", func() float64 {
+				_, n, _ := states()
+				return float64(n)
+			}),
 	}
 }

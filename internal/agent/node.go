@@ -56,7 +56,8 @@ func newNode(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Regis
 		reconnect: make(chan struct{}), pods: map[string]*pod{},
 		listErr: errors.New("no server has listed the pods of this node yet"),
 		latency: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "chancery_agent_pod_ready_seconds", Help: "Time from learning of a pod to holding its first SVID.",
+			Name: "chancery_agent_pod_ready_seconds",
+			Help: "Seconds from learning of a pod to receiving its first SVID (node mode).",
 		}),
 	}
 	if n.policies, err = newNodePolicies(n, reg); err != nil {
@@ -66,7 +67,7 @@ func newNode(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Regis
 	n.client = client.New(c.Client)
 	cache.entries = n.cacheEntries
 	reg.MustRegister(n.latency, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_agent_pods", Help: "Pods on this node.",
+		Name: "chancery_agent_pods", Help: "Pods that the agent serves on this node (node mode).",
 	}, func() float64 { return float64(len(n.all())) }))
 	return n, nil
 }

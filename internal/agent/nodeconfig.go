@@ -14,20 +14,21 @@ import (
 
 // NodeConfig configures node mode.
 type NodeConfig struct {
-	// StateDir holds the agent's files. It must outlive the agent's pod, and workloads must not see it. Default
+	// StateDir is the directory for the agent's files, and the default location of consumers and bundle. It must
+	// outlive the agent's pod and be outside the socket's directory, which workloads mount. Default:
 	// /var/lib/chancery-agent.
 	StateDir string `json:"stateDir,omitempty"`
-	// CgroupRoot is the cgroup that contains kubepods, if the kubelet sets cgroupRoot. Default: /, /kubelet or
+	// CgroupRoot is the cgroup that contains kubepods. Set it if the kubelet sets cgroupRoot. Default: /, /kubelet or
 	// /kubelet.slice.
 	CgroupRoot string `json:"cgroupRoot,omitempty"`
 }
 
 // CacheConfig configures the encrypted SVID cache.
 type CacheConfig struct {
-	// File is the cache. Default: the bundle file's name with .cache appended.
+	// File holds the encrypted SVIDs, keys, roots and CRLs. Default: the bundle file's name with .cache appended.
 	File string `json:"file,omitempty"`
 	// KeyFile holds the cache's key and is created if it is missing. Keep it on a tmpfs, so that a copy of the disk
-	// reveals no private key. Default /run/chancery-agent/cache.key.
+	// reveals no private key. Default: /run/chancery-agent/cache.key.
 	KeyFile string `json:"keyFile,omitempty"`
 }
 

@@ -23,13 +23,15 @@ type police struct {
 	services []sds.Service
 }
 
-var errNoWorkload = errors.New("the agent's config has neither labels nor labelsFile, so that it is not known which policies count; `labels: {}` is a workload without labels")
+var errNoWorkload = errors.New(
+	"the agent's config has neither labels nor labelsFile, so the applicable policies are unknown; use " +
+		"`labels: {}` for a workload without labels")
 
 // parseWorkload reads what policies go by.
 func (s *Settings) parseWorkload() (err error) {
 	if s.Labels == nil && s.LabelsFile == "" {
 		if s.Gateway != nil {
-			return errors.New("gateway is set, but neither labels nor labelsFile; set one, `labels: {}` if the workload has none")
+			return errors.New("gateway requires labels or labelsFile; use `labels: {}` if the workload has no labels")
 		}
 		return nil
 	}

@@ -84,7 +84,7 @@ func RuleServices(c RulesConfig) ([]sds.Service, error) {
 // Ready returns nil if it is known which policies count.
 func (r *Rules) Ready() error {
 	if r.Table.Status().Set == nil {
-		return errors.New("no server has said yet which policies count: who asks for them is told to deny everything")
+		return errors.New("no policies received from a server yet: proxies are configured to deny all traffic")
 	}
 	return nil
 }
@@ -96,11 +96,11 @@ func (r *Rules) String() string {
 	fmt.Fprintf(&b, "workload %s, account %s, %d labels\n", s.Workload, s.Workload.ServiceAccount, len(s.Workload.Labels))
 	switch {
 	case s.Set == nil:
-		b.WriteString("nothing is known: everything is denied\n")
+		b.WriteString("no policies received: all traffic is denied\n")
 	case s.Said:
-		fmt.Fprintf(&b, "policies of generation %d of the server, mTLS %s\n", s.Set.Generation, s.Set.Peer.Mode)
+		fmt.Fprintf(&b, "policies from the server, generation %d, mTLS %s\n", s.Set.Generation, s.Set.Peer.Mode)
 	default:
-		fmt.Fprintf(&b, "policies that were kept, mTLS %s; no server confirms them now\n", s.Set.Peer.Mode)
+		fmt.Fprintf(&b, "cached policies, mTLS %s; not currently confirmed by a server\n", s.Set.Peer.Mode)
 	}
 	if s.Set != nil {
 		for _, a := range s.Set.Authorizations {
@@ -138,11 +138,20 @@ func RuleCollectors(all func() []*Rules) []prometheus.Collector {
 		return 0
 	}
 	return []prometheus.Collector{
-		gauge("unknown", "Workloads of which no policies are known: everything is denied there.", func(s client.PolicyStatus) int { return is(s.Set == nil) }),
-		gauge("unconfirmed", "Workloads whose policies were kept from before, and not confirmed by the server of the open stream.", func(s client.PolicyStatus) int { return is(s.Set != nil && !s.Said) }),
-		gauge("refused", "Workloads of which the last word of a server was refused; the policies before stand.", func(s client.PolicyStatus) int { return is(s.Refused != nil) }),
-		gauge("older", "Workloads of which the last word of a server was refused as it is older than that of another one.", func(s client.PolicyStatus) int { return is(s.Older) }),
-		gauge("consumers", "Processes that have filters of policies.", func(s client.PolicyStatus) int { return s.State.Consumers }),
-		gauge("rejections", "Filters of the policies in force that a proxy has rejected, as far as they are shown (at most 5 of a workload).", func(s client.PolicyStatus) int { return len(s.State.Rejections) }),
+		gauge("unknown", "Workloads for which no policies have been received; all their traffic is denied.",
+			func(s client.PolicyStatus) int { return is(s.Set == nil) }),
+		gauge("unconfirmed", "Workloads that use cached policies that the connected server has not confirmed.",
+			func(s client.PolicyStatus) int { return is(s.Set != nil && !s.Said) }),
+		gauge("refused",
+			"Workloads whose latest policy update the agent rejected; the previous policies remain in effect.",
+			func(s client.PolicyStatus) int { return is(s.Refused != nil) }),
+		gauge("older",
+			"Workloads whose latest policy update the agent rejected because it is older than one from another "+
+				"server.", func(s client.PolicyStatus) int { return is(s.Older) }),
+		gauge("consumers", "Processes that subscribe to policy filters over ECDS.",
+			func(s client.PolicyStatus) int { return s.State.Consumers }),
+		gauge("rejections",
+			"Filters of the current policies that a proxy has rejected, counting at most 5 per workload.",
+			func(s client.PolicyStatus) int { return len(s.State.Rejections) }),
 	}
 }

@@ -121,7 +121,9 @@ func (v *views) warn(next *sds.View) {
 			continue
 		}
 		if v.said[service] = left; left != "" {
-			v.keeper.logger.Warn("identities of foreign trust domains are left out of a service's context: their domain is not known, or the service has own ones, too, whose roots must not vouch for them",
+			v.keeper.logger.Warn(
+				"federated identities omitted from a service's validation context: their trust domain is unknown, or "+
+					"the service also has local identities, whose roots must not validate federated ones",
 				"service", service, "left_out", left)
 		}
 	}

@@ -36,7 +36,8 @@ const (
 func WorkloadOf(id trust.ID, host string) (policy.Workload, error) {
 	namespace, account, ok := id.Workload()
 	if !ok {
-		return policy.Workload{}, fmt.Errorf("policies count for workloads of a namespace; the path of %s should be /ns/NAMESPACE/sa/ACCOUNT", id)
+		return policy.Workload{}, fmt.Errorf(
+			"policies apply to workloads in a namespace; the path of %s must be /ns/NAMESPACE/sa/ACCOUNT", id)
 	}
 	w := policy.Workload{Namespace: namespace, ServiceAccount: account}
 	if host != "" && len(host) <= maxName && strings.IndexFunc(host, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '/' }) < 0 {
@@ -52,7 +53,7 @@ func CheckLabels(labels map[string]string) error {
 	}
 	for key, value := range labels {
 		if !utf8.ValidString(key + value) {
-			return fmt.Errorf("label %.80q is %.80q; expected text in UTF-8", key, value)
+			return fmt.Errorf("label %.80q with value %.80q is not valid UTF-8", key, value)
 		}
 		if key == "" || len(key) > maxKey || len(value) > maxValue {
 			return fmt.Errorf("label %.80q has a key of %d bytes and a value of %d; expected 1 to %d and at most %d", key, len(key), len(value), maxKey, maxValue)
@@ -123,13 +124,13 @@ func WatchLabels(ctx context.Context, file string, labels map[string]string, log
 		if err != nil {
 			if said != err.Error() {
 				said = err.Error()
-				logger.Error("the labels of the workload cannot be read; those that were read last count for policies", "reason", said)
+				logger.Error("cannot read the workload's labels; policies use the labels last read", "reason", said)
 			}
 			continue
 		}
 		if said = ""; before != nil && maps.Equal(next, before) && !maps.Equal(next, labels) {
 			labels = next
-			logger.Info("the workload has other labels", "labels", len(labels))
+			logger.Info("workload labels changed", "labels", len(labels))
 			tell(labels)
 		}
 	}
@@ -138,7 +139,7 @@ func WatchLabels(ctx context.Context, file string, labels map[string]string, log
 // GatewayOf is the one that a workload is, checked.
 func GatewayOf(g policy.Gateway) (*policy.Gateway, error) {
 	if g.Name == "" {
-		return nil, errors.New("name is missing; name the Gateway object")
+		return nil, errors.New("name is missing; set it to the name of the Gateway object")
 	}
 	for i, s := range g.Services {
 		if s.Kind == "" || s.Name == "" {
@@ -146,7 +147,7 @@ func GatewayOf(g policy.Gateway) (*policy.Gateway, error) {
 		}
 	}
 	if len(g.Services) > 0 && !g.Waypoint {
-		return nil, errors.New("services is for waypoints; set waypoint, or leave it out")
+		return nil, errors.New("services applies only to waypoints; set waypoint, or remove services")
 	}
 	return &g, nil
 }

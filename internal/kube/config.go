@@ -47,7 +47,7 @@ func Client(path string) (*rest.Config, *http.Client, error) {
 	}
 	client, err := rest.HTTPClientFor(cfg)
 	if err != nil {
-		return nil, nil, fmt.Errorf("making a client from kubeconfig %q: %w", path, err)
+		return nil, nil, fmt.Errorf("creating a client from kubeconfig %q: %w", path, err)
 	}
 	return cfg, client, nil
 }
@@ -68,21 +68,25 @@ func load(path string) (*rest.Config, error) {
 	if path == "" {
 		cfg, err := rest.InClusterConfig()
 		if err != nil {
-			return nil, fmt.Errorf("reading the service account of our own pod, as no kubeconfig is given: %w", err)
+			return nil, fmt.Errorf("loading the in-cluster configuration, because no kubeconfig is set: %w", err)
 		}
 		return cfg, nil
 	}
 	cfg, err := clientcmd.BuildConfigFromFlags("", path)
 	if clientcmd.IsEmptyConfig(err) { // its own text names an environment variable that we do not read
-		return nil, fmt.Errorf("reading kubeconfig %q: it holds no cluster; it should be a file like ~/.kube/config, with clusters, users, contexts and current-context", path)
+		return nil, fmt.Errorf(
+			"reading kubeconfig %q: no cluster is defined; expected a file like ~/.kube/config, with clusters, "+
+				"users, contexts and current-context", path)
 	} else if err != nil {
 		return nil, fmt.Errorf("reading kubeconfig %q: %w", path, err)
 	}
 	if cfg.Insecure {
-		return nil, fmt.Errorf("kubeconfig %q sets insecure-skip-tls-verify: whoever answers could then make up what we ask for; give certificate-authority-data", path)
+		return nil, fmt.Errorf(
+			"kubeconfig %q sets insecure-skip-tls-verify, which lets anyone impersonate the API server; set "+
+				"certificate-authority-data instead", path)
 	}
 	if u, err := url.Parse(cfg.Host); err != nil || u.Scheme != "https" && !loopback(u.Hostname()) {
-		return nil, fmt.Errorf("kubeconfig %q: the server should be an https URL", path)
+		return nil, fmt.Errorf("kubeconfig %q: the server must be an https URL", path)
 	}
 	return cfg, nil
 }

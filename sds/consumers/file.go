@@ -55,9 +55,13 @@ func Open(c Config) (*Table, error) {
 		return nil, err
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		c.Logger.Info("a table of consumers is begun; what an earlier one has said counts until its SVIDs have ended", "file", c.File, "agent", fmt.Sprintf("%x", t.id))
+		c.Logger.Info(
+			"creating a new consumer table; consumers reported from any earlier table count until their SVIDs "+
+				"expire", "file", c.File, "agent", fmt.Sprintf("%x", t.id))
 	} else {
-		c.Logger.Error("the table of consumers is lost, and another one is begun: rotations wait until the SVIDs that were handed out have ended",
+		c.Logger.Error(
+			"consumer table is unreadable; creating a new one, so rotations wait until the SVIDs already served "+
+				"expire",
 			"file", c.File, "agent", fmt.Sprintf("%x", t.id), "reason", err.Error())
 	}
 	t.mu.Lock()
@@ -73,11 +77,12 @@ func Open(c Config) (*Table, error) {
 func hold(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("table of consumers: %w", err)
+		return nil, fmt.Errorf("consumer table: %w", err)
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		f.Close()
-		return nil, fmt.Errorf("table of consumers: %s is held by another agent (%w); give each agent a file of its own", path, err)
+		return nil, fmt.Errorf("consumer table: %s is locked by another agent (%w); give each agent its own file",
+			path, err)
 	}
 	return f, nil
 }
@@ -93,11 +98,11 @@ func readFile(path string) ([]byte, error) {
 		return nil, err
 	}
 	if !info.Mode().IsRegular() {
-		return nil, errors.New("it is no file")
+		return nil, errors.New("not a regular file")
 	}
 	data, err := io.ReadAll(io.LimitReader(f, maxFile+1))
 	if err == nil && len(data) > maxFile {
-		err = fmt.Errorf("it is larger than %d bytes", maxFile)
+		err = fmt.Errorf("file is larger than %d bytes", maxFile)
 	}
 	return data, err
 }
@@ -110,11 +115,11 @@ func (t *Table) load(data []byte) error {
 	}
 	switch {
 	case c.Format != format:
-		return fmt.Errorf("its format is %d; this version reads %d", c.Format, format)
+		return fmt.Errorf("unsupported format %d; this version reads format %d", c.Format, format)
 	case len(c.Agent) != len(t.id):
-		return fmt.Errorf("the agent's ID has %d bytes, not %d", len(c.Agent), len(t.id))
+		return fmt.Errorf("agent ID has %d bytes; expected %d", len(c.Agent), len(t.id))
 	case len(c.Rows) > 2*maxConsumers:
-		return fmt.Errorf("it has %d rows", len(c.Rows))
+		return fmt.Errorf("too many rows (%d)", len(c.Rows))
 	}
 	copy(t.id[:], c.Agent)
 	for i := range c.Rows {
@@ -130,7 +135,7 @@ func (t *Table) load(data []byte) error {
 		case r.Boot == "" || r.Boot != t.boot:
 			t.gone = append(t.gone, one)
 		case t.live[p] != nil:
-			return fmt.Errorf("row %d is of the same process as one before", i)
+			return fmt.Errorf("row %d duplicates the process of an earlier row", i)
 		default:
 			t.live[p] = one
 		}
@@ -166,9 +171,10 @@ func (t *Table) write() {
 		}
 		t.mu.Lock()
 		if err != nil { // what is in the table and not in the file was handed to nobody; it stays in the table, to be safe
-			b.err = fmt.Errorf("writing the table of consumers: %w", err)
+			b.err = fmt.Errorf("writing the consumer table: %w", err)
 			t.dirty = t.dirty || wasDirty
-			t.logger.Error("the table of consumers cannot be written; consumers keep the SVIDs that they have", "file", t.file, "reason", err.Error())
+			t.logger.Error("cannot write the consumer table; consumers keep their current SVIDs",
+				"file", t.file, "reason", err.Error())
 		} else {
 			t.saved = time.Now()
 			for _, w := range written {
@@ -211,7 +217,7 @@ func (t *Table) encode() ([]byte, []unsaved, error) {
 	}
 	data, err := json.Marshal(&c)
 	if err == nil && len(data) > maxFile {
-		err = fmt.Errorf("it would have %d bytes; %d are the most", len(data), maxFile)
+		err = fmt.Errorf("file would be %d bytes; the limit is %d", len(data), maxFile)
 	}
 	return data, news, err
 }

@@ -132,7 +132,7 @@ func (r *row) merge(o *row) {
 // name is for people.
 func (r *row) name() string {
 	if r.Count > 1 {
-		return fmt.Sprintf("%d processes that are not connected, uid %d", r.Count, r.UID)
+		return fmt.Sprintf("%d disconnected processes, uid %d", r.Count, r.UID)
 	}
 	if r.Pod != "" {
 		return fmt.Sprintf("pod %s, pid %d", r.Pod, r.PID)
@@ -153,15 +153,15 @@ func (r *row) name() string {
 func (r *row) check() error {
 	switch {
 	case len(r.SVIDs) == 0 || len(r.SVIDs) > 2*maxSVIDs:
-		return fmt.Errorf("it has %d SVIDs", len(r.SVIDs))
+		return fmt.Errorf("invalid number of SVIDs (%d)", len(r.SVIDs))
 	case len(r.Contexts) > maxContexts+1:
-		return fmt.Errorf("it has %d validation contexts", len(r.Contexts))
+		return fmt.Errorf("too many validation contexts (%d)", len(r.Contexts))
 	case len(r.API) > maxNode || len(r.Node) > maxNode || len(r.Boot) > maxNode || len(r.Pod) > maxPod || len(r.PodUID) > maxNode || len(r.InMemory) > maxNode:
-		return errors.New("one of its texts is too long")
+		return errors.New("a text field is too long")
 	case len(r.Rejected) > maxRejected+1:
-		return fmt.Errorf("it has %d rejections", len(r.Rejected))
+		return fmt.Errorf("too many rejections (%d)", len(r.Rejected))
 	case r.Count < 1 || r.Count > 1<<30:
-		return fmt.Errorf("its count is %d", r.Count)
+		return fmt.Errorf("invalid count %d", r.Count)
 	}
 	for i := range r.SVIDs {
 		if err := r.SVIDs[i].check(); err != nil {
@@ -170,12 +170,12 @@ func (r *row) check() error {
 	}
 	for _, x := range r.Rejected {
 		if len(x.Name) > maxName || len(x.Words) > maxWords {
-			return errors.New("a text of a rejection is too long")
+			return errors.New("rejection name or message is too long")
 		}
 	}
 	for _, x := range r.Contexts {
 		if len(x.Name) > maxName {
-			return errors.New("the name of a validation context is too long")
+			return errors.New("validation context name is too long")
 		}
 	}
 	return nil
@@ -184,11 +184,11 @@ func (r *row) check() error {
 func (h *handed) check() error {
 	switch {
 	case len(h.Name) > maxName || len(h.Version) > maxNode || len(h.Serial) > maxNode:
-		return errors.New("a text of an SVID is too long")
+		return errors.New("SVID name, version or serial number is too long")
 	case len(h.Issuer) == 0 || len(h.Issuer) > 64:
-		return fmt.Errorf("the issuer's key identifier of an SVID has %d bytes", len(h.Issuer))
+		return fmt.Errorf("SVID issuer key identifier has an invalid length (%d bytes)", len(h.Issuer))
 	case h.NotAfter.IsZero():
-		return errors.New("an SVID has no end")
+		return errors.New("SVID has no expiry time")
 	}
 	return nil
 }

@@ -123,14 +123,14 @@ func (c *consumer) why(until time.Time) string {
 	switch {
 	case len(c.Rejected) > 0:
 		r := c.Rejected[0]
-		return clip(fmt.Sprintf("it rejected %s: %s", clip(r.Name, maxNode), r.Words), maxWords)
+		return clip(fmt.Sprintf("rejected %s: %s", clip(r.Name, maxNode), r.Words), maxWords)
 	case len(c.streams) == 0:
-		return "it is not connected; its SVID ends at " + end
+		return "not connected; its SVID expires at " + end
 	case len(c.Contexts) == 0:
-		return "it has an SVID and no validation context from here; its SVID ends at " + end
+		return "has an SVID but no validation context from this agent; its SVID expires at " + end
 	}
 	oldest := slices.MinFunc(c.Contexts, func(a, b trusts) int { return compare(a.Generation, b.Generation) })
-	return "it has not acknowledged the newest roots in " + clip(oldest.Name, maxNode)
+	return "has not acknowledged the latest roots in " + clip(oldest.Name, maxNode)
 }
 
 // String is for logs.

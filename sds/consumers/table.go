@@ -172,7 +172,7 @@ func (s *Stream) Hand(ctx context.Context, svids []SVID) error {
 	case <-b.done:
 		return b.err
 	case <-ctx.Done():
-		return fmt.Errorf("writing the table of consumers %s: %w", t.file, ctx.Err())
+		return fmt.Errorf("writing the consumer table %s: %w", t.file, ctx.Err())
 	}
 }
 
@@ -182,7 +182,7 @@ func (t *Table) enter(c *consumer, svids []SVID) (*batch, error) {
 		return nil, nil
 	}
 	if len(c.SVIDs) == 0 && t.count() >= maxConsumers {
-		return nil, fmt.Errorf("the table of consumers %s has %d rows, which is the most", t.file, maxConsumers)
+		return nil, fmt.Errorf("consumer table %s is full (%d rows)", t.file, maxConsumers)
 	}
 	wait := false
 	for _, v := range svids {
@@ -193,10 +193,11 @@ func (t *Table) enter(c *consumer, svids []SVID) (*batch, error) {
 		h := handed{Name: v.Name, Version: v.Version, Issuer: hexBytes(v.Issuer), Serial: v.Serial, NotAfter: v.NotAfter.UTC()}
 		h.life = t.now().up + time.Until(v.NotAfter)
 		if err := h.check(); err != nil {
-			return nil, fmt.Errorf("table of consumers: %w", err)
+			return nil, fmt.Errorf("consumer table: %w", err)
 		}
 		if len(c.SVIDs) >= maxSVIDs && !c.shrink() {
-			return nil, fmt.Errorf("table of consumers: %s may present %d SVIDs of different issuers, which is the most", c.name(), maxSVIDs)
+			return nil, fmt.Errorf("consumer table: %s has reached the limit of %d SVIDs from different issuers",
+				c.name(), maxSVIDs)
 		}
 		c.SVIDs = append(c.SVIDs, h)
 		wait = true

@@ -62,7 +62,8 @@ func New(cfg Config) *Server {
 	}
 	return &Server{cfg: cfg, checks: promauto.With(cfg.Metrics).NewCounterVec(prometheus.CounterOpts{
 		Name: "chancery_agent_authz_checks_total",
-		Help: "Checks that proxies asked for (ext_authz), by protocol (http, tcp) and result (allow, deny, token, refused, unknown).",
+		Help: "ext_authz checks, by protocol (http, tcp) and result: allow, deny, token (invalid token), refused " +
+			"(unauthorized caller or invalid request) or unknown (no usable policies).",
 	}, []string{"protocol", "result"})}
 }
 
@@ -116,21 +117,22 @@ func (s *Server) Check(ctx context.Context, req *authv3.CheckRequest) (*authv3.C
 	if v.result == resultRefused {
 		level = slog.LevelWarn
 	}
-	s.cfg.Logger.Log(ctx, level, "a check was denied", "protocol", protocol, "result", v.result, "reason", v.why, "policy", v.policy)
+	s.cfg.Logger.Log(ctx, level, "ext_authz check denied",
+		"protocol", protocol, "result", v.result, "reason", v.why, "policy", v.policy)
 	return s.deny(v, isHTTP), nil
 }
 
 func (s *Server) judge(ctx context.Context, q asked) verdict {
 	p, ok := socket.PeerOf(ctx)
 	if !ok {
-		return refused(resultRefused, "the connection has no credentials of its peer")
+		return refused(resultRefused, "connection has no peer credentials")
 	}
 	effective, err := s.cfg.Policies(ctx, p)
 	switch {
 	case err != nil:
 		return refused(resultRefused, err.Error())
 	case effective == nil:
-		return refused(resultUnknown, "no policies are known yet")
+		return refused(resultUnknown, "no policies have been received yet")
 	}
 	r, err := s.ready.of(p, effective, s.cfg.Now())
 	if err != nil {
@@ -155,9 +157,10 @@ func (s *Server) judge(ctx context.Context, q asked) verdict {
 	switch {
 	case decision.Outcome == policy.Allowed:
 	case tokens.Status != 0:
-		v.result, v.status, v.why = resultToken, tokens.Status, "a token was not taken: "+q.Request.BadToken
+		v.result, v.status, v.why = resultToken, tokens.Status, "token rejected: "+q.Request.BadToken
 	case decision.Outcome == policy.NeedsExternal:
-		v.result, v.status, v.why = resultDeny, http.StatusForbidden, "provider "+decision.Provider+" is to be asked, which the agent cannot"
+		v.result, v.status, v.why = resultDeny, http.StatusForbidden, "provider "+decision.Provider+
+			" must be consulted, but the agent cannot call external providers"
 	default:
 		v.result, v.status = resultDeny, http.StatusForbidden
 	}
@@ -172,5 +175,5 @@ func metadataOf(ctx context.Context, name string) (string, error) {
 	case 1:
 		return v[0], nil
 	}
-	return "", errors.New("metadata " + name + " comes more than once")
+	return "", errors.New("metadata " + name + " occurs more than once")
 }

@@ -86,7 +86,7 @@ func (q *asked) read(ctx context.Context) error {
 	if port != "" {
 		n, err := strconv.ParseUint(port, 10, 16)
 		if err != nil || n == 0 {
-			return fmt.Errorf("metadata %s: %.20q is no port", MetadataPort, port)
+			return fmt.Errorf("metadata %s: %.20q is not a valid port", MetadataPort, port)
 		}
 		q.Destination = netip.AddrPortFrom(q.Destination.Addr(), uint16(n))
 	}
@@ -96,7 +96,7 @@ func (q *asked) read(ctx context.Context) error {
 	}
 	if remote != "" && remote != "-" { // what a proxy writes that knows none
 		if q.Peer.Remote, err = netip.ParseAddr(remote); err != nil {
-			return fmt.Errorf("metadata %s: %.60q is no IP address", MetadataRemote, remote)
+			return fmt.Errorf("metadata %s: %.60q is not an IP address", MetadataRemote, remote)
 		}
 		q.Peer.Remote = q.Peer.Remote.Unmap()
 	}
@@ -108,7 +108,7 @@ func peerOf(a *authv3.AttributeContext) (policy.Peer, error) {
 	if name := a.GetSource().GetPrincipal(); name != "" {
 		id, err := trust.ParseID(name)
 		if err != nil {
-			return p, fmt.Errorf("the peer's principal %.200q is no SPIFFE ID", name)
+			return p, fmt.Errorf("peer principal %.200q is not a SPIFFE ID", name)
 		}
 		p.ID = id
 	}
@@ -137,15 +137,16 @@ func peerOf(a *authv3.AttributeContext) (policy.Peer, error) {
 func address(what string, p *authv3.AttributeContext_Peer) (netip.AddrPort, error) {
 	switch a := p.GetAddress().GetAddress().(type) {
 	case nil:
-		return netip.AddrPort{}, errors.New("the proxy does not tell the " + what + "'s address")
+		return netip.AddrPort{}, errors.New("check request has no " + what + " address")
 	case *corev3.Address_SocketAddress:
 		ip, err := netip.ParseAddr(a.SocketAddress.GetAddress())
 		if err != nil {
-			return netip.AddrPort{}, fmt.Errorf("the %s's address %.60q is no IP address", what, a.SocketAddress.GetAddress())
+			return netip.AddrPort{}, fmt.Errorf("%s address %.60q is not an IP address",
+				what, a.SocketAddress.GetAddress())
 		}
 		port := a.SocketAddress.GetPortValue()
 		if port > 65535 {
-			return netip.AddrPort{}, fmt.Errorf("the %s's port %d is none", what, port)
+			return netip.AddrPort{}, fmt.Errorf("%s port %d is out of range (0-65535)", what, port)
 		}
 		return netip.AddrPortFrom(ip.Unmap(), uint16(port)), nil
 	}

@@ -89,7 +89,7 @@ func newReady(d *policy.Effective, now time.Time) (*ready, error) {
 		s.Authorizations = others
 		e, err := policy.NewEffective(&s)
 		if err != nil {
-			return nil, fmt.Errorf("policies without those that the agent itself is asked for: %w", err)
+			return nil, fmt.Errorf("preparing policies without the CUSTOM policies that name the agent: %w", err)
 		}
 		d = e
 	}
@@ -141,7 +141,7 @@ func (r *ready) decider(q *asked) (*policy.Effective, error) {
 	}
 	d, err := policy.NewEffective(&s)
 	if err != nil {
-		return nil, fmt.Errorf("policies without what the proxy does not tell: %w", err)
+		return nil, fmt.Errorf("preparing policies without the attributes that the proxy did not send: %w", err)
 	}
 	r.deciders[b] = d
 	return d, nil

@@ -69,11 +69,11 @@ func New(cfg Config) (*Watcher, error) {
 	w := &Watcher{log: cfg.Logger, watched: make(map[Ref]*watch), changed: make(chan struct{})}
 	for _, d := range cfg.Dirs {
 		if d == "" {
-			return nil, errors.New("files for proxies: a directory is empty; it should be a path such as /etc/certs")
+			return nil, errors.New("files: empty directory name; expected a path such as /etc/certs")
 		}
 		abs, err := filepath.Abs(d)
 		if err != nil {
-			return nil, fmt.Errorf("files for proxies: directory %s: %w", d, err)
+			return nil, fmt.Errorf("files: directory %s: %w", d, err)
 		}
 		w.dirs = append(w.dirs, abs)
 	}
@@ -126,7 +126,7 @@ func (w *Watcher) Hold(r Ref) error {
 		held.holders++
 	case len(w.watched) >= maxRefs:
 		w.mu.Unlock()
-		return fmt.Errorf("%d sets of files are watched already, which is the limit", maxRefs)
+		return fmt.Errorf("limit of %d watched file sets reached", maxRefs)
 	default:
 		w.watched[r] = &watch{holders: 1}
 	}
@@ -178,7 +178,8 @@ func (w *Watcher) load(r Ref) (changed bool) {
 	if err != nil {
 		if text := err.Error(); text != held.trouble {
 			held.trouble = text
-			w.log.Warn("files for proxies not read; the last good content stays", "certificates", r.Certificates, "key", r.Key, "reason", text)
+			w.log.Warn("cannot read certificate files; serving the last valid content",
+				"certificates", r.Certificates, "key", r.Key, "reason", text)
 		}
 		return false
 	}
@@ -208,7 +209,7 @@ func (w *Watcher) allow(path string) (dir, rest string, err error) {
 			return d, rest, nil
 		}
 	}
-	return "", "", fmt.Errorf("path %q is not under a directory that may be read for proxies", path)
+	return "", "", fmt.Errorf("path %q is not under a directory listed in the files setting", path)
 }
 
 // read returns the present content, checked. That a chain must go with its key also catches a pair of which only one

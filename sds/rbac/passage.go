@@ -128,7 +128,9 @@ func (w *Workload) lead(p *process) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if p.passage == g {
-			w.logger.Warn("a proxy has not answered; it is told all that is new at once", "waited", stepPatience.String(), "filters", p.waiting)
+			w.logger.Warn(
+				"proxy did not acknowledge a policy transition in time; sending all remaining filter updates at once",
+				"waited", stepPatience.String(), "filters", p.waiting)
 			w.arrive(p)
 			w.wake()
 		}

@@ -70,7 +70,7 @@ func (p *policies) chain(port uint16) (map[string]*resource, error) {
 	all := p.ports[port]
 	if all == nil {
 		if !p.kept[port] && len(p.ports)+len(p.kept) >= maxPorts {
-			return nil, fmt.Errorf("policies are compiled for %d ports already, which is all that there is room for", maxPorts)
+			return nil, fmt.Errorf("policies are already compiled for %d ports, which is the limit", maxPorts)
 		}
 		var err error
 		if all, err = p.compile(port); err != nil {

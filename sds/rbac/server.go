@@ -60,10 +60,11 @@ func New(cfg Config) (*Server, error) {
 		cfg:     cfg,
 		streams: f.NewGauge(prometheus.GaugeOpts{Name: "chancery_agent_policy_streams", Help: "Open ECDS streams on the agent's socket."}),
 		pushes:  counter("pushes_total", "Responses sent on ECDS streams."),
-		acks:    counter("acks_total", "Responses of ECDS that a proxy acknowledged."),
-		unknown: counter("unknown_names_total", "Filters asked for that are none of ours."),
+		acks:    counter("acks_total", "ECDS responses that a proxy acknowledged (ACK)."),
+		unknown: counter("unknown_names_total", "Requested ECDS resources that do not name a Chancery filter."),
 		nacks: f.NewCounterVec(prometheus.CounterOpts{
-			Name: "chancery_agent_policy_nacks_total", Help: "Filters that a proxy rejected, by filter.",
+			Name: "chancery_agent_policy_nacks_total",
+			Help: "ECDS filter configurations that a proxy rejected (NACK), by filter.",
 		}, []string{"filter"}),
 	}, nil
 }
@@ -82,7 +83,8 @@ func (s *Server) attest(ctx context.Context) (socket.Peer, *Workload, error) {
 	w, err := s.cfg.Attest(ctx, p)
 	if err != nil {
 		s.cfg.Logger.Warn("caller refused", "uid", p.UID, "gid", p.GID, "pid", p.PID, "error", err.Error())
-		return p, nil, status.Error(codes.PermissionDenied, "no policies are given to this caller; the agent's log says why")
+		return p, nil, status.Error(codes.PermissionDenied,
+			"policies are not served to this caller; see the agent's log")
 	}
 	return p, w, nil
 }
@@ -179,7 +181,7 @@ func (s *Server) FetchExtensionConfigs(ctx context.Context, r *discoveryv3.Disco
 	}
 	now, _ := w.current()
 	if now == nil {
-		return nil, status.Error(codes.Unavailable, "nothing is known yet of the policies of this caller; try again")
+		return nil, status.Error(codes.Unavailable, "no policies have been received for this caller yet; try again")
 	}
 	d := s.compare(sub, now)
 	return &discoveryv3.DiscoveryResponse{VersionInfo: d.version(), Resources: packed(d.full), TypeUrl: typeURL}, nil
@@ -189,7 +191,8 @@ func checkType(got string) error {
 	if got == "" || got == typeURL { // a service of one type may leave it out
 		return nil
 	}
-	return status.Errorf(codes.InvalidArgument, "type_url is %.200q; this service has only %q", got, typeURL)
+	return status.Errorf(codes.InvalidArgument, "unsupported type_url %.200q; this service serves only %q",
+		got, typeURL)
 }
 
 func packed(rs []*resource) []*anypb.Any {
@@ -222,7 +225,8 @@ func (s *Server) settle(sub *subscription, node *corev3.Node, nonce string, e *r
 			filter, _, _ := strings.Cut(it.name, "@") // one of ours, else it would not have been sent
 			s.nacks.WithLabelValues(filter).Inc()
 		}
-		s.cfg.Logger.Warn("proxy rejected policies; it keeps what it has", "node", clip(node.GetId(), maxNode), "uid", sub.peer.UID, "pid", sub.peer.PID, "resources", names, "reason", words)
+		s.cfg.Logger.Warn("proxy rejected policies; it keeps its current filters",
+			"node", clip(node.GetId(), maxNode), "uid", sub.peer.UID, "pid", sub.peer.PID, "resources", names, "reason", words)
 	}
 	return ok
 }

@@ -196,7 +196,7 @@ func (s *Server) compare(sub *subscription, now *policies) (d difference) {
 				e.told = true
 				d.absent = append(d.absent, name)
 				s.unknown.Inc()
-				s.cfg.Logger.Info("unknown filter asked for", "node", sub.node, "uid", sub.peer.UID, "resource", name)
+				s.cfg.Logger.Info("unknown filter requested", "node", sub.node, "uid", sub.peer.UID, "resource", name)
 			}
 			continue
 		}
@@ -205,7 +205,9 @@ func (s *Server) compare(sub *subscription, now *policies) (d difference) {
 		}
 		r, of, err := sub.holds(name, now)
 		if err != nil {
-			s.cfg.Logger.Error("policies cannot be compiled; who has none for this name is told to deny all, others keep what they have", "resource", name, "reason", err.Error())
+			s.cfg.Logger.Error(
+				"cannot compile policies; proxies keep their current filter, or deny all traffic if they have none",
+				"resource", name, "reason", err.Error())
 			if e.sent != nil && e.sent.packed != nil {
 				d.full = append(d.full, e.sent)
 				continue

@@ -56,7 +56,8 @@ func NewWorkload(logger *slog.Logger) *Workload {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if w.policies == nil {
-			w.logger.Error("nothing is known of the policies that count here: those who ask are told to deny all", "waited", patience.String())
+			w.logger.Error("no policies received for this workload; proxies are configured to deny all traffic",
+				"waited", patience.String())
 			w.set(&policies{})
 		}
 	})

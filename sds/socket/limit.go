@@ -37,7 +37,7 @@ func (l *Limit) enter(uid uint32) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.conns[uid] >= l.most {
-		return fmt.Errorf("user %d has %d connections already", uid, l.most)
+		return fmt.Errorf("user %d already has %d connections", uid, l.most)
 	}
 	l.conns[uid]++
 	return nil

@@ -74,7 +74,7 @@ func ignoreClosed(err error) error {
 func hold(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("holding it: %w", err)
+		return nil, fmt.Errorf("opening the lock file: %w", err)
 	}
 	err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	if err == nil {
@@ -84,7 +84,7 @@ func hold(path string) (*os.File, error) {
 	if errors.Is(err, unix.EWOULDBLOCK) {
 		return nil, errServed
 	}
-	return nil, fmt.Errorf("holding it by %s: %w", path, err)
+	return nil, fmt.Errorf("locking %s: %w", path, err)
 }
 
 func bind(path string) (*net.UnixListener, error) {
@@ -113,7 +113,7 @@ func isSocket(path string) (bool, error) {
 		return false, err
 	}
 	if info.Mode().Type() != fs.ModeSocket {
-		return false, errors.New("a file that is not a socket is in the way; remove it or choose another path")
+		return false, errors.New("the path exists and is not a socket; remove it or choose another path")
 	}
 	return true, nil
 }
@@ -134,5 +134,5 @@ func removeStale(path string) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	}
-	return fmt.Errorf("asking whether another process serves this socket: %w", err)
+	return fmt.Errorf("checking whether another process serves this socket: %w", err)
 }

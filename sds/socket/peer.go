@@ -124,7 +124,7 @@ func (Info) AuthType() string { return "unix_peercred" }
 func peerOfConn(c net.Conn) (Peer, error) {
 	sc, ok := c.(*net.UnixConn)
 	if !ok {
-		return Peer{}, fmt.Errorf("connection of type %T is not a Unix socket; its peer cannot be known", c)
+		return Peer{}, fmt.Errorf("connection of type %T is not a Unix socket; cannot identify its peer", c)
 	}
 	raw, err := sc.SyscallConn()
 	if err != nil {

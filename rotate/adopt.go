@@ -60,7 +60,8 @@ func (k *Keeper) adopt(b *trust.Bundle, enforce bool) error {
 func (k *Keeper) works() bool { return k.current != nil && time.Now().Before(k.current.NotAfter()) }
 
 func (k *Keeper) older(b *trust.Bundle) error {
-	return trust.NewOlder(fmt.Sprintf("the roots are of generation %d of the bundle; those of generation %d are there already", b.Generation(), k.roots))
+	return trust.NewOlder(fmt.Sprintf("the bundle has generation %d, but generation %d is already in use",
+		b.Generation(), k.roots))
 }
 
 // Withheld says why CRLs that were adopted are not shown; "" if they are, or if there are none.
@@ -84,7 +85,7 @@ func (k *Keeper) newest(next *trust.Identity) (*trust.Bundle, error) {
 		case err == nil:
 			return k.adopted, nil
 		case from < k.roots && k.works():
-			return nil, fmt.Errorf("the answer is refused: %w", k.older(next.Bundle))
+			return nil, fmt.Errorf("invalid response: %w", k.older(next.Bundle))
 		}
 	}
 	if k.adopted == nil {
@@ -120,7 +121,8 @@ func (k *Keeper) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 		if trouble == "" {
 			k.config.Logger.Info("CRLs are served again", "spiffe_id", k.config.ID.String())
 		} else {
-			k.config.Logger.Error("CRLs are not served: proxies would refuse peers that are not revoked", "spiffe_id", k.config.ID.String(), "reason", trouble)
+			k.config.Logger.Error("not serving CRLs, because proxies would reject peers that are not revoked",
+				"spiffe_id", k.config.ID.String(), "reason", trouble)
 		}
 	}
 	k.noteRevoked(id, crls)
@@ -143,7 +145,8 @@ func (k *Keeper) noteRevoked(id *trust.Identity, crls *trust.CRLs) {
 		return
 	}
 	k.reported = id.Leaf()
-	k.config.Logger.Error("the SVID in use was revoked; asking for another", "spiffe_id", k.config.ID.String(), "reason", err.Error())
+	k.config.Logger.Error("the current SVID was revoked; requesting a new one",
+		"spiffe_id", k.config.ID.String(), "reason", err.Error())
 	select {
 	case k.revoked <- struct{}{}:
 	default:

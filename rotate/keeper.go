@@ -163,18 +163,18 @@ func (k *Keeper) renew(ctx context.Context) (*trust.Identity, error) {
 	defer cancel()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("making key: %w", err)
+		return nil, fmt.Errorf("generating key: %w", err)
 	}
 	got, err := k.config.Issue(ctx, key)
 	if err != nil {
 		return nil, err
 	}
 	if got.Bundle == nil {
-		return nil, errors.New("the answer has no bundle")
+		return nil, errors.New("the response has no bundle")
 	}
 	next, err := trust.NewIdentity(k.config.ID, got.Chain, key, got.Bundle, time.Now())
 	if err != nil {
-		return nil, fmt.Errorf("the answer is refused: %w", err)
+		return nil, fmt.Errorf("invalid response: %w", err)
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -196,7 +196,7 @@ func (k *Keeper) logFailure(err error, wait time.Duration) {
 	case current == nil:
 		k.config.Logger.Warn("no identity yet", args...)
 	case time.Now().After(current.NotAfter()):
-		k.config.Logger.Error("identity has ended and cannot be renewed", args...)
+		k.config.Logger.Error("identity expired and cannot be renewed", args...)
 	default:
 		k.config.Logger.Warn("identity not renewed; the old one stays in use", append(args, "not_after", current.NotAfter().UTC())...)
 	}

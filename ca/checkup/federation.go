@@ -51,11 +51,14 @@ func (s *State) judgeFederation() (all []Finding) {
 	subject := "bundle endpoint " + e.Listen
 	switch {
 	case e.NotAfter != nil && !s.Time.Before(*e.NotAfter):
-		all = append(all, Found("bundle-endpoint.failing", Critical, subject, "shows a certificate that ended at %s%s", stamp(*e.NotAfter), because(e.Error)))
+		all = append(all, Found("bundle-endpoint.failing", Critical, subject, "has a certificate that expired at %s%s",
+			stamp(*e.NotAfter), because(e.Error)))
 	case e.Error != "":
-		all = append(all, Found("bundle-endpoint.failing", Warning, subject, "goes on with its last certificate: %s", e.Error))
+		all = append(all, Found("bundle-endpoint.failing", Warning, subject, "still uses its previous certificate: %s",
+			e.Error))
 	case e.NotAfter != nil && e.NotAfter.Sub(s.Time) < endingWeb:
-		all = append(all, Found("bundle-endpoint.failing", Warning, subject, "shows a certificate that ends in %s, at %s", Span(e.NotAfter.Sub(s.Time)), stamp(*e.NotAfter)))
+		all = append(all, Found("bundle-endpoint.failing", Warning, subject,
+			"has a certificate that expires in %s, at %s", Span(e.NotAfter.Sub(s.Time)), stamp(*e.NotAfter)))
 	}
 	return all
 }

@@ -84,17 +84,23 @@ func (s *State) judgeCertificate(c *Certificate) []Finding {
 	left := c.NotAfter.Sub(now)
 	switch {
 	case c.Kind == KindRoot && !c.InUse && left <= 0:
-		return []Finding{Found("root.ended", Warning, c.Name(), "is still trusted though it ended %s ago, at %s", Span(-left), stamp(c.NotAfter))}
+		return []Finding{Found("root.ended", Warning, c.Name(), "is still trusted although it expired %s ago, at %s",
+			Span(-left), stamp(c.NotAfter))}
 	case !c.InUse:
 		return nil // a retired issuer may end; nothing is signed under a root that is not in use
 	case now.Before(c.NotBefore):
-		return []Finding{Found("certificate.not-begun", Critical, c.Name(), "begins in %s, at %s", Span(-now.Sub(c.NotBefore)), stamp(c.NotBefore))}
+		return []Finding{Found("certificate.not-begun", Critical, c.Name(), "becomes valid in %s, at %s",
+			Span(-now.Sub(c.NotBefore)), stamp(c.NotBefore))}
 	case left <= 0 && !s.Running && c.Kind == KindIssuer && s.RenewedBy == RenewedByParent:
-		return []Finding{Found("certificate.ended", Warning, c.Name(), "ended %s ago, at %s; a server that starts asks its parent for another one", Span(-left), stamp(c.NotAfter))}
+		return []Finding{Found("certificate.ended", Warning, c.Name(),
+			"expired %s ago, at %s; the server requests a new one from its parent at start",
+			Span(-left), stamp(c.NotAfter))}
 	case left <= 0 && !s.Running && c.Kind == KindIssuer && s.RenewedBy == RenewedByServer:
-		return []Finding{Found("certificate.ended", Warning, c.Name(), "ended %s ago, at %s; a server that starts makes a new one", Span(-left), stamp(c.NotAfter))}
+		return []Finding{Found("certificate.ended", Warning, c.Name(),
+			"expired %s ago, at %s; the server creates a new one at start", Span(-left), stamp(c.NotAfter))}
 	case left <= 0:
-		return []Finding{Found("certificate.ended", Critical, c.Name(), "ended %s ago, at %s", Span(-left), stamp(c.NotAfter))}
+		return []Finding{Found("certificate.ended", Critical, c.Name(), "expired %s ago, at %s",
+			Span(-left), stamp(c.NotAfter))}
 	}
 	return s.judgeLife(c, left)
 }
@@ -106,9 +112,11 @@ func (s *State) judgeLife(c *Certificate, left time.Duration) []Finding {
 		warn = warnFiles
 	}
 	share := left.Seconds() / life.Seconds()
-	says := fmt.Sprintf("has %s left, %.0f %% of its life; it ends at %s", Span(left), 100*share, stamp(c.NotAfter))
+	says := fmt.Sprintf("has %s left, %.0f %% of its lifetime; it expires at %s",
+		Span(left), 100*share, stamp(c.NotAfter))
 	if need := s.rootNeeds(); c.Kind == KindRoot && self && left < need {
-		return []Finding{Found("root.too-short", Critical, c.Name(), "%s, before what a new issuer and its certificates would need (%s)", says, Span(need))}
+		return []Finding{Found("root.too-short", Critical, c.Name(),
+			"%s, sooner than a new issuer and its certificates need (%s)", says, Span(need))}
 	}
 	if share < criticalShare {
 		return []Finding{Found("certificate.ending", Critical, c.Name(), "%s", says)}
@@ -144,9 +152,10 @@ func (s *State) judgeKey(k *Key) []Finding {
 	case k.Unknown != "":
 		return []Finding{Found("unchecked", Warning, subject, "could not be checked: %s", k.Unknown)}
 	case k.Error != "":
-		return []Finding{Found("key.failed", severity, subject, "(%s) does not sign: %s", k.Store, k.Error)}
+		return []Finding{Found("key.failed", severity, subject, "(%s) cannot sign: %s", k.Store, k.Error)}
 	case k.Waiting != nil && s.Time.Sub(*k.Waiting) > silentKey:
-		return []Finding{Found("key.slow", Warning, subject, "(%s) has not answered for %s", k.Store, Span(s.Time.Sub(*k.Waiting)))}
+		return []Finding{Found("key.slow", Warning, subject, "(%s) has not responded for %s",
+			k.Store, Span(s.Time.Sub(*k.Waiting)))}
 	case k.SignSeconds > slowKey.Seconds():
 		return []Finding{Found("key.slow", Warning, subject, "(%s) took %.1f s for a signature", k.Store, k.SignSeconds)}
 	case s.Running && k.Waiting == nil && (k.Checked == nil && !s.young() || k.Checked != nil && s.Time.Sub(*k.Checked) > staleKey):
@@ -193,10 +202,11 @@ func (s *State) judgeCRLs() (all []Finding) {
 		all = append(all, Found("crl.off", Warning, subject, "publishes no CRL: %s", why))
 	}
 	for _, what := range c.Stale {
-		all = append(all, Found("crl.incomplete", Warning, subject, "has a CRL that lacks something: %s", what))
+		all = append(all, Found("crl.incomplete", Warning, subject, "has an incomplete CRL: %s", what))
 	}
 	if c.Error != "" && c.Failing != nil && s.Time.Sub(*c.Failing) >= failCRL {
-		all = append(all, Found("crl.stale", Critical, subject, "has not been brought up to date for %s: %s", Span(s.Time.Sub(*c.Failing)), c.Error))
+		all = append(all, Found("crl.stale", Critical, subject, "has not been updated for %s: %s",
+			Span(s.Time.Sub(*c.Failing)), c.Error))
 	}
 	if c.Ends != nil && len(c.Off) == 0 && !s.young() {
 		if short, left := s.crlEnds(c); short {
@@ -204,7 +214,8 @@ func (s *State) judgeCRLs() (all []Finding) {
 			if left < endingCRL {
 				severity = Critical
 			}
-			all = append(all, Found("crl.stale", severity, subject, "has a CRL that should have been signed anew and ends in %s, at %s", Span(left), stamp(*c.Ends)))
+			all = append(all, Found("crl.stale", severity, subject,
+				"has an overdue CRL whose next update is in %s, at %s", Span(left), stamp(*c.Ends)))
 		}
 	}
 	if n := c.Agents - min(c.Agents, c.Acknowledged); n > 0 && c.Published != nil && s.Time.Sub(*c.Published) >= lateAgent {
@@ -230,9 +241,10 @@ func (s *State) judgeClusters() (all []Finding) {
 		switch {
 		case c.NotReady == "":
 		case c.WasReady && some:
-			all = append(all, Found("cluster.lost", Warning, "cluster "+c.Name, "was ready and is not now: %s", c.NotReady))
+			all = append(all, Found("cluster.lost", Warning, "cluster "+c.Name, "is no longer ready: %s", c.NotReady))
 		case c.WasReady:
-			all = append(all, Found("cluster.lost", Critical, "cluster "+c.Name, "was ready and is not now, and no other is: %s", c.NotReady))
+			all = append(all, Found("cluster.lost", Critical, "cluster "+c.Name,
+				"is no longer ready, and no other cluster is: %s", c.NotReady))
 		default:
 			all = append(all, Found("cluster.not-ready", s.unlessStarting(Critical), "cluster "+c.Name, "has not been ready since the start: %s", c.NotReady))
 		}
@@ -254,9 +266,11 @@ func (s *State) judgeRequests() (all []Finding) {
 		n := s.Requests.Reasons[reason]
 		switch {
 		case reason == internal && n.Hour > 0:
-			all = append(all, Found("requests.internal", Warning, "requests", "%d ended in an internal error in the last hour", n.Hour))
+			all = append(all, Found("requests.internal", Warning, "requests",
+				"%d failed with an internal error in the last hour", n.Hour))
 		case reason == busy && n.Minute > 0:
-			all = append(all, Found("requests.busy", Warning, "requests", "%d were turned away in the last minute because too many came", n.Minute))
+			all = append(all, Found("requests.busy", Warning, "requests",
+				"%d were rejected in the last minute because of overload", n.Minute))
 		}
 	}
 	return all

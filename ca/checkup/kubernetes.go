@@ -10,7 +10,8 @@ type Kubernetes struct {
 
 func (s *State) judgeKubernetes() (all []Finding) {
 	if e := s.Kubernetes.Signing; e != "" {
-		all = append(all, Found("signing.failing", s.unlessStarting(Critical), "signer of trust domain "+s.TrustDomain, "does not sign requests in Kubernetes: %s", e))
+		all = append(all, Found("signing.failing", s.unlessStarting(Critical), "signer of trust domain "+s.TrustDomain,
+			"cannot sign Kubernetes requests: %s", e))
 	}
 	if e := s.Kubernetes.Publishing; e != "" {
 		all = append(all, Found("publishing.failing", Warning, "roots of trust domain "+s.TrustDomain, "are not published everywhere in Kubernetes: %s", e))
@@ -18,9 +19,11 @@ func (s *State) judgeKubernetes() (all []Finding) {
 	switch e := s.Kubernetes.Naming; {
 	case e == "":
 	case !s.Kubernetes.Unread:
-		all = append(all, Found("naming.failing", Warning, "secure naming of trust domain "+s.TrustDomain, "goes by what was last read: %s", e))
+		all = append(all, Found("naming.failing", Warning, "secure naming of trust domain "+s.TrustDomain,
+			"uses cached data: %s", e))
 	case !s.young():
-		all = append(all, Found("naming.failing", Critical, "secure naming of trust domain "+s.TrustDomain, "says of no service who may serve it: %s", e))
+		all = append(all, Found("naming.failing", Critical, "secure naming of trust domain "+s.TrustDomain,
+			"has no data for any service: %s", e))
 	}
 	return all
 }

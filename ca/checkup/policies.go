@@ -24,18 +24,21 @@ func (s *State) judgePolicies() (all []Finding) {
 	subject := "policies of trust domain " + s.TrustDomain
 	switch {
 	case p.Error != "" && !p.Unread:
-		all = append(all, Found("policy.failing", Warning, subject, "are as they were last read: %s", p.Error))
+		all = append(all, Found("policy.failing", Warning, subject, "are stale: %s", p.Error))
 	case p.Unread && !s.young():
-		all = append(all, Found("policy.failing", Critical, subject, "agents are told of none: %s", p.Error))
+		all = append(all, Found("policy.failing", Critical, subject, "are not sent to agents: %s", p.Error))
 	}
 	if p.Rejected > 0 {
-		all = append(all, Found("policy.rejected", Critical, subject, "%d workloads have proxies that go by earlier policies: %s", p.Rejected, strings.Join(p.Rejections, "; ")))
+		all = append(all, Found("policy.rejected", Critical, subject,
+			"%d workloads have proxies that enforce earlier policies: %s",
+			p.Rejected, strings.Join(p.Rejections, "; ")))
 	}
 	if p.Older > 0 {
 		all = append(all, Found("policy.older", Warning, subject, "this server is behind: %d workloads keep newer policies than it has read: %s", p.Older, strings.Join(p.OlderNames, "; ")))
 	}
 	if p.Invalid > 0 {
-		all = append(all, Found("policy.invalid", Warning, subject, "%d of %d objects are not valid: %s", p.Invalid, p.Objects, strings.Join(p.InvalidNames, "; ")))
+		all = append(all, Found("policy.invalid", Warning, subject, "%d of %d objects are invalid: %s",
+			p.Invalid, p.Objects, strings.Join(p.InvalidNames, "; ")))
 	}
 	if p.WriteError != "" {
 		all = append(all, Found("policy.unwritten", Warning, subject, "%s", p.WriteError))

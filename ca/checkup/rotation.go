@@ -95,7 +95,7 @@ func (s *State) judgeRotation() (all []Finding) {
 		all = append(all, Found("rotation.waiting", Warning, subject, "has been in phase %s for %s%s", r.Phase, Span(since), r.waitsFor()))
 	}
 	if r.Trouble != "" && since > troubleAfter {
-		all = append(all, Found("rotation.failing", Warning, subject, "does not get on in phase %s: %s", r.Phase, r.Trouble))
+		all = append(all, Found("rotation.failing", Warning, subject, "is failing in phase %s: %s", r.Phase, r.Trouble))
 	}
 	for _, o := range r.Overrides {
 		all = append(all, Found("rotation.overridden", Warning, subject, "passed gate %s of phase %s without its evidence, by %s at %s: %s", o.Gate, o.Phase, o.Actor, stamp(o.Time), o.Because))

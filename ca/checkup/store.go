@@ -45,7 +45,7 @@ func (s *State) judgeFresh(st *Store) (Finding, bool) {
 	}
 	why := st.Error
 	if why == "" {
-		why = "it does not answer"
+		why = "it does not respond"
 	}
 	severity := Warning
 	if since > downStore || s.renewalDue() {
@@ -74,7 +74,7 @@ func (s *State) renewalDue() bool {
 func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
 	subject := "replica " + r.Name
 	if r.Trouble != "" {
-		all = append(all, Found("replica.refused", Warning, subject, "tells what cannot be used: %s", r.Trouble))
+		all = append(all, Found("replica.refused", Warning, subject, "has an invalid status record: %s", r.Trouble))
 	}
 	if r.DeclaredDead != nil {
 		return all
@@ -84,13 +84,13 @@ func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
 	}
 	switch {
 	case r.Seen == nil:
-		all = append(all, Found("replica.gone", Warning, subject, "is listed and has told nothing of itself"))
+		all = append(all, Found("replica.gone", Warning, subject, "is registered but has never reported"))
 	case s.Time.Sub(*r.Seen) > lateReplica:
 		severity := Warning
 		if s.Time.Sub(*r.Seen) > lostReplica && s.renewalDue() {
 			severity = Critical
 		}
-		all = append(all, Found("replica.gone", severity, subject, "was last heard of %s ago", Span(s.Time.Sub(*r.Seen))))
+		all = append(all, Found("replica.gone", severity, subject, "last reported %s ago", Span(s.Time.Sub(*r.Seen))))
 	case r.Seen.Sub(s.Time) > clockReplica:
 		all = append(all, Found("clock.behind", Warning, "clock", "is at %s, and %s wrote at %s", stamp(s.Time), subject, stamp(*r.Seen)))
 	case s.Document != nil && r.Acknowledged < s.Document.Version && s.documentOlder(st, behindAfter):
@@ -101,9 +101,9 @@ func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
 
 func behind(has, want uint64) string {
 	if has == 0 {
-		return fmt.Sprintf("has not taken over version %d of the document", want)
+		return fmt.Sprintf("has not loaded version %d of the document", want)
 	}
-	return fmt.Sprintf("works by version %d of the document, and the newest is %d", has, want)
+	return fmt.Sprintf("has version %d of the document; the newest is %d", has, want)
 }
 
 // documentOlder reports whether the document in use has been the newest for so long, as far as is known.

@@ -7,10 +7,10 @@ func (s *State) judgeTaint(c *Certificate) []Finding {
 	if c.Tainted == nil || s.Time.After(c.NotAfter) {
 		return nil
 	}
-	does := "and leaves are accepted that it signed, as long as its root is trusted"
+	does := "and its leaves are accepted as long as its root is trusted"
 	switch {
 	case c.Kind == KindRoot && c.InUse:
-		does = "and is still trusted, and the issuer in use is under it"
+		does = "and is still trusted, and the active issuer is under it"
 	case c.Kind == KindRoot:
 		does = "and is still trusted"
 	case c.InUse:

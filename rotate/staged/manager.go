@@ -66,7 +66,7 @@ func New(c Config) *Manager {
 	}
 	m := &Manager{config: c, wake: make(chan struct{}, 1), told: map[string]bool{}}
 	m.ended = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "chancery_ca_rotations_ended_total", Help: "Rotations of roots and issuers that have ended since the server's start, by kind and outcome.",
+		Name: "chancery_ca_rotations_ended_total", Help: "Root and issuer rotations that finished since the server started, by kind and outcome.",
 	}, []string{"kind", "outcome"})
 	if c.Metrics != nil {
 		c.Metrics.MustRegister(m.ended, collector{m})
@@ -136,7 +136,7 @@ func (m *Manager) setTrouble(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if said != "" && said != m.trouble {
-		m.config.Logger.Error("a rotation does not go on; trying again", "reason", said)
+		m.config.Logger.Error("rotation step failed; retrying", "reason", said)
 	}
 	m.trouble = said
 }
@@ -188,7 +188,7 @@ func (m *Manager) floor(reason document.Reason) time.Duration {
 }
 
 // errMoved: the document is another than the one that was looked at.
-var errMoved = errors.New("the document has changed meanwhile")
+var errMoved = errors.New("the authority document changed concurrently")
 
 // advance goes one step, if there is one. What is told of it is in the audit log before: once, however often the store does not take it.
 func (m *Manager) advance(ctx context.Context, e stages.Evidence, now time.Time) (moved bool, _ error) {
@@ -205,7 +205,7 @@ func (m *Manager) advance(ctx context.Context, e stages.Evidence, now time.Time)
 	for _, act := range actions {
 		if act.Event != "" && !m.told[act.Event] {
 			if err := m.config.Log.Append(audit.Record{Event: audit.Admin, Actor: "server " + a.Replica(), Detail: act.Event}); err != nil {
-				return false, fmt.Errorf("a rotation goes on only once the audit log says so: %w", err)
+				return false, fmt.Errorf("writing the rotation step to the audit log: %w", err)
 			}
 			m.told[act.Event] = true
 		}
@@ -273,7 +273,9 @@ func (m *Manager) files(ctx context.Context, now time.Time) (stages.Evidence, er
 		return e, err
 	}
 	if set == nil {
-		return e, fmt.Errorf("rotation %s follows plugged-in files, and this server has none: set `issuer` in the config, as on the others", r.ID)
+		return e, fmt.Errorf(
+			"rotation %s follows plugged-in issuer files, but this server has none; set `issuer` in its config, "+
+				"as on the other servers", r.ID)
 	}
 	m.hint(step.Hint)
 	e.Files = m.rootsInFiles(r, now)
@@ -287,7 +289,8 @@ func (m *Manager) files(ctx context.Context, now time.Time) (stages.Evidence, er
 	if r.ToIssuer == authority.CertificateID(cert) || r.ToIssuer == "" && !allBut(stages.Gates(a.Document(), td, e, now), stages.GateSuccessor) {
 		return e, nil
 	}
-	if err := m.note("files", fmt.Sprintf("rotation %s of the root: the files bring issuer %s", r.ID, authority.CertificateID(cert))); err != nil {
+	if err := m.note("files", fmt.Sprintf("rotation %s of the root: the issuer files contain issuer %s",
+		r.ID, authority.CertificateID(cert))); err != nil {
 		return e, err
 	}
 	return e, a.Drive(ctx, func(next *document.Document) error {
@@ -328,7 +331,9 @@ func allBut(gates []stages.Gate, name string) bool {
 }
 
 func (m *Manager) abortByFiles(ctx context.Context, r *document.Rotation, now time.Time) error {
-	if err := m.note("files", fmt.Sprintf("rotation %s of the root: aborted, since the files do not have root %s any more", r.ID, r.ToRoot)); err != nil {
+	if err := m.note("files", fmt.Sprintf(
+		"rotation %s of the root: aborted, because root %s was removed from the issuer files",
+		r.ID, r.ToRoot)); err != nil {
 		return err
 	}
 	return m.config.Authority.Drive(ctx, func(next *document.Document) error {

@@ -48,7 +48,9 @@ func (m *Manager) refuses(doc *document.Document, to trust.Domain) error {
 		live = append(live, l.Replica)
 	}
 	if less := board.Lagging(live, m.config.Notes(), document.Format); len(less) > 0 {
-		return fmt.Errorf("replica %s does not say that it reads documents with a migration (format %d): update each server first, or, where one will not come back, `chancery replica forget NAME`",
+		return fmt.Errorf(
+			"replica %s does not support migrations (document format %d); upgrade every server first, or remove a "+
+				"lost one with `chancery replica forget NAME`",
 			strings.Join(less, ", "), document.Format)
 	}
 	return nil
@@ -68,26 +70,32 @@ func (m *Manager) mayMigrate(doc *document.Document, t *stages.Target) error {
 func migrationPhases(all []PlannedPhase, from trust.Domain, t *stages.Target) []PlannedPhase {
 	const pinned = "each client that asks for identities by name, such as ztunnel, has asked for the new names"
 	issue := PlannedPhase{
-		Phase: document.PhaseIssue, Does: fmt.Sprintf("certificates of %s go to those whom you name, of %s to all others; everybody accepts both", t.Domain, from),
-		WaitsFor: []string{"your word, `chancery trust migrate issue`, that all identities get the new domain", pinned},
+		Phase: document.PhaseIssue, Does: fmt.Sprintf(
+			"issues certificates of %s to the identities that you select, and of %s to the rest; both are trusted",
+			t.Domain, from),
+		WaitsFor: []string{"you to move all identities with `chancery trust migrate issue`", pinned},
 	}
 	if t.Share >= stages.All {
-		issue.Does, issue.WaitsFor = "all identities get the new domain at once: `start --share N` or `--namespace NS` begins with some", []string{pinned}
+		issue.Does, issue.WaitsFor = "all identities get the new domain at once; use `start --share N` or `--namespace NS` to move only "+
+			"some", []string{pinned}
 	}
 	all = slices.Clone(all)
 	for i := range all {
 		p := &all[i]
 		switch p.Phase {
 		case document.PhasePrepare:
-			p.Does = fmt.Sprintf("makes a root for %s and an issuer under it, with new keys", t.Domain)
+			p.Does = fmt.Sprintf("creates a root for %s and an issuer under it, with new keys", t.Domain)
 		case document.PhaseDistribute:
-			p.Does = fmt.Sprintf("everybody gets the roots of both domains, each for identities of its own; certificates are of %s as before", from)
+			p.Does = fmt.Sprintf(
+				"distributes the roots of both domains, each trusted for its own identities; certificates are still "+
+					"issued in %s", from)
 		case document.PhaseActivate:
 			p.Does = fmt.Sprintf("all certificates are issued in %s", t.Domain)
 		case document.PhaseReissue:
 			p.Does = fmt.Sprintf("certificates of %s are replaced as they are renewed", from)
 		case document.PhaseRetire:
-			p.Does = fmt.Sprintf("the root of %s leaves the bundle, and its keys are deleted; the authority is one of %s", from, t.Domain)
+			p.Does = fmt.Sprintf(
+				"removes the root of %s from the bundle and deletes its keys; the trust domain is now %s", from, t.Domain)
 		}
 	}
 	at := slices.IndexFunc(all, func(p PlannedPhase) bool { return p.Phase == document.PhaseActivate })
@@ -98,15 +106,17 @@ func migrationPhases(all []PlannedPhase, from trust.Domain, t *stages.Target) []
 func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes []string) {
 	from := doc.Present(m.config.Domain)
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
-	add("before anybody is issued %s: whatever names spiffe://%s/... exactly (SAN matchers of Envoys, principals of policies, go-spiffe programs) should name spiffe://%s/... beside it", to, from, to)
+	add("before %s is issued: wherever spiffe://%s/... is matched exactly (Envoy SAN matchers, policy "+
+		"principals, go-spiffe programs), add spiffe://%s/...", to, from, to)
 	add("ztunnel accepts peers of its own trust domain only, and asks for identities by name. With ztunnel, start with `--share 0`, "+
 		"switch all workloads to %s at once (Istio's meshConfig.trustDomain), then run `issue --share 100`. The migration waits until "+
 		"each ztunnel holds the new names; it keeps asking for the old ones afterwards, and those refusals are harmless", to)
-	add("the domain does not move in tokens, Kubernetes' service accounts or DNS names: namespaces and accounts stay what they are")
+	add("tokens, namespaces, service accounts and DNS names do not change")
 	for _, u := range m.federates(doc, from) {
 		add("%s federates: %s", u.Who, u.Detail)
 	}
-	add("at its end: set trustDomain to %s in the config of each server and agent, at a time that suits you: until then %s works there, too", to, from)
+	add("afterwards, set trustDomain to %s in the config of each server and agent; until then %s keeps "+
+		"working", to, from)
 	return notes
 }
 
@@ -131,7 +141,8 @@ func (m *Manager) former(doc *document.Document, now time.Time) []Use {
 // federates returns the foreign trust domains whose admins have to hear of a migration.
 func (m *Manager) federates(doc *document.Document, from trust.Domain) (all []Use) {
 	for name := range doc.Foreign {
-		all = append(all, Use{Kind: "federates", Who: name, Detail: fmt.Sprintf("if it trusts %s in turn, it needs the bundle of the new domain as a relationship of its own, before certificates are issued in that", from)})
+		all = append(all, Use{Kind: "federates", Who: name, Detail: fmt.Sprintf(
+			"if it also trusts %s, it must federate with the new domain before certificates are issued there", from)})
 	}
 	slices.SortFunc(all, func(a, b Use) int { return strings.Compare(a.Who, b.Who) })
 	return all

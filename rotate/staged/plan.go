@@ -49,7 +49,8 @@ func (m *Manager) Plan(q Asked) (Plan, error) {
 func (m *Manager) outline(doc *document.Document, q Asked, now time.Time) (Plan, error) {
 	c, kind, reason := m.config, q.Kind, q.Reason
 	if kind != document.KindRoot && kind != document.KindIssuer {
-		return Plan{}, fmt.Errorf("what is rotated is %q or %q, not %.40q", document.KindRoot, document.KindIssuer, kind)
+		return Plan{}, fmt.Errorf("the kind of rotation must be %q or %q, not %.40q",
+			document.KindRoot, document.KindIssuer, kind)
 	}
 	if err := m.refusal(q); err != nil {
 		return Plan{}, err
@@ -106,41 +107,52 @@ func (m *Manager) usual() time.Duration {
 
 func (m *Manager) rootPhases(reason document.Reason, now time.Time) []PlannedPhase {
 	longest, floor := m.longest(now), m.floor(reason)
-	consumers := "each agent, and all that it serves, has acknowledged the new bundle; clients without our agent by their next call, or until their certificate ends"
+	consumers := "each agent and its consumers have acknowledged the new bundle; other clients have renewed, or their " +
+		"certificates have expired"
 	distribute := PlannedPhase{
-		Phase: document.PhaseDistribute, Does: "the bundle holds old and new root, everywhere; the old issuer signs on",
+		Phase: document.PhaseDistribute, Does: "distributes a bundle with both roots; the old issuer keeps signing",
 		WaitsFor: []string{"each server has the new document", consumers}, Least: max(floor, 0), Most: max(longest, floor+moment),
 	}
 	if floor > 0 {
-		distribute.WaitsFor = append(distribute.WaitsFor, fmt.Sprintf("readers that cannot acknowledge (federated peers, ConfigMaps) get %s", floor))
+		distribute.WaitsFor = append(distribute.WaitsFor, fmt.Sprintf(
+			"readers that cannot acknowledge (federated peers, ConfigMaps) have had %s", floor))
 	}
 	reissue := PlannedPhase{
 		Phase: document.PhaseReissue, Does: "certificates of the old root's issuers are replaced as they are renewed",
-		WaitsFor: []string{"each consumer has acknowledged a certificate under the new root, or its old one has ended", "if a server is cut off, the certificates that it may have signed have expired"},
-		Least:    m.usual() / 2, Most: longest,
+		WaitsFor: []string{"each consumer has acknowledged a certificate under the new root, or its old one has expired",
+			"if a server is cut off, the certificates that it may have signed have expired"},
+		Least: m.usual() / 2, Most: longest,
 	}
 	return []PlannedPhase{
-		{Phase: document.PhasePrepare, Does: "makes a new root and an issuer under it, with new keys", WaitsFor: []string{"the key store"}},
+		{Phase: document.PhasePrepare, Does: "creates a new root and an issuer under it, with new keys",
+			WaitsFor: []string{"the key store"}},
 		distribute,
-		{Phase: document.PhaseActivate, Does: "the new issuer signs; the old one no more", WaitsFor: []string{"each server signs with it"}, Most: moment},
+		{Phase: document.PhaseActivate, Does: "the new issuer takes over signing",
+			WaitsFor: []string{"each server signs with it"}, Most: moment},
 		reissue,
-		{Phase: document.PhaseRetire, Does: "the old root leaves the bundle, its keys are deleted", WaitsFor: []string{"each server has the new document", consumers}, Most: longest},
+		{Phase: document.PhaseRetire, Does: "removes the old root from the bundle and deletes its keys",
+			WaitsFor: []string{"each server has the new document", consumers}, Most: longest},
 	}
 }
 
 func (m *Manager) issuerPhases(now time.Time) []PlannedPhase {
 	longest := m.longest(now)
 	return []PlannedPhase{
-		{Phase: document.PhasePrepare, Does: "makes a new issuer under the same root, with a new key", WaitsFor: []string{"the key store"}},
+		{Phase: document.PhasePrepare, Does: "creates a new issuer under the same root, with a new key",
+			WaitsFor: []string{"the key store"}},
 		{
-			Phase: document.PhaseDistribute, Does: "the new issuer's CRL goes out; the old issuer signs on",
-			WaitsFor: []string{"each server has the new document", "each agent, and all that it serves, has acknowledged it; clients without our agent by their next call, or until their certificate ends"},
-			Most:     longest,
+			Phase: document.PhaseDistribute, Does: "distributes the new issuer's CRL; the old issuer keeps signing",
+			WaitsFor: []string{"each server has the new document",
+				"each agent and its consumers have acknowledged it; other clients have renewed, or their certificates " +
+					"have expired"},
+			Most: longest,
 		},
-		{Phase: document.PhaseActivate, Does: "the new issuer signs; the old one no more", WaitsFor: []string{"each server signs with it"}, Most: moment},
+		{Phase: document.PhaseActivate, Does: "the new issuer takes over signing",
+			WaitsFor: []string{"each server signs with it"}, Most: moment},
 		{
-			Phase: document.PhaseReissue, Does: "certificates of the old issuer are replaced as they are renewed; its CRL goes on until they have ended",
-			WaitsFor: []string{"each consumer has acknowledged a certificate of the new issuer, or its old one has ended"}, Least: m.usual() / 2, Most: longest,
+			Phase: document.PhaseReissue, Does: "certificates of the old issuer are replaced as they are renewed; its CRL is published until they " +
+				"expire",
+			WaitsFor: []string{"each consumer has acknowledged a certificate of the new issuer, or its old one has expired"}, Least: m.usual() / 2, Most: longest,
 		},
 	}
 }
@@ -160,18 +172,23 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 	if r := doc.Rotating(m.config.Domain); r != nil && reason == document.ReasonCompromised {
 		add("rotation %s, in phase %s, would be preempted, and its new keys replaced too", r.ID, r.Phase)
 	} else if r != nil {
-		add("rotation %s of the %s is under way, in phase %s: another one can start once it has ended", r.ID, r.Kind, r.Phase)
+		add("rotation %s of the %s is in progress, in phase %s; another can start when it finishes",
+			r.ID, r.Kind, r.Phase)
 	}
 	if reason == document.ReasonCompromised {
-		add("the old authority is tainted at once, for good: no abort and no rollback lets it sign again")
+		add("the old authority is tainted immediately and permanently: abort and rollback cannot make it sign " +
+			"again")
 		if kind == document.KindIssuer {
-			add("with a compromised issuer its root is replaced, too. A CRL of the root that lists the issuer would be seen only by verifiers which check the CRLs of a whole chain, " +
-				"as OpenSSL does with X509_V_FLAG_CRL_CHECK_ALL: Envoy checks that of the leaf's issuer alone (only_verify_leaf_cert_crl), and Go clients check none")
+			add("with a compromised issuer its root is replaced, too. A root CRL that lists the issuer would not " +
+				"help: Envoy checks only the leaf (only_verify_leaf_cert_crl), and Go clients check no CRLs. Only " +
+				"verifiers that check the whole chain, like OpenSSL with X509_V_FLAG_CRL_CHECK_ALL, would see it")
 		}
-		add("until the old root has left a bundle, whoever has the key can make certificates that its holders accept: each phase that waits long is worth a look, and an override says what it risks")
+		add("until the old root is removed from a bundle, its consumers accept certificates forged with the " +
+			"stolen key; investigate any phase that waits long, and consider an override")
 	}
 	if kind == document.KindRoot || reason == document.ReasonCompromised {
-		add("the new root's key is a new one, kept apart from the old (%s); the old root's key is deleted when it retires", m.config.Authority.KeyPlace())
+		add("the new root gets a new key (%s); the old root's key is deleted when it retires",
+			m.config.Authority.KeyPlace())
 		deadline := "before retire, until when the server stays verifiable under the old root"
 		if reason == document.ReasonCompromised {
 			deadline = "before activate, when the server stops using the old root"
@@ -181,13 +198,16 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 	}
 	if root, err := doc.Active(m.config.Domain, document.KindRoot); err == nil && (kind == document.KindRoot || reason == document.ReasonCompromised) {
 		for _, x := range document.DownstreamUnder(doc.Of(m.config.Domain).Below, root.ID, now) {
-			add("server below %s has an issuer under this root, and pins it: the gate %s waits until that has ended, at %s or, if it is renewed meanwhile, later", x.To, stages.GateIssuers, x.Until.UTC().Format(time.RFC3339))
+			add("downstream server %s has an issuer under this root and pins the root; gate %s waits until that "+
+				"issuer expires, at %s or later if it is renewed",
+				x.To, stages.GateIssuers, x.Until.UTC().Format(time.RFC3339))
 		}
 	}
 	if m.config.Blind != nil {
 		if blind := m.config.Blind(); len(blind) > 0 {
 			named := blind[:min(len(blind), maxNamed)]
-			add("consumers that cannot enforce CRLs: %d, among them %s: a certificate of the old issuer that was revoked is good for them until it ends, or its root is gone", len(blind), strings.Join(named, ", "))
+			add("consumers that cannot enforce CRLs: %d, including %s; they accept a revoked certificate of the old "+
+				"issuer until it expires or its root is removed", len(blind), strings.Join(named, ", "))
 		}
 	}
 	heard := map[string]time.Time{}
@@ -197,9 +217,11 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 	for _, l := range doc.Live() {
 		switch at, ok := heard[l.Replica]; {
 		case !ok:
-			add("replica %s was never heard of: every gate waits for it, unless `chancery replica forget %s` declares it dead", l.Replica, l.Replica)
+			add("replica %s has never reported; every gate waits for it, unless you run `chancery replica forget %s`",
+				l.Replica, l.Replica)
 		case now.Sub(at) > silent:
-			add("replica %s was last heard of at %s: every gate waits for it, unless `chancery replica forget %s` declares it dead", l.Replica, at.UTC().Format(time.RFC3339), l.Replica)
+			add("replica %s last reported at %s; every gate waits for it, unless you run `chancery replica forget %s`",
+				l.Replica, at.UTC().Format(time.RFC3339), l.Replica)
 		}
 	}
 	return notes

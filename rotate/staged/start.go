@@ -28,7 +28,7 @@ type Asked struct {
 // Start starts a rotation that somebody asks for. It can be called on any server.
 func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
 	if q.Reason != document.ReasonAsked && !q.Reason.Urgent() {
-		return fmt.Errorf("a rotation is asked for with the reason %q or none, not %.40q", document.ReasonCompromised, q.Reason)
+		return fmt.Errorf("the reason must be %q or empty, not %.40q", document.ReasonCompromised, q.Reason)
 	}
 	m.config.Authority.Follow(ctx) // so that the answer is about the newest document
 	return m.start(ctx, m.config.Authority.Change, stages.Request{Kind: q.Kind, Reason: q.Reason, Actor: actor, Migrate: q.Migrate}, nil)
@@ -107,10 +107,10 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 	do := func(d *document.Document) error {
 		r := d.Rotating(td)
 		if r == nil {
-			return errors.New("no rotation is under way")
+			return errors.New("no rotation is in progress")
 		}
 		if c.Rotation != "" && c.Rotation != r.ID {
-			return fmt.Errorf("rotation %.40q is not the one under way, which is %s", c.Rotation, r.ID)
+			return fmt.Errorf("rotation %.40q is not in progress; the current one is %s", c.Rotation, r.ID)
 		}
 		switch c.What {
 		case "pause":
@@ -128,7 +128,7 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		case "issue":
 			return stages.Issue(d, td, actor, c.Share, c.Namespaces, now)
 		}
-		return fmt.Errorf("change %.40q is not known: pause, resume, abort, rollback, retire, override or issue", c.What)
+		return fmt.Errorf("unknown change %.40q; use pause, resume, abort, rollback, retire, override or issue", c.What)
 	}
 	m.config.Authority.Follow(ctx) // so that the answer is about the newest document
 	doc := m.config.Authority.Document()
@@ -182,7 +182,7 @@ func (m *Manager) begin(ctx context.Context, doc *document.Document, now time.Ti
 	}
 	err = m.starts.note(m.start(ctx, m.config.Authority.Drive, stages.Request{Kind: kind, Reason: document.ReasonPolicy, Actor: "policy"}, nil), now)
 	if err == nil {
-		m.config.Logger.Info("a rotation was started by policy", "kind", string(kind), "reason", why)
+		m.config.Logger.Info("rotation started by policy", "kind", string(kind), "reason", why)
 	}
 	return err
 }
@@ -205,7 +205,8 @@ func (m *Manager) beginByFiles(ctx context.Context, doc *document.Document, step
 		return next.AddSuccessors(m.config.Domain, nil, &document.Made{Certificate: step.Root}, nil)
 	}), now)
 	if err == nil {
-		m.config.Logger.Info("the issuer files have a root more: a rotation to it begins", "root", authority.CertificateID(step.Root))
+		m.config.Logger.Info("the issuer files contain a new root; starting a rotation",
+			"root", authority.CertificateID(step.Root))
 	}
 	return err
 }
@@ -229,7 +230,7 @@ func (m *Manager) due(doc *document.Document, now time.Time) (document.Authority
 	}
 	begin, life, err := issuer.Life()
 	if err == nil && now.Sub(begin) > life/2 && !m.rests(doc, document.KindIssuer, now, min(time.Hour, life/8)) {
-		return document.KindIssuer, fmt.Sprintf("issuer %s is past half of its life", issuer.ID)
+		return document.KindIssuer, fmt.Sprintf("issuer %s is past half of its lifetime", issuer.ID)
 	}
 	return "", ""
 }

@@ -94,7 +94,8 @@ func (m *Manager) observe(doc *document.Document, now time.Time) {
 		over[p.ID] = true
 		if !w.ended[p.ID] {
 			m.ended.WithLabelValues(string(p.Kind), p.Outcome).Inc()
-			log.Info("rotation ended", "rotation", p.ID, "kind", string(p.Kind), "outcome", p.Outcome, "took", p.Ended.Sub(p.Started).Truncate(time.Second).String())
+			log.Info("rotation finished",
+				"rotation", p.ID, "kind", string(p.Kind), "outcome", p.Outcome, "took", p.Ended.Sub(p.Started).Truncate(time.Second).String())
 		}
 	}
 	w.ended = over
@@ -105,12 +106,13 @@ func (m *Manager) observe(doc *document.Document, now time.Time) {
 	}
 	if r.ID != w.id || r.Phase != w.phase || r.Back != w.back {
 		w.id, w.phase, w.back, w.gates, w.passed, w.since = r.ID, r.Phase, r.Back, map[string]bool{}, map[string]time.Time{}, now
-		log.Info("rotation has a new phase", "rotation", r.ID, "kind", string(r.Kind), "reason", string(r.Reason), "phase", string(r.Phase), "back", r.Back,
+		log.Info("rotation entered a new phase",
+			"rotation", r.ID, "kind", string(r.Kind), "reason", string(r.Reason), "phase", string(r.Phase), "back", r.Back,
 			"from", cmpOr(r.FromRoot, r.FromIssuer), "to", cmpOr(r.ToRoot, r.ToIssuer), "generation", state.Generation)
 	}
 	if paused := r.Paused != nil; paused != w.paused {
 		w.paused = paused
-		log.Info("rotation is paused, or goes on", "rotation", r.ID, "paused", paused, "by", r.PausedBy)
+		log.Info("rotation paused or resumed", "rotation", r.ID, "paused", paused, "by", r.PausedBy)
 	}
 }
 
@@ -132,7 +134,8 @@ func (m *Manager) noteGates(gates []stages.Gate, r *document.Rotation, now time.
 	for _, g := range gates {
 		if last, told := w.passed[g.Name]; g.Passed && !w.gates[g.Name] && (!told || now.Sub(last) >= warnEvery) {
 			w.passed[g.Name] = now
-			m.config.Logger.Info("gate of a rotation passed", "rotation", r.ID, "phase", string(r.Phase), "gate", g.Name, "overridden", g.Overridden, "have", g.Have, "want", g.Want)
+			m.config.Logger.Info("rotation gate passed",
+				"rotation", r.ID, "phase", string(r.Phase), "gate", g.Name, "overridden", g.Overridden, "have", g.Have, "want", g.Want)
 		}
 		w.gates[g.Name] = g.Passed
 	}
@@ -149,7 +152,8 @@ func (m *Manager) warn(doc *document.Document, now time.Time) {
 	}
 	w.since = now
 	if r.Paused != nil {
-		m.config.Logger.Warn("a rotation is paused", "rotation", r.ID, "phase", string(r.Phase), "by", r.PausedBy, "since", r.Paused.UTC())
+		m.config.Logger.Warn("rotation is paused",
+			"rotation", r.ID, "phase", string(r.Phase), "by", r.PausedBy, "since", r.Paused.UTC())
 		return
 	}
 	var waits []string
@@ -158,7 +162,8 @@ func (m *Manager) warn(doc *document.Document, now time.Time) {
 			waits = append(waits, fmt.Sprintf("%s: %s", g.Name, strings.Join(g.Waiting, "; ")))
 		}
 	}
-	m.config.Logger.Warn("a rotation waits", "rotation", r.ID, "phase", string(r.Phase), "since", r.Since.UTC(), "waits_for", waits)
+	m.config.Logger.Warn("rotation is waiting",
+		"rotation", r.ID, "phase", string(r.Phase), "since", r.Since.UTC(), "waits_for", waits)
 }
 
 // hint says now and then what plugged-in files should have.
@@ -168,19 +173,25 @@ func (m *Manager) hint(text string) {
 		return
 	}
 	w.hinted, w.hintAt = text, now
-	m.config.Logger.Warn("the issuer files are used, and should be changed", "reason", text)
+	m.config.Logger.Warn("the issuer files are in use but need a change", "reason", text)
 }
 
 // collector gives the state of a rotation in numbers. It waits for nothing but memory.
 type collector struct{ m *Manager }
 
 var (
-	phaseDesc = prometheus.NewDesc("chancery_ca_rotation_phase", "1 for the phase of the rotation that is under way; absent if none is.", []string{"kind", "reason", "phase"}, nil)
-	sinceDesc = prometheus.NewDesc("chancery_ca_rotation_phase_seconds", "How long the rotation has been in its phase; absent if none is under way.", nil, nil)
-	gateDesc  = prometheus.NewDesc("chancery_ca_rotation_gate_passed", "1 if a gate of the rotation's phase has passed, else 0.", []string{"gate"}, nil)
-	waitDesc  = prometheus.NewDesc("chancery_ca_rotation_gate_missing", "How many a gate waits for, where it counts some.", []string{"gate"}, nil)
-	pauseDesc = prometheus.NewDesc("chancery_ca_rotation_paused", "1 if the rotation is paused, else 0; absent if none is under way.", nil, nil)
-	stuckDesc = prometheus.NewDesc("chancery_ca_rotation_failing", "1 if this server drives rotations and could not go on when it last tried, else 0.", nil, nil)
+	phaseDesc = prometheus.NewDesc("chancery_ca_rotation_phase",
+		"1 for the current phase of the rotation; absent if none is in progress.",
+		[]string{"kind", "reason", "phase"}, nil)
+	sinceDesc = prometheus.NewDesc("chancery_ca_rotation_phase_seconds",
+		"Time spent in the rotation's current phase; absent if none is in progress.", nil, nil)
+	gateDesc = prometheus.NewDesc("chancery_ca_rotation_gate_passed", "1 if a gate of the rotation's phase has passed, else 0.", []string{"gate"}, nil)
+	waitDesc = prometheus.NewDesc("chancery_ca_rotation_gate_missing",
+		"Number of replicas or consumers that a gate is waiting for.", []string{"gate"}, nil)
+	pauseDesc = prometheus.NewDesc("chancery_ca_rotation_paused",
+		"1 if the rotation is paused, else 0; absent if none is in progress.", nil, nil)
+	stuckDesc = prometheus.NewDesc("chancery_ca_rotation_failing",
+		"1 if this server is the leader and its last rotation step failed, else 0.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.

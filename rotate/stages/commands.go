@@ -49,11 +49,12 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 		return underWay(r)
 	}
 	if !root.HasKey() && q.Reason != document.ReasonFiles {
-		return fmt.Errorf("the key of root %s lies elsewhere, so no successor can be made here: where plugged-in files bring the issuer, change those in steps; "+
-			"else a ceremony makes another root", root.ID)
+		return fmt.Errorf("the key of root %s is kept elsewhere, so this server cannot create a successor; change the "+
+			"plugged-in files in steps, or create a root in a ceremony", root.ID)
 	}
 	if p := d.Prepared(td); p != nil && p.Wanted && !compromised {
-		return fmt.Errorf("issuer %s was brought by an admin or a parent and waits to sign; try again once it does", p.ID)
+		return fmt.Errorf(
+			"issuer %s, from an import or a parent, is waiting to be activated; try again once it is active", p.ID)
 	}
 	var m *document.Migration
 	if q.Migrate != nil {
@@ -85,31 +86,38 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 func (q Request) check() error {
 	switch {
 	case q.Kind != document.KindRoot && q.Kind != document.KindIssuer:
-		return fmt.Errorf("what is rotated is %q or %q, not %.40q", document.KindRoot, document.KindIssuer, q.Kind)
+		return fmt.Errorf("the kind of rotation must be %q or %q, not %.40q",
+			document.KindRoot, document.KindIssuer, q.Kind)
 	case q.ID == "":
 		return errors.New("the rotation has no ID")
 	case q.Reason == document.ReasonFiles && q.Kind != document.KindRoot:
-		return errors.New("plugged-in files that bring another issuer under the same root need no rotation")
+		return errors.New("a new plugged-in issuer under the same root needs no rotation")
 	case q.Reason != document.ReasonAsked && q.Reason != document.ReasonPolicy && !q.Reason.Urgent() && q.Reason != document.ReasonFiles:
-		return fmt.Errorf("reason %.40q is not known", q.Reason)
+		return fmt.Errorf("unknown reason %.40q", q.Reason)
 	case q.Migrate != nil && (q.Kind != document.KindRoot || q.Reason != document.ReasonAsked):
-		return errors.New("a migration to another trust domain replaces the root, and is asked for by an admin; a compromised key is a rotation of its own, before or after")
+		return errors.New(
+			"a migration must be a root rotation requested by an admin; replace a compromised key in a separate " +
+				"rotation")
 	}
 	return checkActor(q.Actor)
 }
 
 func checkActor(actor string) error {
 	if actor == "" || len(actor) > maxActor {
-		return fmt.Errorf("the actor's name has %d bytes; it should have 1 to %d", len(actor), maxActor)
+		return fmt.Errorf("the actor's name has %d bytes; it must have 1 to %d", len(actor), maxActor)
 	}
 	return nil
 }
 
 func underWay(r *document.Rotation) error {
 	if r.Migration != nil {
-		return fmt.Errorf("%s is under way, in phase %s: wait for its end, or `chancery trust migrate abort` (before the new domain is issued) or `rollback`", name(r), r.Phase)
+		return fmt.Errorf(
+			"%s is in progress, in phase %s; wait for it to finish, or use `chancery trust migrate abort` (before "+
+				"the new domain is issued) or `rollback`", name(r), r.Phase)
 	}
-	return fmt.Errorf("%s is under way, in phase %s: wait for its end, or `chancery rotate abort` (before the successor signs) or `rollback`", name(r), r.Phase)
+	return fmt.Errorf(
+		"%s is in progress, in phase %s; wait for it to finish, or use `chancery rotate abort` (before the "+
+			"successor signs) or `rollback`", name(r), r.Phase)
 }
 
 // change returns the rotation that an admin changes.
@@ -119,7 +127,7 @@ func change(d *document.Document, td trust.Domain, actor string) (*document.Doma
 	}
 	s := d.Of(td)
 	if s == nil || s.Rotation == nil {
-		return nil, nil, errors.New("no rotation is under way")
+		return nil, nil, errors.New("no rotation is in progress")
 	}
 	return s, s.Rotation, nil
 }
@@ -131,7 +139,7 @@ func Pause(d *document.Document, td trust.Domain, actor string, now time.Time) e
 	case err != nil:
 		return err
 	case r.Paused != nil:
-		return fmt.Errorf("rotation %s was paused by %s already", r.ID, r.PausedBy)
+		return fmt.Errorf("rotation %s was already paused by %s", r.ID, r.PausedBy)
 	}
 	at := now.UTC()
 	r.Paused, r.PausedBy = &at, actor
@@ -159,7 +167,8 @@ func Abort(d *document.Document, td trust.Domain, actor string, now time.Time) e
 	case err != nil:
 		return err
 	case r.Phase != document.PhasePrepare && r.Phase != document.PhaseDistribute:
-		return fmt.Errorf("%s is in phase %s: its successor has signed already. `%s rollback` goes back to the predecessor, in steps", name(r), r.Phase, command(r))
+		return fmt.Errorf("%s is in phase %s, and its successor has already signed; use `%s rollback`",
+			name(r), r.Phase, command(r))
 	}
 	if err := untainted(s, r.FromRoot, r.FromIssuer); err != nil {
 		return err
@@ -193,16 +202,20 @@ func Rollback(d *document.Document, td trust.Domain, actor string, now time.Time
 		return Abort(d, td, actor, now)
 	case document.PhaseIssue, document.PhaseActivate, document.PhaseReissue:
 	default:
-		return fmt.Errorf("rotation %s is in phase %s: the predecessor is not trusted any more. Start another rotation", r.ID, r.Phase)
+		return fmt.Errorf("rotation %s is in phase %s, and the predecessor is no longer trusted; start another rotation",
+			r.ID, r.Phase)
 	}
 	root, issuer := s.Get(document.KindRoot, r.FromRoot), s.Get(document.KindIssuer, r.FromIssuer)
 	switch {
 	case r.Reason == document.ReasonFiles:
-		return fmt.Errorf("rotation %s follows plugged-in files: wait for its end, and change those in steps again", r.ID)
+		return fmt.Errorf(
+			"rotation %s follows plugged-in files; wait for it to finish, then change the files in steps again", r.ID)
 	case issuer == nil || issuer.Ended(now) || r.Kind == document.KindRoot && (root == nil || root.Ended(now)):
-		return fmt.Errorf("issuer %s, or its root, has ended or is gone: it cannot sign again. Start another rotation after this one", r.FromIssuer)
+		return fmt.Errorf(
+			"issuer %s or its root has expired or was removed, and cannot sign again; start another rotation "+
+				"after this one", r.FromIssuer)
 	case !issuer.HasKey():
-		return fmt.Errorf("the key of issuer %s is not here any more: it cannot sign again", r.FromIssuer)
+		return fmt.Errorf("the key of issuer %s is no longer available, so it cannot sign again", r.FromIssuer)
 	}
 	if err := mayTurn(r); err != nil {
 		return err
@@ -225,7 +238,8 @@ func Rollback(d *document.Document, td trust.Domain, actor string, now time.Time
 func untainted(s *document.DomainState, root, issuer string) error {
 	for _, a := range []*document.Authority{s.Get(document.KindRoot, root), s.Get(document.KindIssuer, issuer)} {
 		if a != nil && a.Tainted != nil {
-			return fmt.Errorf("%s %s is tainted since %s, and would sign: a rotation away from it goes on to its end", a.Kind, a.ID, stamp(*a.Tainted))
+			return fmt.Errorf("%s %s has been tainted since %s and must not sign again; the rotation has to finish",
+				a.Kind, a.ID, stamp(*a.Tainted))
 		}
 	}
 	return nil
@@ -240,13 +254,13 @@ func Override(d *document.Document, td trust.Domain, o document.Override, now ti
 	v := &view{d: d, r: r, now: now}
 	switch {
 	case o.Because == "" || len(o.Because) > maxBecause:
-		return fmt.Errorf("the reason has %d bytes; it should have 1 to %d", len(o.Because), maxBecause)
+		return fmt.Errorf("the reason has %d bytes; it must have 1 to %d", len(o.Because), maxBecause)
 	case Risk(r.Phase, o.Gate) == "":
 		return fmt.Errorf("phase %s has no gate %.40q that can be overridden", r.Phase, o.Gate)
 	case v.overridden(o.Gate):
-		return fmt.Errorf("gate %s is overridden already", o.Gate)
+		return fmt.Errorf("gate %s is already overridden", o.Gate)
 	case len(r.Overrides) >= maxOverrides:
-		return fmt.Errorf("rotation %s has %d overrides, and no more fit", r.ID, len(r.Overrides))
+		return fmt.Errorf("rotation %s has reached the limit of %d overrides", r.ID, len(r.Overrides))
 	}
 	o.Phase, o.Time = r.Phase, v.stamp()
 	r.Overrides = append(r.Overrides, o)

@@ -69,7 +69,8 @@ func (v *view) gates() []Gate {
 	case document.PhaseRetire:
 		all = []Gate{v.replicas(), v.consumers(), v.stragglers()}
 	default: // of a version to come
-		all = []Gate{{Name: GateSuccessor, Waiting: []string{fmt.Sprintf("phase %.40q is not known to this version", v.r.Phase)}}}
+		all = []Gate{{Name: GateSuccessor, Waiting: []string{fmt.Sprintf("phase %.40q is unknown to this version",
+			v.r.Phase)}}}
 	}
 	all = slices.DeleteFunc(all, func(g Gate) bool { return g.Name == "" })
 	for i := range all {
@@ -106,19 +107,20 @@ func (v *view) successor() Gate {
 	active := v.r.Phase == document.PhaseActivate || v.r.Phase == document.PhaseReissue
 	switch {
 	case v.r.Kind != document.KindRoot && v.r.Kind != document.KindIssuer:
-		g.Waiting = []string{fmt.Sprintf("a rotation of kind %.40q is not known to this version", v.r.Kind)}
+		g.Waiting = []string{fmt.Sprintf("rotation kind %.40q is unknown to this version", v.r.Kind)}
 	case v.r.Kind == document.KindRoot && root == nil:
-		g.Waiting = []string{"the new root is not made yet" + v.behindDriver()}
+		g.Waiting = []string{"the new root has not been created yet" + v.behindDriver()}
 	case issuer == nil && files && v.r.Phase == document.PhaseDistribute:
-		g.Waiting = []string{"once everybody trusts the new root: change certificate and key of the issuer in the plugged-in files to those under it"}
+		g.Waiting = []string{"once all consumers trust the new root, replace the certificate and key in the plugged-in files with " +
+			"an issuer under it"}
 	case issuer == nil && !(files && v.r.Phase == document.PhasePrepare):
-		g.Waiting = []string{"the new issuer is not made yet" + v.behindDriver()}
+		g.Waiting = []string{"the new issuer has not been created yet" + v.behindDriver()}
 	case issuer != nil && v.r.Kind == document.KindRoot && issuer.RootID() != root.ID:
 		g.Waiting = []string{fmt.Sprintf("issuer %s is not under root %s", issuer.ID, root.ID)}
 	case root != nil && root.Tainted != nil || issuer != nil && issuer.Tainted != nil:
-		g.Waiting = []string{"the successor is tainted itself"}
+		g.Waiting = []string{"the successor is tainted"}
 	case active && (issuer.State != document.StateActive || root != nil && root.State != document.StateActive):
-		g.Waiting = []string{fmt.Sprintf("issuer %s is not the one in use", issuer.ID)}
+		g.Waiting = []string{fmt.Sprintf("issuer %s is not active", issuer.ID)}
 	default:
 		return Gate{}
 	}
@@ -133,9 +135,10 @@ func (v *view) behindDriver() string {
 	name := v.d.Driver.Replica
 	switch n := v.note(name); {
 	case n == nil:
-		return fmt.Sprintf(": replica %s should make it, and has written no note", name)
+		return fmt.Sprintf(": the leader, replica %s, has not reported its status", name)
 	case n.Acknowledged < v.r.Version:
-		return fmt.Sprintf(": replica %s should make it, and works by version %d of the document; this began with %d", name, n.Acknowledged, v.r.Version)
+		return fmt.Sprintf(": the leader, replica %s, has document version %d; the phase began with %d",
+			name, n.Acknowledged, v.r.Version)
 	}
 	return ""
 }
@@ -156,9 +159,10 @@ func (v *view) replicas() Gate {
 	for _, l := range v.d.Live() {
 		g.Want++
 		if n := v.note(l.Replica); n == nil {
-			g.Waiting = append(g.Waiting, fmt.Sprintf("replica %s has not written a note yet", l.Replica))
+			g.Waiting = append(g.Waiting, fmt.Sprintf("replica %s has not reported its status yet", l.Replica))
 		} else if n.Acknowledged < v.r.Version {
-			g.Waiting = append(g.Waiting, fmt.Sprintf("replica %s works by version %d of the document; the phase began with %d", l.Replica, n.Acknowledged, v.r.Version))
+			g.Waiting = append(g.Waiting, fmt.Sprintf("replica %s has document version %d; the phase began with %d",
+				l.Replica, n.Acknowledged, v.r.Version))
 		} else {
 			g.Have++
 		}
@@ -181,7 +185,7 @@ func (v *view) consumers() Gate {
 	for _, l := range v.d.Live() {
 		if n := v.note(l.Replica); !v.vouches(n) {
 			silent = true
-			g.Waiting = append(g.Waiting, fmt.Sprintf("replica %s has not said yet who is behind", l.Replica))
+			g.Waiting = append(g.Waiting, fmt.Sprintf("replica %s has not reported its consumers yet", l.Replica))
 		} else {
 			g.Want += n.Evidence.Total
 		}
@@ -204,7 +208,9 @@ func (v *view) consumers() Gate {
 	for _, n := range v.voices() { // those whom nobody can name count as well (decision D2)
 		if until := n.Evidence.Lost.Add(skew); !n.Evidence.Lost.IsZero() && v.now.Before(until) {
 			g.Passed = false
-			g.Waiting = append(g.Waiting, fmt.Sprintf("replica %s does not know everybody whom it served before it started, or had no room for more: they count until %s", n.Replica, stamp(n.Evidence.Lost)))
+			g.Waiting = append(g.Waiting, fmt.Sprintf(
+				"replica %s has lost track of some consumers, after a restart or because there are too many; they "+
+					"count until %s", n.Replica, stamp(n.Evidence.Lost)))
 			if !silent && !slices.ContainsFunc(words, needsAction) {
 				g.Until = later(g.Until, until)
 			}
@@ -333,12 +339,14 @@ func (v *view) readers() Gate {
 	}
 	g := Gate{Name: GateReaders}
 	if v.r.Spread.IsZero() {
-		g.Waiting = append(slices.Clone(v.e.Unpublished), fmt.Sprintf("those who only read roots need %s from when each replica has them, and they are published", v.e.Floor))
+		g.Waiting = append(slices.Clone(v.e.Unpublished), fmt.Sprintf(
+			"readers of published roots need %s from when every replica has the roots and they are published",
+			v.e.Floor))
 		return g
 	}
 	g.Until = v.r.Spread.Add(v.e.Floor + skew)
 	if g.Passed = !v.now.Before(g.Until); !g.Passed {
-		g.Waiting = []string{"those who only read roots are given until " + stamp(g.Until)}
+		g.Waiting = []string{"readers of published roots have until " + stamp(g.Until)}
 	}
 	return g
 }
@@ -376,15 +384,15 @@ func (v *view) straggles(dead *document.LogState, followed bool) (until time.Tim
 	woken := at.Add(max(window(v.e.LeafTTL), v.span(n)) + skew)
 	switch {
 	case followed: // the note is that of a live replica of its name, which has taken over what its own said
-		return woken, "should it live, what it signs is valid"
+		return woken, "if it is still running, its certificates may be valid"
 	case v.vouches(n):
 		return time.Time{}, ""
 	case n == nil && v.e.LeafTTL <= 0:
-		return at.Add(ca.LeafTTLLimit + skew), "it left no note, and certificates of it may be valid"
+		return at.Add(ca.LeafTTLLimit + skew), "it left no status record, and its certificates may be valid"
 	case n == nil:
-		return later(at.Add(v.e.LeafTTL+skew), woken), "it left no note, and certificates of it may be valid"
+		return later(at.Add(v.e.LeafTTL+skew), woken), "it left no status record, and its certificates may be valid"
 	}
-	return later(n.Evidence.Stragglers(v.goal).Add(skew), woken), "certificates of it that nobody else knows may be valid"
+	return later(n.Evidence.Stragglers(v.goal).Add(skew), woken), "certificates that only it tracked may be valid"
 }
 
 // span is how far ahead a replica announced what it signed, as it wrote its note: one that is cut off from the store goes on to sign
@@ -432,7 +440,7 @@ func (v *view) files() Gate {
 	}
 	g := Gate{Name: GateFiles, Passed: !slices.Contains(v.e.Files, v.r.FromRoot)}
 	if !g.Passed {
-		g.Waiting = []string{"take the old root out of the plugged-in files: root " + v.r.FromRoot}
+		g.Waiting = []string{"remove the old root from the plugged-in files: root " + v.r.FromRoot}
 	}
 	return g
 }
@@ -444,7 +452,8 @@ func (v *view) issuers() Gate {
 	for _, root := range v.s.LeavingRoots() {
 		for _, x := range document.DownstreamUnder(v.s.Below, root, v.now.Add(-skew)) {
 			g.Until = later(g.Until, x.Until.Add(skew))
-			g.Waiting = append(g.Waiting, fmt.Sprintf("server below %s has an issuer under root %s, which it pins, until %s", x.To, x.Root, stamp(x.Until)))
+			g.Waiting = append(g.Waiting, fmt.Sprintf(
+				"downstream server %s has an issuer under root %s, which it pins, until %s", x.To, x.Root, stamp(x.Until)))
 		}
 	}
 	if len(g.Waiting) == 0 {
@@ -455,23 +464,25 @@ func (v *view) issuers() Gate {
 
 // Risk says what an admin risks who overrides a gate in a phase; empty where that cannot be.
 func Risk(p document.Phase, gate string) string {
-	retire := "some keep trusting the old root; clients that cannot renew stay locked out, and are no longer reported"
+	retire := "some consumers keep trusting the old root; clients that cannot renew stay locked out, and are no " +
+		"longer reported"
 	return map[document.Phase]map[string]string{
 		document.PhaseDistribute: {
-			GateReplicas:   "servers that are behind hand out roots without the new one, and whoever has only those refuses the new certificates",
-			GateConsumers:  "those that are behind refuse certificates under the new root, or issuer",
-			GateReaders:    "readers of roots that are behind refuse certificates under the new root",
-			GateStragglers: "those that only a dead server knew may refuse certificates under the new root, or issuer",
-			GateIssuers:    "what servers below serve refuses certificates under the new root, until they trust it",
+			GateReplicas: "lagging servers distribute bundles without the new root, and their consumers reject the new " +
+				"certificates",
+			GateConsumers:  "lagging consumers reject certificates of the new root or issuer",
+			GateReaders:    "lagging readers reject certificates under the new root",
+			GateStragglers: "consumers known only to a dead server may reject certificates of the new root or issuer",
+			GateIssuers:    "workloads of downstream servers reject certificates under the new root until they trust it",
 		},
 		document.PhaseIssue: {
 			GateConsumers: "clients that ask for the old trust domain by name, such as ztunnel, cannot renew and lose all traffic",
 		},
-		document.PhaseActivate: {GateReplicas: "servers that are behind go on to sign under the old root, or issuer; their certificates are refused once that is retired"},
+		document.PhaseActivate: {GateReplicas: "lagging servers keep signing with the old issuer; those certificates are rejected once it is retired"},
 		document.PhaseReissue: {
-			GateConsumers:  "those that are behind present certificates that everybody refuses from then on",
-			GateStragglers: "those that only a dead server knew may present certificates that everybody refuses from then on",
-			GateIssuers:    "what servers below have signed, and sign until they have another issuer, is refused by everybody from then on",
+			GateConsumers:  "lagging consumers present certificates that all peers reject",
+			GateStragglers: "consumers known only to a dead server may present certificates that all peers reject",
+			GateIssuers:    "all peers reject the certificates of downstream servers until those have a new issuer",
 		},
 		document.PhaseRetire: {GateReplicas: retire, GateConsumers: retire, GateStragglers: retire},
 	}[p][gate]

@@ -67,7 +67,7 @@ func Presents(d *document.Document, td trust.Domain, e Evidence, now time.Time) 
 // migration checks where one would lead to.
 func migration(d *document.Document, td trust.Domain, t Target) (*document.Migration, error) {
 	if t.Domain.String() == "" {
-		return nil, errors.New("a migration leads to a trust domain, and none is named")
+		return nil, errors.New("the migration has no target trust domain")
 	}
 	if err := d.CheckMigration(td, t.Domain); err != nil {
 		return nil, err
@@ -79,10 +79,12 @@ func migration(d *document.Document, td trust.Domain, t Target) (*document.Migra
 // grow returns a migration with which more identities have certificates of the new domain.
 func grow(m *document.Migration, share int, namespaces []string) (*document.Migration, error) {
 	if m.Share == All && share < All {
-		return nil, fmt.Errorf("all identities are given %s already, and a share never shrinks; `rollback` goes back", m.To)
+		return nil, fmt.Errorf("all identities already get %s, and the share cannot shrink; use `rollback` to go back", m.To)
 	}
 	if share < m.Share || share > All {
-		return nil, fmt.Errorf("a share of %d is not between %d, which it is now, and %d: it never shrinks; `rollback` goes back", share, m.Share, All)
+		return nil, fmt.Errorf(
+			"a share of %d is not between the current %d and %d; the share cannot shrink, so use `rollback` to go "+
+				"back", share, m.Share, All)
 	}
 	all := slices.Concat(m.Namespaces, namespaces)
 	slices.Sort(all)
@@ -125,13 +127,13 @@ func Issue(d *document.Document, td trust.Domain, actor string, share *int, name
 	m := r.Migration
 	switch {
 	case m == nil:
-		return fmt.Errorf("%s is not to another trust domain: there is nothing to share out", name(r))
+		return fmt.Errorf("%s is not a migration, so it has no share", name(r))
 	case r.Back:
-		return fmt.Errorf("%s was rolled back: %s is issued to nobody any more", name(r), m.From)
+		return fmt.Errorf("%s was rolled back; %s is no longer issued", name(r), m.From)
 	case r.Phase != document.PhasePrepare && r.Phase != document.PhaseDistribute && r.Phase != document.PhaseIssue:
-		return fmt.Errorf("%s is in phase %s: all identities get certificates of %s already", name(r), r.Phase, m.To)
+		return fmt.Errorf("%s is in phase %s; all identities already get certificates of %s", name(r), r.Phase, m.To)
 	case share == nil && len(namespaces) == 0:
-		return errors.New("issue to whom? A share, or namespaces")
+		return errors.New("specify a share or namespaces")
 	}
 	if share == nil {
 		share = &m.Share
@@ -141,7 +143,7 @@ func Issue(d *document.Document, td trust.Domain, actor string, share *int, name
 		return err
 	}
 	if next.Share == m.Share && len(next.Namespaces) == len(m.Namespaces) {
-		return fmt.Errorf("%s issues to %s already", name(r), shareOf(m))
+		return fmt.Errorf("%s already issues to %s", name(r), shareOf(m))
 	}
 	if r.Phase == document.PhaseIssue && next.Share == All && m.Share < All {
 		r.Version = d.Version // the goal changes, so earlier evidence does not apply
@@ -154,11 +156,13 @@ func Issue(d *document.Document, td trust.Domain, actor string, share *int, name
 func (v *view) share() Gate {
 	m := v.r.Migration
 	if m == nil { // no rotation is in this phase but a migration
-		return Gate{Name: GateShare, Waiting: []string{"this rotation has no new trust domain, and should not be in phase issue: `chancery rotate rollback`"}}
+		return Gate{Name: GateShare, Waiting: []string{"this rotation is in phase issue but has no new trust domain; run `chancery rotate rollback`"}}
 	}
 	g := Gate{Name: GateShare, Have: uint64(m.Share), Want: All, Passed: m.Share >= All}
 	if !g.Passed {
-		g.Waiting = []string{fmt.Sprintf("%s get %s: `chancery trust migrate issue --share N` lets others follow, and with N = %d all do", shareOf(m), m.To, All)}
+		g.Waiting = []string{fmt.Sprintf(
+			"%s get %s; run `chancery trust migrate issue --share N` to move more, with N = %d to move all",
+			shareOf(m), m.To, All)}
 	}
 	return g
 }
@@ -166,7 +170,10 @@ func (v *view) share() Gate {
 // mayTurn refuses to go back where that would not lead to where it was before.
 func mayTurn(r *document.Rotation) error {
 	if m := r.Migration; m != nil && r.Back && m.Share < All {
-		return fmt.Errorf("%s was rolled back while %s: forward again would be to all. Let it end, and start it again", name(r), "only a part of the identities had the new domain")
+		return fmt.Errorf(
+			"%s was rolled back while %s, and reversing that would move all of them; let it finish, then start it "+
+				"again", name(r),
+			"only some identities had the new domain")
 	}
 	return nil
 }

@@ -82,7 +82,9 @@ func Next(d *document.Document, td trust.Domain, e Evidence, now time.Time) (*do
 	gates := v.gates()
 	if over := v.endsSoon(gates); over != nil {
 		s.Rotation.Overrides = append(s.Rotation.Overrides, over...)
-		events = append(events, v.event("the issuer in use ends soon: its successor signs without the evidence that everybody has its CRL"))
+		events = append(events, v.event(
+			"the active issuer expires soon; activating its successor without evidence that all consumers have "+
+				"its CRL"))
 		changed = true
 		for i := range gates {
 			gates[i].Passed = gates[i].Passed || Risk(v.r.Phase, gates[i].Name) != ""
@@ -185,7 +187,7 @@ func (v *view) endsSoon(gates []Gate) (over []document.Override) {
 	}
 	for _, g := range gates {
 		if !g.Passed && Risk(v.r.Phase, g.Name) != "" {
-			over = append(over, document.Override{Gate: g.Name, Phase: v.r.Phase, Because: "the issuer in use ends at " + end.UTC().Format(time.RFC3339), Actor: "policy", Time: v.stamp()})
+			over = append(over, document.Override{Gate: g.Name, Phase: v.r.Phase, Because: "the active issuer expires at " + end.UTC().Format(time.RFC3339), Actor: "policy", Time: v.stamp()})
 		}
 	}
 	return over
@@ -210,20 +212,23 @@ func (v *view) step(next *document.Document, s *document.DomainState) Action {
 	case document.PhaseDistribute:
 		if m := r.Migration; m != nil {
 			v.begin(r, document.PhaseIssue)
-			return v.event("everybody trusts both domains: issuer %s signs for %s of %s from now on", r.ToIssuer, shareOf(m), m.To)
+			return v.event("all consumers trust both domains; issuer %s now signs for %s of %s",
+				r.ToIssuer, shareOf(m), m.To)
 		}
 		return v.activate(s)
 	case document.PhaseIssue:
 		return v.activate(s)
 	case document.PhaseActivate:
 		v.begin(r, document.PhaseReissue)
-		return v.event("each server signs with issuer %s; certificates of the issuer before are replaced", r.ToIssuer)
+		return v.event("every server signs with issuer %s; replacing the previous issuer's certificates", r.ToIssuer)
 	case document.PhaseReissue:
 		if r.Kind == document.KindIssuer {
 			return v.end(s)
 		}
 		v.retire(s)
-		return v.event("nobody presents a certificate under root %s any more: it leaves the bundle, with generation %d", r.FromRoot, s.Generation)
+		return v.event(
+			"no consumer presents a certificate under root %s any more; removing it from the bundle in generation "+
+				"%d", r.FromRoot, s.Generation)
 	}
 	return v.end(s)
 }
@@ -251,7 +256,7 @@ func (v *view) activate(s *document.DomainState) Action {
 	}
 	s.Activate(document.KindIssuer, r.ToIssuer, v.now)
 	v.begin(r, document.PhaseActivate)
-	return v.event("everybody has the successor: issuer %s signs from now on", r.ToIssuer)
+	return v.event("all consumers trust the successor; issuer %s now signs", r.ToIssuer)
 }
 
 // begin begins a phase with the document that is made.

@@ -106,12 +106,12 @@ func (a *audience) UnmarshalJSON(data []byte) error {
 func claimsOf(token string) (*claims, error) {
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {
-		return nil, errors.New("it is not a token (three parts with dots in between)")
+		return nil, errors.New("it is not a JWT (three parts separated by dots)")
 	}
 	payload, err := base64.RawURLEncoding.DecodeString(parts[1])
 	c := new(claims)
 	if err != nil || json.Unmarshal(payload, c) != nil {
-		return nil, errors.New("it is not a token (its claims do not parse)")
+		return nil, errors.New("it is not a JWT (its claims are malformed)")
 	}
 	return c, nil
 }
@@ -145,14 +145,17 @@ func judgeToken(subject string, c *claims, id trust.ID, now time.Time) (all []ch
 		left := end.Sub(now)
 		switch {
 		case left <= 0:
-			all = append(all, checkup.Found("token.ending", checkup.Critical, subject, "ended %s ago", checkup.Span(-left)))
+			all = append(all, checkup.Found("token.ending", checkup.Critical, subject, "expired %s ago",
+				checkup.Span(-left)))
 		case c.Issued > 0 && left.Seconds() < (c.Expires-c.Issued)/10:
-			all = append(all, checkup.Found("token.ending", checkup.Warning, subject, "ends in %s", checkup.Span(left)))
+			all = append(all, checkup.Found("token.ending", checkup.Warning, subject, "expires in %s",
+				checkup.Span(left)))
 		}
 	}
 	if ns, account, ok := id.Workload(); ok {
 		if want := "system:serviceaccount:" + ns + ":" + account; c.Subject != want {
-			all = append(all, checkup.Found("token.other-account", checkup.Warning, subject, "is of %s, and identity %s of %s", c.Subject, id, want))
+			all = append(all, checkup.Found("token.other-account", checkup.Warning, subject,
+				"is for %s, but identity %s is for %s", c.Subject, id, want))
 		}
 	}
 	return all
@@ -190,7 +193,7 @@ func (e *agentExam) checkServer(ctx context.Context) {
 		switch why := unreachable[addr]; {
 		case why == "":
 		case len(unreachable) < len(all):
-			e.found("server.unreachable", checkup.Warning, "server "+addr, "%s; the agent asks another one", why)
+			e.found("server.unreachable", checkup.Warning, "server "+addr, "%s; the agent uses another server", why)
 		default:
 			e.found("server.unreachable", checkup.Critical, "server "+addr, "%s", why)
 		}
@@ -211,7 +214,8 @@ func (e *agentExam) tryServer(ctx context.Context, addr string, bundle *trust.Bu
 	config.VerifyConnection = func(cs tls.ConnectionState) error {
 		if e.kept != nil && client.VerifyServer(cs.PeerCertificates, e.kept) == nil {
 			if why := client.VerifyAnyServer(cs.PeerCertificates, bundle.Roots()); why != nil {
-				e.found("roots.outdated", checkup.Warning, "roots "+e.agent.ServerRoots, "do not vouch for server %s: %v", addr, why)
+				e.found("roots.outdated", checkup.Warning, "roots "+e.agent.ServerRoots, "do not verify server %s: %v",
+					addr, why)
 			}
 			return nil
 		}
@@ -220,9 +224,9 @@ func (e *agentExam) tryServer(ctx context.Context, addr string, bundle *trust.Bu
 	config.NextProtos = []string{"h2"}
 	switch err := tls.Client(conn, config).HandshakeContext(ctx); {
 	case ctx.Err() != nil:
-		return fmt.Sprintf("has not answered within %s", agentTimeout)
+		return fmt.Sprintf("did not respond within %s", agentTimeout)
 	case err != nil:
-		e.found("server.unverified", checkup.Critical, "server "+addr, "does not prove to be %s: %v", want, err)
+		e.found("server.unverified", checkup.Critical, "server "+addr, "cannot be verified as %s: %v", want, err)
 	}
 	return ""
 }
@@ -238,7 +242,7 @@ func (e *agentExam) checkSocket(ctx context.Context) {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", e.agent.Socket)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED):
-		e.found("agent.down", checkup.Critical, subject, "does not answer: %v", err)
+		e.found("agent.down", checkup.Critical, subject, "does not respond: %v", err)
 		return
 	case err != nil:
 		e.unchecked(subject, err)
@@ -252,10 +256,10 @@ func (e *agentExam) checkSocket(ctx context.Context) {
 	got, err := workloadapi.FetchX509Context(ctx, workloadapi.WithAddr("unix://"+e.agent.Socket))
 	switch {
 	case grpcstatus.Code(err) == codes.PermissionDenied:
-		e.unchecked(subject, fmt.Errorf("it gives user %s nothing (allowUIDs)", owner(uint32(os.Getuid()))))
+		e.unchecked(subject, fmt.Errorf("user %s is not in allowUIDs", owner(uint32(os.Getuid()))))
 		return
 	case err != nil:
-		e.found("agent.no-identity", checkup.Critical, subject, "gives no identity: %v", err)
+		e.found("agent.no-identity", checkup.Critical, subject, "serves no identity: %v", err)
 		return
 	}
 	for _, svid := range got.SVIDs {
@@ -271,7 +275,8 @@ func judgeSVID(id string, notBefore, notAfter, now time.Time) []checkup.Finding 
 	severity := checkup.OK
 	switch {
 	case left <= 0:
-		return []checkup.Finding{checkup.Found("svid.ending", checkup.Critical, "SVID of "+id, "ended %s ago", checkup.Span(-left))}
+		return []checkup.Finding{checkup.Found("svid.ending", checkup.Critical, "SVID of "+id, "expired %s ago",
+			checkup.Span(-left))}
 	case left < life/10:
 		severity = checkup.Critical
 	case left < life/3:
@@ -287,7 +292,7 @@ func (e *agentExam) checkAgentFiles(context.Context) {
 	e.checkFile(file{what: "roots", path: e.agent.ServerRoots, most: 0o644}, -1)
 	for _, dir := range e.agent.Files {
 		if _, err := os.ReadDir(dir); err != nil {
-			e.found("file.unreadable", checkup.Warning, "folder "+dir, "cannot be read: %v", err)
+			e.found("file.unreadable", checkup.Warning, "directory "+dir, "cannot be read: %v", err)
 		}
 	}
 }

@@ -27,10 +27,13 @@ func Command() *cobra.Command {
 	var file, format string
 	var offline bool
 	cmd := &cobra.Command{
-		Use: "doctor -c FILE", Short: "Look for what is wrong with a server or an agent", Args: cli.NoArgs,
-		Long: "Looks at all that belongs to the server, or agent, whose config is given: what it says itself if it runs, chain, keys,\n" +
-			"logs, file modes, disks, clock. Each finding says what it means and what to do. Nothing is changed. Run it on the same\n" +
-			"machine, as the same user or root; what it may not look at is a finding, too.\n\n" + status.ExitCodes,
+		Use: "doctor -c FILE", Short: "Diagnose a server or an agent", Args: cli.NoArgs,
+		Long: "Checks the server or agent of a config file: its own status if it is running, the chain, keys, logs, " +
+			"file modes, disks\n" +
+			"and clock. Each finding has an explanation and a remedy. It changes nothing. Run it on the same " +
+			"machine, as the same\n" +
+			"user or root; anything that it lacks permission to check is also a finding.\n" +
+			"\n" + status.ExitCodes,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err
@@ -44,7 +47,7 @@ func Command() *cobra.Command {
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "config file of a server or an agent (YAML)")
 	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
-	cmd.Flags().BoolVar(&offline, "offline", false, "the server or agent is meant to be down: look at files only")
+	cmd.Flags().BoolVar(&offline, "offline", false, "the server or agent is meant to be down: check only files")
 	return cmd
 }
 
@@ -99,7 +102,7 @@ func show(out io.Writer, format string, r *status.Report) error {
 	r.PrintFindings(out)
 	fmt.Fprintf(out, "checked: %s\n", strings.Join(r.Checked, ", "))
 	if len(r.Findings) == 0 {
-		fmt.Fprintln(out, "all is well")
+		fmt.Fprintln(out, "no problems found")
 	}
 	return r.Err("doctor")
 }

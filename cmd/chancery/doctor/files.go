@@ -34,7 +34,7 @@ func (e *exam) serverFiles() []file {
 	c := e.settings.Config
 	all := []file{
 		{what: "config", path: e.config, most: 0o644, needed: true},
-		{what: "mark of the state", path: e.settings.Place().Mark(), most: 0o600, own: true},
+		{what: "high-water mark", path: e.settings.Place().Mark(), most: 0o600, own: true},
 		{what: "sealing key", path: c.State.SealingKey, most: 0o600, secret: true, own: true},
 		{what: "audit log", path: c.AuditLog, most: 0o640, own: true}, // a log shipper may read it, by its group
 		{what: "roots", path: e.settings.RootsFile(), most: 0o644},
@@ -60,7 +60,7 @@ func (e *exam) serverFiles() []file {
 			file{what: "issuance log", path: filepath.Join(dir, issuelog.JournalFiles[1]), most: 0o640, own: true})
 	}
 	if c.Keys.Dir != "" {
-		all = append(all, file{what: "key folder", path: c.Keys.Dir, most: 0o700, own: true},
+		all = append(all, file{what: "key directory", path: c.Keys.Dir, most: 0o700, own: true},
 			file{what: "passphrase", path: c.Keys.PassphraseFile, most: 0o600, secret: true, needed: true, own: true})
 	}
 	for what, path := range c.Parent.Secrets() {
@@ -82,9 +82,9 @@ func (e *exam) serverFiles() []file {
 		for _, path := range p.Files { // files and folders
 			all = append(all, file{what: "policies", path: path, most: 0o755, needed: true})
 		}
-		all = append(all, file{what: "keys of tokens", path: e.settings.PolicyKeys(), most: 0o600, own: true},
+		all = append(all, file{what: "cached JWKS", path: e.settings.PolicyKeys(), most: 0o600, own: true},
 			file{what: "last good policies", path: e.settings.PolicyObjects(), most: 0o600, own: true})
-		for what, path := range map[string]string{"mesh config": p.MeshConfig, "roots of servers of keys": p.JWKS.Roots} {
+		for what, path := range map[string]string{"mesh config": p.MeshConfig, "JWKS server roots": p.JWKS.Roots} {
 			if path != "" {
 				all = append(all, file{what: what, path: path, most: 0o644, needed: true})
 			}
@@ -155,7 +155,8 @@ func (e *exam) checkFile(f file, user int64) {
 		}
 	}
 	if uid := ownerOf(info); f.own && user > 0 && int64(uid) != user { // root may open whatever it likes
-		e.found("file.owner", checkup.Warning, subject, "belongs to %s, and the state to %s", owner(uid), owner(uint32(user)))
+		e.found("file.owner", checkup.Warning, subject, "is owned by %s, but the state by %s",
+			owner(uid), owner(uint32(user)))
 	}
 }
 
@@ -198,7 +199,7 @@ func (e *exam) checkFolder(dir string, user int64) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return // what should lie in it is missed already
 	} else if err != nil {
-		e.unchecked("folder "+dir, err)
+		e.unchecked("directory "+dir, err)
 		return
 	}
 	mode := info.Mode().Perm()
@@ -207,10 +208,11 @@ func (e *exam) checkFolder(dir string, user int64) {
 	}
 	var mount unix.Statfs_t
 	if mode&0o022 != 0 && (unix.Statfs(dir, &mount) != nil || mount.Flags&unix.ST_RDONLY == 0) { // Kubernetes mounts Secrets so
-		e.found("folder.writable", checkup.Warning, "folder "+dir, "has mode %04o; others can write to it", info.Mode().Perm())
+		e.found("folder.writable", checkup.Warning, "directory "+dir, "has mode %04o; others can write to it", info.Mode().Perm())
 	}
 	if uid := ownerOf(info); uid != 0 && user >= 0 && int64(uid) != user {
-		e.found("folder.writable", checkup.Warning, "folder "+dir, "belongs to %s, and the state to %s", owner(uid), owner(uint32(user)))
+		e.found("folder.writable", checkup.Warning, "directory "+dir, "is owned by %s, but the state by %s",
+			owner(uid), owner(uint32(user)))
 	}
 }
 
@@ -229,18 +231,18 @@ func canWrite(path string) error {
 	case errors.Is(err, fs.ErrNotExist):
 		dir := filepath.Dir(path)
 		if info, err := os.Stat(dir); err != nil {
-			return fmt.Errorf("its folder: %w", err)
+			return fmt.Errorf("its directory: %w", err)
 		} else if !info.IsDir() {
-			return fmt.Errorf("%s is no folder", dir)
+			return fmt.Errorf("%s is not a directory", dir)
 		}
 		if err := unix.Faccessat(unix.AT_FDCWD, dir, unix.W_OK|unix.X_OK, unix.AT_EACCESS); err != nil {
-			return fmt.Errorf("its folder %s cannot be written to by %s: %w", dir, owner(uint32(os.Geteuid())), err)
+			return fmt.Errorf("its directory %s is not writable by %s: %w", dir, owner(uint32(os.Geteuid())), err)
 		}
 		return nil
 	case err != nil:
 		return err
 	case info.IsDir():
-		return errors.New("it is a folder; it should be a file")
+		return errors.New("it is a directory, not a file")
 	}
 	if err := unix.Faccessat(unix.AT_FDCWD, path, unix.R_OK|unix.W_OK, unix.AT_EACCESS); err != nil {
 		return fmt.Errorf("as %s: %w", owner(uint32(os.Geteuid())), err)

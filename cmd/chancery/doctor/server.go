@@ -48,12 +48,12 @@ func examineServerAt(ctx context.Context, s *server.Settings, config string, off
 		{"state", e.readState},
 		{"chain, keys, logs and clusters", e.judge},
 		{"trust domain", e.checkDomain},
-		{"mark of the state", e.checkMark},
+		{"high-water mark", e.checkMark},
 		{"issuer files", e.checkPlugged},
 		{"roots.pem", e.checkRoots},
 		{"audit log", e.checkAuditLog},
 		{"issuance log", e.checkIssuanceLog},
-		{"places of keys", e.checkPlaces},
+		{"key locations", e.checkPlaces},
 		{"files", e.checkFiles},
 		{"disks", e.checkDisks},
 		{"clock", e.checkClock},
@@ -111,12 +111,12 @@ func (e *exam) checkRoots(context.Context) {
 		e.unchecked(path, err)
 		return
 	case e.state == nil:
-		e.unchecked(path, errors.New("it is not known which roots are trusted"))
+		e.unchecked(path, errors.New("the trusted roots are unknown"))
 		return
 	}
 	certs, err := trust.ParseCertificates(data)
 	if err != nil {
-		e.found("roots-file.differs", checkup.Warning, path, "does not hold certificates: %v", err)
+		e.found("roots-file.differs", checkup.Warning, path, "does not contain certificates: %v", err)
 		return
 	}
 	trusted := func(c checkup.Certificate) bool { return c.Kind == checkup.KindRoot && c.State != "tainted" }
@@ -127,7 +127,8 @@ func (e *exam) checkRoots(context.Context) {
 	}
 	for _, x := range certs {
 		if !slices.ContainsFunc(e.state.Certs, func(c checkup.Certificate) bool { return trusted(c) && string(x.Raw) == string(c.DER) }) {
-			e.found("roots-file.differs", checkup.Warning, path, "holds root %x, which is not trusted here", pki.KeyID(x))
+			e.found("roots-file.differs", checkup.Warning, path, "contains root %x, which is not trusted here",
+				pki.KeyID(x))
 		}
 	}
 }
@@ -184,7 +185,7 @@ func (e *exam) checkIssuanceLog(context.Context) {
 	listed, registered := e.listedLog(public)
 	switch {
 	case e.state == nil:
-		e.unchecked(subject, errors.New("it is not known which log the authority document lists"))
+		e.unchecked(subject, errors.New("the log that the authority document lists is unknown"))
 		return
 	case !registered: // it will be, at its first start
 	case listed == "":
@@ -225,7 +226,8 @@ func (e *exam) checkDomain(context.Context) {
 	if e.state == nil || e.state.TrustDomain == "" || e.state.TrustDomain == named {
 		return
 	}
-	e.found("config.other-domain", checkup.Warning, "config "+e.config, "has trustDomain %s, and the authority is %s now; both names work, so nothing fails", named, e.state.TrustDomain)
+	e.found("config.other-domain", checkup.Warning, "config "+e.config,
+		"has trustDomain %s, but the CA is now %s; both names work", named, e.state.TrustDomain)
 }
 
 // checkMark holds the state to the mark of what this server has seen (decision D9).
@@ -234,9 +236,9 @@ func (e *exam) checkMark(context.Context) {
 	if e.running() {
 		return
 	}
-	subject := "mark of the state " + path
+	subject := "high-water mark " + path
 	if e.state == nil || e.state.Document == nil {
-		e.unchecked(subject, errors.New("it is not known which version of the document the state has"))
+		e.unchecked(subject, errors.New("the version of the stored document is unknown"))
 		return
 	}
 	sealer, err := keys.LoadSealer(e.settings.State.SealingKey)
@@ -266,13 +268,17 @@ func (e *exam) running() bool { return e.state != nil && e.state.Running }
 func (e *exam) checkPlaces(context.Context) {
 	c := e.settings.Config
 	if dir := filepath.Dir(c.State.SQLite); c.State.SQLite != "" && within(c.State.SealingKey, dir) {
-		e.found("sealing-key.beside-state", checkup.Warning, "sealing key "+c.State.SealingKey, "lies in the folder of the state, %s", dir)
+		e.found("sealing-key.beside-state", checkup.Warning, "sealing key "+c.State.SealingKey,
+			"is in the state directory, %s", dir)
 	}
 	if c.Keys.Dir != "" && within(c.Keys.PassphraseFile, c.Keys.Dir) {
-		e.found("passphrase.beside-keys", checkup.Warning, "passphrase "+c.Keys.PassphraseFile, "lies in the folder of the keys, %s", c.Keys.Dir)
+		e.found("passphrase.beside-keys", checkup.Warning, "passphrase "+c.Keys.PassphraseFile,
+			"is in the key directory, %s", c.Keys.Dir)
 	}
 	for _, p := range []struct{ what, path string }{
-		{"state", c.State.SQLite}, {"audit log", c.AuditLog}, {"issuance log", c.IssuanceLog}, {"key folder", c.Keys.Dir}, {"mark of the state", e.settings.Place().Mark()},
+		{"state", c.State.SQLite}, {"audit log", c.AuditLog}, {"issuance log", c.IssuanceLog}, {"key directory",
+			c.Keys.Dir}, {"high-water mark",
+			e.settings.Place().Mark()},
 	} {
 		if p.path == "" {
 			continue
@@ -280,7 +286,7 @@ func (e *exam) checkPlaces(context.Context) {
 		if volatile, err := isVolatile(p.path); err != nil {
 			e.unchecked("file system of "+p.path, err)
 		} else if volatile {
-			e.found("place.volatile", checkup.Warning, p.what+" "+p.path, "lies in memory")
+			e.found("place.volatile", checkup.Warning, p.what+" "+p.path, "is on a tmpfs")
 		}
 	}
 }

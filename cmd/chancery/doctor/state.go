@@ -95,7 +95,7 @@ func (e *exam) document(ctx context.Context) (*authority.Document, *keys.Sealer)
 	}
 	doc, err := authority.DecodeDocument(data, version, sealer)
 	if err != nil {
-		e.found("state.refused", checkup.Critical, e.stateName(), "is refused: %v", err)
+		e.found("state.refused", checkup.Critical, e.stateName(), "is invalid: %v", err)
 		return nil, nil
 	}
 	return doc, sealer
@@ -180,12 +180,14 @@ func (e *exam) checkPlugged(context.Context) {
 		return slices.ContainsFunc(e.state.Certs, func(c checkup.Certificate) bool { return c.Kind == checkup.KindRoot && bytes.Equal(c.DER, x.Raw) })
 	}
 	if slices.ContainsFunc(set.Roots, func(x *x509.Certificate) bool { return !trusted(x) && e.now.Before(x.NotAfter) }) {
-		e.found("issuer-files.unusable", checkup.Warning, "issuer files "+dir, "bring roots that the server does not trust; its log says why")
+		e.found("issuer-files.unusable", checkup.Warning, "issuer files "+dir,
+			"contain roots that the server does not trust; see its log")
 		return
 	}
 	uses := func(c checkup.Certificate) bool { return c.InUse && bytes.Equal(c.DER, set.Chain[0].Raw) }
 	if t := changed(dir); !slices.ContainsFunc(e.state.Certs, uses) && t != nil && e.now.Sub(*t) > pluggedLag {
-		e.found("issuer-files.unusable", checkup.Warning, "issuer files "+dir, "hold issuer %x, which the server does not use; its log says why", pki.KeyID(set.Chain[0]))
+		e.found("issuer-files.unusable", checkup.Warning, "issuer files "+dir,
+			"contain issuer %x, which the server does not use; see its log", pki.KeyID(set.Chain[0]))
 	}
 }
 
@@ -243,7 +245,9 @@ func (e *exam) keys(ctx context.Context, doc *authority.Document, td trust.Domai
 	return out
 }
 
-var errToken = errors.New("a token is not opened while the server is down, since each wrong PIN counts; a server that runs says how its keys are")
+var errToken = errors.New(
+	"the token is not opened while the server is down, because each wrong PIN counts; a running server " +
+		"reports on its keys")
 
 // openStore opens the key store of the config; nil without one.
 func (e *exam) openStore(ctx context.Context, sealer *keys.Sealer) (server.KeyStore, error) {

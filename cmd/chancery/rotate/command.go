@@ -79,10 +79,12 @@ func (c *Asker) Start(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) er
 // Command returns `chancery rotate`. Dev is the admin socket of `chancery dev`, which is asked if it answers and no server is named.
 func Command(dev string) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "rotate", Short: "Replace the root or the issuer, with evidence that everybody follows", Args: cli.Group, RunE: cli.Help,
-		Long: "Replaces the root, with the issuer under it, or the issuer alone, in phases: prepare, distribute, activate, reissue, retire.\n" +
-			"Each phase ends once its gates have passed: servers and consumers have said that they are ready for the next one. Nothing is\n" +
-			"restarted, and no connection is lost. docs/rotation.md says what each gate waits for, and what to do if it waits for long.",
+		Use: "rotate", Short: "Rotate the root or the issuer", Args: cli.Group, RunE: cli.Help,
+		Long: "Replaces the root and its issuer, or only the issuer, in phases: prepare, distribute, activate, " +
+			"reissue, retire.\n" +
+			"A phase finishes when its gates pass, that is, when servers and consumers have confirmed it. Nothing " +
+			"restarts and\n" +
+			"no connection is lost. docs/rotation.md explains each gate.",
 	}
 	ask := func() *Asker { return NewAsker("rotate", dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), statusCommand(ask()), OverrideCommand(ask()), retireCommand(ask()))
@@ -99,10 +101,11 @@ type what struct {
 }
 
 func (w *what) add(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&w.root, "root", false, "the root, and the issuer under it")
-	cmd.Flags().BoolVar(&w.issuer, "issuer", false, "the issuer, under the same root")
+	cmd.Flags().BoolVar(&w.root, "root", false, "rotate the root and its issuer")
+	cmd.Flags().BoolVar(&w.issuer, "issuer", false, "rotate the issuer under the same root")
 	cmd.Flags().BoolVar(&w.now, "now", false, "replace certificates at once instead of at their renewal; does not wait for readers of published ConfigMaps")
-	cmd.Flags().StringVar(&w.reason, "reason", "", "compromised: the key may be known to others, so that what is under it is taken out as fast as can be")
+	cmd.Flags().StringVar(&w.reason, "reason", "",
+		"compromised: the key may be stolen, so replace everything under it as fast as possible")
 }
 
 // request checks what was asked for.
@@ -110,9 +113,9 @@ func (w *what) request() (*chanceryv1.StartRotationRequest, error) {
 	q := &chanceryv1.StartRotationRequest{Kind: "root", Reason: w.reason}
 	switch {
 	case w.root == w.issuer:
-		return nil, errors.New("what? Use either --root (the root, and the issuer under it) or --issuer (under the same root)")
+		return nil, errors.New("specify either --root (the root and its issuer) or --issuer (under the same root)")
 	case w.reason != "" && w.reason != serveradmin.Compromised:
-		return nil, fmt.Errorf("--reason %q is not known; use %s, or leave it out", w.reason, serveradmin.Compromised)
+		return nil, fmt.Errorf("unknown --reason %q; use %s, or omit it", w.reason, serveradmin.Compromised)
 	case w.issuer:
 		q.Kind = "issuer"
 	}
@@ -125,8 +128,11 @@ func (w *what) request() (*chanceryv1.StartRotationRequest, error) {
 func planCommand(c *Asker) *cobra.Command {
 	var w what
 	cmd := &cobra.Command{
-		Use: "plan --root|--issuer [--now] [--reason compromised] -c FILE|--admin SOCKET", Short: "Say what a rotation would do, and how long it may take", Args: cli.NoArgs,
-		Long: "Prints the phases of a rotation, what each waits for and how long it may take with the lifetimes that there are. It changes nothing.",
+		Use: "plan --root|--issuer [--now] [--reason compromised] -c FILE|--admin SOCKET", Short: "Show what a rotation would do, and how long it may take",
+		Args: cli.NoArgs,
+		Long: "Prints the phases of a rotation, what each waits for, and how long it may take with the current " +
+			"lifetimes.\n" +
+			"It changes nothing.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			q, err := w.request()
 			if err != nil {
@@ -144,8 +150,11 @@ func startCommand(c *Asker) *cobra.Command {
 	var w what
 	cmd := &cobra.Command{
 		Use: "start --root|--issuer [--now] [--reason compromised] -c FILE|--admin SOCKET", Short: "Start a rotation", Args: cli.NoArgs,
-		Long: "Starts a rotation and returns at once; `chancery rotate status -w` watches it. Look at `chancery rotate plan` first. There is one at a\n" +
-			"time. With --reason compromised it preempts any other, the old key is tainted for good, and its certificates are replaced at once.",
+		Long: "Starts a rotation and returns. Run `chancery rotate plan` first, and `chancery rotate status -w` to " +
+			"watch.\n" +
+			"Only one runs at a time. With --reason compromised it preempts any other, taints the old key " +
+			"permanently, and\n" +
+			"replaces its certificates at once.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			q, err := w.request()
 			if err != nil {
@@ -161,19 +170,28 @@ func startCommand(c *Asker) *cobra.Command {
 
 // changes are the subcommands that change a rotation and need no more than its ID.
 var changes = []struct{ name, short, long string }{
-	{"pause", "Let no gate of the rotation pass", "Lets no gate pass until `chancery rotate resume`: the rotation stays in its phase. Certificates are issued and renewed as ever."},
-	{"resume", "Let the gates of a paused rotation pass again", "Ends a pause: gates that have passed meanwhile count at once."},
-	{"abort", "Give a rotation up before its successor signs", "Gives a rotation up in phase prepare or distribute: the successor leaves, and all is as before. Later there is `chancery rotate rollback`."},
-	{"rollback", "Go back to the predecessor", "Goes back to the predecessor: in prepare and distribute as `abort`; in activate and reissue the predecessor signs again and the\n" +
-		"successor is taken out by the same phases. Not in retire, when the predecessor is not trusted any more, and never to one that is\n" +
-		"tainted: there, start another rotation once this one is done."},
+	{"pause", "Pause the rotation",
+		"Keeps the rotation in its phase until `chancery rotate resume`. Certificates are still issued and " +
+			"renewed."},
+	{"resume", "Resume a paused rotation",
+		"Resumes a paused rotation. Gates that passed during the pause take effect at once."},
+	{"abort", "Cancel a rotation before its successor signs",
+		"Cancels a rotation in phase prepare or distribute, and removes the successor.\n" +
+			"In later phases, use `chancery rotate rollback`."},
+	{"rollback", "Return to the previous root or issuer",
+		"In prepare and distribute this is `abort`. In activate and reissue, the predecessor signs again and " +
+			"the successor is\n" +
+			"removed in the same phases. It is not possible in retire, or if the predecessor is tainted: start " +
+			"another rotation\n" +
+			"after this one instead."},
 }
 
 // target are the flags and the argument that name a change.
 type target struct{ rotation, because string }
 
 func (t *target) add(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&t.rotation, "rotation", "", "ID of the rotation that is meant; another one is not touched (default: the one under way)")
+	cmd.Flags().StringVar(&t.rotation, "rotation", "",
+		"act only on the rotation with this ID (default: the current one)")
 }
 
 // ChangeCommand returns a subcommand that changes what is under way.
@@ -194,10 +212,13 @@ func ChangeCommand(c *Asker, name, short, long string) *cobra.Command {
 func OverrideCommand(c *Asker) *cobra.Command {
 	var t target
 	cmd := &cobra.Command{
-		Use: "override GATE --because TEXT -c FILE|--admin SOCKET", Short: "Let a gate pass without its evidence", Args: cli.OneArg,
-		Long: "Lets a gate of the phase pass though not all is there that it waits for: replicas, consumers, readers or stragglers, as\n" +
-			"`chancery " + c.name + " status` shows them. Who is waited for may refuse others, or be refused, until it has caught up. It counts for this\n" +
-			"phase only, and goes with its reason into the audit log and into the authority document. docs/rotation.md says what each risks.",
+		Use: "override GATE --because TEXT -c FILE|--admin SOCKET", Short: "Pass a gate without its evidence",
+		Args: cli.OneArg,
+		Long: "Passes a gate of the current phase: replicas, consumers, readers, stragglers or issuers, as\n" +
+			"`chancery " + c.name +
+			" status` shows them. Lagging consumers may reject peers, or be rejected. It applies to this\n" +
+			"phase only, and is recorded with its reason in the audit log and the authority document.\n" +
+			"docs/rotation.md lists the risks.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := serveradmin.CheckBecause(t.because); err != nil {
 				return fmt.Errorf("%s override: %w", c.name, err)
@@ -206,7 +227,7 @@ func OverrideCommand(c *Asker) *cobra.Command {
 		},
 	}
 	t.add(cmd)
-	cmd.Flags().StringVar(&t.because, "because", "", "why, for those who read the audit log")
+	cmd.Flags().StringVar(&t.because, "because", "", "the reason, for the audit log")
 	c.Add(cmd, "text or json")
 	return cmd
 }
@@ -214,7 +235,9 @@ func OverrideCommand(c *Asker) *cobra.Command {
 // isAbout refuses to change a rotation of the root or an issuer by a command for migrations. A migration is a rotation, too.
 func (c *Asker) isAbout(x *chanceryv1.Rotation) error {
 	if "chancery "+c.name == migrate && x != nil && x.GetToDomain() == "" {
-		return fmt.Errorf("no migration is under way, but rotation %s of the %s, in phase %s: see `chancery rotate status`", x.GetId(), process.Printable(x.GetKind()), process.Printable(x.GetPhase()))
+		return fmt.Errorf(
+			"no migration is in progress, but rotation %s of the %s is, in phase %s; see `chancery rotate status`",
+			x.GetId(), process.Printable(x.GetKind()), process.Printable(x.GetPhase()))
 	}
 	return nil
 }
@@ -243,12 +266,16 @@ func (c *Asker) Change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest) 
 }
 
 func statusCommand(c *Asker) *cobra.Command {
-	return StatusCommand(c, "Show the rotation under way, and what it waits for",
-		"Prints the phase of the rotation under way, its gates, who they wait for and why, and when it ends at the latest; or, if none is\n"+
-			"under way, how the last ones ended.\n\n"+
-			"With -w it goes on until the rotation ends: on a terminal as a table that is drawn anew, else a line for each change (with -o json\n"+
-			"an object). Exit code then: 0 done, or no rotation was ever started; 2 aborted or rolled back; 1 the server could not be asked, or\n"+
-			"it was interrupted. If none is under way, it is that of the last one.")
+	return StatusCommand(c, "Show the current rotation and what it waits for",
+		"Prints the phase of the current rotation, what its gates wait for, and when it finishes at the "+
+			"latest. If none is in\n"+
+			"progress, prints the outcomes of the last ones.\n"+
+			"\n"+
+			"With -w it watches until the rotation finishes: as a table on a terminal, otherwise as one line "+
+			"(with -o json, one\n"+
+			"object) per change. The exit code is then 0 if it is done or none was ever started, 2 if it was "+
+			"aborted or rolled\n"+
+			"back, and 1 on an error or interrupt. If none is in progress, it is that of the last one.")
 }
 
 // StatusCommand returns the subcommand that shows what is under way.
@@ -267,8 +294,8 @@ func StatusCommand(c *Asker, short, long string) *cobra.Command {
 			return printStatus(cmd.OutOrStdout(), c.format, resp)
 		},
 	}
-	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "go on until the rotation ends")
-	c.Add(cmd, "text or json (with -w: one object a line)")
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "watch until the rotation finishes")
+	c.Add(cmd, "text or json (with -w, one object per line)")
 	return cmd
 }
 

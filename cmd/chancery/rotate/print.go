@@ -45,13 +45,14 @@ func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationR
 		if l.add("%d. %-10s  %s", i+1, x.Phase, x.Does); x.Phase != phaseIssue || len(x.WaitsFor) == 0 {
 			l.add("   takes:      %s", between(x.Least, x.Most))
 		} else {
-			aside = ", phase issue aside"
+			aside = ", excluding phase issue"
 		}
 		for _, w := range x.WaitsFor {
 			l.add("   waits for:  %s", w)
 		}
 	}
-	l.add("In all%s: %s, if nobody pauses it and nobody stays behind for longer than a certificate lives.", aside, between(p.Least, p.Most))
+	l.add("Total%s: %s, unless it is paused or a consumer lags for longer than a certificate's lifetime.",
+		aside, between(p.Least, p.Most))
 	for _, n := range p.Notes {
 		l.add("Note: %s", n)
 	}
@@ -121,7 +122,7 @@ func printChanged(out io.Writer, format, flags, did string, r *chanceryv1.Rotati
 		l.add("%s", pastLine(&s.Past[0]))
 		l = append(l, afterwards(&s.Past[0])...)
 	case x == nil:
-		l.add("No rotation is under way.")
+		l.add("No rotation is in progress.")
 	case did == "started":
 		l.add("%s has started: it replaces%s.", title(x), authorities(x.FromRoot, x.FromIssuer))
 		l.add("Watch it with `%s status -w%s`.", command(x), flags)
@@ -233,12 +234,12 @@ func shown(x *rotationJSON, phase string) string {
 func table(s *statusJSON) (l lines) {
 	x := s.Rotation
 	if x == nil {
-		l.add("No rotation is under way.")
+		l.add("No rotation is in progress.")
 		return l
 	}
 	l.add("%s, %s, %s ago", title(x), why(x), checkup.Span(max(0, s.Time.Sub(x.Started))))
 	if x.Back {
-		l.add("ROLLED BACK: what it had brought is taken out again")
+		l.add("ROLLED BACK: the successor is being removed")
 	}
 	l.add("from%s", authorities(x.FromRoot, x.FromIssuer))
 	if to := authorities(x.ToRoot, x.ToIssuer); to != "" {
@@ -271,7 +272,7 @@ func table(s *statusJSON) (l lines) {
 	}
 	l = append(l, former(s)...)
 	if x.Trouble != "" {
-		l.add("TROUBLE: %s", x.Trouble)
+		l.add("ERROR: %s", x.Trouble)
 	}
 	for _, o := range x.Overrides {
 		l.add("overridden: gate %s of %s, by %s at %s: %s", o.Gate, o.Phase, o.Actor, stamp(o.Time), o.Because)
@@ -284,15 +285,16 @@ func table(s *statusJSON) (l lines) {
 func moved(x *rotationJSON) string {
 	switch n := len(x.Namespaces); {
 	case x.Phase == "prepare" || x.Phase == "distribute":
-		return "given to nobody before everybody accepts it"
+		return "not issued until all consumers trust it"
 	case x.Phase != phaseIssue || *x.Share >= 100:
-		return "given to all"
+		return "issued to all identities"
 	case n == 0:
-		return fmt.Sprintf("given to %d of 100 identities", *x.Share)
+		return fmt.Sprintf("issued to %d of 100 identities", *x.Share)
 	case *x.Share == 0:
-		return "given to namespaces " + strings.Join(x.Namespaces, ", ")
+		return "issued to namespaces " + strings.Join(x.Namespaces, ", ")
 	}
-	return fmt.Sprintf("given to namespaces %s, and to %d of 100 identities of all others", strings.Join(x.Namespaces, ", "), *x.Share)
+	return fmt.Sprintf("issued to namespaces %s, and to %d of 100 other identities",
+		strings.Join(x.Namespaces, ", "), *x.Share)
 }
 
 // former says what still has to do with the domain that a migration leaves.
@@ -302,7 +304,7 @@ func former(s *statusJSON) (l lines) {
 		if u.Kind != last {
 			count := ""
 			if last = u.Kind; u.Count > 0 {
-				count = fmt.Sprintf(" (%d in all)", u.Count)
+				count = fmt.Sprintf(" (%d in total)", u.Count)
 			}
 			l.add("still %s %s%s:", u.Kind, s.Rotation.FromDomain, count)
 		}
@@ -314,8 +316,9 @@ func former(s *statusJSON) (l lines) {
 // afterwards says what to do once a migration is done.
 func afterwards(x *rotationJSON) (l lines) {
 	if x.ToDomain != "" && x.Outcome == "done" && !x.Back {
-		l.add("Now set trustDomain to %s in the config of each server and agent, when it suits you: %s goes on to work there. Take %s out of what names it", x.ToDomain, x.FromDomain, x.FromDomain)
-		l.add("(SAN matchers, policies), and replace copies of roots.pem.")
+		l.add("Now set trustDomain to %s in the config of each server and agent; %s keeps working until then. "+
+			"Remove %s from", x.ToDomain, x.FromDomain, x.FromDomain)
+		l.add("SAN matchers and policies, and replace copies of roots.pem.")
 	}
 	return l
 }
@@ -326,11 +329,12 @@ func ends(s *statusJSON) string {
 	elapsed := "elapsed " + checkup.Span(max(0, s.Time.Sub(x.Started)))
 	switch {
 	case x.Paused != nil:
-		return elapsed + "; it does not end while it is paused"
+		return elapsed + "; it cannot finish while it is paused"
 	case x.Latest == nil:
-		return elapsed + "; when it ends cannot be told"
+		return elapsed + "; the finish time is unknown"
 	}
-	return fmt.Sprintf("%s; it ends in %s at the latest, at %s, unless somebody pauses it", elapsed, checkup.Span(max(0, x.Latest.Sub(s.Time))), stamp(*x.Latest))
+	return fmt.Sprintf("%s; it finishes in %s at the latest, at %s, unless it is paused",
+		elapsed, checkup.Span(max(0, x.Latest.Sub(s.Time))), stamp(*x.Latest))
 }
 
 // barWidth is that of a progress bar.
@@ -357,7 +361,7 @@ func gateLines(now time.Time, g *gateJSON) (l lines) {
 	case g.Passed:
 		state = "passed"
 	case g.Until != nil:
-		state += fmt.Sprintf(", %s at the most", checkup.Span(max(0, g.Until.Sub(now))))
+		state += fmt.Sprintf(", %s at most", checkup.Span(max(0, g.Until.Sub(now))))
 	}
 	l.add("          %-10s  %s  %s", g.Name, count, state)
 	if g.Passed {
@@ -400,7 +404,7 @@ func short(s *statusJSON) string {
 		words = append(words, one)
 	}
 	if x.Trouble != "" {
-		words = append(words, "TROUBLE: "+x.Trouble)
+		words = append(words, "ERROR: "+x.Trouble)
 	}
 	return process.Printable(checkup.OneLine(strings.Join(words, ", ")))
 }

@@ -87,7 +87,8 @@ func (w *watcher) show(s statusJSON) (ended bool, err error) {
 	}
 	switch {
 	case x == nil && w.id != "":
-		return true, fmt.Errorf("%s status: rotation %s has ended, and is so long ago that the server does not know how", w.name, w.id)
+		return true, fmt.Errorf("%s status: rotation %s finished too long ago for the server to know its outcome",
+			w.name, w.id)
 	case x != nil && x.Outcome != "done":
 		return true, &cli.ExitError{Code: 2, Err: fmt.Errorf("%s status: %s %s was %s", w.name, kindOf(x), x.ID, process.Printable(x.Outcome))}
 	}
@@ -112,7 +113,7 @@ func (w *watcher) end(s *statusJSON, x *rotationJSON) error {
 	case w.format == "json":
 		return w.object(s)
 	case x == nil && w.id == "":
-		l.add("No rotation is under way.")
+		l.add("No rotation is in progress.")
 	case x != nil:
 		l.add("%s", pastLine(x))
 		l = append(l, afterwards(x)...)
@@ -127,7 +128,7 @@ func (w *watcher) end(s *statusJSON, x *rotationJSON) error {
 
 // silent says that the server does not answer now.
 func (w *watcher) silent(why error) error {
-	text := process.Printable(fmt.Sprintf("no answer, trying again: %v", why))
+	text := process.Printable(fmt.Sprintf("no response; retrying: %v", why))
 	switch {
 	case w.format == "json":
 		return nil

@@ -60,9 +60,10 @@ func (a *asking) list(ctx context.Context, name, domain string) (resp *chanceryv
 // Command returns `chancery trust`. Dev is the admin socket of `chancery dev`, which is asked if it answers and no server is named.
 func Command(dev string) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "trust", Short: "Show and change which roots are trusted, of foreign trust domains, too", Args: cli.Group, RunE: cli.Help,
-		Long: "Shows of which trust domains the server has roots, where they come from and how old they are, and takes over or forgets those of\n" +
-			"foreign trust domains. docs/federation.md says how two trust domains federate.",
+		Use: "trust", Short: "Manage trusted roots, federation and migrations", Args: cli.Group, RunE: cli.Help,
+		Long: "Shows the trust domains whose roots the server has, and imports or removes those of federated " +
+			"domains.\n" +
+			"See docs/federation.md.",
 	}
 	for _, make := range []func(*asking) *cobra.Command{listCommand, showCommand, diffCommand, exportCommand, importCommand, refreshCommand, forgetCommand} {
 		a := &asking{server: admin.Flags{Dev: dev}}
@@ -76,11 +77,12 @@ func Command(dev string) *cobra.Command {
 
 func listCommand(a *asking) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "list -c FILE|--admin SOCKET", Short: "Show the trust domains of which there are roots", Args: cli.NoArgs,
-		Long: "Prints a line for each trust domain of which the server has roots, or shall have: what it is to us (own; kin, the other end of a\n" +
-			"migration; former; federated), how many roots it has, the number of its bundle (the generation of an own one, spiffe_sequence of a\n" +
-			"foreign one), how old that is, when it is fetched again, and what went wrong with that. Only the server that renews issuers fetches\n" +
-			"bundles when they are due, and knows; `chancery replica list` says which one that is.",
+		Use: "list -c FILE|--admin SOCKET", Short: "List the trusted domains", Args: cli.NoArgs,
+		Long: "Prints each trust domain with its relation (own; kin, the other domain of a migration; former; " +
+			"federated), number of\n" +
+			"roots, bundle sequence (the generation, or spiffe_sequence if federated), age, next refresh and last " +
+			"error. Only the\n" +
+			"leader fetches bundles and knows the last two; `chancery replica list` shows which server that is.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := a.list(cmd.Context(), "list", "")
 			if err != nil {
@@ -95,9 +97,11 @@ func listCommand(a *asking) *cobra.Command {
 
 func showCommand(a *asking) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "show DOMAIN -c FILE|--admin SOCKET", Short: "Show the roots of a trust domain, and where they come from", Args: cli.OneArg,
-		Long: "Prints of a trust domain each root, with its subject key identifier, its end and the SHA-256 of the certificate, who had the bundle\n" +
-			"taken over and when, and how the relationship goes by which it is kept up to date.",
+		Use: "show DOMAIN -c FILE|--admin SOCKET", Short: "Show the roots of a trust domain and their source",
+		Args: cli.OneArg,
+		Long: "Prints each root with its subject key identifier, expiry and SHA-256 fingerprint, who imported the " +
+			"bundle and when,\n" +
+			"and the state of the federation relationship.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkDomain("show", args[0]); err != nil {
 				return err
@@ -115,10 +119,12 @@ func showCommand(a *asking) *cobra.Command {
 
 func diffCommand(a *asking) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "diff DOMAIN [FILE] -c FILE|--admin SOCKET", Short: "Compare the roots of a trust domain with a file, or with those before", Args: cli.OneOrTwoArgs,
-		Long: "Compares the bundle of a trust domain as the server has it (-) with a file (+): a SPIFFE bundle in JSON, or roots in PEM; - is the\n" +
-			"standard input. Without a file it compares the bundle of a foreign trust domain that was there before (-) with the present one (+).\n" +
-			"Exit code: 0 the roots are the same, 2 they differ, 1 it could not be told.",
+		Use: "diff DOMAIN [FILE] -c FILE|--admin SOCKET", Short: "Compare a trust domain's roots with a file or the previous bundle",
+		Args: cli.OneOrTwoArgs,
+		Long: "Compares the server's bundle (-) with a file (+): a SPIFFE bundle in JSON, roots in PEM, or - for " +
+			"standard input.\n" +
+			"Without a file, compares a federated domain's previous bundle (-) with the current one (+).\n" +
+			"Exit code: 0 the roots are the same, 2 they differ, 1 an error.",
 		RunE: func(cmd *cobra.Command, args []string) error { return a.diff(cmd, args) },
 	}
 	a.addFormat(cmd)
@@ -129,8 +135,8 @@ func exportCommand(a *asking) *cobra.Command {
 	var form string
 	cmd := &cobra.Command{
 		Use: "export [DOMAIN] [--format spiffe|pem] -c FILE|--admin SOCKET", Short: "Print the bundle of a trust domain", Args: cli.MaybeOneArg,
-		Long: "Prints the bundle of a trust domain, the server's own by default: as a SPIFFE bundle (JSON), which others take to federate with it, or\n" +
-			"its roots in PEM, for those who can read nothing else.",
+		Long: "Prints the bundle of a trust domain, by default the server's own, as a SPIFFE bundle (JSON) or as " +
+			"roots in PEM.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkForm(form); err != nil {
 				return err
@@ -155,11 +161,14 @@ func exportCommand(a *asking) *cobra.Command {
 func importCommand(a *asking) *cobra.Command {
 	var older bool
 	cmd := &cobra.Command{
-		Use: "import DOMAIN FILE [--older] -c FILE|--admin SOCKET", Short: "Take over the bundle of a foreign trust domain from a file", Args: cli.TwoArgs,
-		Long: "Takes over the bundle of a foreign trust domain: a SPIFFE bundle in JSON, or roots in PEM; - is the standard input. Its identities are\n" +
-			"verified by these roots from then on. With a relationship in the config it is kept up to date from there; without one it stays as it is\n" +
-			"until another one is imported or `chancery trust forget` drops it.\n" +
-			"A bundle with a lower sequence than the last one is refused, unless --older says that it is the right one.",
+		Use: "import DOMAIN FILE [--older] -c FILE|--admin SOCKET", Short: "Import the bundle of a federated trust domain",
+		Args: cli.TwoArgs,
+		Long: "Imports a SPIFFE bundle in JSON or roots in PEM (- for standard input), which then verify the " +
+			"domain's identities.\n" +
+			"If the config has a relationship with the domain, the bundle is refreshed from there. Otherwise it " +
+			"stays until the next\n" +
+			"import or `chancery trust forget`. A lower sequence than the current one is rejected without " +
+			"--older.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			b, err := readBundle(cmd, "import", args[0], args[1])
 			if err != nil {
@@ -180,16 +189,18 @@ func importCommand(a *asking) *cobra.Command {
 			return printImported(cmd.OutOrStdout(), a.format, b, resp.GetChanged())
 		},
 	}
-	cmd.Flags().BoolVar(&older, "older", false, "take it though its sequence is lower than that of the last one")
+	cmd.Flags().BoolVar(&older, "older", false, "accept a lower sequence than the current one")
 	a.addFormat(cmd)
 	return cmd
 }
 
 func refreshCommand(a *asking) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "refresh [DOMAIN] -c FILE|--admin SOCKET", Short: "Fetch the bundles of foreign trust domains now", Args: cli.MaybeOneArg,
-		Long: "Has the server fetch the bundle of a foreign trust domain now, or those of all that its config names, and waits for it.\n" +
-			"Exit code: 0 all were fetched, 1 one was not, or the server could not be asked.",
+		Use: "refresh [DOMAIN] -c FILE|--admin SOCKET", Short: "Fetch the bundles of federated trust domains now",
+		Args: cli.MaybeOneArg,
+		Long: "Fetches the bundle of one federated trust domain, or of all that are configured, and waits for the " +
+			"result.\n" +
+			"Exit code: 0 all were fetched, 1 a fetch failed or the server is unreachable.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			q := new(chanceryv1.RefreshTrustRequest)
 			if len(args) > 0 {
@@ -227,14 +238,17 @@ func failed(all []*chanceryv1.TrustedDomain) error {
 	if n == 0 {
 		return nil
 	}
-	return fmt.Errorf("trust refresh: %d of %d were not fetched; `chancery trust show DOMAIN` says why", n, len(all))
+	return fmt.Errorf("trust refresh: %d of %d were not fetched; see `chancery trust show DOMAIN`", n, len(all))
 }
 
 func forgetCommand(a *asking) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "forget DOMAIN -c FILE|--admin SOCKET", Short: "Drop the bundle of a foreign trust domain", Args: cli.OneArg,
-		Long: "Drops the bundle of a foreign trust domain: none of its identities is accepted any more. One that the config federates with is refused,\n" +
-			"since it would be fetched again: take it out of the config first; then it goes by itself, or at once by this command.",
+		Use: "forget DOMAIN -c FILE|--admin SOCKET", Short: "Remove the bundle of a federated trust domain",
+		Args: cli.OneArg,
+		Long: "Removes a federated bundle, so that the domain's identities are no longer accepted. A domain that is " +
+			"in the config\n" +
+			"would be fetched again: remove it there first. Its bundle then goes by itself, or at once with this " +
+			"command.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkDomain("forget", args[0]); err != nil {
 				return err
@@ -264,7 +278,7 @@ func checkForm(form string) error {
 	if form == "spiffe" || form == "pem" {
 		return nil
 	}
-	return fmt.Errorf("--format %q is not known; use spiffe or pem", form)
+	return fmt.Errorf("unknown --format %q; use spiffe or pem", form)
 }
 
 // parse reads what a server has of a trust domain, which may be nothing yet.

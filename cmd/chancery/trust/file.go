@@ -67,7 +67,7 @@ func (a *asking) diff(cmd *cobra.Command, args []string) error {
 	d := resp.GetDomains()[0]
 	have, err := parse(domain, d.GetBundle())
 	if err != nil {
-		return fmt.Errorf("trust diff: what the server has: %w", err)
+		return fmt.Errorf("trust diff: the server's bundle: %w", err)
 	}
 	if have == nil {
 		return fmt.Errorf("trust diff: the server has no bundle of %s yet", domain)
@@ -75,10 +75,11 @@ func (a *asking) diff(cmd *cobra.Command, args []string) error {
 	from, to := have, file
 	if file == nil {
 		if from, err = parse(domain, d.GetPrevious()); err != nil {
-			return fmt.Errorf("trust diff: what the server had before: %w", err)
+			return fmt.Errorf("trust diff: the server's previous bundle: %w", err)
 		}
 		if to = have; from == nil {
-			return fmt.Errorf("trust diff: the server knows no other bundle of %s than the present one; name a file to compare it with", domain)
+			return fmt.Errorf("trust diff: the server has no previous bundle of %s; name a file to compare with",
+				domain)
 		}
 	}
 	gone, came := without(from.Roots, to.Roots), without(to.Roots, from.Roots)

@@ -23,18 +23,24 @@ const name = "trust migrate"
 // MigrateCommand returns `chancery trust migrate`. Dev is the admin socket of `chancery dev`, which is asked if it answers and no server is named.
 func MigrateCommand(dev string) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "migrate", Short: "Move all identities to another trust domain, with evidence that everybody follows", Args: cli.Group, RunE: cli.Help,
-		Long: "Moves all identities to another trust domain, with a root of its own, in phases: accept (everybody trusts both domains), issue (some\n" +
-			"identities have the new one), only (all have), retire (the old root leaves). Each ends by evidence, or by your word. Nothing is restarted,\n" +
-			"no connection is lost, and until retire `rollback` leads back. docs/migration.md says what to look at, and what to change before and after.",
+		Use: "migrate", Short: "Move all identities to another trust domain", Args: cli.Group, RunE: cli.Help,
+		Long: "Moves all identities to another trust domain with its own root, in phases: accept (both domains are " +
+			"trusted), issue\n" +
+			"(some identities have the new one), only (all have it), retire (the old root is removed). Nothing " +
+			"restarts, no\n" +
+			"connection is lost, and `rollback` works until retire. See docs/migration.md.",
 	}
 	ask := func() *rotate.Asker { return rotate.NewAsker(name, dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), issueCommand(ask()), rotate.OverrideCommand(ask()), rotate.StatusCommand(ask(),
-		"Show the migration under way, and what it waits for",
-		"Prints the phase of the migration under way, its gates, who they wait for and why, and what still presents, names or allows the old domain; or, if\n"+
-			"none is under way, how the last ones ended, rotations among them.\n\n"+
-			"With -w it goes on until the migration ends. Exit code then: 0 done, or none was ever started; 2 aborted or rolled back; 1 the server could\n"+
-			"not be asked, or it was interrupted. If none is under way, it is that of the last one."))
+		"Show the current migration and what it waits for",
+		"Prints the phase of the current migration, what its gates wait for, and what still presents, names "+
+			"or allows the old\n"+
+			"domain. If none is in progress, prints the outcomes of the last migrations and rotations.\n"+
+			"\n"+
+			"With -w it watches until the migration finishes. The exit code is then 0 if it is done or none was "+
+			"ever started, 2 if\n"+
+			"it was aborted or rolled back, and 1 on an error or interrupt. If none is in progress, it is that of "+
+			"the last one."))
 	for _, c := range changes {
 		cmd.AddCommand(rotate.ChangeCommand(ask(), c.name, c.short, c.long))
 	}
@@ -43,11 +49,18 @@ func MigrateCommand(dev string) *cobra.Command {
 
 // changes are the subcommands that change a migration and need no more than its ID.
 var changes = []struct{ name, short, long string }{
-	{"pause", "Let no gate of the migration pass", "Lets no gate pass until `chancery trust migrate resume`. Certificates are issued and renewed as ever, of the domain that each identity has by now."},
-	{"resume", "Let the gates of a paused migration pass again", "Ends a pause: gates that have passed meanwhile count at once."},
-	{"abort", "Give a migration up before the new domain is issued", "Gives a migration up in accept: the new root leaves, and all is as before. Later there is `chancery trust migrate rollback`."},
-	{"rollback", "Go back to the old domain", "Goes back to the old domain: in accept as `abort`; in issue and only all identities get certificates of the old one again, and then the new\n" +
-		"root leaves, by the same phases. Not in retire, when the old root is not trusted any more: migrate back, once this is done."},
+	{"pause", "Pause the migration",
+		"Keeps the migration in its phase until `chancery trust migrate resume`. Certificates are still " +
+			"issued and renewed."},
+	{"resume", "Resume a paused migration",
+		"Resumes a paused migration. Gates that passed during the pause take effect at once."},
+	{"abort", "Cancel a migration before the new domain is issued",
+		"Cancels a migration in phase accept, and removes the new root. In later phases, use `chancery trust " +
+			"migrate rollback`."},
+	{"rollback", "Return to the old domain",
+		"In accept this is `abort`. In issue and only, all identities get the old domain again, and the new " +
+			"root is removed in\n" +
+			"the same phases. It is not possible in retire: migrate back after this migration instead."},
 }
 
 // movers are the flags that say who is given the new domain.
@@ -58,7 +71,8 @@ type movers struct {
 
 func (m *movers) add(cmd *cobra.Command, share string) {
 	cmd.Flags().IntVar(&m.share, "share", 0, share)
-	cmd.Flags().StringArrayVar(&m.namespaces, "namespace", nil, "a namespace whose identities are given the new domain, whatever the share; may be repeated")
+	cmd.Flags().StringArrayVar(&m.namespaces, "namespace", nil,
+		"move this namespace's identities, whatever the share; may be repeated")
 }
 
 // fields returns them for a request; the share is nil if none was given.
@@ -80,14 +94,16 @@ type where struct {
 
 func (w *where) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&w.to, "to", "", "the new trust domain")
-	w.movers.add(cmd, "how many of a hundred identities are given the new domain at first, by a hash of their paths (default: all; with --namespace: those alone)")
+	w.movers.add(cmd,
+		"percentage of identities to move at first, by a hash of their paths (default: 100; with --namespace: "+
+			"0)")
 }
 
 func (w *where) request(cmd *cobra.Command, sub string) (*chanceryv1.StartRotationRequest, error) {
 	to, err := trust.ParseDomain(w.to)
 	switch {
 	case w.to == "":
-		err = errors.New("where to? Use --to NEW-TRUST-DOMAIN")
+		err = errors.New("specify the new trust domain with --to")
 	case err != nil:
 		err = fmt.Errorf("--to: %w", err)
 	}
@@ -104,8 +120,11 @@ func (w *where) request(cmd *cobra.Command, sub string) (*chanceryv1.StartRotati
 func planCommand(c *rotate.Asker) *cobra.Command {
 	var w where
 	cmd := &cobra.Command{
-		Use: "plan --to DOMAIN [--share N] [--namespace NS]... -c FILE|--admin SOCKET", Short: "Say what a migration would do, and what to change before", Args: cli.NoArgs,
-		Long: "Prints the phases of a migration, what each waits for, how long it may take, and what to look after beside it. It changes nothing.",
+		Use: "plan --to DOMAIN [--share N] [--namespace NS]... -c FILE|--admin SOCKET", Short: "Show what a migration would do, and what to change first",
+		Args: cli.NoArgs,
+		Long: "Prints the phases of a migration, what each waits for, how long it may take, and what else to " +
+			"change.\n" +
+			"It changes nothing.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			q, err := w.request(cmd, "plan")
 			if err != nil {
@@ -123,9 +142,11 @@ func startCommand(c *rotate.Asker) *cobra.Command {
 	var w where
 	cmd := &cobra.Command{
 		Use: "start --to DOMAIN [--share N] [--namespace NS]... -c FILE|--admin SOCKET", Short: "Start a migration", Args: cli.NoArgs,
-		Long: "Starts a migration and returns at once; `chancery trust migrate status -w` watches it. Look at `chancery trust migrate plan` first. By default all\n" +
-			"identities move as soon as everybody trusts both domains, and then the old one is retired. With --share or --namespace some move, and the\n" +
-			"others once `chancery trust migrate issue` says so.",
+		Long: "Starts a migration and returns. Run `chancery trust migrate plan` first, and `chancery trust migrate " +
+			"status -w` to\n" +
+			"watch. By default all identities move as soon as both domains are trusted. With --share or " +
+			"--namespace only some move,\n" +
+			"and the rest after `chancery trust migrate issue`.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			q, err := w.request(cmd, "start")
 			if err != nil {
@@ -143,13 +164,15 @@ func issueCommand(c *rotate.Asker) *cobra.Command {
 	var m movers
 	var id string
 	cmd := &cobra.Command{
-		Use: "issue --share N|--namespace NS... -c FILE|--admin SOCKET", Short: "Give the new domain to more identities", Args: cli.NoArgs,
-		Long: "Gives the new domain to more identities: each gets it as it renews. Share and namespaces only grow; `chancery trust migrate rollback` leads\n" +
-			"back. With --share 100 all have it, and phase issue ends.",
+		Use: "issue --share N|--namespace NS... -c FILE|--admin SOCKET", Short: "Move more identities to the new domain",
+		Args: cli.NoArgs,
+		Long: "Moves more identities to the new domain, each at its next renewal. The share and the namespaces can " +
+			"only grow; use\n" +
+			"`chancery trust migrate rollback` to go back. With --share 100 all move, and phase issue can finish.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			share, namespaces, err := m.fields(cmd)
 			if err == nil && share == nil && len(namespaces) == 0 {
-				err = errors.New("to whom? Use --share N, or --namespace NS")
+				err = errors.New("specify --share N or --namespace NS")
 			}
 			if err != nil {
 				return fmt.Errorf("%s issue: %w", name, err)
@@ -157,8 +180,8 @@ func issueCommand(c *rotate.Asker) *cobra.Command {
 			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: "issue", Share: share, Namespaces: namespaces, Rotation: id})
 		},
 	}
-	m.add(cmd, "how many of a hundred identities have the new domain from now on, by a hash of their paths; 100: all")
-	cmd.Flags().StringVar(&id, "rotation", "", "ID of the migration that is meant; another one is not touched (default: the one under way)")
+	m.add(cmd, "percentage of identities that get the new domain, by a hash of their paths")
+	cmd.Flags().StringVar(&id, "rotation", "", "act only on the migration with this ID (default: the current one)")
 	c.Add(cmd, "text or json")
 	return cmd
 }

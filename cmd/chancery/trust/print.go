@@ -102,7 +102,7 @@ func printList(out io.Writer, format string, domains []*chanceryv1.TrustedDomain
 		return process.WriteJSON(out, map[string]any{"time": now.UTC(), "domains": all})
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "TRUST DOMAIN\tSTANDING\tROOTS\tSEQUENCE\tAGE\tNEXT REFRESH\tTROUBLE")
+	fmt.Fprintln(w, "TRUST DOMAIN\tRELATION\tROOTS\tSEQUENCE\tAGE\tNEXT REFRESH\tERROR")
 	for i := range all {
 		x := &all[i]
 		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%s\n", text(x.TrustDomain), text(x.Standing), len(x.Roots), x.number(), x.age(now), x.next(now), x.trouble())
@@ -146,7 +146,7 @@ func (x *domainJSON) trouble() string {
 	case x.Since == nil:
 		return "there is no bundle yet"
 	case len(x.Roots) == 0 && x.Standing != "former":
-		return "nothing of it is trusted"
+		return "it is not trusted"
 	}
 	return "-"
 }
@@ -176,7 +176,8 @@ func printDomain(out io.Writer, format string, d *chanceryv1.TrustedDomain, now 
 	case x.Since == nil:
 		l.add("  bundle    there is none yet")
 	case x.From != "":
-		l.add("  bundle    number %s, taken over at %s (%s ago), from %s", x.number(), stamp(*x.Since), x.age(now), x.From)
+		l.add("  bundle    number %s, imported at %s (%s ago), from %s",
+			x.number(), stamp(*x.Since), x.age(now), x.From)
 	default:
 		l.add("  bundle    number %s, with a root of %s (%s ago)", x.number(), stamp(*x.Since), x.age(now))
 	}
@@ -194,7 +195,7 @@ func printDomain(out io.Writer, format string, d *chanceryv1.TrustedDomain, now 
 		l.add("  next      %s", x.next(now))
 	}
 	if t := x.trouble(); t != "-" {
-		l.add("  trouble   %s", t)
+		l.add("  error     %s", t)
 	}
 	for i := range x.Roots {
 		l.add("  root      %s", x.Roots[i].line())
@@ -204,7 +205,7 @@ func printDomain(out io.Writer, format string, d *chanceryv1.TrustedDomain, now 
 }
 
 func (r *rootJSON) line() string {
-	return fmt.Sprintf("%s, %s, ends %s", r.ID, r.Subject, stamp(r.NotAfter))
+	return fmt.Sprintf("%s, %s, expires %s", r.ID, r.Subject, stamp(r.NotAfter))
 }
 
 // printBundle prints a bundle for others to read.
@@ -241,7 +242,7 @@ func printDiff(out io.Writer, format string, from, to *spiffebundle.Bundle, gone
 		l.add("The roots of %s are the same, %d.", from.Domain, len(to.Roots))
 	}
 	if from.HasSequence && to.HasSequence && from.Sequence != to.Sequence {
-		l.add("The number of the bundle goes from %d to %d.", from.Sequence, to.Sequence)
+		l.add("The bundle's number changes from %d to %d.", from.Sequence, to.Sequence)
 	}
 	return l.print(out)
 }
@@ -252,15 +253,15 @@ func printImported(out io.Writer, format string, b *spiffebundle.Bundle, changed
 	}
 	var l lines
 	if !changed {
-		l.add("The server has that very bundle of %s already.", b.Domain)
+		l.add("The server already has this bundle of %s.", b.Domain)
 		return l.print(out)
 	}
-	l.add("The bundle of %s is taken over. Its identities are verified by these roots, %d:", b.Domain, len(b.Roots))
+	l.add("Imported the bundle of %s. Its identities are verified by these roots (%d):", b.Domain, len(b.Roots))
 	for _, r := range rootsOf(b.Roots) {
 		l.add("+ %s", r.line())
 	}
 	for _, why := range b.Ignored {
-		l.add("Passed over: %s.", why)
+		l.add("Ignored: %s.", why)
 	}
 	return l.print(out)
 }
@@ -270,6 +271,6 @@ func printForgotten(out io.Writer, format, domain string) error {
 		return process.WriteJSON(out, map[string]any{"trustDomain": domain, "forgotten": true})
 	}
 	var l lines
-	l.add("%s is forgotten: no identity of it is accepted any more.", domain)
+	l.add("Removed %s: its identities are no longer accepted.", domain)
 	return l.print(out)
 }

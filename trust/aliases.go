@@ -24,19 +24,19 @@ type Aliases struct {
 // NewAliases returns the own domain with others, in their order; one that occurs again is dropped.
 func NewAliases(own Domain, others ...Domain) (Aliases, error) {
 	if own.IsZero() {
-		return Aliases{}, errors.New("aliases without a trust domain of their own")
+		return Aliases{}, errors.New("aliases require a local trust domain")
 	}
 	a := Aliases{domains: []Domain{own}}
 	for _, d := range others {
 		if d.IsZero() {
-			return Aliases{}, fmt.Errorf("an alias of %s is empty; it should be a trust domain like cluster.local", own)
+			return Aliases{}, fmt.Errorf("an alias of %s is empty; expected a trust domain such as cluster.local", own)
 		}
 		if !a.Has(d) {
 			a.domains = append(a.domains, d)
 		}
 	}
 	if n := len(a.domains); n > MaxAliases {
-		return Aliases{}, fmt.Errorf("%d trust domains count as %s; at most %d are allowed", n, own, MaxAliases)
+		return Aliases{}, fmt.Errorf("%d trust domains are aliases of %s; at most %d are allowed", n, own, MaxAliases)
 	}
 	return a, nil
 }
@@ -46,7 +46,9 @@ func NewAliases(own Domain, others ...Domain) (Aliases, error) {
 func (a Aliases) WithForeign(foreign ...Domain) (Aliases, error) {
 	for _, d := range foreign {
 		if a.Has(d) {
-			return Aliases{}, fmt.Errorf("trust domain %s is federated, and counts as %s, too: an alias's identities are ours, a federated domain's are not; take it out of one of the two", d, a.domains[0])
+			return Aliases{}, fmt.Errorf(
+				"trust domain %s is both federated and an alias of %s; an alias's identities are local and a "+
+					"federated domain's are not, so remove it from one of the two", d, a.domains[0])
 		}
 	}
 	return Aliases{domains: a.domains, foreign: slices.Clone(foreign)}, nil

@@ -27,7 +27,7 @@ type Bundle struct {
 // twice. An empty set is valid and means that nothing of this domain is trusted (Trust Domain and Bundle section 4).
 func NewBundle(d Domain, generation uint64, roots []*x509.Certificate) (*Bundle, error) {
 	if d.IsZero() {
-		return nil, errors.New("bundle without a trust domain")
+		return nil, errors.New("bundle has no trust domain")
 	}
 	if len(roots) > MaxCertificates {
 		return nil, fmt.Errorf("bundle of %s has %d roots; at most %d are allowed", d, len(roots), MaxCertificates)
@@ -105,7 +105,8 @@ func (b *Bundle) WithKin(kin ...*Bundle) (*Bundle, error) {
 		}
 		for _, r := range k.roots {
 			if next.HasRoot(r) {
-				return nil, fmt.Errorf("bundle of %s: root %q is one of %s, too; trust domains do not share roots", b.domain, r.Subject, k.domain)
+				return nil, fmt.Errorf("bundle of %s: root %q is also a root of %s; trust domains must not share roots",
+					b.domain, r.Subject, k.domain)
 			}
 		}
 		own := *k
@@ -113,7 +114,8 @@ func (b *Bundle) WithKin(kin ...*Bundle) (*Bundle, error) {
 		next.kin = append(next.kin, &own)
 	}
 	if n := len(next.All()); n > MaxCertificates {
-		return nil, fmt.Errorf("bundle of %s has %d roots with those of its kin; at most %d are allowed", b.domain, n, MaxCertificates)
+		return nil, fmt.Errorf("bundle of %s has %d roots including its migration bundles; at most %d are allowed",
+			b.domain, n, MaxCertificates)
 	}
 	slices.SortFunc(next.kin, func(x, y *Bundle) int { return strings.Compare(x.domain.name, y.domain.name) })
 	return &next, nil

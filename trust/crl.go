@@ -92,7 +92,7 @@ func NewCRLs(b *Bundle, ders [][]byte, issuers []*x509.Certificate, now time.Tim
 	for i, der := range ders {
 		list, err := x509.ParseRevocationList(der)
 		if err == nil && len(list.Raw) != len(der) { // it passes over what follows
-			err = fmt.Errorf("there are %d bytes behind its end", len(der)-len(list.Raw))
+			err = fmt.Errorf("%d bytes of trailing data", len(der)-len(list.Raw))
 		}
 		if err != nil {
 			return nil, fmt.Errorf("CRL %d: %w", i, err)
@@ -111,7 +111,7 @@ func NewCRLs(b *Bundle, ders [][]byte, issuers []*x509.Certificate, now time.Tim
 	h := sha256.New()
 	for i, l := range c.lists {
 		if i > 0 && l.sameIssuer(&c.lists[i-1]) { // proxies would take the first that they find
-			return nil, fmt.Errorf("there are two CRLs of the issuer with key %x; one full CRL is expected", l.keyID)
+			return nil, fmt.Errorf("duplicate CRLs for the issuer with key %x; expected one full CRL", l.keyID)
 		}
 		fmt.Fprintf(h, "%d:", len(l.der))
 		h.Write(l.der)
@@ -133,27 +133,28 @@ func cmpFirst(order ...int) int {
 func checkForm(l *x509.RevocationList) error {
 	switch {
 	case l.Number == nil:
-		return errors.New("it has no CRL number (RFC 5280 section 5.2.3)")
+		return errors.New("missing CRL number (RFC 5280 section 5.2.3)")
 	case len(l.AuthorityKeyId) == 0:
-		return errors.New("it has no authority key identifier (RFC 5280 section 5.2.1)")
+		return errors.New("missing authority key identifier (RFC 5280 section 5.2.1)")
 	case l.NextUpdate.IsZero():
-		return errors.New("it has no nextUpdate (RFC 5280 section 5.1.2.5)")
+		return errors.New("missing nextUpdate (RFC 5280 section 5.1.2.5)")
 	}
 	for _, e := range l.Extensions {
 		switch {
 		case e.Id.Equal(oidAuthorityKeyID), e.Id.Equal(oidCRLNumber):
 		case e.Id.Equal(oidIDP):
 			if !bytes.Equal(e.Value, userCertsOnly) {
-				return errors.New("its issuing distribution point limits its scope; proxies need a full CRL")
+				return errors.New("issuing distribution point limits the scope; proxies need a full CRL")
 			}
 		case e.Critical:
-			return fmt.Errorf("it has the critical extension %s, which is not understood; a full CRL is expected", e.Id)
+			return fmt.Errorf("unsupported critical extension %s; expected a full CRL", e.Id)
 		}
 	}
 	for _, entry := range l.RevokedCertificateEntries {
 		for _, e := range entry.Extensions {
 			if e.Critical {
-				return fmt.Errorf("its entry for serial %x has the critical extension %s, which is not understood", entry.SerialNumber.Bytes(), e.Id)
+				return fmt.Errorf("entry for serial %x has the unsupported critical extension %s",
+					entry.SerialNumber.Bytes(), e.Id)
 			}
 		}
 	}
@@ -163,7 +164,7 @@ func checkForm(l *x509.RevocationList) error {
 // checkSigner verifies the signature with a known certificate of the issuer whose chain leads to a root. A time when
 // that certificate is valid is taken: a CRL of an issuer that has just ended is still its word.
 func checkSigner(l *x509.RevocationList, b *Bundle, known []*x509.Certificate, now time.Time) error {
-	err := fmt.Errorf("its issuer, with key %x, is not among the certificates that came with it", l.AuthorityKeyId)
+	err := fmt.Errorf("issuer with key %x is not among the accompanying certificates", l.AuthorityKeyId)
 	for i, c := range known {
 		if !bytes.Equal(c.RawSubject, l.RawIssuer) || !bytes.Equal(pki.KeyID(c), l.AuthorityKeyId) {
 			continue
@@ -238,7 +239,8 @@ func (c *CRLs) Check(cert *x509.Certificate) error {
 		return nil
 	}
 	r := l.revoked[i]
-	return fmt.Errorf("certificate with serial %x was revoked at %s (%s), says CRL %s of its issuer", cert.SerialNumber.Bytes(),
+	return fmt.Errorf("certificate with serial %x was revoked at %s (%s) by CRL %s of its issuer",
+		cert.SerialNumber.Bytes(),
 		time.Unix(r.time, 0).UTC().Format(time.RFC3339), ReasonName(int(r.reason)), l.number)
 }
 
@@ -258,14 +260,14 @@ func ReasonName(r int) string {
 func (c *CRLs) Covers(leaf *x509.Certificate, now time.Time) error {
 	l := c.of(leaf)
 	if l == nil {
-		return fmt.Errorf("no CRL of the issuer with key %x, which issued the SVID", leaf.AuthorityKeyId)
+		return fmt.Errorf("no CRL for the SVID's issuer, with key %x", leaf.AuthorityKeyId)
 	}
 	if !now.Add(crlMargin).Before(l.nextUpdate) {
-		return fmt.Errorf("the CRL of the SVID's issuer ends at %s", l.nextUpdate.UTC().Format(time.RFC3339))
+		return fmt.Errorf("the CRL of the SVID's issuer expires at %s", l.nextUpdate.UTC().Format(time.RFC3339))
 	}
 	for i := range c.lists {
 		if from := c.lists[i].thisUpdate; now.Before(from) {
-			return fmt.Errorf("a CRL is valid only from %s on", from.UTC().Format(time.RFC3339))
+			return fmt.Errorf("a CRL is not valid before %s", from.UTC().Format(time.RFC3339))
 		}
 	}
 	return nil
@@ -288,7 +290,9 @@ func (c *CRLs) Follows(last *CRLs) error {
 	for i := range c.lists {
 		for j := range last.lists {
 			if n, o := &c.lists[i], &last.lists[j]; n.sameIssuer(o) && n.number.Cmp(o.number) < 0 {
-				return &Older{fmt.Sprintf("CRL of the issuer with key %x has number %s; number %s was there before", n.keyID, n.number, o.number)}
+				return &Older{fmt.Sprintf(
+					"CRL of the issuer with key %x has number %s, lower than the previous number %s",
+					n.keyID, n.number, o.number)}
 			}
 		}
 	}

@@ -26,11 +26,11 @@ type Domain struct{ name string }
 func ParseDomain(s string) (Domain, error) {
 	switch {
 	case s == "":
-		return Domain{}, errors.New("trust domain is empty; it should be a name like cluster.local")
+		return Domain{}, errors.New("trust domain is empty; expected a name such as cluster.local")
 	case len(s) > MaxDomainLen:
 		return Domain{}, fmt.Errorf("trust domain is %d bytes long; at most %d are allowed", len(s), MaxDomainLen)
 	case strings.HasPrefix(s, scheme):
-		return Domain{}, fmt.Errorf("trust domain %.80q carries the scheme; give the name alone, like cluster.local", s)
+		return Domain{}, fmt.Errorf("trust domain %.80q includes a scheme; use only the name, such as cluster.local", s)
 	}
 	for i := 0; i < len(s); i++ {
 		if c := s[i]; !isLower(c) && !isDigit(c) && c != '.' && c != '-' && c != '_' {
@@ -64,11 +64,12 @@ func ParseID(s string) (ID, error) {
 	}
 	rest, ok := strings.CutPrefix(s, scheme)
 	if !ok {
-		return ID{}, fmt.Errorf("%.80q is not a SPIFFE ID; it should start with spiffe://", s)
+		return ID{}, fmt.Errorf("%.80q is not a SPIFFE ID; it must start with spiffe://", s)
 	}
 	name, _, ok := strings.Cut(rest, "/")
 	if !ok {
-		return ID{}, fmt.Errorf("SPIFFE ID %.80q has no path; a workload's ID is like spiffe://cluster.local/ns/NS/sa/SA", s)
+		return ID{}, fmt.Errorf(
+			"SPIFFE ID %.80q has no path; expected a workload ID such as spiffe://cluster.local/ns/NS/sa/SA", s)
 	}
 	if _, err := ParseDomain(name); err != nil {
 		return ID{}, fmt.Errorf("SPIFFE ID %.80q: %w", s, err)

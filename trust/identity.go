@@ -28,14 +28,15 @@ func NewIdentity(want ID, chain []*x509.Certificate, key crypto.Signer, b *Bundl
 		return nil, errors.New("the chain is empty")
 	}
 	if !SameKey(chain[0].PublicKey, key.Public()) {
-		return nil, fmt.Errorf("certificate with serial %x is for another key than ours", chain[0].SerialNumber.Bytes())
+		return nil, fmt.Errorf("certificate with serial %x does not match the private key",
+			chain[0].SerialNumber.Bytes())
 	}
 	id, _, err := Verify(chain, Only(b), now)
 	if err != nil {
 		return nil, err
 	}
 	if id != want && (b.Of(want.Domain()) == nil || id != want.WithDomain(id.Domain())) {
-		return nil, fmt.Errorf("certificate is for %s; asked for %s", id, want)
+		return nil, fmt.Errorf("certificate is for %s; requested %s", id, want)
 	}
 	return &Identity{ID: id, Chain: chain, Key: key, Bundle: b, ReceivedAt: now.Round(0), fits: b}, nil
 }

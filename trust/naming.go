@@ -56,12 +56,12 @@ func (n *Naming) Permits(service string, id ID) error {
 	ids, standing := n.Lookup(service)
 	switch standing {
 	case NamingUnread:
-		return fmt.Errorf("%s may not serve %.300s: who may is not known yet", id, service)
+		return fmt.Errorf("%s may not serve %.300s: the authorized identities are not known yet", id, service)
 	case NamingUnknown:
-		return fmt.Errorf("%s may not serve %.300s: there is no such service", id, service)
+		return fmt.Errorf("%s may not serve %.300s: service not found", id, service)
 	}
 	if _, found := slices.BinarySearchFunc(ids, id, CompareIDs); !found {
-		return fmt.Errorf("%s may not serve %s: it is none of the %d identities that may", id, service, len(ids))
+		return fmt.Errorf("%s may not serve %s: it is not one of the %d authorized identities", id, service, len(ids))
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ const (
 // ignored. A damaged block, or one of another type, is an error that names the block.
 func ParseCertificates(data []byte) ([]*x509.Certificate, error) {
 	if len(data) > MaxPEMBytes {
-		return nil, fmt.Errorf("PEM is %d bytes; at most %d are read", len(data), MaxPEMBytes)
+		return nil, fmt.Errorf("PEM is too large: %d bytes (limit %d)", len(data), MaxPEMBytes)
 	}
 	blocks, err := pki.Decode(data)
 	if err != nil {
@@ -47,7 +47,7 @@ func ParseCertificates(data []byte) ([]*x509.Certificate, error) {
 // accepts. Errors never contain key bytes.
 func ParseKey(data []byte) (crypto.Signer, error) {
 	if len(data) > MaxPEMBytes {
-		return nil, fmt.Errorf("PEM is %d bytes; at most %d are read", len(data), MaxPEMBytes)
+		return nil, fmt.Errorf("PEM is too large: %d bytes (limit %d)", len(data), MaxPEMBytes)
 	}
 	blocks, err := pki.Decode(data)
 	if err != nil {
@@ -63,7 +63,7 @@ func ParseKey(data []byte) (crypto.Signer, error) {
 	case "RSA PRIVATE KEY":
 		key, err = x509.ParsePKCS1PrivateKey(block.Bytes)
 	case "ENCRYPTED PRIVATE KEY":
-		return nil, errors.New("the key is encrypted; only unencrypted PEM keys are read here")
+		return nil, errors.New("the key is encrypted; only unencrypted PEM keys are supported")
 	default:
 		return nil, fmt.Errorf("PEM block is a %q; expected PRIVATE KEY, EC PRIVATE KEY or RSA PRIVATE KEY%s", block.Type, pki.ConversionHint(block.Type))
 	}

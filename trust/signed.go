@@ -66,7 +66,7 @@ func (s SignedBundle) Verify(pinned ed25519.PublicKey) error {
 // Verify checks the signature by the pinned key; without one nothing is right.
 func (s SignedFederation) Verify(pinned ed25519.PublicKey) error {
 	if pinned == nil {
-		return errors.New("signed federation: no bundle key is pinned that could vouch for it")
+		return errors.New("signed federation: no pinned bundle key to verify it with")
 	}
 	return verifySigned("signed federation", federationPrefix, MaxSignedFederation, s.Federation, s.Signature, s.Key, pinned)
 }
@@ -74,19 +74,22 @@ func (s SignedFederation) Verify(pinned ed25519.PublicKey) error {
 func verifySigned(what, prefix string, most int, content, signature, key []byte, pinned ed25519.PublicKey) error {
 	switch {
 	case len(content) == 0:
-		return fmt.Errorf("%s: it is empty", what)
+		return fmt.Errorf("%s: payload is empty", what)
 	case len(content) > most:
-		return fmt.Errorf("%s: it has %d bytes; at most %d are read", what, len(content), most)
+		return fmt.Errorf("%s: payload is too large: %d bytes (limit %d)", what, len(content), most)
 	case len(key) != ed25519.PublicKeySize:
-		return fmt.Errorf("%s: its key has %d bytes; an Ed25519 key has %d", what, len(key), ed25519.PublicKeySize)
+		return fmt.Errorf("%s: key has %d bytes; an Ed25519 key has %d", what, len(key), ed25519.PublicKeySize)
 	case len(signature) != ed25519.SignatureSize:
-		return fmt.Errorf("%s: its signature has %d bytes; one by Ed25519 has %d", what, len(signature), ed25519.SignatureSize)
+		return fmt.Errorf("%s: signature has %d bytes; an Ed25519 signature has %d",
+			what, len(signature), ed25519.SignatureSize)
 	case pinned != nil && len(pinned) != ed25519.PublicKeySize:
 		return fmt.Errorf("%s: the pinned key has %d bytes; an Ed25519 key has %d", what, len(pinned), ed25519.PublicKeySize)
 	case pinned != nil && !bytes.Equal(pinned, key):
-		return fmt.Errorf("%s: it is signed by the key %s; pinned is %s", what, KeyFingerprint(key), KeyFingerprint(pinned))
+		return fmt.Errorf("%s: signed by key %s, but the pinned key is %s",
+			what, KeyFingerprint(key), KeyFingerprint(pinned))
 	case !ed25519.Verify(key, signedText(prefix, key, content), signature):
-		return fmt.Errorf("%s: the signature by the key %s does not verify: it was changed on its way", what, KeyFingerprint(key))
+		return fmt.Errorf("%s: invalid signature by key %s: the data was modified in transit",
+			what, KeyFingerprint(key))
 	}
 	return nil
 }

@@ -29,10 +29,13 @@ func LeafID(leaf *x509.Certificate) (ID, error) {
 		return ID{}, fmt.Errorf("certificate of %s may sign certificates or CRLs (X509-SVID section 4.3)", id)
 	}
 	if leaf.KeyUsage != 0 && leaf.KeyUsage&x509.KeyUsageDigitalSignature == 0 {
-		return ID{}, fmt.Errorf("certificate of %s may not be used for signatures (no digitalSignature), as a TLS handshake needs (RFC 8446 section 4.4.2.2)", id)
+		return ID{}, fmt.Errorf(
+			"certificate of %s lacks the digitalSignature key usage, which a TLS handshake requires (RFC 8446 "+
+				"section 4.4.2.2)", id)
 	}
 	if !ForTLS(leaf, x509.ExtKeyUsageServerAuth) && !ForTLS(leaf, x509.ExtKeyUsageClientAuth) {
-		return ID{}, fmt.Errorf("certificate of %s is for other purposes than TLS (extended key usage without serverAuth and clientAuth)", id)
+		return ID{}, fmt.Errorf(
+			"certificate of %s is invalid for TLS (extended key usage has neither serverAuth nor clientAuth)", id)
 	}
 	return id, nil
 }
@@ -52,7 +55,7 @@ func Verify(chain []*x509.Certificate, bundleOf func(Domain) *Bundle, now time.T
 		return ID{}, nil, errors.New("peer sent no certificate")
 	}
 	if len(chain) > MaxCertificates {
-		return ID{}, nil, fmt.Errorf("peer sent %d certificates; at most %d are read", len(chain), MaxCertificates)
+		return ID{}, nil, fmt.Errorf("peer sent too many certificates: %d (limit %d)", len(chain), MaxCertificates)
 	}
 	id, err := LeafID(chain[0])
 	if err != nil {
@@ -60,7 +63,7 @@ func Verify(chain []*x509.Certificate, bundleOf func(Domain) *Bundle, now time.T
 	}
 	b := bundleOf(id.Domain())
 	if b == nil {
-		return ID{}, nil, fmt.Errorf("certificate of %s: trust domain %s is not trusted here", id, id.Domain())
+		return ID{}, nil, fmt.Errorf("certificate of %s: trust domain %s is not trusted", id, id.Domain())
 	}
 	intermediates := x509.NewCertPool()
 	for _, c := range chain[1:] {

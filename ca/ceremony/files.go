@@ -24,7 +24,7 @@ func readBounded(path string, secret bool) ([]byte, error) {
 		return nil, err
 	}
 	if secret && info.Mode().Perm()&0o077 != 0 {
-		return nil, fmt.Errorf("%s has mode %04o; a private key should have 0600", path, info.Mode().Perm())
+		return nil, fmt.Errorf("%s has mode %04o; a private key must have mode 0600", path, info.Mode().Perm())
 	}
 	data, err := io.ReadAll(io.LimitReader(f, trust.MaxPEMBytes+1))
 	if err != nil {
@@ -46,9 +46,11 @@ func newSet(dir string) (*set, error) {
 	s := &set{dir: dir, work: dir + ".incomplete"}
 	err := durable.MakeDir(s.work)
 	if errors.Is(err, fs.ErrExist) {
-		return nil, fmt.Errorf("%s is left from a ceremony that did not end, or another one runs; nothing in it counts: remove it first", s.work)
+		return nil, fmt.Errorf(
+			"%s exists: another ceremony is running or was interrupted; its contents are incomplete, so remove it "+
+				"first", s.work)
 	} else if err != nil {
-		return nil, fmt.Errorf("making output folder: %w", err)
+		return nil, fmt.Errorf("creating output directory: %w", err)
 	}
 	return s, nil
 }
@@ -68,7 +70,7 @@ func (s *set) commit() error {
 	}
 	s.committing = true
 	if err := durable.RenameFree(s.work, s.dir); err != nil {
-		return fmt.Errorf("naming output folder %s: %w", s.dir, err)
+		return fmt.Errorf("renaming output directory %s: %w", s.dir, err)
 	}
 	if err := durable.SyncDirectory(filepath.Dir(s.dir)); err != nil {
 		return fmt.Errorf("writing output: %w", err)

@@ -52,17 +52,17 @@ type step struct {
 func parse(c *Config) (trust.Domain, []*step, error) {
 	td, err := trust.ParseDomain(c.TrustDomain)
 	if err != nil {
-		return td, nil, fmt.Errorf("trustDomain: %w; a ceremony is for exactly one (D10)", err)
+		return td, nil, fmt.Errorf("trustDomain: %w; a ceremony covers exactly one trust domain", err)
 	}
 	switch {
 	case c.AuditLog == "":
-		return td, nil, errors.New("auditLog is missing; name a file, such as ceremony.jsonl")
+		return td, nil, errors.New("auditLog is missing; set it to a file, such as ceremony.jsonl")
 	case c.Output == "":
-		return td, nil, errors.New("output is missing; name a folder that does not exist yet")
+		return td, nil, errors.New("output is missing; set it to a directory that does not exist yet")
 	case len(c.Steps) == 0:
-		return td, nil, errors.New("steps is empty; it should list what to make")
+		return td, nil, errors.New("steps is empty; list the certificates and CRLs to create")
 	case len(c.Steps)+len(c.Existing) > maxSteps:
-		return td, nil, fmt.Errorf("steps: at most %d steps and existing authorities fit into one ceremony", maxSteps)
+		return td, nil, fmt.Errorf("steps: a ceremony allows at most %d steps and existing authorities", maxSteps)
 	}
 	taken := map[string]bool{}
 	for i, e := range c.Existing {
@@ -71,7 +71,7 @@ func parse(c *Config) (trust.Domain, []*step, error) {
 			return td, nil, fmt.Errorf("%s.name: %w", field, err)
 		}
 		if e.Certificate == "" {
-			return td, nil, fmt.Errorf("%s.certificate is missing; name a PEM file", field)
+			return td, nil, fmt.Errorf("%s.certificate is missing; set it to a PEM file", field)
 		}
 	}
 	var steps []*step
@@ -91,10 +91,10 @@ func parse(c *Config) (trust.Domain, []*step, error) {
 // takeName checks a name and keeps the names of its files for it.
 func takeName(taken map[string]bool, name string) error {
 	if !namePattern.MatchString(name) {
-		return fmt.Errorf("%q should be 1 to 40 lower-case letters, digits and dashes", name)
+		return fmt.Errorf("%q must be 1 to 40 lower-case letters, digits and dashes", name)
 	}
 	if taken[name] || taken[name+"-key"] {
-		return fmt.Errorf("%q, or the name of its key's file, is taken already", name)
+		return fmt.Errorf("%q, or the name of its key file, is already in use", name)
 	}
 	taken[name], taken[name+"-key"] = true, true
 	return nil
@@ -113,16 +113,16 @@ func (s *step) parse() error {
 		kindCRL:    "by number nextUpdate|thisUpdate revoked",
 	}[s.Kind]
 	if !known {
-		return fmt.Errorf("kind: %q is not known; use root, issuer, cross or crl", s.Kind)
+		return fmt.Errorf("kind: unknown kind %q; use root, issuer, cross or crl", s.Kind)
 	}
 	required, optional, _ := strings.Cut(fields, "|")
 	for _, f := range slices.Sorted(maps.Keys(set)) {
 		must := slices.Contains(strings.Fields(required), f)
 		switch {
 		case must && !set[f]:
-			return fmt.Errorf("%s is missing; a %s needs %s", f, s.Kind, strings.ReplaceAll(required, " ", ", "))
+			return fmt.Errorf("%s is missing; kind %s requires %s", f, s.Kind, strings.ReplaceAll(required, " ", ", "))
 		case set[f] && !must && !slices.Contains(strings.Fields(optional), f):
-			return fmt.Errorf("%s is not for a %s", f, s.Kind)
+			return fmt.Errorf("%s is not allowed for kind %s", f, s.Kind)
 		}
 	}
 	return errors.Join(s.parseTimes(), s.parseKey(), s.parseNumbers(), s.parseRevoked())
@@ -150,7 +150,7 @@ func (s *step) parseTimes() error {
 func parseTime(text string) (time.Time, error) {
 	t, err := time.Parse("2006-01-02T15:04:05Z", text)
 	if err != nil || t.Nanosecond() != 0 {
-		return t, fmt.Errorf("%q should be a time in UTC, to the second, like 2026-11-30T00:00:00Z", text)
+		return t, fmt.Errorf("%q must be a UTC time in whole seconds, such as 2026-11-30T00:00:00Z", text)
 	}
 	return t, nil
 }
@@ -160,7 +160,7 @@ func (s *step) parseKey() (err error) {
 	case k == nil:
 		return nil
 	case (k.Generate == "") == (k.File == ""):
-		return errors.New("key: set one of generate and file")
+		return errors.New("key: set exactly one of generate and file")
 	case k.Generate != "":
 		if s.keyType, err = ca.ParseKeyType(k.Generate); err != nil {
 			return fmt.Errorf("key.generate: %w", err)
@@ -171,22 +171,23 @@ func (s *step) parseKey() (err error) {
 
 func (s *step) parseNumbers() error {
 	if s.PathLen != nil && (*s.PathLen < -1 || *s.PathLen > 10) {
-		return fmt.Errorf("pathLen: %d should be 0 to 10, or -1 for any number", *s.PathLen)
+		return fmt.Errorf("pathLen: %d must be 0 to 10, or -1 for unlimited", *s.PathLen)
 	}
 	if s.Number < 0 {
-		return fmt.Errorf("number: %d should be 1 or more", s.Number)
+		return fmt.Errorf("number: %d must be at least 1", s.Number)
 	}
 	return nil
 }
 
 func (s *step) parseRevoked() error {
 	if len(s.Revoked) > maxRevoked {
-		return fmt.Errorf("revoked: %d entries; at most %d fit", len(s.Revoked), maxRevoked)
+		return fmt.Errorf("revoked: too many entries: %d (limit %d)", len(s.Revoked), maxRevoked)
 	}
 	for i, r := range s.Revoked {
 		serial, ok := new(big.Int).SetString(r.Serial, 16)
 		if !ok || len(r.Serial) > 40 || serial.Sign() <= 0 {
-			return fmt.Errorf("revoked[%d].serial: %q should be a serial number in hex, as `chancery inspect` prints it", i, r.Serial)
+			return fmt.Errorf("revoked[%d].serial: %q must be a serial number in hex, as printed by `chancery inspect`",
+				i, r.Serial)
 		}
 		at, err := parseTime(r.Time)
 		if err != nil {
@@ -194,7 +195,8 @@ func (s *step) parseRevoked() error {
 		}
 		reason, known := reasons[r.Reason]
 		if !known {
-			return fmt.Errorf("revoked[%d].reason: %q is not known; use %s", i, r.Reason, strings.Join(slices.Sorted(maps.Keys(reasons))[1:], ", "))
+			return fmt.Errorf("revoked[%d].reason: unknown reason %q; use %s",
+				i, r.Reason, strings.Join(slices.Sorted(maps.Keys(reasons))[1:], ", "))
 		}
 		s.revoked = append(s.revoked, x509.RevocationListEntry{SerialNumber: serial, RevocationTime: at, ReasonCode: reason})
 	}

@@ -63,10 +63,13 @@ func NewPlan(c Config, o Options) (*Plan, error) {
 	}
 	p := &Plan{config: c, options: o, domain: td, steps: steps, known: map[string]*authority{}}
 	if _, err := os.Lstat(p.path(c.Output)); !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("output: %s exists already, or cannot be looked at; nothing is ever overwritten: name another folder", c.Output)
+		return nil, fmt.Errorf(
+			"output: %s already exists or is inaccessible; a ceremony never overwrites files, so choose another "+
+				"directory", c.Output)
 	}
 	if parent := filepath.Dir(p.path(c.Output)); !isDir(parent) {
-		return nil, fmt.Errorf("output: %s is no folder, so %s cannot be made in it; make it first", parent, filepath.Base(c.Output))
+		return nil, fmt.Errorf("output: %s is not a directory, so %s cannot be created in it; create it first",
+			parent, filepath.Base(c.Output))
 	}
 	var id [4]byte
 	rand.Read(id[:])
@@ -90,7 +93,7 @@ func NewPlan(c Config, o Options) (*Plan, error) {
 		}
 		if err := s.made.draft.Zlint(); err != nil {
 			if !strings.Contains(p.domain.String(), ".") {
-				err = fmt.Errorf("%w: trust domain %s should have a dot, such as example.org", err, p.domain)
+				err = fmt.Errorf("%w: trust domain %s must contain a dot, such as example.org", err, p.domain)
 			}
 			return nil, fmt.Errorf("%s (%s): %w", s.field, s.Name, err)
 		}
@@ -123,7 +126,8 @@ func (p *Plan) addExisting(e *ExistingConfig) error {
 	for _, c := range chain {
 		for _, u := range c.URIs {
 			if u.String() != p.domain.URI() {
-				return fmt.Errorf("certificate %s: %q is of %s; all of a ceremony is for one trust domain, here %s (D10)", e.Certificate, c.Subject, u, p.domain)
+				return fmt.Errorf("certificate %s: %q belongs to %s; a ceremony covers only one trust domain, here %s",
+					e.Certificate, c.Subject, u, p.domain)
 			}
 		}
 	}
@@ -136,7 +140,8 @@ func (p *Plan) addExisting(e *ExistingConfig) error {
 		return nil
 	}
 	if !pki.SelfSigned(root) {
-		return fmt.Errorf("certificate %s: the last one, %q, should be a self-signed root", e.Certificate, root.Subject)
+		return fmt.Errorf("certificate %s: the last certificate, %q, must be a self-signed root",
+			e.Certificate, root.Subject)
 	}
 	key, err := p.readKey(e.Key)
 	if err != nil {
@@ -168,9 +173,9 @@ func (p *Plan) signer(name string) (*authority, error) {
 	a := p.known[name]
 	switch {
 	case a == nil:
-		return nil, fmt.Errorf("by: there is no authority %q among existing and earlier steps", name)
+		return nil, fmt.Errorf("by: authority %q not found in existing or in earlier steps", name)
 	case a.issuer == nil:
-		return nil, fmt.Errorf("by: %q cannot sign; give its key in existing", name)
+		return nil, fmt.Errorf("by: %q cannot sign; set its key in existing", name)
 	}
 	return a, nil
 }
@@ -230,7 +235,7 @@ func (p *Plan) draftCross(s *step) error {
 	}
 	of := p.known[s.Of]
 	if of == nil {
-		return fmt.Errorf("of: there is no authority %q among existing and earlier steps", s.Of)
+		return fmt.Errorf("of: authority %q not found in existing or in earlier steps", s.Of)
 	}
 	pathLen := of.cert.MaxPathLen
 	if s.PathLen != nil {

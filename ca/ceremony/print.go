@@ -25,7 +25,8 @@ import (
 // values that will be others: two dry runs of one file print the same.
 func (p *Plan) Print(w io.Writer) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "Ceremony of trust domain %s: %d steps, into the new folder %s\n", p.domain, len(p.steps), p.config.Output)
+	fmt.Fprintf(&b, "Ceremony for trust domain %s: %d steps, output to the new directory %s\n",
+		p.domain, len(p.steps), p.config.Output)
 	fmt.Fprintf(&b, "SHA-256 of the file: %s\n", p.options.Digest)
 	for _, e := range p.config.Existing {
 		cert := p.known[e.Name].cert
@@ -35,13 +36,14 @@ func (p *Plan) Print(w io.Writer) error {
 		line(&b, "key", keyText(cert))
 		line(&b, "key ID", pki.ID(cert))
 		if e.Key == "" {
-			line(&b, "signs", "nothing here: its key is not given")
+			line(&b, "signs", "nothing: no key provided")
 		} else {
 			line(&b, "signs", "with the key in "+e.Key)
 		}
 	}
 	for i, s := range p.steps {
-		fmt.Fprintf(&b, "\nStep %d: %s, %s, into %s.pem\n", i+1, s.Name, kindNames[s.Kind], s.Name)
+		fmt.Fprintf(&b, "\n"+
+			"Step %d: %s, %s, output to %s.pem\n", i+1, s.Name, kindNames[s.Kind], s.Name)
 		if s.Kind == kindCRL {
 			p.printCRL(&b, s)
 		} else {
@@ -50,7 +52,8 @@ func (p *Plan) Print(w io.Writer) error {
 	}
 	text := b.String()
 	if p.options.Log == nil {
-		text = p.withoutMadeKeys(text) + "\nDry run: nothing was signed, logged or written. --sign does what stands above.\n"
+		text = p.withoutMadeKeys(text) + "\n" +
+			"Dry run: nothing was signed, logged or written. Run with --sign to perform these steps.\n"
 	}
 	_, err := io.WriteString(w, text)
 	return err
@@ -82,7 +85,7 @@ func (p *Plan) printCertificate(b *strings.Builder, s *step) {
 		line(b, "", "the same subject and key as "+s.Of)
 	}
 	if p.options.Log == nil && s.NotBefore == "" {
-		line(b, "valid", fmt.Sprintf("from when it is signed, less %s, to %s", ca.DefaultBackdate, stamp(c.NotAfter)))
+		line(b, "valid", fmt.Sprintf("from the time of signing minus %s to %s", ca.DefaultBackdate, stamp(c.NotAfter)))
 	} else {
 		line(b, "valid", span(c.NotBefore, c.NotAfter))
 	}
@@ -92,11 +95,11 @@ func (p *Plan) printCertificate(b *strings.Builder, s *step) {
 	case s.Key.File != "":
 		key += ", in " + s.Key.File
 	default:
-		key += ", to be made, into " + s.Name + "-key.pem with mode 0600"
+		key += ", generated and written to " + s.Name + "-key.pem with mode 0600"
 	}
 	line(b, "key", key)
 	line(b, "SPIFFE ID", c.URIs[0].String())
-	pathLen := "any number of CAs below it"
+	pathLen := "unlimited path length"
 	if c.MaxPathLen >= 0 {
 		pathLen = fmt.Sprintf("path length %d", c.MaxPathLen)
 	}
@@ -138,7 +141,7 @@ func extensions(c *x509.Certificate) string {
 
 func (p *Plan) serialText(c *x509.Certificate) string {
 	if p.options.Log == nil {
-		return "drawn when signed: 20 octets, 128 bits of them random"
+		return "generated at signing: 20 octets, 128 random bits"
 	}
 	return hex.EncodeToString(c.SerialNumber.Bytes())
 }
@@ -146,7 +149,7 @@ func (p *Plan) serialText(c *x509.Certificate) string {
 // by says whose key signs a step.
 func by(s *step) string {
 	if s.Kind == kindRoot {
-		return " by itself"
+		return ", self-signed"
 	}
 	return " by " + s.By
 }
@@ -158,7 +161,7 @@ func (p *Plan) printCRL(b *strings.Builder, s *step) {
 	line(b, "signature", s.made.draft.CRL().SignatureAlgorithm.String()+by(s))
 	line(b, "issuer", c.Issuer.String())
 	if p.options.Log == nil && s.ThisUpdate == "" {
-		line(b, "valid", "from when it is signed to "+stamp(c.NextUpdate))
+		line(b, "valid", "from the time of signing to "+stamp(c.NextUpdate))
 	} else {
 		line(b, "valid", span(c.ThisUpdate, c.NextUpdate))
 	}

@@ -19,7 +19,7 @@ import (
 // what was signed and is lost.
 func (p *Plan) Sign(ctx context.Context) error {
 	if p.options.Log == nil {
-		return errors.New("the plan was made for a dry run")
+		return errors.New("cannot sign a dry-run plan")
 	}
 	out, err := newSet(p.path(p.config.Output))
 	if err != nil {

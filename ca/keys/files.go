@@ -60,7 +60,9 @@ func OpenFiles(c FilesConfig) (*Files, error) {
 func (f *Files) passphrase() (string, error) {
 	p, err := ReadSecret("passphrase file", f.config.PassphraseFile)
 	if err == nil && len(p) < minPassphrase {
-		err = fmt.Errorf("passphrase file %s holds %d bytes; at least %d are needed, such as from `head -c 32 /dev/urandom | base64`",
+		err = fmt.Errorf(
+			"passphrase in %s is too short: %d bytes (minimum %d); generate one with `head -c 32 /dev/urandom | "+
+				"base64`",
 			f.config.PassphraseFile, len(p), minPassphrase)
 	}
 	return p, err
@@ -75,7 +77,7 @@ func (f *Files) Generate(_ context.Context, kt ca.KeyType) (string, error) {
 	}
 	key, err := ca.GenerateKey(kt)
 	if err != nil {
-		return "", fmt.Errorf("making key: %w", err)
+		return "", fmt.Errorf("generating key: %w", err)
 	}
 	id, err := IDOf(key.Public())
 	if err != nil {
@@ -165,18 +167,18 @@ func (f *Files) read(id string) (crypto.Signer, error) {
 	who.SetMaxWorkFactor(maxWorkFactor)
 	plain, err := age.Decrypt(io.LimitReader(file, maxKeyFile), who)
 	if err != nil {
-		return nil, fmt.Errorf("%s does not open with the passphrase in %s: %w", path, f.config.PassphraseFile, err)
+		return nil, fmt.Errorf("cannot decrypt %s with the passphrase in %s: %w", path, f.config.PassphraseFile, err)
 	}
 	pem, err := io.ReadAll(plain)
 	if err != nil {
-		return nil, fmt.Errorf("%s was changed or cut off: %w", path, err)
+		return nil, fmt.Errorf("%s is corrupt or truncated: %w", path, err)
 	}
 	key, err := trust.ParseKey(pem)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	if have, err := IDOf(key.Public()); err != nil || have != id {
-		return nil, fmt.Errorf("%s holds another key, %s", path, have)
+		return nil, fmt.Errorf("%s contains a different key, %s", path, have)
 	}
 	return key, nil
 }
@@ -205,7 +207,8 @@ func (f *Files) Delete(_ context.Context, ref string) error {
 func fileID(ref string) (string, error) {
 	id, ok := strings.CutPrefix(ref, filesPrefix)
 	if !ok || id == "" || len(id) > 64 || strings.Trim(id, "0123456789abcdef") != "" {
-		return "", fmt.Errorf("opening key %q: %w: this store's references are %sHEX", ref, ErrNotFound, filesPrefix)
+		return "", fmt.Errorf("opening key %q: %w: expected a reference of the form %sHEX",
+			ref, ErrNotFound, filesPrefix)
 	}
 	return id, nil
 }

@@ -62,7 +62,7 @@ func NewHealth(c HealthConfig) *Health {
 			Name: "chancery_ca_key_healthy", Help: "1 if the key made a valid signature at its last check, else 0.",
 		}, []string{"key"}),
 		seconds: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "chancery_ca_key_sign_seconds", Help: "How long the signature of the key's last check took.",
+			Name: "chancery_ca_key_sign_seconds", Help: "Duration of the signature in the key's last health check.",
 		}, []string{"key"}),
 	}
 	c.Metrics.MustRegister(h.healthy, h.seconds)
@@ -151,7 +151,7 @@ func (h *Health) round(ctx context.Context) {
 			v.running = time.Now()
 			go h.check(ctx, k, v)
 		} else if time.Since(v.running) >= checkPatience {
-			h.judge(k.Name, v, fmt.Errorf("no signature within %s", checkPatience))
+			h.judge(k.Name, v, fmt.Errorf("signing timed out after %s", checkPatience))
 		}
 	}
 	for name := range h.keys {
@@ -193,7 +193,7 @@ func (h *Health) judge(name string, v *verdict, err error) {
 	if err == nil {
 		h.healthy.WithLabelValues(name).Set(1)
 		if v.logged != "" {
-			h.config.Logger.Info("key signs again", "key", name)
+			h.config.Logger.Info("key health check recovered", "key", name)
 		}
 		v.logged = ""
 		return
@@ -201,6 +201,6 @@ func (h *Health) judge(name string, v *verdict, err error) {
 	h.healthy.WithLabelValues(name).Set(0)
 	if v.logged != err.Error() {
 		v.logged = err.Error()
-		h.config.Logger.Error("key does not sign", "key", name, "reason", v.logged)
+		h.config.Logger.Error("key health check failed: cannot sign", "key", name, "reason", v.logged)
 	}
 }

@@ -28,7 +28,7 @@ func (m *Memory) Generate(_ context.Context, kt ca.KeyType) (string, error) {
 	}
 	key, err := ca.GenerateKey(kt)
 	if err != nil {
-		return "", fmt.Errorf("making key: %w", err)
+		return "", fmt.Errorf("generating key: %w", err)
 	}
 	id, err := IDOf(key.Public())
 	if err != nil {

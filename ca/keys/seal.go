@@ -67,7 +67,9 @@ func ParseSealer(text, path string) (*Sealer, error) {
 	for line := range strings.FieldsSeq(strings.TrimPrefix(text, "\ufeff")) {
 		key, err := base64.StdEncoding.DecodeString(line)
 		if err != nil || len(key) != keyBytes {
-			return nil, fmt.Errorf("sealing key %s should be %d bytes in base64, one line for each key; key %d is not", path, keyBytes, len(all)+1)
+			return nil, fmt.Errorf(
+				"sealing key file %s must contain one base64-encoded %d-byte key per line; key %d is invalid",
+				path, keyBytes, len(all)+1)
 		}
 		s, err := newSealer(key)
 		if err != nil {
@@ -76,7 +78,7 @@ func ParseSealer(text, path string) (*Sealer, error) {
 		all = append(all, s)
 	}
 	if len(all) == 0 {
-		return nil, fmt.Errorf("sealing key %s is empty; it should be one line of %d bytes in base64", path, keyBytes)
+		return nil, fmt.Errorf("sealing key file %s is empty; expected one base64-encoded %d-byte key", path, keyBytes)
 	}
 	all[0].file, all[0].others = path, all[1:]
 	return all[0], nil
@@ -122,7 +124,7 @@ func (s *Sealer) Open(sealed []byte, context string) ([]byte, error) {
 		secret, err = s.others[i].Open(sealed, context)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("unsealing %s: wrong sealing key, or the sealed bytes were changed or moved", context)
+		return nil, fmt.Errorf("unsealing %s: wrong sealing key, or the sealed data was modified or moved", context)
 	}
 	return secret, nil
 }

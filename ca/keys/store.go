@@ -34,7 +34,7 @@ type Store interface {
 
 // Errors that callers tell apart.
 var (
-	ErrNotFound = errors.New("there is no such key in the store")
+	ErrNotFound = errors.New("key not found in the store")
 	ErrClosed   = errors.New("the key store is closed")
 )
 
@@ -119,7 +119,7 @@ func ReadSecret(what, path string) (string, error) {
 	}
 	secret := strings.TrimRight(text, "\r\n")
 	if secret == "" || strings.ContainsAny(secret, "\r\n") {
-		return "", fmt.Errorf("%s %s should be one line", what, path)
+		return "", fmt.Errorf("%s %s must contain a single line", what, path)
 	}
 	return secret, nil
 }
@@ -139,9 +139,10 @@ func readPrivate(what, path string) (string, error) {
 	case !info.Mode().IsRegular():
 		return "", fmt.Errorf("%s %s is not a regular file", what, path)
 	case !Private(info):
-		return "", fmt.Errorf("%s %s has mode %04o; it should be 0600", what, path, info.Mode().Perm())
+		return "", fmt.Errorf("%s %s has mode %04o; expected 0600", what, path, info.Mode().Perm())
 	case info.Size() > maxSecret:
-		return "", fmt.Errorf("%s %s has %d bytes; it should be one line of at most %d", what, path, info.Size(), maxSecret)
+		return "", fmt.Errorf("%s %s is too large: %d bytes (limit %d, on one line)",
+			what, path, info.Size(), maxSecret)
 	}
 	data, err := io.ReadAll(io.LimitReader(f, maxSecret+1))
 	if err != nil {
@@ -157,7 +158,7 @@ func DropUnneeded(ctx context.Context, s Store, have, needed map[string]bool, lo
 			continue
 		}
 		if err := s.Delete(ctx, ref); err != nil {
-			logger.Warn("key of an issuer that has ended is not deleted", "key", ref, "reason", err.Error())
+			logger.Warn("cannot delete the key of an expired issuer", "key", ref, "reason", err.Error())
 		}
 	}
 }

@@ -59,8 +59,9 @@ func Request(td trust.Domain, key crypto.Signer) ([]byte, error) {
 // certificates between that one and the root.
 func Check(td trust.Domain, key crypto.PublicKey, chain []*x509.Certificate, b *trust.Bundle, now time.Time) ([]*x509.Certificate, error) {
 	if len(chain) > 0 && !trust.SameKey(chain[0].PublicKey, key) {
-		return nil, fmt.Errorf("issuing certificate %q is for another key than the requested one; "+
-			"the first certificate should be the new issuer's", chain[0].Subject)
+		return nil, fmt.Errorf(
+			"issuing certificate %q does not match the requested key; the first certificate must be the new "+
+				"issuer's", chain[0].Subject)
 	}
 	path, err := pki.Verify(chain, b.All(), pki.Names{TrustDomain: td.String()}, now)
 	if err != nil || len(path) == 1 {
@@ -75,7 +76,9 @@ func CheckRoot(r *x509.Certificate, now time.Time) error {
 		return err
 	}
 	if !pki.SelfSigned(r) {
-		return errors.New("it is not signed by itself; give the root's certificate, and bring those below it with `authority import`")
+		return errors.New(
+			"certificate is not self-signed; provide the root certificate, and add intermediates with `authority " +
+				"import`")
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ import (
 const maxCopy = 256 << 20
 
 // ErrChanging: the database changed each time while it was copied.
-var ErrChanging = errors.New("it is being written to")
+var ErrChanging = errors.New("database is being written to")
 
 // Read returns the document of a database, for who only looks: whether a process holds the store or not, its lock is not
 // touched, nothing in its folder is written, and the right to read its files is enough. It reads a copy of database and
@@ -100,7 +100,7 @@ func copyFile(from, to string) error {
 		return err
 	}
 	if n > maxCopy {
-		return fmt.Errorf("%s has more than %d bytes", from, int64(maxCopy))
+		return fmt.Errorf("%s is larger than %d bytes", from, int64(maxCopy))
 	}
 	return nil
 }

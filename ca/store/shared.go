@@ -25,7 +25,7 @@ func (s *SQLite) Hold(ctx context.Context, holder string, life time.Duration) (h
 		err = s.usable(ctx)
 	}
 	if err != nil {
-		return false, "", fmt.Errorf("taking the lease in %s: %w", s.path, err)
+		return false, "", fmt.Errorf("acquiring the lease in %s: %w", s.path, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -38,7 +38,7 @@ func (s *SQLite) Hold(ctx context.Context, holder string, life time.Duration) (h
 // GiveUp implements Lease.
 func (s *SQLite) GiveUp(ctx context.Context, holder string) error {
 	if err := s.usable(ctx); err != nil {
-		return fmt.Errorf("giving up the lease in %s: %w", s.path, err)
+		return fmt.Errorf("releasing the lease in %s: %w", s.path, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,7 +61,7 @@ func (s *SQLite) usable(ctx context.Context) error {
 // PutNote implements Notes.
 func (s *SQLite) PutNote(ctx context.Context, replica string, data []byte) error {
 	if err := CheckNote(replica, data); err != nil {
-		return fmt.Errorf("writing a note into %s: %w", s.path, err)
+		return fmt.Errorf("writing a replica status record to %s: %w", s.path, err)
 	}
 	const statement = `INSERT INTO note (replica, data) SELECT ?1, ?2 WHERE (SELECT count(*) FROM note WHERE replica != ?1) < ?3
 		ON CONFLICT (replica) DO UPDATE SET data = excluded.data`
@@ -74,7 +74,7 @@ func (s *SQLite) PutNote(ctx context.Context, replica string, data []byte) error
 		err = ErrTooManyNotes
 	}
 	if err != nil {
-		return fmt.Errorf("writing the note of replica %s into %s: %w", replica, s.path, s.why(ctx, err))
+		return fmt.Errorf("writing the status record of replica %s to %s: %w", replica, s.path, s.why(ctx, err))
 	}
 	s.news()
 	return nil
@@ -84,7 +84,7 @@ func (s *SQLite) PutNote(ctx context.Context, replica string, data []byte) error
 func (s *SQLite) Notes(ctx context.Context) (map[string][]byte, error) {
 	all, err := s.notes(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("reading notes from %s: %w", s.path, s.why(ctx, err))
+		return nil, fmt.Errorf("reading replica status records from %s: %w", s.path, s.why(ctx, err))
 	}
 	return all, nil
 }
@@ -114,7 +114,7 @@ func (s *SQLite) notes(ctx context.Context) (map[string][]byte, error) {
 // DropNote implements Notes.
 func (s *SQLite) DropNote(ctx context.Context, replica string) error {
 	if _, err := s.db.ExecContext(ctx, `DELETE FROM note WHERE replica = ?`, replica); err != nil {
-		return fmt.Errorf("deleting the note of replica %s from %s: %w", replica, s.path, s.why(ctx, err))
+		return fmt.Errorf("deleting the status record of replica %s from %s: %w", replica, s.path, s.why(ctx, err))
 	}
 	s.news()
 	return nil
@@ -162,15 +162,18 @@ func (s *SQLite) why(ctx context.Context, err error) error {
 }
 
 // ErrTooManyNotes: there are MaxNotes of other replicas.
-var ErrTooManyNotes = fmt.Errorf("there are notes of %d other replicas already; `chancery replica forget NAME` drops those that are gone", MaxNotes)
+var ErrTooManyNotes = fmt.Errorf(
+	"too many replicas: %d others already have status records; remove those that no longer exist with "+
+		"`chancery replica forget NAME`", MaxNotes)
 
 // CheckDocument is what every store holds a document to that comes as a version after old, which is 0 for the first.
 func CheckDocument(old, next uint64, data []byte) error {
 	if next <= old || next > MaxVersion {
-		return fmt.Errorf("version %d after %d; it should be above that, and at most %d", next, old, uint64(MaxVersion))
+		return fmt.Errorf("version %d cannot replace version %d; it must be higher, and at most %d",
+			next, old, uint64(MaxVersion))
 	}
 	if len(data) > MaxDocument {
-		return fmt.Errorf("the document has %d bytes; at most %d are stored", len(data), MaxDocument)
+		return fmt.Errorf("document is too large: %d bytes (limit %d)", len(data), MaxDocument)
 	}
 	return nil
 }
@@ -178,10 +181,10 @@ func CheckDocument(old, next uint64, data []byte) error {
 // CheckReadNote is what every store holds a note to that it reads, before it reads its bytes; with how many were read before it.
 func CheckReadNote(replica string, size int64, before int) error {
 	if before >= MaxNotes {
-		return fmt.Errorf("there are more than %d notes", MaxNotes)
+		return fmt.Errorf("more than %d replica status records", MaxNotes)
 	}
 	if size > MaxNote {
-		return fmt.Errorf("the note of replica %.300q has %d bytes; at most %d are read", replica, size, MaxNote)
+		return fmt.Errorf("status record of replica %.300q is too large: %d bytes (limit %d)", replica, size, MaxNote)
 	}
 	return nil
 }
@@ -197,10 +200,10 @@ func NoteRoom(s Notes) int {
 // CheckNote is what every store holds a note to.
 func CheckNote(replica string, data []byte) error {
 	if err := CheckName(replica); err != nil {
-		return fmt.Errorf("name of replica: %w", err)
+		return fmt.Errorf("replica name: %w", err)
 	}
 	if len(data) > MaxNote {
-		return fmt.Errorf("the note of replica %s has %d bytes; at most %d are stored", replica, len(data), MaxNote)
+		return fmt.Errorf("status record of replica %s is too large: %d bytes (limit %d)", replica, len(data), MaxNote)
 	}
 	return nil
 }
@@ -208,10 +211,10 @@ func CheckNote(replica string, data []byte) error {
 // CheckLease is what every store holds a lease to.
 func CheckLease(holder string, life time.Duration) error {
 	if err := CheckName(holder); err != nil {
-		return fmt.Errorf("holder of the lease: %w", err)
+		return fmt.Errorf("lease holder: %w", err)
 	}
 	if life < time.Second || life > time.Minute {
-		return fmt.Errorf("a lease of %s; it should be between 1s and 1m", life)
+		return fmt.Errorf("lease duration %s is out of range (1s to 1m)", life)
 	}
 	return nil
 }
@@ -219,12 +222,12 @@ func CheckLease(holder string, life time.Duration) error {
 // CheckName checks a name of a replica or of who holds the lease: the names are those of objects in Kubernetes too.
 func CheckName(s string) error {
 	if len(s) == 0 || len(s) > MaxName {
-		return fmt.Errorf("it has %d bytes; 1 to %d are allowed", len(s), MaxName)
+		return fmt.Errorf("length of %d bytes is out of range (1 to %d)", len(s), MaxName)
 	}
 	for i, c := range []byte(s) {
 		inner := c == '-' || c == '.'
 		if !('a' <= c && c <= 'z' || '0' <= c && c <= '9' || inner && i > 0 && i < len(s)-1) {
-			return errors.New("only a-z, 0-9, and between these - and . are allowed")
+			return errors.New("only a-z and 0-9, with - and . between them, are allowed")
 		}
 	}
 	return nil

@@ -113,7 +113,7 @@ func (s *SQLite) Load(ctx context.Context) (data []byte, version uint64, err err
 	} else if errors.Is(err, sql.ErrNoRows) {
 		err = ErrMissing
 	} else if err == nil && size > MaxDocument {
-		err = fmt.Errorf("it has %d bytes; at most %d are read", size, MaxDocument)
+		err = fmt.Errorf("document is too large: %d bytes (limit %d)", size, MaxDocument)
 	}
 	if err != nil {
 		return nil, 0, fmt.Errorf("loading document from %s: %w", s.path, s.why(ctx, err))

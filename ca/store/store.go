@@ -17,10 +17,10 @@ import (
 
 // Errors that callers tell apart.
 var (
-	ErrMissing  = errors.New("there is no document")
-	ErrConflict = errors.New("the document was changed by somebody else")
+	ErrMissing  = errors.New("no document found")
+	ErrConflict = errors.New("the document was modified concurrently")
 	ErrLocked   = errors.New("the store is in use by another process")
-	ErrClosed   = errors.New("the store was closed")
+	ErrClosed   = errors.New("the store is closed")
 )
 
 // Bounds of what a store takes, in bytes and in number. One whose engine takes less (Kubernetes) says so in its package.

@@ -66,7 +66,7 @@ func (c *Client) Fetch(ctx context.Context) (*spiffebundle.Bundle, error) {
 	defer cancel()
 	b, err := c.fetch(ctx)
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		err = fmt.Errorf("it did not answer within %s: %w", Timeout, err)
+		err = fmt.Errorf("timed out after %s: %w", Timeout, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("bundle endpoint of %s: %w", c.config.Relationship.Domain, err)
@@ -99,11 +99,12 @@ func (c *Client) fetch(ctx context.Context) (*spiffebundle.Bundle, error) {
 	case resp.StatusCode == http.StatusNotModified && tag != "":
 		return last, nil
 	case resp.StatusCode != http.StatusOK:
-		return nil, fmt.Errorf("%s answered with HTTP status %d %s; a bundle comes with 200", resp.Request.URL.Redacted(), resp.StatusCode, http.StatusText(resp.StatusCode))
+		return nil, fmt.Errorf("%s returned HTTP status %d %s; expected 200",
+			resp.Request.URL.Redacted(), resp.StatusCode, http.StatusText(resp.StatusCode))
 	}
 	b, err := c.read(resp)
 	if err != nil {
-		return nil, fmt.Errorf("what %s answered: %w", resp.Request.URL.Redacted(), err)
+		return nil, fmt.Errorf("response from %s: %w", resp.Request.URL.Redacted(), err)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -125,7 +126,9 @@ func (c *Client) explain(err error) error {
 		err = fmt.Errorf("%s: %w", at, e.Err)
 	}
 	if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown && c.config.Relationship.SelfServing() {
-		return fmt.Errorf("%w; if that trust domain has replaced its roots meanwhile, get its bundle by other means and `chancery trust import` it", err)
+		return fmt.Errorf(
+			"%w; if that trust domain has replaced its roots, obtain its bundle out of band and run `chancery "+
+				"trust import`", err)
 	}
 	return err
 }
@@ -137,14 +140,14 @@ func (c *Client) read(resp *http.Response) (*spiffebundle.Bundle, error) {
 	data, err := io.ReadAll(io.LimitReader(resp.Body, MaxBody+1))
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("reading it: %w", err)
+		return nil, fmt.Errorf("reading the body: %w", err)
 	case len(data) > MaxBody:
-		return nil, fmt.Errorf("it has more than %d bytes; that is no bundle", MaxBody)
+		return nil, fmt.Errorf("body is larger than the limit of %d bytes", MaxBody)
 	}
 	b, err := spiffebundle.Parse(c.config.Relationship.Domain, data)
 	if err != nil {
 		if kind := resp.Header.Get("Content-Type"); kind != "" && kind != "application/json" { // such as a page of a proxy
-			return nil, fmt.Errorf("%w (its Content-Type is %.80q)", err, kind)
+			return nil, fmt.Errorf("%w (Content-Type is %.80q)", err, kind)
 		}
 		return nil, err
 	}
@@ -161,10 +164,10 @@ func (c *Client) client(config *tls.Config) *http.Client {
 		// A redirect is temporary, whatever its status says: the next fetch begins at the URL that was configured (section 5.1).
 		CheckRedirect: func(r *http.Request, via []*http.Request) error {
 			if len(via) > maxRedirects {
-				return fmt.Errorf("it redirects more than %d times", maxRedirects)
+				return fmt.Errorf("more than %d redirects", maxRedirects)
 			}
 			if err := checkURL(r.URL); err != nil {
-				return fmt.Errorf("it redirects to a URL that is none of an endpoint: %w", err)
+				return fmt.Errorf("redirect to an invalid endpoint URL: %w", err)
 			}
 			return nil
 		},
@@ -188,9 +191,13 @@ func (c *Client) tls() (*tls.Config, error) {
 	case err != nil:
 		return nil, err
 	case b == nil && r.SelfServing():
-		return nil, fmt.Errorf("there is no bundle of %s yet to verify it by; set bootstrap to a file with one, or `chancery trust import` it", r.Domain)
+		return nil, fmt.Errorf(
+			"no bundle of %s to verify the endpoint with; set bootstrap to a bundle file, or run `chancery trust "+
+				"import`", r.Domain)
 	case b == nil:
-		return nil, fmt.Errorf("there is no bundle of %s to verify it by, whose SVID it is to have; federate with that trust domain, too", r.EndpointID.Domain())
+		return nil, fmt.Errorf(
+			"no bundle of %s, the trust domain of the endpoint's SVID; federate with that trust domain too",
+			r.EndpointID.Domain())
 	}
 	config := trust.ClientTLS(r.EndpointID, trust.Only(b), func() *trust.Identity { return nil }) // a client has nothing to prove (section 4.1)
 	config.MinVersion = tls.VersionTLS12                                                          // other implementations have no more

@@ -47,7 +47,7 @@ type PollerConfig struct {
 }
 
 // ErrElsewhere is what Take returns if another process is to poll by now. It is no failure of the relationship.
-var ErrElsewhere = errors.New("another server polls")
+var ErrElsewhere = errors.New("another replica is polling")
 
 // Poller fetches bundles when they are due. Each relationship goes its own way: what one fails at does not touch others.
 type Poller struct {
@@ -212,11 +212,12 @@ func (p *Poller) poll(ctx context.Context, r *relation, polls, asked bool) error
 	if err != nil {
 		s.Error = err.Error()
 		s.Failures++
-		p.config.Logger.Warn("bundle of a federated trust domain not refreshed; the last one stays", "trust_domain", td, "reason", err.Error())
+		p.config.Logger.Warn("federated bundle refresh failed; keeping the previous bundle",
+			"trust_domain", td, "reason", err.Error())
 		return err
 	}
 	if s.Error != "" {
-		p.config.Logger.Info("bundle of a federated trust domain is refreshed again", "trust_domain", td)
+		p.config.Logger.Info("federated bundle refresh recovered", "trust_domain", td)
 	}
 	s.LastSuccess, s.Error = time.Now(), ""
 	return nil
@@ -247,7 +248,8 @@ func (p *Poller) Refresh(ctx context.Context, td trust.Domain) error {
 	if !td.IsZero() {
 		r := p.of(td)
 		if r == nil {
-			return fmt.Errorf("there is no relationship with trust domain %s in `federation` of the config, so there is nowhere to fetch its bundle", td)
+			return fmt.Errorf(
+				"cannot fetch the bundle of trust domain %s: it is not listed under `federation` in the config", td)
 		}
 		return p.refresh(ctx, r)
 	}

@@ -42,20 +42,24 @@ type Relationship struct {
 // Check refuses a relationship that is not whole. The error begins with the field.
 func (r *Relationship) Check() error {
 	if r.Domain.IsZero() {
-		return errors.New("trustDomain is missing; name the foreign trust domain")
+		return errors.New("trustDomain is missing; set it to the federated trust domain")
 	}
 	if _, err := parseURL(r.URL); err != nil {
 		return fmt.Errorf("url: %w", err)
 	}
 	switch {
 	case r.Profile == "":
-		return fmt.Errorf("profile is missing; it is %s if the endpoint has a certificate for its host name, %s if it has an SVID", Web, SPIFFE)
+		return fmt.Errorf(
+			"profile is missing; use %s if the endpoint has a certificate for its host name, or %s if it has an "+
+				"SVID", Web, SPIFFE)
 	case r.Profile != Web && r.Profile != SPIFFE:
-		return fmt.Errorf("profile: %.40q is not known; it should be %s or %s", r.Profile, Web, SPIFFE)
+		return fmt.Errorf("profile: unknown profile %.40q; use %s or %s", r.Profile, Web, SPIFFE)
 	case r.Profile == SPIFFE && r.EndpointID.IsZero():
-		return fmt.Errorf("endpointID is missing; with %s, name the SPIFFE ID that the endpoint must prove", SPIFFE)
+		return fmt.Errorf("endpointID is missing; with %s, set it to the SPIFFE ID that the endpoint must present",
+			SPIFFE)
 	case r.Profile == Web && !r.EndpointID.IsZero():
-		return fmt.Errorf("endpointID: with %s the endpoint is verified by its host name; leave it out, or use %s", Web, SPIFFE)
+		return fmt.Errorf("endpointID: with %s the endpoint is verified by its host name; remove endpointID, or use %s",
+			Web, SPIFFE)
 	}
 	return nil
 }
@@ -68,14 +72,14 @@ func (r *Relationship) SelfServing() bool {
 // parseURL reads the URL of an endpoint (section 5.1): https, a host, no user information.
 func parseURL(s string) (*url.URL, error) {
 	if s == "" {
-		return nil, errors.New("it is missing; an endpoint's URL is like https://spire.example:8443/bundle")
+		return nil, errors.New("missing; expected a URL such as https://spire.example:8443/bundle")
 	}
 	if len(s) > maxURL {
-		return nil, fmt.Errorf("it has %d bytes; at most %d are allowed", len(s), maxURL)
+		return nil, fmt.Errorf("too long: %d bytes (limit %d)", len(s), maxURL)
 	}
 	u, err := url.Parse(s)
 	if err != nil {
-		return nil, fmt.Errorf("%.80q is no URL; an endpoint's URL is like https://spire.example:8443/bundle", s)
+		return nil, fmt.Errorf("%.80q is invalid; expected a URL such as https://spire.example:8443/bundle", s)
 	}
 	return u, checkURL(u)
 }
@@ -83,13 +87,13 @@ func parseURL(s string) (*url.URL, error) {
 func checkURL(u *url.URL) error {
 	switch {
 	case u.User != nil: // not printed: it may be a password
-		return errors.New("it has user information before the host, which an endpoint's URL must not have")
+		return errors.New("an endpoint URL must not contain user information")
 	case u.Scheme != "https":
-		return fmt.Errorf("%.200q should begin with https://", u.Redacted())
+		return fmt.Errorf("%.200q must start with https://", u.Redacted())
 	case u.Hostname() == "":
-		return fmt.Errorf("%.200q names no host", u.Redacted())
+		return fmt.Errorf("%.200q has no host", u.Redacted())
 	case u.Fragment != "":
-		return fmt.Errorf("%.200q has a fragment, which is never sent; leave out what begins with #", u.Redacted())
+		return fmt.Errorf("%.200q has a fragment, which is never sent; remove the # and what follows it", u.Redacted())
 	}
 	return nil
 }

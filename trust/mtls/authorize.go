@@ -23,7 +23,7 @@ func IDs(ids ...trust.ID) Authorizer {
 func Members(domains ...trust.Domain) Authorizer {
 	return func(peer trust.ID) error {
 		if !slices.Contains(domains, peer.Domain()) {
-			return fmt.Errorf("peer %s is of none of the trust domains that are welcome", peer)
+			return fmt.Errorf("peer %s is not in an authorized trust domain", peer)
 		}
 		return nil
 	}
@@ -34,7 +34,7 @@ func Members(domains ...trust.Domain) Authorizer {
 func Allowed(list func() []trust.ID) Authorizer {
 	return func(peer trust.ID) error {
 		if !slices.Contains(list(), peer) {
-			return fmt.Errorf("peer %s is none of those that are welcome", peer)
+			return fmt.Errorf("peer %s is not authorized", peer)
 		}
 		return nil
 	}

@@ -51,13 +51,13 @@ type Endpoint struct {
 func New(c Config) (*Endpoint, error) {
 	switch {
 	case c.Own == nil:
-		return nil, errors.New("mtls: no Own is set, which gives our SVID")
+		return nil, errors.New("mtls: Own is not set; it must provide the local SVID")
 	case c.Bundles == nil:
-		return nil, errors.New("mtls: no Bundles is set, which gives the bundles of trust domains")
+		return nil, errors.New("mtls: Bundles is not set; it must provide the trust bundles")
 	case c.Authorize == nil:
-		return nil, errors.New("mtls: no Authorize is set; Anyone welcomes each peer of a trusted domain")
+		return nil, errors.New("mtls: Authorize is not set; use Anyone to allow every peer from a trusted domain")
 	case c.Every < 0:
-		return nil, fmt.Errorf("mtls: Every is %s; it should be above 0", c.Every)
+		return nil, fmt.Errorf("mtls: Every is %s; it must be positive", c.Every)
 	case c.Every == 0:
 		c.Every = 30 * time.Second
 	}
@@ -71,7 +71,8 @@ func (e *Endpoint) verify(chain []*x509.Certificate, role x509.ExtKeyUsage) (tru
 		return trust.ID{}, time.Time{}, err
 	}
 	if !trust.ForTLS(chain[0], role) {
-		return trust.ID{}, time.Time{}, fmt.Errorf("certificate of %s is not for this role (its extended key usage lacks %s)", id, role.OID())
+		return trust.ID{}, time.Time{}, fmt.Errorf(
+			"certificate of %s is invalid for this role (extended key usage lacks %s)", id, role.OID())
 	}
 	if err := e.config.Authorize(id); err != nil {
 		return trust.ID{}, time.Time{}, err
@@ -169,7 +170,7 @@ func ticketChain(s *tls.SessionState) []*x509.Certificate {
 func (e *Endpoint) certificate() (*tls.Certificate, error) {
 	own := e.config.Own()
 	if own == nil {
-		return nil, errors.New("mtls: there is no SVID yet")
+		return nil, errors.New("mtls: no SVID available yet")
 	}
 	return own.TLSCertificate(), nil
 }
@@ -177,7 +178,7 @@ func (e *Endpoint) certificate() (*tls.Certificate, error) {
 // Peer returns the ID that the peer of a connection showed.
 func Peer(cs tls.ConnectionState) (trust.ID, error) {
 	if len(cs.PeerCertificates) == 0 {
-		return trust.ID{}, errors.New("mtls: the peer showed no certificate")
+		return trust.ID{}, errors.New("mtls: peer presented no certificate")
 	}
 	return trust.LeafID(cs.PeerCertificates[0])
 }

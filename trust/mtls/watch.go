@@ -75,7 +75,7 @@ func (c *conn) watching(config *tls.Config, role x509.ExtKeyUsage) *tls.Config {
 // watch verifies the peer of a handshake, and begins to watch it: before, so that no change of a bundle falls in between.
 func (c *conn) watch(chain []*x509.Certificate, role x509.ExtKeyUsage) error {
 	if len(chain) == 0 {
-		return errors.New("mtls: the peer showed no certificate")
+		return errors.New("mtls: peer presented no certificate")
 	}
 	id, err := trust.LeafID(chain[0])
 	if err != nil {

@@ -220,7 +220,7 @@ func (sp *space) setWorkload(o *Workload) {
 	}
 	p := sp.setPod(sp.workloads, o.Name, 0, classKey{o.Account, o.Labels})
 	if p.problem = ""; o.Account != "" && p.class.id.IsZero() {
-		p.problem = "serviceAccount should be the name of a service account"
+		p.problem = "serviceAccount must be a valid service account name"
 	}
 }
 

@@ -14,18 +14,21 @@ import (
 func CheckName(s string) error {
 	ns, name, ok := strings.Cut(s, "/")
 	if !ok {
-		return fmt.Errorf("service %.80q should be NAMESPACE/NAME, like shop/cart", s)
+		return fmt.Errorf("service %.80q must be NAMESPACE/NAME, such as shop/cart", s)
 	}
 	if !isLabel(ns) {
-		return fmt.Errorf("service %.80q: the namespace should be of 1 to 63 of a-z, 0-9 and '-', neither first nor last '-'", s)
+		return fmt.Errorf(
+			"service %.80q: the namespace must be 1 to 63 characters of a-z, 0-9 and '-', and must not start or "+
+				"end with '-'", s)
 	}
 	host := strings.TrimPrefix(name, "*.")
 	if len(name) > 253 || host == "" {
-		return fmt.Errorf("service %.80q: the name has %d bytes; it should have 1 to 253", s, len(name))
+		return fmt.Errorf("service %.80q: the name has %d bytes; it must have 1 to 253", s, len(name))
 	}
 	for label := range strings.SplitSeq(host, ".") {
 		if !isLabel(label) {
-			return fmt.Errorf("service %.80q: the name should be a DNS name in lower case, like cart, api.example.com or *.example.com", s)
+			return fmt.Errorf("service %.80q: the name must be a lower-case DNS name, such as cart, api.example.com or "+
+				"*.example.com", s)
 		}
 	}
 	return nil

@@ -168,7 +168,8 @@ const (
 func accountsOf(d trust.Domain, namespace, field string, names []string) (ids []trust.ID, problems []string) {
 	return idsOf(field, names, func(name string) (trust.ID, error) {
 		if name == "" {
-			return trust.ID{}, fmt.Errorf("it is empty; it should be the name of a service account of namespace %s", namespace)
+			return trust.ID{}, fmt.Errorf("empty value; expected the name of a service account in namespace %s",
+				namespace)
 		}
 		return trust.WorkloadID(d, namespace, name)
 	})
@@ -183,11 +184,11 @@ func canonical(field string, names []string) (ids []trust.ID, problems []string)
 func idsOf(field string, names []string, parse func(string) (trust.ID, error)) (ids []trust.ID, problems []string) {
 	for i, name := range names {
 		if i == MaxNamed {
-			return ids, append(problems, fmt.Sprintf("%s: there are more than %d names; the rest count for nothing", field, MaxNamed))
+			return ids, append(problems, fmt.Sprintf("%s: more than %d names; the rest are ignored", field, MaxNamed))
 		}
 		id, err := parse(strings.TrimSpace(name))
 		if err == nil && id.Reserved() {
-			err = fmt.Errorf("%.80q is an identity of Chancery's own, which serves nothing else", id)
+			err = fmt.Errorf("%.80q is reserved for Chancery and cannot serve other services", id)
 		}
 		if err != nil {
 			if len(problems) < maxProblems {
@@ -213,7 +214,7 @@ func list(s string) []string {
 func CheckLabels(m map[string]string) error {
 	for k, v := range m {
 		if k == "" || strings.ContainsAny(k, "=,") || strings.ContainsAny(v, "=,") {
-			return fmt.Errorf("%.80q: %.80q should be a label, of letters, digits, '-', '_', '.' and '/'", k, v)
+			return fmt.Errorf("%.80q: %.80q is not a valid label; use letters, digits, '-', '_', '.' and '/'", k, v)
 		}
 	}
 	return nil

@@ -27,7 +27,7 @@ func (sp *space) setService(o *Service) {
 		more, others := canonical("annotation alpha.istio.io/canonical-serviceaccounts", list(o.IDs))
 		s.fixed, s.words, s.problems, s.selector = append(ids, more...), more, append(problems, others...), o.Selector.split()
 	} else if o.Accounts != "" || o.IDs != "" {
-		s.problems = []string{"it is of type ExternalName, so its annotations name nobody; a rule in the server's config can"}
+		s.problems = []string{"annotations are ignored on a Service of type ExternalName; use a naming rule in the server config"}
 	}
 	sp.services[o.Name] = s
 	s.appear()
@@ -56,7 +56,9 @@ func (sp *space) setSlice(o *Slice) {
 	}
 	s := &source{kind: KindSlice, space: sp, name: o.Name, object: &Slice{Service: o.Service}, epoch: sp.cluster.epoch}
 	if strangers > 0 {
-		s.problems = []string{fmt.Sprintf("%d endpoints name pods of other namespaces; those name nobody here (decision D25)", strangers)}
+		s.problems = []string{fmt.Sprintf(
+			"%d endpoints refer to pods in other namespaces and are ignored; only pods in the Service's namespace "+
+				"may serve it", strangers)}
 	}
 	s.targets = []*named{sp.cluster.engine.named(service)}
 	sp.slices[o.Name] = s
@@ -88,7 +90,7 @@ func (sp *space) setEntry(o *Entry) {
 	}
 	for i, host := range o.Hosts {
 		if i == MaxHosts {
-			s.problem("hosts: there are more than %d; the rest count for nothing", MaxHosts)
+			s.problem("hosts: more than %d entries; the rest are ignored", MaxHosts)
 			break
 		}
 		sp.target(s, host, fmt.Sprintf("hosts[%d]", i))
@@ -121,7 +123,7 @@ func (sp *space) target(s *source, host, field string) {
 	host = strings.ToLower(host)
 	service, of := serviceOf(host, sp.name, e.config.ClusterDomain)
 	if !strings.Contains(host, ".") {
-		s.problem("%s: %.80q should be a full DNS name", field, host)
+		s.problem("%s: %.80q must be a fully qualified DNS name", field, host)
 		return
 	}
 	if err := CheckName(service); err != nil {
@@ -133,7 +135,8 @@ func (sp *space) target(s *source, host, field string) {
 	case slices.Contains(s.targets, t) || slices.Contains(s.refused, t):
 	case of != sp.name && sp.name != e.config.RootNamespace:
 		s.refused = append(s.refused, t)
-		s.problem("%s: %s is of namespace %s; an object of namespace %s may not say who serves it (decision D25)", field, service, of, sp.name)
+		s.problem("%s: %s belongs to namespace %s; an object in namespace %s cannot assign identities to another "+
+			"namespace's service", field, service, of, sp.name)
 	default:
 		s.targets = append(s.targets, t)
 	}

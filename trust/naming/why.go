@@ -47,12 +47,13 @@ func (e *Engine) Why(service string) Explanation {
 		w.problems(src)
 	}
 	for _, l := range s.leaving {
-		w.because(l.id, "nothing names it any more").Until = l.until
+		w.because(l.id, "no longer listed by any source").Until = l.until
 	}
 	w.aliases()
 	out.Problems = w.wrong
 	if _, cut := s.identities(); cut {
-		out.Problems = append([]string{fmt.Sprintf("there are more than %d identities; the rest may not serve it", maxListed)}, out.Problems...)
+		out.Problems = append([]string{fmt.Sprintf("more than %d identities; the rest are not authorized to serve it",
+			maxListed)}, out.Problems...)
 	}
 	if standing != trust.NamingKnown {
 		return out
@@ -134,7 +135,7 @@ func (w *why) source(s *source) {
 		return
 	}
 	for _, id := range s.fixed {
-		w.because(id, s.title()+": by its own word")
+		w.because(id, s.title()+": listed explicitly")
 	}
 	selected := map[*class]bool{}
 	for _, c := range s.classes {
@@ -195,7 +196,7 @@ func (w *why) aliases() {
 		r := w.byID[id]
 		for _, other := range w.engine.config.Aliases(id) {
 			if other != id {
-				w.because(other, "it counts as "+id.String()).Until = r.Until
+				w.because(other, "alias of "+id.String()).Until = r.Until
 			}
 		}
 	}

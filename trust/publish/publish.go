@@ -26,7 +26,7 @@ type Contents struct {
 func Of(b *trust.Bundle, hint time.Duration) (Contents, error) {
 	all := b.All()
 	if len(all) == 0 {
-		return Contents{}, fmt.Errorf("the bundle of %s has no roots; what is published stays as it is", b.Domain())
+		return Contents{}, fmt.Errorf("the bundle of %s has no roots; keeping the published roots", b.Domain())
 	}
 	text, err := spiffebundle.FromTrust(b, hint).Marshal()
 	if err != nil {

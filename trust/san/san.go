@@ -24,13 +24,13 @@ func URI(cert *x509.Certificate) (string, error) {
 		}
 		der, names := cryptobyte.String(e.Value), cryptobyte.String(nil)
 		if !der.ReadASN1(&names, cbasn1.SEQUENCE) || !der.Empty() {
-			return "", errors.New("certificate's subject alternative names do not parse")
+			return "", errors.New("certificate has malformed subject alternative names")
 		}
 		for !names.Empty() {
 			var name cryptobyte.String
 			var tag cbasn1.Tag
 			if !names.ReadAnyASN1(&name, &tag) {
-				return "", errors.New("certificate's subject alternative names do not parse")
+				return "", errors.New("certificate has malformed subject alternative names")
 			}
 			if tag == cbasn1.Tag(6).ContextSpecific() {
 				uris = append(uris, string(name))

@@ -68,10 +68,10 @@ func Parse(td trust.Domain, data []byte) (*Bundle, error) {
 
 func parse(td trust.Domain, data []byte) (*Bundle, error) {
 	if td.IsZero() {
-		return nil, errors.New("no trust domain is given")
+		return nil, errors.New("no trust domain given")
 	}
 	if len(data) > MaxBytes {
-		return nil, fmt.Errorf("it has %d bytes; at most %d are read", len(data), MaxBytes)
+		return nil, fmt.Errorf("too large: %d bytes (limit %d)", len(data), MaxBytes)
 	}
 	var doc struct {
 		Keys     jsontext.Value `json:"keys"`
@@ -84,14 +84,15 @@ func parse(td trust.Domain, data []byte) (*Bundle, error) {
 	b := &Bundle{Domain: td}
 	if doc.Sequence != nil {
 		if err := integer(doc.Sequence, &b.Sequence); err != nil {
-			return nil, fmt.Errorf("spiffe_sequence is %.40s; it should be an integer from 0 to 18446744073709551615", doc.Sequence)
+			return nil, fmt.Errorf("spiffe_sequence is %.40s; expected an integer from 0 to 18446744073709551615",
+				doc.Sequence)
 		}
 		b.HasSequence = true
 	}
 	if doc.Hint != nil {
 		var seconds uint64
 		if err := integer(doc.Hint, &seconds); err != nil {
-			return nil, fmt.Errorf("spiffe_refresh_hint is %.40s; it should be an integer, of seconds", doc.Hint)
+			return nil, fmt.Errorf("spiffe_refresh_hint is %.40s; expected an integer number of seconds", doc.Hint)
 		}
 		b.RefreshHint = time.Duration(min(seconds, uint64(MaxRefreshHint/time.Second))) * time.Second
 	}
@@ -104,7 +105,7 @@ func parse(td trust.Domain, data []byte) (*Bundle, error) {
 // object decodes a JSON object; null is none.
 func object(data []byte, v any) error {
 	if jsontext.Value(data).Kind() != '{' {
-		return errors.New("it should be a JSON object")
+		return errors.New("expected a JSON object")
 	}
 	return json.Unmarshal(data, v)
 }
@@ -112,21 +113,21 @@ func object(data []byte, v any) error {
 // integer decodes a number without a fraction; null is none.
 func integer(data jsontext.Value, n *uint64) error {
 	if data.Kind() != '0' {
-		return errors.New("no number")
+		return errors.New("not a number")
 	}
 	return json.Unmarshal(data, n)
 }
 
 func (b *Bundle) readEntries(data jsontext.Value) error {
 	if data.Kind() != '[' {
-		return errors.New("it has no array of keys; an empty one would say that nothing is trusted any more")
+		return errors.New("missing keys array; a bundle that trusts nothing must have an empty one")
 	}
 	var entries []jsontext.Value
 	if err := json.Unmarshal(data, &entries); err != nil {
 		return err
 	}
 	if len(entries) > MaxEntries {
-		return fmt.Errorf("it has %d keys; at most %d are read", len(entries), MaxEntries)
+		return fmt.Errorf("too many keys: %d (limit %d)", len(entries), MaxEntries)
 	}
 	for i, e := range entries {
 		why, err := b.readEntry(e)
@@ -149,16 +150,17 @@ func (b *Bundle) readEntry(data jsontext.Value) (why string, err error) {
 	kty, use := text(e["kty"]), text(e["use"])
 	switch {
 	case kty == "":
-		return "it has no key type (kty)", nil
+		return "missing key type (kty)", nil
 	case !slices.Contains(keyTypes, kty):
-		return fmt.Sprintf("its key type %.40q is not known; known are %q", kty, keyTypes), nil
+		return fmt.Sprintf("unknown key type %.40q; supported types are %q", kty, keyTypes), nil
 	case use == "":
-		return "it has no use", nil
+		return "missing use", nil
 	case use != useX509 && use != useJWT && use != useWIT:
-		return fmt.Sprintf("its use %.40q is not known; known are %s, %s and %s", use, useX509, useJWT, useWIT), nil
+		return fmt.Sprintf("unknown use %.40q; supported uses are %s, %s and %s", use, useX509, useJWT, useWIT), nil
 	}
 	if private := e.private(); private != "" {
-		return "", fmt.Errorf("it has the member %s, a part of a private key; whoever can read the bundle can sign with it", private)
+		return "", fmt.Errorf(
+			"contains the private key member %s; anyone who can read the bundle can sign with this key", private)
 	}
 	if use == useX509 {
 		root, err := e.certificate(kty)
@@ -166,14 +168,14 @@ func (b *Bundle) readEntry(data jsontext.Value) (why string, err error) {
 			return "", err
 		}
 		if root == nil {
-			return "it is for X509-SVIDs and has no certificate (x5c)", nil
+			return "X509-SVID key has no certificate (x5c)", nil
 		}
 		b.Roots = append(b.Roots, root)
 		return "", nil
 	}
 	id := text(e["kid"])
 	if id == "" {
-		return fmt.Sprintf("it is for %ss and has no key ID (kid)", use), nil
+		return fmt.Sprintf("%s key has no key ID (kid)", use), nil
 	}
 	jwk := slices.Clone(data)
 	if err := jwk.Compact(); err != nil {
@@ -194,7 +196,7 @@ func (b *Bundle) arrange() error {
 			return fmt.Errorf("the key ID %.40q occurs twice", k.ID)
 		}
 		if i >= MaxKeys {
-			return fmt.Errorf("it has %d authorities of JWT-SVIDs and WIT-SVIDs; at most %d are read", len(b.Keys), MaxKeys)
+			return fmt.Errorf("too many JWT-SVID and WIT-SVID authorities: %d (limit %d)", len(b.Keys), MaxKeys)
 		}
 	}
 	_, err := b.Trust() // what is no root is refused here

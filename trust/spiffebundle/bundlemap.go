@@ -29,7 +29,7 @@ func ParseMap(data []byte) ([]*Bundle, error) {
 
 func parseMap(data []byte) ([]*Bundle, error) {
 	if len(data) > MaxMapBytes {
-		return nil, fmt.Errorf("it has %d bytes; at most %d are read", len(data), MaxMapBytes)
+		return nil, fmt.Errorf("too large: %d bytes (limit %d)", len(data), MaxMapBytes)
 	}
 	var doc struct {
 		Domains jsontext.Value `json:"trust_domains"`
@@ -38,14 +38,14 @@ func parseMap(data []byte) ([]*Bundle, error) {
 		return nil, err
 	}
 	if doc.Domains.Kind() != '{' {
-		return nil, errors.New("it has no trust_domains; they should be an object of bundles, by the names of their trust domains")
+		return nil, errors.New("missing trust_domains; expected an object that maps trust domain names to bundles")
 	}
 	var byName map[string]jsontext.Value
 	if err := json.Unmarshal(doc.Domains, &byName); err != nil {
 		return nil, err
 	}
 	if len(byName) > MaxMapDomains {
-		return nil, fmt.Errorf("it has %d trust domains; at most %d are read", len(byName), MaxMapDomains)
+		return nil, fmt.Errorf("too many trust domains: %d (limit %d)", len(byName), MaxMapDomains)
 	}
 	bundles := make([]*Bundle, 0, len(byName))
 	for name, data := range byName {

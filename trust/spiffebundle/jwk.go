@@ -50,14 +50,14 @@ func (e entry) certificate(kty string) (*x509.Certificate, error) {
 	}
 	var chain []jsontext.Value // what follows the first is ignored, whatever it is (X509-SVID section 6.2)
 	if err := json.Unmarshal(e["x5c"], &chain); err != nil {
-		return nil, errors.New("x5c should be an array with one certificate in base64")
+		return nil, errors.New("x5c must be an array with one base64-encoded certificate")
 	}
 	if len(chain) == 0 {
 		return nil, nil
 	}
 	der, err := base64.StdEncoding.Strict().DecodeString(text(chain[0]))
 	if err != nil || len(der) == 0 {
-		return nil, errors.New("x5c[0] should be a certificate in base64")
+		return nil, errors.New("x5c[0] must be a base64-encoded certificate")
 	}
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
@@ -68,11 +68,11 @@ func (e entry) certificate(kty string) (*x509.Certificate, error) {
 		return nil, fmt.Errorf("x5c[0]: %w", err)
 	}
 	if kty != want.Kty {
-		return nil, fmt.Errorf("its key type is %s; that of its certificate %q is %s", kty, cert.Subject, want.Kty)
+		return nil, fmt.Errorf("key type is %s, but certificate %q has key type %s", kty, cert.Subject, want.Kty)
 	}
 	for name, value := range want.members() {
 		if got, ok := e[name]; ok && text(got) != value {
-			return nil, fmt.Errorf("its %s is not that of its certificate %q", name, cert.Subject)
+			return nil, fmt.Errorf("%s does not match certificate %q", name, cert.Subject)
 		}
 	}
 	return cert, nil
@@ -122,7 +122,7 @@ func publicKey(key any) (*jwk, error) {
 	case *mldsa.PublicKey:
 		return &jwk{Kty: "AKP", Alg: k.Parameters().String(), Pub: encode(k.Bytes())}, nil
 	}
-	return nil, fmt.Errorf("keys of type %T are not known; known are RSA, ECDSA, Ed25519 and ML-DSA", key)
+	return nil, fmt.Errorf("unsupported key type %T; supported types are RSA, ECDSA, Ed25519 and ML-DSA", key)
 }
 
 // certificateEntry returns the entry of a root.

@@ -21,5 +21,5 @@ func newName() string {
 
 // elsewhere is the answer to a reference that is not of this store.
 func elsewhere(form string) error {
-	return fmt.Errorf("%w: this store's references are %s", keys.ErrNotFound, form)
+	return fmt.Errorf("%w: expected a reference of the form %s", keys.ErrNotFound, form)
 }

@@ -60,7 +60,8 @@ func newStore(u *URI, s service) *Store {
 
 // notBuilt says how to get a binary that knows a service.
 func notBuilt(tag string) error {
-	return fmt.Errorf("this binary was built without it; build one with `go build -tags %s ./cmd/chancery`", tag)
+	return fmt.Errorf(
+		"this binary was built without support for this KMS; rebuild with `go build -tags %s ./cmd/chancery`", tag)
 }
 
 // Generate implements keys.Store. The service makes the key.
@@ -71,20 +72,20 @@ func (s *Store) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
 	switch kt {
 	case ca.P256, ca.P384, ca.RSA:
 	default:
-		return "", fmt.Errorf("making key: keys in a cloud's service are of type p256, p384 and rsa, not %s", kt)
+		return "", fmt.Errorf("generating key: cloud KMS supports key types p256, p384 and rsa, not %s", kt)
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	ref, err := s.service.create(ctx, kt)
 	if err != nil {
-		return "", fmt.Errorf("making key in %s: %w", s.uri, err)
+		return "", fmt.Errorf("generating key in %s: %w", s.uri, err)
 	}
 	if err := s.awaitKey(ctx, ref, kt); err != nil {
 		// Nothing refers to the key yet, so nothing else would ever delete it.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
 		defer cancel()
 		if cleanup := untilFound(ctx, func() error { return s.service.destroy(ctx, ref) }); cleanup != nil {
-			return "", fmt.Errorf("%w; delete the unused key %s yourself: %v", err, ref, cleanup)
+			return "", fmt.Errorf("%w; delete the unused key %s manually: %v", err, ref, cleanup)
 		}
 		return "", err
 	}
@@ -168,7 +169,7 @@ func (s *signer) Sign(random io.Reader, digest []byte, opts crypto.SignerOpts) (
 }
 
 // Format keeps the insides out of whatever prints a signer.
-func (s *signer) Format(f fmt.State, _ rune) { fmt.Fprintf(f, "signer in a cloud, %T", s.Public()) }
+func (s *signer) Format(f fmt.State, _ rune) { fmt.Fprintf(f, "cloud KMS signer, %T", s.Public()) }
 
 // awaitKey waits until a new key signs. AWS KMS is eventually consistent: for a while, any call may report it missing.
 func (s *Store) awaitKey(ctx context.Context, ref string, kt ca.KeyType) error {
@@ -178,7 +179,7 @@ func (s *Store) awaitKey(ctx context.Context, ref string, kt ca.KeyType) error {
 			return err
 		}
 		if got, err := ca.TypeOf(key.Public()); err != nil || got != kt {
-			return fmt.Errorf("making key in %s: it made %s, of type %s instead of %s", s.uri, ref, got, kt)
+			return fmt.Errorf("generating key in %s: created key %s has type %s instead of %s", s.uri, ref, got, kt)
 		}
 		return keys.Check(key)
 	})

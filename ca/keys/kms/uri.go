@@ -36,8 +36,9 @@ var file = attribute{like: "an absolute path"}
 // schemes are the services, and what their URIs may say.
 var schemes = map[string]map[string]attribute{
 	"awskms": {
-		"region":           {regexp.MustCompile(`^[a-z]{2}[a-z0-9-]{2,28}[0-9]$`), true, "a region, such as eu-central-1"},
-		"profile":          {regexp.MustCompile(`^[A-Za-z0-9_.-]{1,64}$`), false, "a profile of the shared config files"},
+		"region": {regexp.MustCompile(`^[a-z]{2}[a-z0-9-]{2,28}[0-9]$`), true, "a region, such as eu-central-1"},
+		"profile": {regexp.MustCompile(`^[A-Za-z0-9_.-]{1,64}$`), false,
+			"a profile in the AWS shared config files"},
 		"credentials-file": file,
 	},
 	"gcpkms": {
@@ -60,23 +61,24 @@ func ParseURI(s string) (*URI, error) {
 	scheme, rest, ok := strings.Cut(s, ":")
 	known := schemes[scheme]
 	if !ok || known == nil || len(s) > 1024 {
-		return nil, errors.New("it should be like " + examples)
+		return nil, errors.New("expected a URI such as " + examples)
 	}
 	u := &URI{scheme, map[string]string{}}
 	for part := range strings.SplitSeq(rest, ";") {
 		name, value, _ := strings.Cut(part, "=")
 		a, ok := known[name]
 		if _, twice := u.attrs[name]; !ok || twice {
-			return nil, fmt.Errorf("attribute %.40q is not known, or there twice; %s has %s", name, scheme, strings.Join(slices.Sorted(maps.Keys(known)), ", "))
+			return nil, fmt.Errorf("unknown or duplicate attribute %.40q; %s supports %s",
+				name, scheme, strings.Join(slices.Sorted(maps.Keys(known)), ", "))
 		}
 		if a.form != nil && !a.form.MatchString(value) || a.form == nil && (!filepath.IsAbs(value) || strings.ContainsAny(value, "\x00\n")) {
-			return nil, fmt.Errorf("%s should be %s", name, a.like)
+			return nil, fmt.Errorf("%s must be %s", name, a.like)
 		}
 		u.attrs[name] = value
 	}
 	for name, a := range known {
 		if a.place && u.attrs[name] == "" {
-			return nil, fmt.Errorf("%s is missing; it should be %s", name, a.like)
+			return nil, fmt.Errorf("%s is missing; expected %s", name, a.like)
 		}
 	}
 	return u, nil

@@ -67,7 +67,7 @@ var namespaceForm = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
 // CheckNamespace says what is wrong with the name of a namespace.
 func CheckNamespace(name string) error {
 	if !namespaceForm.MatchString(name) {
-		return fmt.Errorf("%.80q is no name of a namespace; give one that exists, such as chancery-keys", name)
+		return fmt.Errorf("%.80q is not a valid namespace name; use an existing namespace, such as chancery-keys", name)
 	}
 	return nil
 }
@@ -86,7 +86,7 @@ func Open(c Config) (*Store, error) {
 	metav1.AddToGroupVersion(scheme, corev1.SchemeGroupVersion)
 	core, err := kube.Group(cfg, client, scheme, corev1.SchemeGroupVersion)
 	if err != nil {
-		return nil, fmt.Errorf("making a client from kubeconfig %q: %w", c.Kubeconfig, err)
+		return nil, fmt.Errorf("creating a client from kubeconfig %q: %w", c.Kubeconfig, err)
 	}
 	return &Store{config: c, core: core, client: client, opened: map[string]crypto.Signer{}}, nil
 }
@@ -99,7 +99,7 @@ func (s *Store) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
 	}
 	key, err := ca.GenerateKey(kt)
 	if err != nil {
-		return "", fmt.Errorf("making key: %w", err)
+		return "", fmt.Errorf("generating key: %w", err)
 	}
 	id, err := keys.IDOf(key.Public())
 	if err != nil {
@@ -114,7 +114,7 @@ func (s *Store) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
 	}
 	stored, err := s.read(ctx, id)
 	if err != nil {
-		return "", fmt.Errorf("reading back the key that was just made: %w", err)
+		return "", fmt.Errorf("reading back the new key: %w", err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -192,7 +192,8 @@ func (s *Store) read(ctx context.Context, id string) (crypto.Signer, error) {
 // wrong names the key and its Secret, and the rights that are needed if those were what lacked.
 func (s *Store) wrong(what, id string, err error) error {
 	if apierrors.IsForbidden(err) {
-		err = fmt.Errorf("%w; its account should have the rights to create, get and delete secrets in namespace %s", err, s.config.Namespace)
+		err = fmt.Errorf("%w; the service account needs permission to create, get and delete secrets in namespace %s",
+			err, s.config.Namespace)
 	}
 	return fmt.Errorf("%s key %s in Secret %s/%s%s: %w", what, id, s.config.Namespace, namePrefix, id, err)
 }
@@ -218,15 +219,16 @@ func (s *Store) decode(id string, secret *corev1.Secret) (crypto.Signer, error) 
 	sealed := secret.Data[dataKey]
 	switch {
 	case secret.Name != namePrefix+id || secret.Namespace != s.config.Namespace:
-		return nil, fmt.Errorf("the API server answered with %.80q of namespace %.80q", secret.Name, secret.Namespace)
+		return nil, fmt.Errorf("the API server returned a different object: %.80q in namespace %.80q",
+			secret.Name, secret.Namespace)
 	case secret.Type != secretType:
-		return nil, fmt.Errorf("it has type %.80q; a key of ours has %s", secret.Type, secretType)
+		return nil, fmt.Errorf("Secret has type %.80q; expected %s", secret.Type, secretType)
 	case secret.Immutable == nil || !*secret.Immutable:
-		return nil, errors.New("it is not immutable, as a key of ours is")
+		return nil, errors.New("Secret is not immutable, which a key Secret must be")
 	case len(secret.Data) != 1 || len(sealed) == 0:
-		return nil, fmt.Errorf("its data has %d fields; it should have one, %s", len(secret.Data), dataKey)
+		return nil, fmt.Errorf("Secret data has %d fields; expected only %s", len(secret.Data), dataKey)
 	case len(sealed) > maxSealed:
-		return nil, fmt.Errorf("%s has %d bytes; at most %d are read", dataKey, len(sealed), maxSealed)
+		return nil, fmt.Errorf("%s is too large: %d bytes (limit %d)", dataKey, len(sealed), maxSealed)
 	}
 	pem, err := s.config.Sealer.Open(sealed, sealContext(id))
 	if err != nil {
@@ -237,7 +239,7 @@ func (s *Store) decode(id string, secret *corev1.Secret) (crypto.Signer, error) 
 		return nil, err
 	}
 	if have, err := keys.IDOf(key.Public()); err != nil || have != id {
-		return nil, fmt.Errorf("it holds another key, %s", have)
+		return nil, fmt.Errorf("Secret contains a different key, %s", have)
 	}
 	return key, nil
 }
@@ -249,7 +251,8 @@ func sealContext(id string) string { return "key " + id + " in a Secret" }
 func keyID(ref string) (string, error) {
 	id, ok := strings.CutPrefix(ref, refPrefix)
 	if !ok || len(id) != 40 || strings.Trim(id, "0123456789abcdef") != "" {
-		return "", fmt.Errorf("opening key %.100q: %w: this store's references are %sHEX", ref, keys.ErrNotFound, refPrefix)
+		return "", fmt.Errorf("opening key %.100q: %w: expected a reference of the form %sHEX",
+			ref, keys.ErrNotFound, refPrefix)
 	}
 	return id, nil
 }

@@ -70,11 +70,11 @@ func (s *signer) locate(conn *kms.PKCS11, epoch uint64) error {
 		return err
 	}
 	if s.public != nil && !trust.SameKey(s.public, key.Public()) {
-		return errors.New("the token holds another key under this name than before")
+		return errors.New("the key with this name in the token has been replaced by a different key")
 	}
 	s.key, s.epoch = key, epoch
 	return nil
 }
 
 // Format keeps the insides out of whatever prints a signer.
-func (s *signer) Format(f fmt.State, _ rune) { fmt.Fprintf(f, "signer in a token, %T", s.public) }
+func (s *signer) Format(f fmt.State, _ rune) { fmt.Fprintf(f, "PKCS#11 signer, %T", s.public) }

@@ -82,7 +82,7 @@ func (t *token) connection() (*kms.PKCS11, uint64, error) {
 		return nil, 0, t.failed
 	}
 	if t.epoch > 0 {
-		t.config.Logger.Warn("token opened again after its connection was lost", "token", t.config.URI.token())
+		t.config.Logger.Warn("reconnected to the PKCS#11 token", "token", t.config.URI.token())
 	}
 	t.conn, t.failed, t.epoch = conn, nil, t.epoch+1
 	return t.conn, t.epoch, nil
@@ -100,7 +100,9 @@ func (t *token) open() (*kms.PKCS11, error) {
 	}
 	state := pinFile{info.ModTime(), info.Size()}
 	if t.refused == state {
-		return nil, fmt.Errorf("the token has refused the PIN in %s; it is not tried again before that file changes, since tokens lock themselves", t.config.URI.pinSource)
+		return nil, fmt.Errorf(
+			"the token rejected the PIN in %s; to avoid locking the token, login is not retried until that file "+
+				"changes", t.config.URI.pinSource)
 	}
 	t.logins++
 	conn, err := kms.New(context.Background(), apiv1.Options{URI: t.config.URI.token(), Pin: pin})
@@ -110,7 +112,7 @@ func (t *token) open() (*kms.PKCS11, error) {
 	}
 	if code, ok := errors.AsType[p11.Error](err); ok && isPIN(code) {
 		t.refused = state
-		return nil, fmt.Errorf("the token refuses the PIN in %s: %w", t.config.URI.pinSource, err)
+		return nil, fmt.Errorf("the token rejected the PIN in %s: %w", t.config.URI.pinSource, err)
 	}
 	return nil, err
 }
@@ -202,7 +204,7 @@ func (t *token) Generate(_ context.Context, kt ca.KeyType) (string, error) {
 	case ca.RSA:
 		request.SignatureAlgorithm, request.Bits = apiv1.SHA256WithRSA, rsaBits
 	default:
-		return "", fmt.Errorf("making key: tokens make keys of type p256, p384 and rsa, not %s", kt)
+		return "", fmt.Errorf("generating key: PKCS#11 tokens support key types p256, p384 and rsa, not %s", kt)
 	}
 	var id [16]byte
 	rand.Read(id[:])
@@ -214,7 +216,7 @@ func (t *token) Generate(_ context.Context, kt ca.KeyType) (string, error) {
 		return err
 	})
 	if err != nil {
-		return "", fmt.Errorf("making key in token: %w", err)
+		return "", fmt.Errorf("generating key in token: %w", err)
 	}
 	return request.Name, nil
 }
@@ -224,7 +226,8 @@ var refForm = regexp.MustCompile(`^pkcs11:id=([0-9a-f]{32});object=chancery-([0-
 func checkRef(ref string) error {
 	m := refForm.FindStringSubmatch(ref)
 	if m == nil || m[1][:8] != m[2] {
-		return fmt.Errorf("key %.100q: %w: this store's references are pkcs11:id=HEX;object=NAME", ref, keys.ErrNotFound)
+		return fmt.Errorf("key %.100q: %w: expected a reference of the form pkcs11:id=HEX;object=NAME",
+			ref, keys.ErrNotFound)
 	}
 	return nil
 }
@@ -302,6 +305,6 @@ func (t *token) Close() error {
 	case err := <-done:
 		return err
 	case <-time.After(closePatience):
-		return fmt.Errorf("closing token %s: it does not answer", t.config.URI.token())
+		return fmt.Errorf("closing token %s: timed out", t.config.URI.token())
 	}
 }

@@ -48,7 +48,8 @@ var known = []string{"module-path", "token", "serial", "slot-id", "max-sessions"
 func ParseURI(s string) (*URI, error) {
 	rest, ok := strings.CutPrefix(s, "pkcs11:")
 	if !ok || len(s) > 4096 {
-		return nil, errors.New("it should be like pkcs11:module-path=/usr/lib/softhsm/libsofthsm2.so;token=chancery?pin-source=/etc/chancery/pin")
+		return nil, errors.New("expected a URI such as " +
+			"pkcs11:module-path=/usr/lib/softhsm/libsofthsm2.so;token=chancery?pin-source=/etc/chancery/pin")
 	}
 	path, query, _ := strings.Cut(rest, "?")
 	u := &URI{path: map[string]string{}}
@@ -69,10 +70,12 @@ func (u *URI) set(attr string) error {
 	name, raw, _ := strings.Cut(attr, "=")
 	value, err := url.PathUnescape(raw)
 	if name == "pin-value" {
-		return errors.New("pin-value would put the PIN into the config; write it to a file with mode 0600 and name that as pin-source")
+		return errors.New(
+			"pin-value would expose the PIN in the config; write it to a file with mode 0600 and set pin-source " +
+				"to that file")
 	}
 	if err != nil || value == "" || strings.ContainsAny(value, ";?&=\x00\n") {
-		return fmt.Errorf("the value of %q cannot be read", name)
+		return fmt.Errorf("invalid value for %q", name)
 	}
 	if name == "pin-source" {
 		u.pinSource = strings.TrimPrefix(value, "file:")
@@ -84,7 +87,7 @@ func (u *URI) set(attr string) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("attribute %q is not known, or there twice; use %s and pin-source", name, strings.Join(known, ", "))
+	return fmt.Errorf("unknown or duplicate attribute %q; use %s and pin-source", name, strings.Join(known, ", "))
 }
 
 func (u *URI) check() error {
@@ -96,15 +99,15 @@ func (u *URI) check() error {
 	}
 	switch {
 	case tokens != 1:
-		return errors.New("one of token, serial and slot-id should say which token to use")
+		return errors.New("exactly one of token, serial and slot-id must select the token")
 	case !filepath.IsAbs(u.path["module-path"]):
-		return errors.New("module-path should be the absolute path of the PKCS#11 library of your token")
+		return errors.New("module-path must be the absolute path of the token's PKCS#11 library")
 	case !filepath.IsAbs(u.pinSource):
-		return errors.New("pin-source should be the absolute path of a file with the PIN, mode 0600")
+		return errors.New("pin-source must be the absolute path of a PIN file with mode 0600")
 	}
 	for _, k := range []string{"slot-id", "max-sessions"} {
 		if n, err := strconv.Atoi(u.path[k]); u.path[k] != "" && (err != nil || n < 0 || k == "max-sessions" && n < 2) {
-			return fmt.Errorf("%s %q is no number that will do", k, u.path[k])
+			return fmt.Errorf("%s %q is not a valid number", k, u.path[k])
 		}
 	}
 	return nil

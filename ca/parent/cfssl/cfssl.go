@@ -45,7 +45,7 @@ func New(c Config) (*Parent, error) {
 		return nil, fmt.Errorf("address: %w", err)
 	}
 	if c.KeyFile == "" {
-		return nil, errors.New("authKeyFile is missing; it should hold the auth key of the profile, in hex")
+		return nil, errors.New("authKeyFile is missing; set it to a file that contains the profile's auth key in hex")
 	}
 	return &Parent{c, e}, nil
 }
@@ -95,14 +95,14 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 	if status, ok := errors.AsType[*https.StatusError](err); ok && json.Unmarshal(status.Body, &out) == nil {
 		err = fmt.Errorf("%w: %s", err, out.said(secret))
 	} else if err == nil && (!out.Success || out.Result == nil) {
-		err = fmt.Errorf("refused: %s", out.said(secret))
+		err = fmt.Errorf("request rejected: %s", out.said(secret))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("signing at %s/%s: %w", p.config.Address, path, err)
 	}
 	chain, err := trust.ParseCertificates([]byte(out.Result.Certificate))
 	if err != nil {
-		return nil, fmt.Errorf("its answer: %w", err)
+		return nil, fmt.Errorf("invalid response: %w", err)
 	}
 	if p.config.Chain == "" {
 		return chain, nil
@@ -120,7 +120,7 @@ func (a *answer) said(secret string) string {
 		all = append(all, e.Message)
 	}
 	if len(all) == 0 {
-		return "it does not say why"
+		return "no reason given"
 	}
 	return https.Clean(strings.Join(all, "; "), secret)
 }
@@ -131,10 +131,12 @@ func (p *Parent) key() (key []byte, secret string, err error) {
 		return nil, "", err
 	}
 	if key, err = hex.DecodeString(secret); err != nil { // whose own error would show a character of it
-		return nil, "", fmt.Errorf("cfssl auth key file %s should hold the key in hex", p.config.KeyFile)
+		return nil, "", fmt.Errorf("cfssl auth key file %s must contain the key in hex", p.config.KeyFile)
 	}
 	if len(key) < minKey {
-		return nil, "", fmt.Errorf("cfssl auth key file %s holds %d bytes; at least %d are needed, such as from `openssl rand -hex 32`", p.config.KeyFile, len(key), minKey)
+		return nil, "", fmt.Errorf(
+			"cfssl auth key in %s is too short: %d bytes (minimum %d); generate one with `openssl rand -hex 32`",
+			p.config.KeyFile, len(key), minKey)
 	}
 	return key, secret, nil
 }

@@ -39,7 +39,7 @@ func New(c Config) *Parent { return &Parent{c} }
 func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
 	csr, err := x509.ParseCertificateRequest(der)
 	if err != nil {
-		return nil, fmt.Errorf("reading our own request: %w", err)
+		return nil, fmt.Errorf("parsing the issuer CSR: %w", err)
 	}
 	c := p.config
 	set, err := files.Read(c.Dir, c.Layout)
@@ -48,15 +48,15 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 	}
 	bundle, err := trust.NewBundle(c.Domain, 1, set.Roots)
 	if err != nil {
-		return nil, fmt.Errorf("folder %s: %w", c.Dir, err)
+		return nil, fmt.Errorf("directory %s: %w", c.Dir, err)
 	}
 	signer, err := ca.NewIssuer(ca.IssuerConfig{Domain: c.Domain, Key: set.Key, Chain: set.Chain, Bundle: bundle, LogID: c.LogID(), Log: c.Log})
 	if err != nil {
-		return nil, fmt.Errorf("folder %s: %w", c.Dir, err)
+		return nil, fmt.Errorf("directory %s: %w", c.Dir, err)
 	}
 	cert, err := signer.SignIssuer(ctx, csr.PublicKey, c.TTL, audit.Requester{Method: "issuer renewal by parent files"})
 	if err != nil {
-		return nil, fmt.Errorf("folder %s: %w", c.Dir, err)
+		return nil, fmt.Errorf("directory %s: %w", c.Dir, err)
 	}
 	return slices.Concat([]*x509.Certificate{cert}, signer.Chain(), set.Roots), nil // a root may have been renewed
 }

@@ -42,13 +42,14 @@ func New(address, roots string) (*Endpoint, error) {
 	u, err := url.Parse(address)
 	switch {
 	case err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "":
-		return nil, fmt.Errorf("%q is not an address such as https://host:8200", address)
+		return nil, fmt.Errorf("invalid address %q; expected a URL such as https://host:8200", address)
 	case u.Scheme == "http" && loopback(u.Hostname()):
 		if roots != "" {
-			return nil, fmt.Errorf("%s is plain HTTP, so roots would not be used; write https, or leave them out", address)
+			return nil, fmt.Errorf("%s is plain HTTP, so roots would be ignored; use https or remove roots", address)
 		}
 	case u.Scheme != "https":
-		return nil, fmt.Errorf("%s should begin with https://; plain HTTP is for this machine's own addresses only", address)
+		return nil, fmt.Errorf("%s must start with https://; plain HTTP is allowed only for loopback addresses",
+			address)
 	}
 	return &Endpoint{u, roots}, nil
 }
@@ -113,9 +114,9 @@ func (e *Endpoint) post(ctx context.Context, c Call, out any) error {
 	data, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
 	switch {
 	case err != nil:
-		return fmt.Errorf("reading the answer of %s: %w", req.URL, err)
+		return fmt.Errorf("reading the response from %s: %w", req.URL, err)
 	case len(data) > maxAnswer:
-		return fmt.Errorf("the answer of %s has more than %d bytes", req.URL, maxAnswer)
+		return fmt.Errorf("response from %s is larger than %d bytes", req.URL, maxAnswer)
 	case out == nil && resp.StatusCode == http.StatusNoContent:
 		return nil
 	case resp.StatusCode != http.StatusOK:
@@ -124,7 +125,7 @@ func (e *Endpoint) post(ctx context.Context, c Call, out any) error {
 		return nil
 	}
 	if err := json.Unmarshal(data, out); err != nil { // unknown fields are the other side's business
-		return fmt.Errorf("the answer of %s is not the JSON that it should be: %w", req.URL, err)
+		return fmt.Errorf("invalid JSON response from %s: %w", req.URL, err)
 	}
 	return nil
 }
@@ -148,7 +149,7 @@ func (e *Endpoint) client() (*http.Client, error) {
 			DialContext: (&net.Dialer{Timeout: dialTimeout}).DialContext,
 		},
 		CheckRedirect: func(r *http.Request, _ []*http.Request) error {
-			return fmt.Errorf("it redirects to %s; give the address that answers itself", r.URL.Host)
+			return fmt.Errorf("redirect to %s not followed; configure the final address", r.URL.Host)
 		},
 	}, nil
 }

@@ -64,7 +64,7 @@ func New(c Config) (*Parent, error) {
 	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return bounded{next} })
 	client, err := dynamic.NewForConfig(cfg)
 	if err != nil {
-		return nil, fmt.Errorf("making a client for CertificateRequests: %w", err)
+		return nil, fmt.Errorf("creating a client for CertificateRequests: %w", err)
 	}
 	return &Parent{c, client.Resource(requests).Namespace(c.Namespace)}, nil
 }
@@ -73,7 +73,7 @@ func New(c Config) (*Parent, error) {
 func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
 	csr, err := x509.ParseCertificateRequest(der)
 	if err != nil {
-		return nil, fmt.Errorf("reading our own request: %w", err)
+		return nil, fmt.Errorf("parsing the issuer CSR: %w", err)
 	}
 	sum := sha256.Sum256(csr.RawSubjectPublicKeyInfo)
 	name := "chancery-issuer-" + hex.EncodeToString(sum[:10])
@@ -84,14 +84,14 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 		o, err := p.client.Get(ctx, name, metav1.GetOptions{})
 		switch {
 		case apierrors.IsNotFound(err) && made == maxRecreate:
-			return nil, fmt.Errorf("%s: somebody deletes it before it is signed", where)
+			return nil, fmt.Errorf("%s: repeatedly deleted before it was signed", where)
 		case apierrors.IsNotFound(err):
 			made++
 			if _, err = p.client.Create(ctx, p.object(name, der), metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
-				return nil, p.failed(ctx, where, "making it", err, last)
+				return nil, p.failed(ctx, where, "creating the request", err, last)
 			}
 		case err != nil:
-			return nil, p.failed(ctx, where, "reading it", err, last)
+			return nil, p.failed(ctx, where, "reading the request", err, last)
 		default:
 			chain, err := p.decide(ctx, o, csr)
 			if chain != nil || err != nil && !errors.Is(err, errPending) {
@@ -101,7 +101,7 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 		}
 		select {
 		case <-ctx.Done():
-			return nil, p.failed(ctx, where, "waiting for it", ctx.Err(), last)
+			return nil, p.failed(ctx, where, "waiting for the request", ctx.Err(), last)
 		case <-time.After(poll):
 			poll = min(2*poll, maxPoll)
 		}
@@ -118,13 +118,13 @@ func wrap(where string, err error) error {
 // failed names what went wrong, and what was known before.
 func (p *Parent) failed(ctx context.Context, where, doing string, err, last error) error {
 	if last != nil && ctx.Err() != nil {
-		return fmt.Errorf("%s: %w; it is left as it is", where, last)
+		return fmt.Errorf("%s: %w; the request was left unchanged", where, last)
 	}
 	return fmt.Errorf("%s: %s: %s", where, doing, https.Clean(err.Error()))
 }
 
 // errPending: nobody has decided yet.
-var errPending = errors.New("not decided yet")
+var errPending = errors.New("request is pending")
 
 // decide returns the chain of a request that was signed, an error for one that never will be, errPending, or neither for
 // one that was deleted to be made anew. What was decided is deleted.
@@ -152,7 +152,7 @@ func signed(o *unstructured.Unstructured) ([]*x509.Certificate, error) {
 	for _, field := range []string{"certificate", "ca"} {
 		text, _, err := unstructured.NestedString(o.Object, "status", field)
 		if err != nil {
-			return nil, fmt.Errorf("status.%s is not text", field)
+			return nil, fmt.Errorf("status.%s is not a string", field)
 		}
 		if text == "" && field == "ca" {
 			break
@@ -179,7 +179,7 @@ func (p *Parent) remove(ctx context.Context, o *unstructured.Unstructured) error
 	uid := o.GetUID()
 	err := p.client.Delete(ctx, o.GetName(), metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &uid}})
 	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
-		return fmt.Errorf("deleting it: %s", https.Clean(err.Error()))
+		return fmt.Errorf("deleting the request: %s", https.Clean(err.Error()))
 	}
 	return nil
 }
@@ -258,7 +258,7 @@ func (c conditionsByType) waitsFor() string {
 	case c["Ready"].message != "":
 		return c["Ready"].message
 	case c["Approved"].status != "True":
-		return "it waits for an approval"
+		return "waiting for approval"
 	}
 	return "cert-manager has not signed it yet"
 }
@@ -284,7 +284,7 @@ type limited struct {
 func (l *limited) Read(b []byte) (int, error) {
 	n, err := l.ReadCloser.Read(b)
 	if l.left -= n; l.left < 0 {
-		return n, fmt.Errorf("the API server's answer has more than %d bytes", maxAnswer)
+		return n, fmt.Errorf("API server response is larger than %d bytes", maxAnswer)
 	}
 	return n, err
 }

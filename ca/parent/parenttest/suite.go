@@ -93,7 +93,7 @@ func list(t *testing.T, w *World, inUse time.Time) []trouble {
 		return issues(w.Above, long, f)
 	}
 	return []trouble{
-		{name: "other key", outcome: "refused", want: "another key", sign: func(csr *x509.CertificateRequest) ([]*x509.Certificate, error) {
+		{name: "other key", outcome: "refused", want: "does not match the requested key", sign: func(csr *x509.CertificateRequest) ([]*x509.Certificate, error) {
 			forged := *csr
 			forged.PublicKey = other.Public()
 			return issues(w.Above, long, nil)(&forged)
@@ -106,8 +106,8 @@ func list(t *testing.T, w *World, inUse time.Time) []trouble {
 		{name: "no room in the path", outcome: "refused", want: "path length of 0", sign: issues(narrow, long, nil)},
 		{name: "ended", outcome: "refused", want: "it expired at", sign: changed(func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Second) })},
 		{name: "far in the future", outcome: "refused", want: "in the future", sign: changed(func(c *x509.Certificate) { c.NotBefore = time.Now().Add(time.Hour) })},
-		{name: "too short", outcome: "refused", want: "nothing would be gained", sign: changed(func(c *x509.Certificate) { c.NotAfter = time.Now().Add(time.Minute) })},
-		{name: "no longer than the one in use", outcome: "refused", want: "nothing would be gained", sign: changed(func(c *x509.Certificate) { c.NotAfter = inUse })},
+		{name: "too short", outcome: "refused", want: "would not extend the lifetime", sign: changed(func(c *x509.Certificate) { c.NotAfter = time.Now().Add(time.Minute) })},
+		{name: "no longer than the one in use", outcome: "refused", want: "would not extend the lifetime", sign: changed(func(c *x509.Certificate) { c.NotAfter = inUse })},
 		{name: "a refusal", outcome: "failed", want: errRefused.Error(), sign: func(*x509.CertificateRequest) ([]*x509.Certificate, error) { return nil, errRefused }},
 		{name: "down", outcome: "failed", down: true},
 		{name: "garbage", outcome: "failed", fault: Garbage},
@@ -119,7 +119,7 @@ func troubles(t *testing.T, c Config) {
 	w, p, r := start(t, c)
 	// The first issuer: refused if it is too short for what it will sign.
 	p.set(issues(w.Above, 10*time.Minute, nil), "")
-	if err := r.Renew(t.Context()); err == nil || !strings.Contains(err.Error(), "it should live 1h0m0s at least") {
+	if err := r.Renew(t.Context()); err == nil || !strings.Contains(err.Error(), "must be valid for at least 1h0m0s") {
 		t.Fatalf("a first issuer of 10 minutes: %v", err)
 	}
 	p.set(issues(w.Above, Lifetime, nil), "")

@@ -88,14 +88,15 @@ func New(c Config) *Renewer {
 	r := &Renewer{
 		config: c,
 		up: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "chancery_ca_parent_up", Help: "1 if the last request to the parent CA gave an issuer, else 0. There is none before the first request.",
+			Name: "chancery_ca_parent_up", Help: "1 if the last request to the parent CA returned an issuer, else 0. Absent before the first request.",
 		}, []string{"parent"}),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "chancery_ca_parent_requests_total", Help: "Requests to the parent CA, by outcome: ok, failed (no answer, or a refusal), refused (by us: the answer failed a check).",
+			Name: "chancery_ca_parent_requests_total", Help: "Requests to the parent CA, by outcome: ok, failed (no response, or rejected by the parent), refused " +
+				"(the response failed validation).",
 		}, []string{"parent", "outcome"}),
 	}
 	due := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_ca_parent_renewal_seconds", Help: "Seconds until the parent CA is asked for the next issuer; negative while that is overdue.",
+		Name: "chancery_ca_parent_renewal_seconds", Help: "Seconds until the next issuer is requested from the parent CA; negative when overdue.",
 		ConstLabels: prometheus.Labels{"parent": c.Name},
 	}, func() float64 { return time.Until(r.due(time.Now())).Seconds() })
 	for _, outcome := range []string{"ok", "failed", "refused"} {
@@ -276,7 +277,7 @@ func (r *Renewer) renew(ctx context.Context) error {
 		return fmt.Errorf("parent %s: %w", r.config.Name, err)
 	}
 	if len(chain) == 0 {
-		return errUnfit{fmt.Errorf("parent %s: its answer has no certificate", r.config.Name)}
+		return errUnfit{fmt.Errorf("parent %s: response contains no certificate", r.config.Name)}
 	}
 	// Clocks differ by seconds, and not every parent backdates.
 	if ahead := time.Until(chain[0].NotBefore); ahead > 0 && ahead <= maxAhead {
@@ -318,12 +319,17 @@ func (r *Renewer) worthTaking(chain []*x509.Certificate, now time.Time) error {
 	in, err := r.config.Authority.Issuer()
 	switch {
 	case err == nil && !end.After(in.NotAfter()):
-		return fmt.Errorf("its chain ends at %s (%q), and that of the issuer in use at %s: nothing would be gained", end.Format(time.RFC3339),
+		return fmt.Errorf(
+			"chain expires at %s (%q) and the active issuer's chain at %s: renewal would not extend the lifetime",
+			end.Format(time.RFC3339),
 			first.Subject, in.NotAfter().UTC().Format(time.RFC3339))
 	case err != nil && left < r.config.MinLife:
-		return fmt.Errorf("its chain ends in %s (%q); it should live %s at least, as long as what it will sign", left, first.Subject, r.config.MinLife)
+		return fmt.Errorf(
+			"chain expires in %s (%q); it must be valid for at least %s, the lifetime of the certificates it will "+
+				"sign", left, first.Subject, r.config.MinLife)
 	case left < max(r.config.MinLife, r.config.Asked/2):
-		r.config.Logger.Warn("the parent gives a shorter life than it was asked for", "parent", r.config.Name, "not_after", end,
+		r.config.Logger.Warn("parent CA granted a shorter lifetime than requested",
+			"parent", r.config.Name, "not_after", end,
 			"left", left.String(), "asked", r.config.Asked.String(), "subject", first.Subject.String())
 	}
 	return nil
@@ -350,7 +356,8 @@ func (r *Renewer) logFailure(err error, wait time.Duration) {
 	args := []any{"parent", r.config.Name, "reason", Shorten(err), "retry_in", wait.Round(time.Millisecond).String()}
 	in, none := r.config.Authority.Issuer()
 	if none != nil {
-		r.config.Logger.Error("no issuer, and the parent gives none: nothing can be issued", args...)
+		r.config.Logger.Error("cannot issue certificates: no active issuer, and the parent CA did not provide one",
+			args...)
 		return
 	}
 	args = append(args, "not_after", in.NotAfter().UTC(), "left", time.Until(in.NotAfter()).Truncate(time.Second).String())
@@ -358,7 +365,8 @@ func (r *Renewer) logFailure(err error, wait time.Duration) {
 	if time.Until(in.NotAfter()) < in.NotAfter().Sub(in.Chain()[0].NotBefore)/4 {
 		level = slog.LevelError
 	}
-	r.config.Logger.Log(context.Background(), level, "issuer not renewed by its parent; the old one stays in use", args...)
+	r.config.Logger.Log(context.Background(), level,
+		"issuer renewal by the parent CA failed; the current issuer remains active", args...)
 }
 
 func sleep(ctx context.Context, d time.Duration) {

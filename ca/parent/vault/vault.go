@@ -64,11 +64,12 @@ func New(c Config) (*Parent, error) {
 	}
 	switch {
 	case c.Mount == "":
-		return nil, errors.New("mount is missing; it should name the PKI engine, such as pki")
+		return nil, errors.New("mount is missing; set it to the path of the PKI secrets engine, such as pki")
 	case (c.TokenFile == "") == (c.Kubernetes == nil):
-		return nil, errors.New("set one of tokenFile and kubernetes")
+		return nil, errors.New("set exactly one of tokenFile and kubernetes")
 	case c.Kubernetes != nil && (c.Kubernetes.Role == "" || c.Kubernetes.TokenFile == "" || c.Kubernetes.Mount == "" || !cleanPath(c.Kubernetes.Mount)):
-		return nil, errors.New("kubernetes: role and tokenFile are needed, and mount should be a path such as kubernetes")
+		return nil, errors.New(
+			"kubernetes: role and tokenFile are required, and mount must be a path such as kubernetes")
 	}
 	return &Parent{c, e}, nil
 }
@@ -109,7 +110,7 @@ type answer struct {
 func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
 	csr, err := x509.ParseCertificateRequest(der)
 	if err != nil {
-		return nil, fmt.Errorf("reading our own request: %w", err)
+		return nil, fmt.Errorf("parsing the issuer CSR: %w", err)
 	}
 	token, done, err := p.token(ctx)
 	if err != nil {
@@ -139,7 +140,7 @@ func chainOf(a *answer) ([]*x509.Certificate, error) {
 	var chain []*x509.Certificate
 	all := append(append([]string{a.Data.Certificate}, a.Data.Chain...), a.Data.IssuingCA)
 	if len(all) > trust.MaxCertificates {
-		return nil, fmt.Errorf("its answer has %d certificates; at most %d are read", len(all), trust.MaxCertificates)
+		return nil, fmt.Errorf("response has too many certificates: %d (limit %d)", len(all), trust.MaxCertificates)
 	}
 	for i, text := range all {
 		if i > 0 && text == "" {
@@ -147,7 +148,7 @@ func chainOf(a *answer) ([]*x509.Certificate, error) {
 		}
 		certs, err := trust.ParseCertificates([]byte(text))
 		if err != nil {
-			return nil, fmt.Errorf("certificate %d of its answer: %w", i+1, err)
+			return nil, fmt.Errorf("certificate %d in the response: %w", i+1, err)
 		}
 		for _, c := range certs {
 			if !slices.ContainsFunc(chain, c.Equal) {
@@ -155,7 +156,7 @@ func chainOf(a *answer) ([]*x509.Certificate, error) {
 			}
 		}
 		if len(chain) > trust.MaxCertificates {
-			return nil, fmt.Errorf("its answer has more than %d certificates", trust.MaxCertificates)
+			return nil, fmt.Errorf("response has more than %d certificates", trust.MaxCertificates)
 		}
 	}
 	return chain, nil
@@ -203,7 +204,7 @@ func (p *Parent) token(ctx context.Context) (string, func(), error) {
 		return "", nil, fmt.Errorf("logging in at %s/%s as role %s: %w", p.config.Address, path, p.config.Kubernetes.Role, err)
 	}
 	if out.Auth.Token == "" {
-		return "", nil, fmt.Errorf("logging in at %s/%s: its answer has no token", p.config.Address, path)
+		return "", nil, fmt.Errorf("logging in at %s/%s: response contains no token", p.config.Address, path)
 	}
 	return out.Auth.Token, func() { p.revoke(ctx, out.Auth.Token) }, nil
 }
@@ -235,7 +236,7 @@ func readJWT(path string) (string, error) {
 	case err != nil:
 		return "", fmt.Errorf("reading service-account token %s: %w", path, err)
 	case token == "" || len(data) > maxJWT || strings.ContainsAny(token, " \r\n"):
-		return "", fmt.Errorf("%s should hold one token", path)
+		return "", fmt.Errorf("%s must contain a single token", path)
 	default:
 		return token, nil
 	}

@@ -24,7 +24,7 @@ const (
 )
 
 // errEmpty: the Secret is there as it was made, with no document in it.
-var errEmpty = fmt.Errorf("%w in it", store.ErrMissing)
+var errEmpty = fmt.Errorf("%w in the Secret", store.ErrMissing)
 
 // Load implements store.Document. The API server answers from etcd, not from its cache, as no resourceVersion is given.
 func (s *Store) Load(ctx context.Context) (data []byte, version uint64, err error) {
@@ -47,7 +47,7 @@ func (s *Store) Create(ctx context.Context, version uint64, data []byte) error {
 func (s *Store) Replace(ctx context.Context, old, next uint64, data []byte) error {
 	return s.do(ctx, "replacing document in", s.documentSecret(), func(ctx context.Context) error {
 		if old == 0 {
-			return errors.New("there is no version 0")
+			return errors.New("version 0 is invalid")
 		}
 		return s.swap(ctx, old, next, data)
 	})
@@ -68,7 +68,7 @@ func (s *Store) swap(ctx context.Context, old, next uint64, data []byte) error {
 		case err != nil && !errors.Is(err, errEmpty):
 			return err
 		case d.version != old:
-			return fmt.Errorf("it holds version %d: %w", d.version, store.ErrConflict)
+			return fmt.Errorf("stored version is %d: %w", d.version, store.ErrConflict)
 		}
 		err = s.patch(ctx, s.documentSecret(), struct {
 			Metadata version           `json:"metadata"`
@@ -125,7 +125,9 @@ func pack(version uint64, data []byte) (map[string][]byte, error) {
 		n += len(value)
 	}
 	if n > corev1.MaxSecretSize {
-		return nil, fmt.Errorf("the document has %d bytes, %d of them after gzip; a Secret of Kubernetes holds at most %d: revoke by identity and not each certificate, or keep the state in PostgreSQL",
+		return nil, fmt.Errorf(
+			"document is too large: %d bytes (%d after gzip) exceeds the Kubernetes Secret limit of %d; revoke by "+
+				"identity instead of by certificate, or store the state in PostgreSQL",
 			len(data), n, corev1.MaxSecretSize)
 	}
 	return fields, nil
@@ -144,11 +146,13 @@ func unpack(secret *corev1.Secret) (d stored, err error) {
 	version, err := strconv.ParseUint(number, 10, 63)
 	switch {
 	case len(secret.Data) != 3 || packed == nil || change == nil:
-		return d, fmt.Errorf("its data has %d fields; it should have three, %s, %s and %s", len(secret.Data), versionField, documentField, changeField)
+		return d, fmt.Errorf("Secret data has %d fields; expected three: %s, %s and %s",
+			len(secret.Data), versionField, documentField, changeField)
 	case err != nil || version == 0 || version > store.MaxVersion || strconv.FormatUint(version, 10) != number:
-		return d, fmt.Errorf("%s is %.40q; it should be a number from 1 to %d", versionField, number, uint64(store.MaxVersion))
+		return d, fmt.Errorf("%s is %.40q; expected a number from 1 to %d",
+			versionField, number, uint64(store.MaxVersion))
 	case len(packed) > corev1.MaxSecretSize:
-		return d, fmt.Errorf("%s has %d bytes; at most %d are read", documentField, len(packed), corev1.MaxSecretSize)
+		return d, fmt.Errorf("%s is too large: %d bytes (limit %d)", documentField, len(packed), corev1.MaxSecretSize)
 	}
 	data, err := gunzip(packed)
 	if err != nil {
@@ -162,17 +166,17 @@ func gunzip(packed []byte) ([]byte, error) {
 	in := bytes.NewReader(packed)
 	z, err := gzip.NewReader(in)
 	if err != nil {
-		return nil, fmt.Errorf("unpacking: %w", err)
+		return nil, fmt.Errorf("decompressing: %w", err)
 	}
 	z.Multistream(false)
 	data, err := io.ReadAll(io.LimitReader(z, store.MaxDocument+1))
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("unpacking: %w", err)
+		return nil, fmt.Errorf("decompressing: %w", err)
 	case len(data) > store.MaxDocument:
-		return nil, fmt.Errorf("it has more than %d bytes after unpacking, which is the most that is read", store.MaxDocument)
+		return nil, fmt.Errorf("decompressed document exceeds the limit of %d bytes", store.MaxDocument)
 	case in.Len() > 0:
-		return nil, fmt.Errorf("%d bytes follow the document", in.Len())
+		return nil, fmt.Errorf("%d bytes of trailing data after the document", in.Len())
 	}
 	return data, nil
 }
@@ -181,9 +185,11 @@ func gunzip(packed []byte) ([]byte, error) {
 func checkSecret(secret *corev1.Secret, kind corev1.SecretType) error {
 	switch {
 	case secret.Type != kind:
-		return fmt.Errorf("it has type %.80q; one of ours has %s", secret.Type, kind)
+		return fmt.Errorf("Secret has type %.80q; expected %s", secret.Type, kind)
 	case secret.Immutable != nil && *secret.Immutable:
-		return errors.New("it is immutable, so it can never be changed; delete it and make it again with its data and without that")
+		return errors.New(
+			"Secret is immutable and cannot be updated; delete it and recreate it with the same data and without " +
+				"the immutable field")
 	}
 	return nil
 }

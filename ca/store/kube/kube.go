@@ -83,13 +83,16 @@ const maxName = 240
 func (c *Config) Check() error {
 	switch {
 	case !namespaceForm.MatchString(c.Namespace):
-		return fmt.Errorf("namespace: %.80q is no name of a namespace; give one that exists, such as chancery", c.Namespace)
+		return fmt.Errorf("namespace: %.80q is not a valid namespace name; use an existing namespace, such as chancery",
+			c.Namespace)
 	case c.Name != "" && (len(c.Name) > maxName || !nameForm.MatchString(c.Name)):
-		return fmt.Errorf("name: %.80q is no name of a Secret; at most %d of a-z, 0-9, and between these - and . are allowed, such as %s", c.Name, maxName, DefaultName)
+		return fmt.Errorf(
+			"name: %.80q is not a valid Secret name; use at most %d characters of a-z and 0-9, with - and . "+
+				"between them, such as %s", c.Name, maxName, DefaultName)
 	case c.Kubeconfig == "" && !c.InCluster:
-		return errors.New("neither kubeconfig nor inCluster is set; one should say how to reach the API server")
+		return errors.New("neither kubeconfig nor inCluster is set; set one to reach the API server")
 	case c.Kubeconfig != "" && c.InCluster:
-		return errors.New("kubeconfig and inCluster are both set; one should say how to reach the API server")
+		return errors.New("kubeconfig and inCluster are both set; set only one")
 	}
 	return nil
 }
@@ -172,7 +175,7 @@ func connect(c Config, log *slog.Logger) (*Store, error) {
 		s.coord, err = kube.Group(cfg, client, scheme, coordination.SchemeGroupVersion)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("making a client from kubeconfig %q: %w", c.Kubeconfig, err)
+		return nil, fmt.Errorf("creating a client from kubeconfig %q: %w", c.Kubeconfig, err)
 	}
 	return s, nil
 }
@@ -213,7 +216,9 @@ func (s *Store) makeOne(ctx context.Context, o object, body runtime.Object) erro
 		}
 		err = o.group.Post().Namespace(s.namespace).Resource(o.resource).Body(body).Do(ctx).Error()
 		if apierrors.IsForbidden(err) {
-			return fmt.Errorf("%w; who runs `chancery authority init` should have the right to create secrets and leases in namespace %s", err, s.namespace)
+			return fmt.Errorf(
+				"%w; `chancery authority init` needs permission to create secrets and leases in namespace %s",
+				err, s.namespace)
 		} else if apierrors.IsAlreadyExists(err) {
 			return nil
 		}
@@ -286,10 +291,12 @@ type version struct {
 func (s *Store) hint(err error) error {
 	switch {
 	case apierrors.IsForbidden(err):
-		return fmt.Errorf("%w; its account should have the rights to get, watch and patch secrets %s and %s and lease %s in namespace %s, as in deploy/kubernetes/rbac.yaml",
+		return fmt.Errorf(
+			"%w; the service account needs permission to get, watch and patch secrets %s and %s and lease %s in "+
+				"namespace %s, as in deploy/kubernetes/rbac.yaml",
 			err, s.name, s.notesName(), s.name, s.namespace)
 	case apierrors.IsNotFound(err):
-		return fmt.Errorf("%w; `chancery authority init` makes it, and a server never does", err)
+		return fmt.Errorf("%w; create it with `chancery authority init` (the server never creates it)", err)
 	}
 	return err
 }

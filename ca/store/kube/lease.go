@@ -47,7 +47,7 @@ type leaseSpec struct {
 // Hold implements store.Lease. A process that sees a lease for the first time waits for its whole life: it cannot know how
 // much of that is over.
 func (s *Store) Hold(ctx context.Context, holder string, life time.Duration) (held bool, by string, err error) {
-	err = s.do(ctx, "taking the lease in", s.leaseObject(), func(ctx context.Context) error {
+	err = s.do(ctx, "acquiring the lease in", s.leaseObject(), func(ctx context.Context) error {
 		if err := store.CheckLease(holder, life); err != nil {
 			return err
 		}
@@ -88,7 +88,7 @@ func (s *Store) hold(ctx context.Context, holder string, life time.Duration) (by
 
 // GiveUp implements store.Lease.
 func (s *Store) GiveUp(ctx context.Context, holder string) error {
-	return s.do(ctx, "giving up the lease in", s.leaseObject(), func(ctx context.Context) error {
+	return s.do(ctx, "releasing the lease in", s.leaseObject(), func(ctx context.Context) error {
 		for n := 0; ; n++ {
 			err := s.giveUp(ctx, holder)
 			if !apierrors.IsConflict(err) || !pause(ctx, n, retryFirst, retryMost) {

@@ -19,7 +19,8 @@ type notesPatch struct {
 // PutNote implements store.Notes. A replica that has a note changes its own field only, whatever others do at the same time;
 // only the first note of a replica must not meet another change, so that the bound on their number holds.
 func (s *Store) PutNote(ctx context.Context, replica string, data []byte) error {
-	return s.do(ctx, fmt.Sprintf("writing the note of replica %.300q into", replica), s.notesSecret(), func(ctx context.Context) error {
+	return s.do(ctx, fmt.Sprintf("writing the status record of replica %.300q to",
+		replica), s.notesSecret(), func(ctx context.Context) error {
 		if err := checkNote(replica, data); err != nil {
 			return err
 		}
@@ -40,7 +41,7 @@ func checkNote(replica string, data []byte) error {
 		return err
 	}
 	if len(data) > MaxNote {
-		return fmt.Errorf("the note has %d bytes; in Kubernetes at most %d are stored", len(data), MaxNote)
+		return fmt.Errorf("status record is too large: %d bytes (limit %d in Kubernetes)", len(data), MaxNote)
 	}
 	return nil
 }
@@ -75,7 +76,10 @@ func fits(all map[string][]byte, replica string, data []byte) error {
 		}
 	}
 	if others+len(data) > corev1.MaxSecretSize {
-		return fmt.Errorf("the note has %d bytes and those of others %d; the Secret holds at most %d together: `chancery replica forget NAME` drops those of replicas that are gone; else keep the state in PostgreSQL",
+		return fmt.Errorf(
+			"status record (%d bytes) and those of other replicas (%d bytes) exceed the Secret's limit of %d; "+
+				"remove replicas that no longer exist with `chancery replica forget NAME`, or store the state in "+
+				"PostgreSQL",
 			len(data), others, corev1.MaxSecretSize)
 	}
 	return nil
@@ -83,7 +87,7 @@ func fits(all map[string][]byte, replica string, data []byte) error {
 
 // Notes implements store.Notes.
 func (s *Store) Notes(ctx context.Context) (all map[string][]byte, err error) {
-	err = s.do(ctx, "reading notes from", s.notesSecret(), func(ctx context.Context) (err error) {
+	err = s.do(ctx, "reading replica status records from", s.notesSecret(), func(ctx context.Context) (err error) {
 		all, _, err = s.notes(ctx)
 		return err
 	})
@@ -92,7 +96,8 @@ func (s *Store) Notes(ctx context.Context) (all map[string][]byte, err error) {
 
 // DropNote implements store.Notes.
 func (s *Store) DropNote(ctx context.Context, replica string) error {
-	return s.do(ctx, fmt.Sprintf("deleting the note of replica %.300q from", replica), s.notesSecret(), func(ctx context.Context) error {
+	return s.do(ctx, fmt.Sprintf("deleting the status record of replica %.300q from",
+		replica), s.notesSecret(), func(ctx context.Context) error {
 		if err := store.CheckNote(replica, nil); err != nil {
 			return err
 		}
@@ -120,7 +125,7 @@ func readNotes(secret *corev1.Secret) (map[string][]byte, error) {
 			return nil, err
 		}
 		if err := store.CheckNote(name, note); err != nil {
-			return nil, fmt.Errorf("field %.300q is no note of ours: %w", name, err)
+			return nil, fmt.Errorf("field %.300q is not a valid replica status record: %w", name, err)
 		}
 		all[name] = note
 	}

@@ -68,10 +68,12 @@ func (c Config) parse() (target, error) {
 		t.schema = "chancery"
 	}
 	if !schemaName.MatchString(t.schema) || strings.HasPrefix(t.schema, "pg_") || t.schema == "information_schema" {
-		return t, fmt.Errorf("schema %.80q: it should be 1 to 63 of a-z, 0-9 and _, with no digit first, and not be PostgreSQL's own", t.schema)
+		return t, fmt.Errorf(
+			"schema %.80q: must be 1 to 63 characters of a-z, 0-9 and _, must not start with a digit, and must "+
+				"not be a PostgreSQL system schema", t.schema)
 	}
 	if c.PasswordFile != "" && !filepath.IsAbs(c.PasswordFile) {
-		return t, fmt.Errorf("passwordFile %s: it should be an absolute path", c.PasswordFile)
+		return t, fmt.Errorf("passwordFile %s: must be an absolute path", c.PasswordFile)
 	}
 	query, err := splitURL(c.URL)
 	if err != nil {
@@ -98,7 +100,9 @@ func (c Config) parse() (target, error) {
 	case mode == "":
 		mode = "verify-full"
 	case mode == "allow" || mode == "prefer":
-		return t, fmt.Errorf("url: sslmode=%s goes without TLS where somebody on the way asks for it; it should be verify-full, or at least say which: verify-ca, require or disable", mode)
+		return t, fmt.Errorf(
+			"url: sslmode=%s lets an attacker on the network turn off TLS; use verify-full, or explicitly choose "+
+				"verify-ca, require or disable", mode)
 	}
 	query.Set("sslmode", mode)
 	switch attrs := query.Get("target_session_attrs"); attrs {
@@ -106,7 +110,9 @@ func (c Config) parse() (target, error) {
 		query.Set("target_session_attrs", "read-write")
 	case "read-write", "primary":
 	default:
-		return t, fmt.Errorf("url: target_session_attrs=%s: it should be read-write (the default) or primary; what a standby has may be old", attrs)
+		return t, fmt.Errorf(
+			"url: target_session_attrs=%s: must be read-write (the default) or primary, because a standby may "+
+				"return stale data", attrs)
 	}
 	t.url = with(c.URL, query)
 	if _, err = parseURL(t.url); err != nil {
@@ -119,41 +125,49 @@ func (c Config) parse() (target, error) {
 func splitURL(s string) (url.Values, error) {
 	_, rest, ok := strings.Cut(s, "://")
 	if !ok || !strings.HasPrefix(s, "postgres://") && !strings.HasPrefix(s, "postgresql://") {
-		return nil, errors.New("it should be like postgres://chancery@db.example/chancery")
+		return nil, errors.New("expected a URL such as postgres://chancery@db.example/chancery")
 	}
 	if strings.Contains(rest, "#") {
-		return nil, errors.New("it holds a #; write %23 for one in a name")
+		return nil, errors.New("contains a #; escape it as %23")
 	}
 	before, text, _ := strings.Cut(rest, "?")
 	query, err := url.ParseQuery(text)
 	if err != nil {
-		return nil, errors.New("what follows its ? cannot be read; it should be like sslmode=verify-full&sslrootcert=/etc/chancery/db-ca.pem")
+		return nil, errors.New("invalid query string; expected parameters such as " +
+			"sslmode=verify-full&sslrootcert=/etc/chancery/db-ca.pem")
 	}
 	authority, database, _ := strings.Cut(before, "/")
 	user := authority[:max(0, strings.LastIndex(authority, "@"))]
 	if strings.Contains(user, ":") || strings.Contains(database, "@") || query.Has("password") || query.Has("sslpassword") {
-		return nil, errors.New("it seems to hold a password; put that into passwordFile, since configs and URLs get around")
+		return nil, errors.New(
+			"appears to contain a password; put the password in passwordFile so that it cannot leak with the " +
+				"config or the URL")
 	}
 	if authority[len(user):] == "" && !query.Has("host") || authority == user+"@" && !query.Has("host") {
-		return nil, errors.New("it names no host; for a Unix socket it should be like postgres:///chancery?host=/run/postgresql")
+		return nil, errors.New(
+			"host is missing; for a Unix socket, use a URL such as postgres:///chancery?host=/run/postgresql")
 	}
 	if (database == "" || strings.Contains(database, "/")) && !query.Has("dbname") {
-		return nil, errors.New("it names no database; it should be like postgres://chancery@db.example/chancery")
+		return nil, errors.New(
+			"database name is missing; expected a URL such as postgres://chancery@db.example/chancery")
 	}
 	for _, name := range paths {
 		if path := query.Get(name); path != "" && !filepath.IsAbs(path) && (name != "sslrootcert" || path != "system") {
-			return nil, fmt.Errorf("%s=%.200s: it should be an absolute path; in a URL none counts from the config's folder", name, path)
+			return nil, fmt.Errorf(
+				"%s=%.200s: must be an absolute path; paths in a URL are not resolved relative to the config file",
+				name, path)
 		}
 	}
 	for name, values := range query {
 		if !slices.Contains(parameters, name) {
 			if !schemaName.MatchString(name) {
-				return nil, errors.New("what follows its ? are no parameters") // perhaps the rest of a password
+				return nil, errors.New("invalid query string") // perhaps the rest of a password
 			}
-			return nil, fmt.Errorf("parameter %s is not known; there are %s", name, strings.Join(parameters, ", "))
+			return nil, fmt.Errorf("unknown parameter %s; supported parameters are %s",
+				name, strings.Join(parameters, ", "))
 		}
 		if len(values) > 1 {
-			return nil, fmt.Errorf("parameter %s is there %d times", name, len(values))
+			return nil, fmt.Errorf("parameter %s occurs %d times", name, len(values))
 		}
 	}
 	return query, nil

@@ -21,9 +21,9 @@ func (s *Store) Load(ctx context.Context) (data []byte, version uint64, err erro
 		case err != nil:
 			return err
 		case size > store.MaxDocument:
-			return fmt.Errorf("it has %d bytes; at most %d are read", size, store.MaxDocument)
+			return fmt.Errorf("document is too large: %d bytes (limit %d)", size, store.MaxDocument)
 		case v <= 0 || v > store.MaxVersion:
-			return fmt.Errorf("its version is %d; it should be 1 to %d", v, uint64(store.MaxVersion))
+			return fmt.Errorf("document version %d is out of range (1 to %d)", v, uint64(store.MaxVersion))
 		}
 		version = uint64(v)
 		return nil

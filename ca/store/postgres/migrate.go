@@ -49,13 +49,15 @@ func (s *Store) tablesVersion(ctx context.Context, q pgx.Tx) (int, error) {
 	}
 	var v int
 	if err := q.QueryRow(ctx, s.sql.version).Scan(&v); err != nil {
-		return 0, fmt.Errorf("reading the version of its tables: %w", err)
+		return 0, fmt.Errorf("reading the schema version: %w", err)
 	}
 	if v > len(migrations) {
-		return 0, fmt.Errorf("its tables are of version %d, which a newer chancery made; this one knows %d: use the newer one", v, len(migrations))
+		return 0, fmt.Errorf(
+			"schema version %d was written by a newer chancery; this binary supports version %d: upgrade chancery",
+			v, len(migrations))
 	}
 	if v < 1 {
-		return 0, fmt.Errorf("its tables say that they are of version %d", v)
+		return 0, fmt.Errorf("invalid schema version %d", v)
 	}
 	return v, nil
 }
@@ -67,7 +69,8 @@ func (s *Store) upgrade(ctx context.Context) error {
 	case err != nil:
 		return err
 	case v == 0:
-		return fmt.Errorf("it has no tables of Chancery; `chancery authority init` makes them: %w", store.ErrMissing)
+		return fmt.Errorf("database has no Chancery tables; create them with `chancery authority init`: %w",
+			store.ErrMissing)
 	case v == len(migrations):
 		return nil
 	}
@@ -81,7 +84,7 @@ func (s *Store) migrate(ctx context.Context) error {
 	}
 	err := s.transaction(ctx, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock($1)`, s.target.lockKey()); err != nil {
-			return fmt.Errorf("waiting for others that make them: %w", err)
+			return fmt.Errorf("waiting for the migration lock: %w", err)
 		}
 		v, err := s.tablesVersion(ctx, tx)
 		if err != nil || v == len(migrations) {
@@ -90,7 +93,7 @@ func (s *Store) migrate(ctx context.Context) error {
 		return s.migrateFrom(ctx, tx, v)
 	})
 	if err != nil {
-		return fmt.Errorf("making tables: %w", err)
+		return fmt.Errorf("creating tables: %w", err)
 	}
 	return nil
 }
@@ -125,7 +128,7 @@ func (s *Store) migrateFrom(ctx context.Context, tx pgx.Tx, v int) error {
 func refusedBy(err error) error {
 	var pg *pgconn.PgError
 	if errors.As(err, &pg) && pg.Code == "42501" {
-		return fmt.Errorf("%w; that takes the role that owns them", err)
+		return fmt.Errorf("%w; migration requires the role that owns the tables", err)
 	}
 	return err
 }

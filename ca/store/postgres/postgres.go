@@ -116,7 +116,7 @@ func (s *Store) call(ctx context.Context, doing string, f func(context.Context) 
 	case ctx.Err() != nil && !errors.Is(err, ctx.Err()):
 		err = fmt.Errorf("%w (%w)", ctx.Err(), err)
 	case ctx.Err() == nil && limited.Err() != nil:
-		err = fmt.Errorf("it has not answered within %s: %w", s.callTimeout, err)
+		err = fmt.Errorf("timed out after %s: %w", s.callTimeout, err)
 	}
 	return fmt.Errorf("%s %s: %w", doing, s.target.name, explain(err))
 }
@@ -150,11 +150,11 @@ func explain(err error) error {
 	if errors.As(err, &pg) {
 		switch pg.Code {
 		case "42501": // insufficient_privilege
-			hint = "; docs/postgres.md has the rights that a role needs"
+			hint = "; see docs/postgres.md for the privileges that the role needs"
 		case "28P01", "28000": // invalid_password, invalid_authorization_specification
-			hint = "; look at url, passwordFile and the database's pg_hba.conf"
+			hint = "; check url, passwordFile and the database's pg_hba.conf"
 		case "25006": // read_only_sql_transaction
-			hint = "; it is a standby, or was made read-only"
+			hint = "; the database is a standby or is read-only"
 		}
 	}
 	return explained{err, hint}

@@ -11,7 +11,7 @@ import (
 
 // Hold implements store.Lease, by the database's clock.
 func (s *Store) Hold(ctx context.Context, holder string, life time.Duration) (held bool, by string, err error) {
-	err = s.call(ctx, "taking the lease in", func(ctx context.Context) error {
+	err = s.call(ctx, "acquiring the lease in", func(ctx context.Context) error {
 		if err := store.CheckLease(holder, life); err != nil {
 			return err
 		}
@@ -35,7 +35,7 @@ func (s *Store) Hold(ctx context.Context, holder string, life time.Duration) (he
 
 // GiveUp implements store.Lease.
 func (s *Store) GiveUp(ctx context.Context, holder string) error {
-	return s.call(ctx, "giving up the lease in", func(ctx context.Context) error {
+	return s.call(ctx, "releasing the lease in", func(ctx context.Context) error {
 		_, err := s.exec(ctx, nil, s.sql.giveUp, holder)
 		return err
 	})
@@ -43,7 +43,7 @@ func (s *Store) GiveUp(ctx context.Context, holder string) error {
 
 // PutNote implements store.Notes.
 func (s *Store) PutNote(ctx context.Context, replica string, data []byte) error {
-	return s.call(ctx, "writing a note into", func(ctx context.Context) error {
+	return s.call(ctx, "writing a replica status record to", func(ctx context.Context) error {
 		if err := store.CheckNote(replica, data); err != nil {
 			return err
 		}
@@ -75,7 +75,7 @@ func (s *Store) newNote(ctx context.Context, replica string, data []byte) error 
 
 // Notes implements store.Notes.
 func (s *Store) Notes(ctx context.Context) (all map[string][]byte, err error) {
-	err = s.call(ctx, "reading notes from", func(ctx context.Context) error {
+	err = s.call(ctx, "reading replica status records from", func(ctx context.Context) error {
 		all = map[string][]byte{}
 		return s.transaction(ctx, func(tx pgx.Tx) error {
 			rows, err := tx.Query(ctx, s.sql.list, asBytes)
@@ -106,7 +106,7 @@ func (s *Store) Notes(ctx context.Context) (all map[string][]byte, err error) {
 
 // DropNote implements store.Notes.
 func (s *Store) DropNote(ctx context.Context, replica string) error {
-	return s.call(ctx, "deleting a note from", func(ctx context.Context) error {
+	return s.call(ctx, "deleting a replica status record from", func(ctx context.Context) error {
 		_, err := s.exec(ctx, nil, s.sql.drop, replica)
 		return err
 	})

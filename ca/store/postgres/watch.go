@@ -27,7 +27,7 @@ func (s *Store) Watch(ctx context.Context, changed func()) error {
 	works := func() {
 		if failing {
 			failing = false
-			s.log.Info("watching the state works again", "store", s.target.name)
+			s.log.Info("state watch recovered", "store", s.target.name)
 		}
 	}
 	for backoff := firstBackoff; ; {
@@ -40,7 +40,8 @@ func (s *Store) Watch(ctx context.Context, changed func()) error {
 		err := s.listen(ctx, func() { works(); backoff = firstBackoff; changed() })
 		if err != nil && ctx.Err() == nil && !s.isClosed() && !failing {
 			failing = true
-			s.log.Warn("watching the state fails; until it works again changes by others are seen later", "reason", explain(err).Error())
+			s.log.Warn("state watch failed; changes by other replicas are delayed until it recovers",
+				"reason", explain(err).Error())
 		}
 		select {
 		case <-ctx.Done():

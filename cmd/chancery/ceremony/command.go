@@ -27,16 +27,19 @@ func Command() *cobra.Command {
 	var file string
 	var sign bool
 	cmd := &cobra.Command{
-		Use: "ceremony -c FILE [--sign]", Short: "Make roots, issuers, cross-certificates and CRLs from one reviewed file", Args: cli.NoArgs,
-		Long: "Prints in words every certificate and CRL that the file asks for, after all checks and lints. That is all, unless\n" +
-			"--sign is given: then the same is printed with its serial numbers, signed, and written into the output folder, which\n" +
-			"appears complete or not at all. docs/ceremony.md walks through one.",
+		Use: "ceremony -c FILE [--sign]", Short: "Create roots, issuers, cross-certificates and CRLs from one reviewed file",
+		Args: cli.NoArgs,
+		Long: "Checks and lints every certificate and CRL in the ceremony file and prints their contents. This is a " +
+			"dry run\n" +
+			"unless --sign is given. With --sign, they are printed with their serial numbers, signed, and " +
+			"written\n" +
+			"atomically to the output directory. See docs/ceremony.md for a walkthrough.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return run(cmd.Context(), file, sign, cmd.OutOrStdout())
 		},
 	}
-	cmd.Flags().StringVarP(&file, "config", "c", "", "file of the ceremony (YAML)")
-	cmd.Flags().BoolVar(&sign, "sign", false, "sign, after printing what")
+	cmd.Flags().StringVarP(&file, "config", "c", "", "ceremony file (YAML)")
+	cmd.Flags().BoolVar(&sign, "sign", false, "sign and write the results after printing the plan")
 	return cmd
 }
 
@@ -51,7 +54,7 @@ func run(ctx context.Context, file string, sign bool, out io.Writer) (err error)
 	}
 	dir, err := filepath.Abs(filepath.Dir(file))
 	if err != nil {
-		return fmt.Errorf("finding the folder of %s: %w", file, err)
+		return fmt.Errorf("finding the directory of %s: %w", file, err)
 	}
 	sum := sha256.Sum256(data)
 	o := ceremony.Options{Dir: dir, Digest: hex.EncodeToString(sum[:]), Actor: process.UserName(uint32(os.Getuid()))}
@@ -79,6 +82,7 @@ func run(ctx context.Context, file string, sign bool, out io.Writer) (err error)
 	if err := plan.Sign(ctx); err != nil {
 		return fmt.Errorf("ceremony %s: %w", file, err)
 	}
-	_, err = fmt.Fprintf(out, "\nSigned: all of it lies in %s.\n", c.Output)
+	_, err = fmt.Fprintf(out, "\n"+
+		"Signed. The results are in %s.\n", c.Output)
 	return err
 }

@@ -18,9 +18,10 @@ import (
 func ImportCommand() *cobra.Command {
 	var name string
 	cmd := &cobra.Command{
-		Use: "import-profile FILE", Short: "Turn signing profiles of cfssl into profiles for a server's config", Args: cli.OneArg,
-		Long: "Reads the signing profiles in a config file of cfssl and prints each as a profile for the config of a server. A setting\n" +
-			"that would mean something else here is refused by name, with the reason; then nothing is printed.",
+		Use: "import-profile FILE", Short: "Convert cfssl signing profiles to server config profiles", Args: cli.OneArg,
+		Long: "Reads the signing profiles in a cfssl config file and prints each as a profile for a server config. " +
+			"If a setting\n" +
+			"has no equivalent in Chancery, the command names it, gives the reason and prints no profiles.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			data, err := process.ReadConfig(args[0])
 			if err != nil {
@@ -33,7 +34,8 @@ func ImportCommand() *cobra.Command {
 			return printProfiles(cmd.OutOrStdout(), args[0], profiles)
 		},
 	}
-	cmd.Flags().StringVar(&name, "profile", "", "only this one; \"default\" is signing.default (default: all of signing.profiles)")
+	cmd.Flags().StringVar(&name, "profile", "",
+		"import only this profile; \"default\" is signing.default (default: all of signing.profiles)")
 	return cmd
 }
 

@@ -81,19 +81,19 @@ func inspectBlock(b *pem.Block) block {
 	case b.Type == "CERTIFICATE":
 		cert, err := x509.ParseCertificate(b.Bytes)
 		if err != nil {
-			return block{Type: "certificate", Findings: []string{"does not parse: " + err.Error()}}
+			return block{Type: "certificate", Findings: []string{"cannot be parsed: " + err.Error()}}
 		}
 		return inspectCertificate(cert, time.Now())
 	case b.Type == "CERTIFICATE REQUEST" || b.Type == "NEW CERTIFICATE REQUEST":
 		req, err := x509.ParseCertificateRequest(b.Bytes)
 		if err != nil {
-			return block{Type: "request", Findings: []string{"does not parse: " + err.Error()}}
+			return block{Type: "request", Findings: []string{"cannot be parsed: " + err.Error()}}
 		}
 		return inspectRequest(req)
 	case b.Type == "X509 CRL":
 		crl, err := x509.ParseRevocationList(b.Bytes)
 		if err != nil {
-			return block{Type: "CRL", Findings: []string{"does not parse: " + err.Error()}}
+			return block{Type: "CRL", Findings: []string{"cannot be parsed: " + err.Error()}}
 		}
 		return inspectCRL(crl, time.Now())
 	case strings.HasSuffix(b.Type, "PRIVATE KEY"):
@@ -115,9 +115,9 @@ func inspectCertificate(c *x509.Certificate, now time.Time) block {
 		b.find("%v", err)
 	}
 	if now.After(c.NotAfter) {
-		b.find("it has ended")
+		b.find("expired")
 	} else if now.Before(c.NotBefore) {
-		b.find("it is not valid yet")
+		b.find("not yet valid")
 	}
 	if a, err := ca.AttestationOf(c); err != nil {
 		b.find("%v", err)
@@ -148,14 +148,14 @@ func inspectCRL(l *x509.RevocationList, now time.Time) block {
 		b.Revoked = append(b.Revoked, entry{fmt.Sprintf("%x", e.SerialNumber.Bytes()), e.RevocationTime.UTC(), e.ReasonCode})
 	}
 	if l.NextUpdate.IsZero() {
-		b.find("it does not say when the next one comes")
+		b.find("missing nextUpdate")
 		return b
 	}
 	b.NextUpdate = new(l.NextUpdate.UTC())
 	if now.After(l.NextUpdate) {
-		b.find("it has ended")
+		b.find("expired")
 	} else if now.Before(l.ThisUpdate) {
-		b.find("it is not valid yet")
+		b.find("not yet valid")
 	}
 	return b
 }

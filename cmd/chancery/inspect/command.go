@@ -22,10 +22,12 @@ import (
 func Command() *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
-		Use: "inspect FILE|-", Short: "Say in words what PEM certificates, CSRs and CRLs hold", Args: cli.OneArg,
-		Long: "Reads PEM, DER or base64 from a file or standard input and prints each certificate, CSR and CRL: identity,\n" +
-			"validity, keys, usages, and what would stop a SPIFFE validator from accepting it. If the input has a root, the\n" +
-			"chain of each CA is checked too. Private keys in the input are named, never printed.",
+		Use: "inspect FILE|-", Short: "Show the contents of certificates, CSRs and CRLs", Args: cli.OneArg,
+		Long: "Reads PEM, DER or base64 from a file or standard input and prints each certificate, CSR and CRL: " +
+			"identity,\n" +
+			"validity, keys, usages, and any reason for a SPIFFE validator to reject it. If the input has a root, " +
+			"the\n" +
+			"chain of each CA is checked too. Private keys in the input are listed but never printed.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err
@@ -69,7 +71,7 @@ func readInput(name string, stdin io.Reader) ([]byte, error) {
 		return nil, err
 	}
 	if len(data) > trust.MaxPEMBytes {
-		return nil, errors.New(name + " is larger than the 1 MiB that is read")
+		return nil, errors.New(name + " is larger than the limit of 1 MiB")
 	}
 	return data, nil
 }

@@ -60,18 +60,18 @@ func New(c Config) *Handler { return &Handler{config: c} }
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		w.Header().Set("Allow", "GET, HEAD")
-		http.Error(w, "a bundle can be read only", http.StatusMethodNotAllowed)
+		http.Error(w, "method not allowed: the bundle is read-only", http.StatusMethodNotAllowed)
 		return
 	}
 	all, err := h.current()
 	if err != nil { // who asks is anybody, and need not know
 		h.config.Logger.Error("bundle endpoint", "reason", err.Error())
-		http.Error(w, "the bundle cannot be read now", http.StatusServiceUnavailable)
+		http.Error(w, "bundle is temporarily unavailable", http.StatusServiceUnavailable)
 		return
 	}
 	p, ok := all.byPath[r.URL.Path]
 	if !ok {
-		http.Error(w, "there is no such bundle here", http.StatusNotFound)
+		http.Error(w, "bundle not found", http.StatusNotFound)
 		return
 	}
 	head := w.Header()

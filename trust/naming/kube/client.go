@@ -44,7 +44,7 @@ func resources(cfg *rest.Config, client *http.Client) (map[naming.Kind]resource,
 		metav1.AddToGroupVersion(scheme, gv)
 		group, err := open(cfg, client, scheme, gv)
 		if err != nil {
-			return nil, fmt.Errorf("making a client for %s: %w", gv, err)
+			return nil, fmt.Errorf("creating a client for %s: %w", gv, err)
 		}
 		groups[gv.Group] = group
 	}

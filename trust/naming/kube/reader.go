@@ -132,7 +132,7 @@ func (f *feed) miss() {
 		stop()
 	}
 	if !was {
-		f.log.Debug("the cluster has no such definition", "kind", string(f.kind))
+		f.log.Debug("CRD is not installed in the cluster", "kind", string(f.kind))
 		f.to.Replace(f.kind, nil)
 	}
 }
@@ -178,7 +178,7 @@ func (f *feed) trouble(long time.Duration) string {
 	if err == nil || time.Since(since) < long {
 		return ""
 	}
-	return fmt.Sprintf("%s cannot be read since %s: %.300s",
+	return fmt.Sprintf("%s unreadable since %s: %.300s",
 		f.name, since.UTC().Format(time.RFC3339), strings.ToValidUTF8(err.Error(), "?"))
 }
 

@@ -136,7 +136,9 @@ func (c *contest) force(ours bool, other string, always bool, now time.Time) (fo
 		}
 		c.until = now.Add(wait)
 		c.held = other
-		return false, fmt.Errorf("%s has taken it %d times in %s, each time after we had put it back; give one of both another name or other namespaces", other, mostHeals, healWindow)
+		return false, fmt.Errorf(
+			"%s overwrote it %d times in %s, each time after it was restored; give one of the two publishers a "+
+				"different name or different namespaces", other, mostHeals, healWindow)
 	}
 	c.heals = append(c.heals, now)
 	return true, nil

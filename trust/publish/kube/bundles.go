@@ -96,7 +96,7 @@ func (b *bundles) fail(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err != nil && b.err == nil {
-		b.p.config.Logger.Warn("ClusterTrustBundles are not published; it is tried again", "reason", err.Error())
+		b.p.config.Logger.Warn("publishing ClusterTrustBundles failed; retrying", "reason", err.Error())
 	}
 	b.err = err
 }
@@ -115,7 +115,7 @@ func (b *bundles) connect(ctx context.Context) error {
 			err = json.Unmarshal(raw, &list)
 		}
 		if err != nil {
-			return fmt.Errorf("asking which resources %s has: %w", gv, err)
+			return fmt.Errorf("discovering the resources of %s: %w", gv, err)
 		}
 		for _, r := range list.APIResources {
 			if r.Name != trustBundles {
@@ -129,8 +129,10 @@ func (b *bundles) connect(ctx context.Context) error {
 			return err
 		}
 	}
-	return errors.New("the API server has no ClusterTrustBundles, neither v1 (Kubernetes 1.37) nor v1beta1; turn them on (feature gate ClusterTrustBundle and " +
-		"--runtime-config=certificates.k8s.io/v1beta1/clustertrustbundles=true), or leave publishing.clusterTrustBundle out")
+	return errors.New("the API server does not serve ClusterTrustBundles v1 (Kubernetes 1.37) or v1beta1; enable them " +
+		"(feature gate ClusterTrustBundle and " +
+		"--runtime-config=certificates.k8s.io/v1beta1/clustertrustbundles=true), or remove " +
+		"publishing.clusterTrustBundle")
 }
 
 func (b *bundles) watch(version string) *kube.Watch {
@@ -192,7 +194,7 @@ func (b *bundles) read(o runtime.Object) *found {
 func (b *bundles) step(ctx context.Context) error {
 	want := b.p.want.Load()
 	if want == nil {
-		return errors.New("there are no roots to publish")
+		return errors.New("no roots to publish")
 	}
 	b.mu.Lock()
 	for _, w := range b.watches {
@@ -250,7 +252,7 @@ func (b *bundles) write(ctx context.Context, version, roots string, is found, an
 		return fmt.Errorf("writing ClusterTrustBundle %s: %w", name, b.hint(err))
 	}
 	if force {
-		b.p.config.Logger.Warn("what was changed in a ClusterTrustBundle has been put back", "name", name, "by", is.other)
+		b.p.config.Logger.Warn("restored a modified ClusterTrustBundle", "name", name, "by", is.other)
 	}
 	b.p.config.Logger.Info("roots published", "cluster_trust_bundle", name)
 	b.mu.Lock()
@@ -275,10 +277,15 @@ func (b *bundles) version() string {
 func (b *bundles) hint(err error) error {
 	switch {
 	case apierrors.IsForbidden(err):
-		return fmt.Errorf("%w; its account should have the rights to list, watch, create and patch clustertrustbundles %s and %s, and the verb attest on signers %s, all of certificates.k8s.io, as in deploy/kubernetes/publishing/rbac.yaml",
+		return fmt.Errorf(
+			"%w; the service account needs permission to list, watch, create and patch clustertrustbundles %s and "+
+				"%s, and to attest signers %s, all in certificates.k8s.io, as in "+
+				"deploy/kubernetes/publishing/rbac.yaml",
 			err, publish.BundleName(b.p.config.Signer, publish.Live), publish.BundleName(b.p.config.Signer, publish.Canary), b.p.config.Signer)
 	case apierrors.IsConflict(err):
-		return fmt.Errorf("%w; it is another manager's: take it away there, choose another signerName, or set publishing.force", err)
+		return fmt.Errorf(
+			"%w; another field manager owns it: remove it from that manager, choose another signerName, or set "+
+				"publishing.force", err)
 	}
 	return err
 }

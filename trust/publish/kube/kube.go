@@ -105,7 +105,7 @@ func New(c Config) (*Publisher, error) {
 	metav1.AddToGroupVersion(s, certificatesv1beta1.SchemeGroupVersion)
 	core, err := kube.Group(c.REST, c.HTTP, s, corev1.SchemeGroupVersion)
 	if err != nil {
-		return nil, fmt.Errorf("making a client: %w", err)
+		return nil, fmt.Errorf("creating a client: %w", err)
 	}
 	if c.Istio != nil {
 		all := map[string][]Key{}
@@ -127,9 +127,9 @@ func (p *Publisher) Run(ctx context.Context) error {
 			p.pause(ctx)
 			continue
 		}
-		p.config.Logger.Info("this replica publishes roots in Kubernetes")
+		p.config.Logger.Info("started publishing roots in Kubernetes")
 		p.drive(ctx)
-		p.config.Logger.Info("this replica does not publish roots in Kubernetes any more")
+		p.config.Logger.Info("stopped publishing roots in Kubernetes")
 	}
 	return nil
 }
@@ -203,7 +203,7 @@ func (p *Publisher) look() bool {
 	}
 	if err != nil {
 		if p.failing.Swap(&err) == nil {
-			p.config.Logger.Error("roots are not published", "reason", err.Error())
+			p.config.Logger.Error("publishing roots failed", "reason", err.Error())
 		}
 		return false
 	}

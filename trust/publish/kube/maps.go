@@ -391,7 +391,7 @@ func (m *configMaps) settle(ctx context.Context, at place, o *object) (again boo
 	}
 	if err == nil {
 		if force && !inherited {
-			m.p.config.Logger.Warn("what was changed in a ConfigMap has been put back", "config_map", at.String(), "by", other)
+			m.p.config.Logger.Warn("restored a modified ConfigMap", "config_map", at.String(), "by", other)
 		}
 		if o.told == told { // else the watch may have told of a change after ours, which it will not tell again
 			o.data, o.ours, o.other = data, true, ""
@@ -412,7 +412,9 @@ func (m *configMaps) failed(at place, o *object, other string, err error) {
 		if other == "" {
 			o.contest.held = "another manager"
 		}
-		err = fmt.Errorf("%s manages it: leave the namespace out, give ours another name, or set publishing.force (%w)", o.contest.held, err)
+		err = fmt.Errorf(
+			"%s manages it: exclude the namespace, choose another ConfigMap name, or set publishing.force (%w)",
+			o.contest.held, err)
 	case apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
 		delete(m.namespaces, at.namespace)
 		return
@@ -423,7 +425,7 @@ func (m *configMaps) failed(at place, o *object, other string, err error) {
 		pause = max(pause, time.Until(o.contest.until))
 	}
 	if o.tries == 0 {
-		m.p.config.Logger.Warn("roots are not published; it is tried again", "config_map", at.String(), "reason", err.Error())
+		m.p.config.Logger.Warn("publishing roots failed; retrying", "config_map", at.String(), "reason", err.Error())
 	}
 	o.err = err
 	o.tries++
@@ -451,7 +453,9 @@ func (m *configMaps) wanted(c publish.Contents, at place) map[string]string {
 // hint names the rights that lack.
 func (m *configMaps) hint(err error) error {
 	if apierrors.IsForbidden(err) && !apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause) {
-		return fmt.Errorf("%w; its account should have the rights to list and watch namespaces, and to list, watch, create and patch configmaps %s, as in deploy/kubernetes/publishing/rbac.yaml",
+		return fmt.Errorf(
+			"%w; the service account needs permission to list and watch namespaces, and to list, watch, create "+
+				"and patch configmaps %s, as in deploy/kubernetes/publishing/rbac.yaml",
 			err, strings.Join(slices.Sorted(maps.Keys(m.p.config.ConfigMaps)), " and "))
 	}
 	return err
@@ -521,7 +525,8 @@ func (m *configMaps) trouble() error {
 	})
 	var errs []error
 	if m.crowded {
-		errs = append(errs, fmt.Errorf("there are more than %d ConfigMaps; narrow publishing.configMaps.namespaceSelector", maxObjects))
+		errs = append(errs, fmt.Errorf("more than %d ConfigMaps; narrow publishing.configMaps.namespaceSelector",
+			maxObjects))
 	}
 	for state, words := range map[string]string{"failing": "are not published", "left": "are left to another manager"} {
 		if all := names[state]; len(all) > 0 {

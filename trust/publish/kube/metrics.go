@@ -9,15 +9,19 @@ type metrics struct {
 
 func newMetrics(reg prometheus.Registerer, p *Publisher) *metrics {
 	m := &metrics{writes: prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "chancery_publish_writes_total", Help: "Writes of published roots, by resource and outcome: ok, conflict with another manager, or failed. Each that failed is tried again.",
+		Name: "chancery_publish_writes_total", Help: "Writes of published roots, by resource and outcome: ok, conflict with another manager, or failed. " +
+			"Failed writes are retried.",
 	}, []string{"resource", "outcome"})}
 	reg.MustRegister(m.writes, progress{p})
 	return m
 }
 
 var (
-	objectsDesc = prometheus.NewDesc("chancery_publish_objects", "Objects with published roots, by resource and state: current, waiting, failing, or left to another manager. Only where this replica drives.", []string{"resource", "state"}, nil)
-	generation  = prometheus.NewDesc("chancery_publish_generation", "Generation of the roots that are published. Only where this replica drives.", nil, nil)
+	objectsDesc = prometheus.NewDesc("chancery_publish_objects",
+		"Objects with published roots, by resource and state: current, waiting, failing, or left to another "+
+			"manager. Reported only by the leader.", []string{"resource", "state"}, nil)
+	generation = prometheus.NewDesc("chancery_publish_generation",
+		"Generation of the published roots. Reported only by the leader.", nil, nil)
 )
 
 // progress counts objects when it is asked.

@@ -147,7 +147,7 @@ func (s *secret) reconcile(ctx context.Context) error {
 	}
 	want := s.p.want.Load()
 	if want == nil {
-		return errors.New("there are no roots to publish")
+		return errors.New("no roots to publish")
 	}
 	s.mu.Lock()
 	found, events := s.found, s.events

@@ -54,15 +54,15 @@ func Create(ctx context.Context, c CreateConfig) (*Created, error) {
 		c.IssuerTTL = DefaultIssuerTTL
 	}
 	if c.IssuerTTL > c.RootTTL {
-		return nil, fmt.Errorf("issuer lifetime %s is above the root's %s", c.IssuerTTL, c.RootTTL)
+		return nil, fmt.Errorf("issuer lifetime %s exceeds the root lifetime %s", c.IssuerTTL, c.RootTTL)
 	}
 	rootKey, err := keyOr(c.RootKey, c.KeyType)
 	if err != nil {
-		return nil, fmt.Errorf("making root key: %w", err)
+		return nil, fmt.Errorf("generating root key: %w", err)
 	}
 	issuerKey, err := keyOr(c.IssuerKey, IssuerType(c.KeyType))
 	if err != nil {
-		return nil, fmt.Errorf("making issuer key: %w", err)
+		return nil, fmt.Errorf("generating issuer key: %w", err)
 	}
 	now := time.Now()
 	self, err := NewSelfIssuer(SelfConfig{
@@ -74,7 +74,7 @@ func Create(ctx context.Context, c CreateConfig) (*Created, error) {
 	}
 	root, err := self.issueCA(ctx, rootProfile(c.RootTTL), rootKey.Public(), "root", -1, c.Requester)
 	if err != nil {
-		return nil, fmt.Errorf("making root: %w", err)
+		return nil, fmt.Errorf("creating root: %w", err)
 	}
 	issuer, err := self.SignIssuer(ctx, issuerKey.Public(), c.IssuerTTL, c.Requester)
 	if err != nil {
@@ -141,7 +141,7 @@ func (i *Issuer) NewIssuer(ctx context.Context, ttl time.Duration, who audit.Req
 	}
 	key, err := GenerateKey(IssuerType(kt))
 	if err != nil {
-		return nil, nil, fmt.Errorf("making issuer key: %w", err)
+		return nil, nil, fmt.Errorf("generating issuer key: %w", err)
 	}
 	cert, err := i.SignIssuer(ctx, key.Public(), ttl, who)
 	if err != nil {
@@ -165,7 +165,7 @@ type IssuerTerms struct {
 func (i *Issuer) SignSubordinate(ctx context.Context, pub crypto.PublicKey, terms IssuerTerms, who audit.Requester) (*x509.Certificate, error) {
 	cert, err := i.issueCA(ctx, issuerProfile(terms.TTL), pub, "issuer", terms.PathLen, who)
 	if err != nil {
-		return nil, fmt.Errorf("making issuer: %w", err)
+		return nil, fmt.Errorf("creating issuer: %w", err)
 	}
 	return cert, nil
 }
@@ -203,9 +203,12 @@ func (r *CARequest) within(i *Issuer, notBefore time.Time) (time.Time, time.Time
 	}
 	switch {
 	case notBefore.Before(i.notBefore):
-		return notBefore, r.NotAfter, fmt.Errorf("it would begin at %s, before its issuer at %s", stamp(notBefore), stamp(i.notBefore))
+		return notBefore, r.NotAfter, fmt.Errorf("certificate would be valid from %s, before its issuer is (%s)",
+			stamp(notBefore), stamp(i.notBefore))
 	case r.NotAfter.After(i.notAfter):
-		return notBefore, r.NotAfter, fmt.Errorf("it would end at %s, after its issuer's chain at %s", stamp(r.NotAfter), stamp(i.notAfter))
+		return notBefore, r.NotAfter, fmt.Errorf(
+			"certificate would expire at %s, after its issuer's chain expires at %s",
+			stamp(r.NotAfter), stamp(i.notAfter))
 	}
 	return notBefore, r.NotAfter, nil
 }
@@ -220,16 +223,19 @@ func (r *CARequest) crossable() error {
 	}
 	for _, u := range c.URIs {
 		if u.String() != r.Domain.URI() {
-			return fmt.Errorf("certificate %q is of %s, not of trust domain %s; authorities are never shared between domains (D10)", c.Subject, u, r.Domain)
+			return fmt.Errorf(
+				"certificate %q belongs to %s, not to trust domain %s; trust domains never share an authority",
+				c.Subject, u, r.Domain)
 		}
 	}
 	for _, e := range c.Extensions {
 		if e.Id.Equal(oidNameConstraints) {
-			return fmt.Errorf("certificate %q has name constraints, which a cross-certificate would lift", c.Subject)
+			return fmt.Errorf("certificate %q has name constraints, which a cross-certificate would remove", c.Subject)
 		}
 	}
 	if c.BasicConstraintsValid && c.MaxPathLen >= 0 && (r.PathLen < 0 || r.PathLen > c.MaxPathLen) {
-		return fmt.Errorf("certificate %q has path length %d, which a cross-certificate should not widen", c.Subject, c.MaxPathLen)
+		return fmt.Errorf("certificate %q has path length %d, which a cross-certificate must not increase",
+			c.Subject, c.MaxPathLen)
 	}
 	return nil
 }

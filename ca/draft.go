@@ -64,7 +64,7 @@ func (i *Issuer) draft(p *Profile, r *Request) (*Draft, error) {
 func (d *Draft) Prepare() (*Token, error) {
 	switch {
 	case d.used.Swap(true):
-		return nil, errors.New("the draft was used before")
+		return nil, errors.New("the draft was already used")
 	case time.Since(d.made) > tokenLife:
 		return nil, fmt.Errorf("the draft is older than %s", tokenLife)
 	case d.issuer.log == nil:
@@ -100,7 +100,7 @@ func (d *Draft) Zlint() error {
 // drafted before it exists.
 func (d *Draft) Issuer(key crypto.Signer) (*Issuer, error) {
 	if d.cert == nil || !d.cert.IsCA {
-		return nil, errors.New("the draft is not of a signing certificate")
+		return nil, errors.New("the draft is not a CA certificate")
 	}
 	if !trust.SameKey(d.cert.PublicKey, key.Public()) {
 		return nil, fmt.Errorf("the private key does not belong to the drafted certificate %q", d.cert.Subject)

@@ -93,7 +93,8 @@ func NewIssuer(c IssuerConfig) (*Issuer, error) {
 		return nil, err
 	}
 	if of := c.Bundle.Of(c.Domain); of == nil || !slices.ContainsFunc(of.Roots(), path[len(path)-1].Equal) { // nobody would take its leaves (decision D10)
-		return nil, fmt.Errorf("issuing certificate %q: its root %q is not one of trust domain %s", cert.Subject, path[len(path)-1].Subject, c.Domain)
+		return nil, fmt.Errorf("issuing certificate %q: its root %q does not belong to trust domain %s",
+			cert.Subject, path[len(path)-1].Subject, c.Domain)
 	}
 	i := &Issuer{
 		domain: c.Domain, name: cert.RawSubject, ski: pki.KeyID(cert), key: c.Key, algorithm: alg, cert: cert, bundle: c.Bundle,
@@ -197,9 +198,9 @@ func (i *Issuer) Issue(_ context.Context, t *Token) (*Certificate, error) {
 func (i *Issuer) redeem(t *Token) ([]byte, error) {
 	switch {
 	case t.issuer != i:
-		return nil, errors.New("the token is of another issuer")
+		return nil, errors.New("the token belongs to another issuer")
 	case t.used.Swap(true):
-		return nil, errors.New("the token was used before")
+		return nil, errors.New("the token was already used")
 	case time.Since(t.made) > tokenLife:
 		return nil, fmt.Errorf("the token is older than %s", tokenLife)
 	}
@@ -342,7 +343,7 @@ func (i *Issuer) validity(p *Profile, r *Request, now time.Time) (notBefore, not
 		}
 	}
 	if notAfter.Sub(now) < time.Second {
-		err = fmt.Errorf("%w: the issuer's chain ends at %s", ErrNotReady, i.notAfter.UTC().Format(time.RFC3339))
+		err = fmt.Errorf("%w: the issuer's chain expires at %s", ErrNotReady, i.notAfter.UTC().Format(time.RFC3339))
 	}
 	return notBefore, notAfter, err
 }

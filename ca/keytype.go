@@ -37,7 +37,7 @@ func ParseKeyType(s string) (KeyType, error) {
 	case P256, P384, Ed25519, RSA, MLDSA65:
 		return t, nil
 	}
-	return "", fmt.Errorf("key type %q is not known; use p256, p384, ed25519, rsa or, for a root or issuer, mldsa65", s)
+	return "", fmt.Errorf("unknown key type %q; use p256, p384, ed25519, rsa or, for a root or issuer, mldsa65", s)
 }
 
 // TypeOf returns the type of a public key, or an error that says why such a key is never certified. That an ECDSA key is
@@ -86,7 +86,7 @@ func GenerateKey(t KeyType) (crypto.Signer, error) {
 	case MLDSA65:
 		return mldsa.GenerateKey(mldsa.MLDSA65())
 	}
-	return nil, fmt.Errorf("key type %q is not known", t)
+	return nil, fmt.Errorf("unknown key type %q", t)
 }
 
 // algorithmOf returns how an issuing key signs.

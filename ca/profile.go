@@ -221,10 +221,11 @@ func parsePaths(in []string) ([][]string, error) {
 		segs := strings.Split(s[1:], "/")
 		for i, seg := range segs {
 			if strings.Contains(seg, "*") && seg != "*" {
-				return nil, fmt.Errorf("pattern %q: segment %q mixes * with text; * stands for one whole segment", s, seg)
+				return nil, fmt.Errorf("pattern %q: segment %q mixes * with text; * matches one whole segment", s, seg)
 			}
 			if i == 0 && seg == "*" {
-				return nil, fmt.Errorf("pattern %q: the first segment may not be *, it would cover the reserved /chancery/", s)
+				return nil, fmt.Errorf(
+					"pattern %q: the first segment must not be *, which would match the reserved /chancery/", s)
 			}
 		}
 		out = append(out, segs)
@@ -244,7 +245,9 @@ func parseKeyTypes(in []string) ([]KeyType, error) {
 		}
 		switch {
 		case t == MLDSA65:
-			return nil, fmt.Errorf("%q is for roots and issuers only, since proxies make no handshake with such leaves; use p256, p384, ed25519 or rsa", s)
+			return nil, fmt.Errorf(
+				"%q is for roots and issuers only, because proxies cannot use such leaf certificates in a handshake; "+
+					"use p256, p384, ed25519 or rsa", s)
 		case slices.Contains(out, t):
 			return nil, fmt.Errorf("%q is listed twice", s)
 		}

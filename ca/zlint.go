@@ -51,8 +51,9 @@ func CheckDomain(td trust.Domain) error {
 		return err
 	}
 	if err := i.selfCheck(ServerProfile(), P256); err != nil {
-		return fmt.Errorf("no certificate could be issued in trust domain %s, since nobody could read a certificate with that name in a URI; "+
-			"use one like prod or mesh.example, without a dot at either end or two in a row (%w)", td, err)
+		return fmt.Errorf(
+			"cannot issue certificates in trust domain %s: X.509 parsers reject that name in a URI; use a name "+
+				"like prod or mesh.example, without leading, trailing or consecutive dots (%w)", td, err)
 	}
 	return nil
 }
@@ -142,7 +143,7 @@ func (s *Sampler) Run(ctx context.Context) error {
 			return nil
 		case c := <-s.queue:
 			if err := errors.Join(zlint.Certificate(c.DER), c.check()); err != nil {
-				s.Logger.Error("issued certificate fails a check", "serial", c.Serial, "reason", err.Error())
+				s.Logger.Error("issued certificate failed a check", "serial", c.Serial, "reason", err.Error())
 				if s.Found != nil {
 					s.Found()
 				}

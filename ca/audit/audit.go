@@ -129,7 +129,7 @@ func (l *Log) add(r Record, urgent bool) (*batch, error) {
 		}
 	}
 	if len(l.pending.lines) > maxPending {
-		return nil, fmt.Errorf("audit log %s: %d bytes wait for the disk already", l.path, len(l.pending.lines))
+		return nil, fmt.Errorf("audit log %s: write queue is full (%d bytes)", l.path, len(l.pending.lines))
 	}
 	b := l.pending
 	b.lines = append(r.AppendJSON(b.lines), '\n')
@@ -275,7 +275,7 @@ func endsTorn(f *durable.File) (bool, error) {
 		return false, err
 	}
 	if !strings.ContainsRune("{\n\x00", rune(first[0])) { // zeros are what a failing machine leaves
-		return false, errors.New("the file holds something else than an audit log, which appending to it would destroy; name another one")
+		return false, errors.New("the file is not an audit log, and appending would corrupt it; choose another path")
 	}
 	if _, err := f.ReadAt(last[:], info.Size()-1); err != nil && !errors.Is(err, io.EOF) {
 		return false, err
@@ -289,7 +289,8 @@ func (l *Log) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.failed == nil && !l.begun.IsZero() && time.Since(l.begun) > hangs {
-		return fmt.Errorf("writing audit log %s: the disk has not answered for %s", l.path, time.Since(l.begun).Round(time.Second))
+		return fmt.Errorf("writing audit log %s: the disk has not responded for %s",
+			l.path, time.Since(l.begun).Round(time.Second))
 	}
 	return l.failed
 }

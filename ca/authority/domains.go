@@ -18,10 +18,12 @@ func (a *Keeper) pairUp(ctx context.Context) {
 	next := a.held.Pair(ctx, a.Document(), *a.inUse.Load(), was)
 	a.pair.Store(next)
 	if next.Lacks != nil && (was == nil || was.Lacks == nil || was.Lacks.Error() != next.Lacks.Error()) {
-		a.config.Logger.Error("nothing is issued for one trust domain of the migration", "reason", next.Lacks.Error())
+		a.config.Logger.Error("cannot issue certificates for one trust domain of the migration",
+			"reason", next.Lacks.Error())
 	}
 	if i := next.Second.Issuer; i != nil && (was == nil || was.Second.Issuer != i) {
-		a.config.Logger.Info("issuer in use for its share of the identities", "issuer", i.SKI(), "trust_domain", i.Domain().String(), "not_after", i.NotAfter().UTC())
+		a.config.Logger.Info("second issuer in use for its share of the identities",
+			"issuer", i.SKI(), "trust_domain", i.Domain().String(), "not_after", i.NotAfter().UTC())
 	}
 }
 
@@ -96,7 +98,7 @@ func (a *Keeper) mindSecond(ctx context.Context, now time.Time) {
 		},
 	}, doc, now)
 	if err != nil {
-		err = fmt.Errorf("the issuer of the migration's other trust domain: %w", err)
+		err = fmt.Errorf("issuer of the migration's other trust domain: %w", err)
 	}
 	a.tell(err, a.issuer.Load(), now)
 }

@@ -101,7 +101,7 @@ func (h *Issuers) Is(i *ca.Issuer, doc *document.Document, x *document.Authority
 // Check is done before a document names an issuer: one that fails it must not be what the next start finds.
 func (h *Issuers) Check(i *ca.Issuer) error {
 	if err := i.SelfCheck(h.config.Profiles...); err != nil {
-		return fmt.Errorf("issuer %s is not used: %w", i.SKI(), err)
+		return fmt.Errorf("issuer %s rejected: %w", i.SKI(), err)
 	}
 	return nil
 }
@@ -179,5 +179,6 @@ func MaxTTL(profiles []*ca.Profile) time.Duration {
 }
 
 // ErrOffline: issuers cannot be signed here.
-var ErrOffline = errors.New("the root's key is kept elsewhere, so this server cannot renew its issuer by itself: " +
-	"`chancery authority csr` and `authority import` do, with the root's help, or a `parent` in the config")
+var ErrOffline = errors.New(
+	"the root key is held externally, so this server cannot renew its issuer: use `chancery authority " +
+		"csr` and `authority import`, or set `parent` in the config")

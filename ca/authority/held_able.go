@@ -21,17 +21,24 @@ func CheckRotatable(d *document.Document, td trust.Domain, kind document.Authori
 	case err != nil:
 		return err
 	case plugged != "" && kind == document.KindRoot:
-		return fmt.Errorf("the issuer is plugged in from %s, so its root is rotated by changing the files there, and the server follows: %s", plugged, SwapSteps)
+		return fmt.Errorf("the issuer is plugged in from %s; rotate its root by changing the files there: %s",
+			plugged, SwapSteps)
 	case plugged != "":
-		return fmt.Errorf("the issuer is plugged in from %s: put the next one, under the same root, there; it is used once every server and its agents have its CRL", plugged)
+		return fmt.Errorf(
+			"the issuer is plugged in from %s: put the next issuer, under the same root, there; it is used once "+
+				"every server and its agents have its CRL", plugged)
 	case root.HasKey():
 		return nil
 	case kind == document.KindRoot:
-		return errors.New("the root's key is kept elsewhere, so that its successor can only be made there. To change the root: (1) make one with its issuer " +
-			"where keys are kept (`chancery ceremony`); (2) plug both in by files (`issuer` in the config), beside the old root, by the steps of docs/config.md. " +
-			"To renew the issuer alone: `chancery authority csr` and `chancery authority import`")
+		return errors.New(
+			"the root key is held externally, so this server cannot create the next root. To change the root: (1) " +
+				"create a root and an issuer where the keys are held (`chancery ceremony`); (2) plug both in as files " +
+				"(`issuer` in the config), next to the old root, as docs/config.md describes. To renew only the " +
+				"issuer, use `chancery authority csr` and `chancery authority import`")
 	case parented:
-		return errors.New("the issuer is renewed by a parent (`parent` in the config), which is asked in time; there is nothing to rotate here")
+		return errors.New(
+			"the issuer is renewed automatically by a parent CA (`parent` in the config); there is nothing to " +
+				"rotate here")
 	}
 	return ErrOffline
 }
@@ -44,14 +51,18 @@ func CheckMigratable(d *document.Document, td, to trust.Domain, plugged string, 
 	case err != nil:
 		return err
 	case plugged != "":
-		return fmt.Errorf("the issuer is plugged in from %s: the other trust domain needs a root and an issuer of its own, which this server makes only where it makes its own "+
-			"(leave `issuer` out of the config). Instead, set up another authority for the new trust domain, federate the two, and move workloads over", plugged)
+		return fmt.Errorf(
+			"the issuer is plugged in from %s: the new trust domain needs its own root and issuer, which this "+
+				"server creates only if it manages its own root (no `issuer` in the config). Instead, set up another "+
+				"authority for the new trust domain, federate the two, and move the workloads", plugged)
 	case parented:
-		return errors.New("the issuer is renewed by a parent (`parent` in the config), which signs for one trust domain: set up another authority for the new one, federate the two, " +
-			"and move workloads over")
+		return errors.New(
+			"the issuer is renewed by a parent CA (`parent` in the config), which signs for one trust domain: set " +
+				"up another authority for the new trust domain, federate the two, and move the workloads")
 	case !root.HasKey():
-		return errors.New("the root's key is kept elsewhere, so that a root for the new trust domain can only be made there, too: set up another authority for the new trust domain, " +
-			"federate the two, and move workloads over")
+		return errors.New(
+			"the root key is held externally, so this server cannot create a root for the new trust domain: set " +
+				"up another authority for the new trust domain, federate the two, and move the workloads")
 	}
 	if err := ca.CheckDomain(to); err != nil {
 		return err
@@ -61,7 +72,9 @@ func CheckMigratable(d *document.Document, td, to trust.Domain, plugged string, 
 		names = append(names, fmt.Sprintf("%s until %s", x.To, x.Until.UTC().Format(time.RFC3339)))
 	}
 	if len(names) > 0 {
-		return fmt.Errorf("servers below have issuers under this root, pin it, and sign for one trust domain: %s. Take them out of `issuers` in the config and wait until those have ended",
+		return fmt.Errorf(
+			"downstream CAs have issuers under this root, pin it, and sign for one trust domain: %s. Remove them "+
+				"from `issuers` in the config and wait until those issuers have expired",
 			strings.Join(names, ", "))
 	}
 	return nil

@@ -44,7 +44,9 @@ func (h *Issuers) Bounded(i *ca.Issuer, state *document.DomainState, confirmed, 
 		end = r.Since.Add(h.window())
 	}
 	if left := end.Sub(now); left < h.least() {
-		return nil, fmt.Errorf("%w: the store has not confirmed since %s that this server knows the newest authority document, and root %s, which it signs under, may leave the bundle from %s on",
+		return nil, fmt.Errorf(
+			"%w: the store has not confirmed this server's authority document since %s, and its signing root %s "+
+				"may be removed from the bundle as early as %s",
 			ca.ErrNotReady, confirmed.UTC().Format(time.RFC3339), root, end.UTC().Format(time.RFC3339))
 	}
 	if have := last.Load(); have != nil && have.of == i && have.until.Equal(end) {

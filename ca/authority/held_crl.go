@@ -33,7 +33,7 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 	c := h.config
 	state := doc.Of(c.Domain)
 	if state == nil {
-		return nil, fmt.Errorf("the authority document has nothing for trust domain %s", c.Domain)
+		return nil, fmt.Errorf("the authority document has no entry for trust domain %s", c.Domain)
 	}
 	if c.May != nil {
 		if err := c.May(); err != nil {
@@ -79,7 +79,7 @@ func signsAlready(all []CRLSigner, cert *x509.Certificate) bool {
 // crlIssuer opens an issuer once. After an error, retry says whether it may work another time.
 func (h *Issuers) crlIssuer(ctx context.Context, doc *document.Document, x *document.Authority, cert *x509.Certificate) (_ *ca.Issuer, retry bool, _ error) {
 	if !pki.Allows(cert, x509.KeyUsageCRLSign) {
-		return nil, false, errors.New("its certificate's key usage lacks cRLSign, so no verifier takes a CRL of it")
+		return nil, false, errors.New("its certificate's key usage lacks cRLSign, so verifiers would reject its CRLs")
 	}
 	if have, ok := h.Get(x.ID); ok && bytes.Equal(have.Certificate().RawSubject, cert.RawSubject) { // one key may have been certified under two names
 		return have.Issuer, false, nil
@@ -88,7 +88,7 @@ func (h *Issuers) crlIssuer(ctx context.Context, doc *document.Document, x *docu
 		if h.config.Plugged && x.State != document.StateRetiring {
 			return nil, true, h.config.Lacks(x) // the files may get it
 		}
-		return nil, false, errors.New("its key is not here any more")
+		return nil, false, errors.New("its key is no longer available")
 	}
 	use, err := h.Open(ctx, doc, x)
 	if err != nil {

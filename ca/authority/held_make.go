@@ -26,7 +26,7 @@ func GenerateAuthorities(ctx context.Context, store keys.Store, kt ca.KeyType) (
 	if store == nil {
 		signer, err := ca.GenerateKey(kt)
 		if err != nil {
-			return document.Key{}, fmt.Errorf("making key: %w", err)
+			return document.Key{}, fmt.Errorf("generating key: %w", err)
 		}
 		return document.Key{Signer: signer}, nil
 	}
@@ -105,7 +105,7 @@ func (h *Issuers) Successors(ctx context.Context, d *document.Document, r *docum
 	c := h.config
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("making the successor: %w", err)
+			err = fmt.Errorf("creating the successor: %w", err)
 		}
 	}()
 	if r.Kind == document.KindIssuer || r.ToRoot != "" {
@@ -148,7 +148,7 @@ func DropKeys(ctx context.Context, store keys.Store, logger *slog.Logger, made .
 			continue
 		}
 		if err := store.Delete(context.WithoutCancel(ctx), key.Ref); err != nil {
-			logger.Warn("key of an authority that was not taken is not deleted", "key", key.Ref, "reason", err.Error())
+			logger.Warn("failed to delete the key of an unused authority", "key", key.Ref, "reason", err.Error())
 		}
 	}
 }

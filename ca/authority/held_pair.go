@@ -43,7 +43,9 @@ func (h *Issuers) Pair(ctx context.Context, d *document.Document, first KeyedIss
 		}
 	}
 	if err != nil {
-		p.Second, p.Lacks = KeyedIssuer{}, fmt.Errorf("the issuer of trust domain %s, to which identities migrate, cannot be used here: %w", x.DomainOf(line), err)
+		p.Second, p.Lacks = KeyedIssuer{}, fmt.Errorf(
+			"the issuer of the migration's target trust domain %s cannot be used on this server: %w",
+			x.DomainOf(line), err)
 	}
 	return p
 }
@@ -90,9 +92,10 @@ func (p *Pair) Allows(id trust.ID) error {
 	case p.state.Second() != nil && (id.Domain().String() == r.Migration.From || id.Domain().String() == r.Migration.To): // if one cannot be signed now, As says so
 		return nil
 	case r != nil && r.Migration != nil:
-		return fmt.Errorf("%s is not issued in phase %s of the migration from trust domain %s to %s; ask for %s", id, r.Phase, r.Migration.From, r.Migration.To, id.WithDomain(now))
+		return fmt.Errorf("%s is not issued in phase %s of the migration from trust domain %s to %s; request %s",
+			id, r.Phase, r.Migration.From, r.Migration.To, id.WithDomain(now))
 	}
-	return fmt.Errorf("%s is not issued any more, or not yet; ask for %s", id, id.WithDomain(now))
+	return fmt.Errorf("%s is no longer issued, or not yet; request %s", id, id.WithDomain(now))
 }
 
 // As returns the issuer that signs for an identity exactly as it is, whichever share it is in.

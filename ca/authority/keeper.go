@@ -91,7 +91,9 @@ type Keeper struct {
 // there is a document already. A crash on the way leaves the store without a document, and Init can be called again.
 func Init(ctx context.Context, c Config, actor string) (*Document, error) {
 	if _, _, err := c.Store.Load(ctx); err == nil {
-		return nil, fmt.Errorf("making authorities: %w: there is a document already; `authority show` prints it", store.ErrConflict)
+		return nil, fmt.Errorf(
+			"creating authorities: %w: an authority document already exists; `authority show` prints it",
+			store.ErrConflict)
 	} else if !errors.Is(err, store.ErrMissing) {
 		return nil, err
 	}
@@ -114,7 +116,7 @@ func Init(ctx context.Context, c Config, actor string) (*Document, error) {
 	first := InitConfig{Domain: c.Domain, Sealer: c.Sealer, Log: c.Log, Keys: c.Keys, KeyType: c.KeyType, RootTTL: c.RootTTL, IssuerTTL: c.IssuerTTL}
 	switch {
 	case c.Plugged != nil && len(c.Roots) > 0:
-		err = errors.New("a plugged-in issuer brings its roots along; none can be given beside it")
+		err = errors.New("a plugged-in issuer supplies its own roots; no others can be given")
 	case c.Plugged != nil:
 		if err = c.Plugged.Check(c.Domain, c.Profiles); err == nil {
 			err = first.Adopt(doc, c.Plugged.Dir, c.Plugged.Layout)
@@ -224,7 +226,7 @@ func (a *Keeper) usable(i *ca.Issuer, err error) (*ca.Issuer, error) {
 		return nil, errors.New("no issuer yet")
 	}
 	if end := i.NotAfter(); time.Now().After(end) {
-		return nil, fmt.Errorf("the issuer's chain ended at %s", end.UTC().Format(time.RFC3339))
+		return nil, fmt.Errorf("the issuer's chain expired at %s", end.UTC().Format(time.RFC3339))
 	}
 	return a.bounded(i, time.Now())
 }
@@ -267,7 +269,8 @@ func (a *Keeper) take(ctx context.Context, doc *Document) {
 		a.inUse.Store(nil)
 		a.pair.Store(nil)
 		if had := a.issuer.Swap(nil) != nil; had || why == nil || (*why).Error() != err.Error() {
-			a.config.Logger.Error("nothing is issued: the active issuer cannot be used here", "reason", err.Error())
+			a.config.Logger.Error("cannot issue certificates: the active issuer is unusable on this server",
+				"reason", err.Error())
 		}
 	}
 }
@@ -406,13 +409,13 @@ func (a *Keeper) tell(err error, i *ca.Issuer, now time.Time) {
 	case isWaiting && now.Sub(a.warned) < warnEvery:
 	case isWaiting:
 		a.warned = now
-		a.config.Logger.Warn("the next issuer waits", "reason", waits.Error())
+		a.config.Logger.Warn("the next issuer is waiting to be activated", "reason", waits.Error())
 	case !errors.Is(err, ErrOffline) || i == nil:
 		a.failed.Store(&err)
-		a.config.Logger.Error("issuer not renewed; the old one stays in use", "reason", err.Error())
+		a.config.Logger.Error("issuer renewal failed; the old issuer stays in use", "reason", err.Error())
 	case now.Sub(a.warned) >= warnEvery:
 		a.warned = now
-		a.config.Logger.Warn("issuer is past half of its life", "issuer", i.SKI(), "not_after", i.NotAfter().UTC(),
+		a.config.Logger.Warn("issuer is past half of its lifetime", "issuer", i.SKI(), "not_after", i.NotAfter().UTC(),
 			"left", i.NotAfter().Sub(now).Truncate(time.Minute).String(), "reason", err.Error())
 	}
 }
@@ -466,7 +469,7 @@ func (a *Keeper) succeed(ctx context.Context, put func(next *Document, key Key, 
 	}
 	cert, key, err := a.held.NewIssuer(ctx, doc, "", c.IssuerTTL)
 	if err != nil {
-		return fmt.Errorf("making the next issuer: %w", err)
+		return fmt.Errorf("creating the next issuer: %w", err)
 	}
 	tried := false
 	err = a.Drive(ctx, func(next *Document) error {

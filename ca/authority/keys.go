@@ -58,7 +58,7 @@ func (a *Keeper) KeyName() string {
 // KeyPlace says in words where new keys lie.
 func (a *Keeper) KeyPlace() string {
 	if a.config.Keys == nil {
-		return "sealed in the authority document, each by itself"
+		return "sealed individually in the authority document"
 	}
-	return "in the key store, under a reference of its own"
+	return "in the key store, each under its own reference"
 }

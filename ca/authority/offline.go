@@ -59,12 +59,13 @@ func (a *Keeper) request(ctx context.Context, change changer, actor string, fres
 func (a *Keeper) offlineOnly() error {
 	switch {
 	case a.config.Plugged != nil:
-		return errors.New("the issuer is plugged in from files (`issuer` in the config); it is renewed by changing the files")
+		return errors.New("the issuer is plugged in from files (`issuer` in the config); renew it by changing the files")
 	case a.Document().Of(a.config.Domain) == nil:
-		return fmt.Errorf("the authority document has nothing for trust domain %s", a.config.Domain)
+		return fmt.Errorf("the authority document has no entry for trust domain %s", a.config.Domain)
 	case !a.offline():
-		return errors.New("the root's key lies here, so that the server renews its issuer by itself; " +
-			"for a root that is kept elsewhere, start with `chancery authority init --root FILE`")
+		return errors.New(
+			"this server has the root key and renews its issuer automatically; for an external root, start with " +
+				"`chancery authority init --root FILE`")
 	}
 	return nil
 }
@@ -85,7 +86,7 @@ func (a *Keeper) newRequest(ctx context.Context, change changer, actor string, o
 	}
 	return key, change(ctx, func(next *Document) error {
 		if now := next.State(c.Domain).Requested; !sameRequest(now, open) {
-			return errors.New("another issuer was requested, or imported, at the same time; ask again")
+			return errors.New("another issuer was requested or imported concurrently; try again")
 		}
 		return next.Request(c.Domain, id, key, c.Sealer)
 	})
@@ -130,7 +131,9 @@ type waitsError struct {
 
 // Error implements error.
 func (e *waitsError) Error() string {
-	return fmt.Sprintf("issuer %s is prepared; it signs once every server and its agents have its CRL, or when the one in use is about to end: %v", e.id, e.why)
+	return fmt.Sprintf(
+		"issuer %s is prepared; it starts signing once every server and its agents have its CRL, or when the "+
+			"active issuer is about to expire: %v", e.id, e.why)
 }
 
 // Unwrap returns what it waits for.
@@ -165,10 +168,11 @@ func (a *Keeper) prepareImport(ctx context.Context, change changer, actor string
 	}
 	return id, change(ctx, func(next *Document) error {
 		if !sameRequest(next.State(c.Domain).Requested, requested.open) {
-			return errors.New("the request was answered or replaced at the same time; `chancery authority csr` prints the one that is open")
+			return errors.New(
+				"the request was completed or replaced concurrently; `chancery authority csr` prints the pending one")
 		}
 		if next.State(c.Domain).Rotation != nil {
-			return errors.New("a rotation was started at the same time; import the issuer after its end")
+			return errors.New("a rotation was started concurrently; import the issuer after it finishes")
 		}
 		next.State(c.Domain).Requested = nil
 		next.State(c.Domain).RenewRoots(chain, time.Now())
@@ -205,11 +209,13 @@ func (a *Keeper) checkImport(ctx context.Context, chain []*x509.Certificate) (re
 		return requested{}, nil, err
 	}
 	if now := a.stateOf(doc).Rotation; now != nil {
-		return requested{}, nil, fmt.Errorf("rotation %s is under way, in phase %s: an issuer cannot be brought in between. Wait for its end (`chancery rotate status`), or abort it", now.ID, now.Phase)
+		return requested{}, nil, fmt.Errorf(
+			"rotation %s is in progress (phase %s), so an issuer cannot be imported. Wait for it to finish "+
+				"(`chancery rotate status`), or abort it", now.ID, now.Phase)
 	}
 	r := requested{open: a.stateOf(doc).Requested}
 	if r.open == nil {
-		return r, nil, errors.New("no issuer was requested, or the request was answered; `chancery authority csr` makes one")
+		return r, nil, errors.New("no issuer request is pending; `chancery authority csr` creates one")
 	}
 	var err error
 	if r.key, err = r.open.Open(ctx, c.Domain, c.Sealer, c.Keys); err != nil {

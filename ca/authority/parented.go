@@ -19,8 +19,9 @@ import (
 func (a *Keeper) openParented(ctx context.Context) error {
 	c := a.config
 	if !a.offline() {
-		return errors.New("a parent is configured, and the root's key lies here, so that no parent is needed; leave `parent` out of the config, " +
-			"or start with the parent's root: `chancery authority init --root FILE`")
+		return errors.New(
+			"a parent CA is configured, but this server has the root key and needs none; remove `parent` from the " +
+				"config, or start with the parent's root: `chancery authority init --root FILE`")
 	}
 	issuer, err := a.Document().Active(c.Domain, KindIssuer)
 	if err != nil || !issuer.HasKey() {
@@ -44,7 +45,7 @@ func (a *Keeper) SignsIssuers() error {
 		return err
 	}
 	if !root.HasKey() {
-		return errors.New("the root's key is kept elsewhere, so this server cannot sign issuers of other servers")
+		return errors.New("the root key is held externally, so this server cannot sign issuers for other servers")
 	}
 	return nil
 }

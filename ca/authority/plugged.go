@@ -21,7 +21,7 @@ import (
 // other times than those of the others: it holds what it finds ready. The driver alone changes the document, by its own files; an
 // issuer signs once each replica holds its key, and a replica that lacks the active one's is not ready.
 
-var errPlugged = errors.New("the active issuer was plugged in from files; set `issuer` in the config to their folder")
+var errPlugged = errors.New("the active issuer was plugged in from files; set `issuer` in the config to their directory")
 
 // openPlugged reads the files. Where they have another issuer than the document, Run says what becomes of it.
 func (a *Keeper) openPlugged(ctx context.Context) error {
@@ -72,7 +72,8 @@ func (a *Keeper) holdSet(set *files.Set) error {
 		if a.newest.Load() != nil || !a.signsWith(set) {
 			return err
 		}
-		c.Logger.Error("the issuer files are not as they should be; their issuer is in use nevertheless", "reason", err.Error())
+		c.Logger.Error("the issuer files failed validation; using their issuer anyway because it is the active one",
+			"reason", err.Error())
 	}
 	if err := a.held.Check(issuer); err != nil {
 		return err
@@ -110,9 +111,10 @@ func (a *Keeper) lacksKey(x *Authority) error {
 	if a.config.Plugged == nil {
 		return errPlugged
 	}
-	err := fmt.Errorf("the authority document names issuer %s, and the files in %s lack its key", x.ID, a.config.Plugged.Dir)
+	err := fmt.Errorf("the authority document names issuer %s, but the files in %s lack its key",
+		x.ID, a.config.Plugged.Dir)
 	if set := a.newest.Load(); set != nil {
-		return fmt.Errorf("%w: they have issuer %x", err, pki.KeyID(set.Chain[0]))
+		return fmt.Errorf("%w: they contain issuer %x", err, pki.KeyID(set.Chain[0]))
 	}
 	return err
 }
@@ -141,10 +143,14 @@ func (a *Keeper) mindPlugged(ctx context.Context, doc *Document, now time.Time) 
 		return nil
 	}
 	if r := a.stateOf(doc).Rotation; r != nil && FilesRootID(set) == r.FromRoot && r.Phase != document.PhasePrepare && r.Phase != document.PhaseDistribute {
-		return fmt.Errorf("the files in %s have issuer %s, under root %s, which rotation %s replaces; put the files of issuer %s there", c.Plugged.Dir, id, r.FromRoot, r.ID, using.ID)
+		return fmt.Errorf(
+			"the files in %s contain issuer %s, under root %s, which rotation %s replaces; put the files of "+
+				"issuer %s there", c.Plugged.Dir, id, r.FromRoot, r.ID, using.ID)
 	}
 	if !alone && doc.State(c.Domain).Retired(cert) {
-		return fmt.Errorf("the files in %s have issuer %s, which others have replaced already; put the files of issuer %s there", c.Plugged.Dir, id, using.ID)
+		return fmt.Errorf(
+			"the files in %s contain issuer %s, which other replicas have already replaced; put the files of "+
+				"issuer %s there", c.Plugged.Dir, id, using.ID)
 	}
 	if err := a.preparePlugged(ctx, set); err != nil {
 		return err
@@ -152,7 +158,8 @@ func (a *Keeper) mindPlugged(ctx context.Context, doc *Document, now time.Time) 
 	if !alone || a.issuer.Load() != nil {
 		why := a.announce(ctx)
 		if why != nil && !alone && current.NotAfter.Sub(now) >= a.lead(current) {
-			return fmt.Errorf("issuer %s in %s waits until each replica holds it, and its CRL is out: %w", id, c.Plugged.Dir, why)
+			return fmt.Errorf("issuer %s in %s is waiting until every replica has its key and its CRL is published: %w",
+				id, c.Plugged.Dir, why)
 		}
 		a.warnUnannounced(why)
 	}

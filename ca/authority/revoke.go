@@ -48,7 +48,7 @@ func (a *Keeper) Restore(ctx context.Context, actor string, id trust.ID, now tim
 }
 
 // ErrMoved: the document is another than the one that a change was worked out for.
-var ErrMoved = errors.New("the document has changed meanwhile")
+var ErrMoved = errors.New("the authority document was changed concurrently")
 
 // TakeCRL takes the next number for CRLs that are otherwise as c says, if seen is the newest document there is; else ErrMoved, and
 // Document returns a newer one. The document has the number before anything is signed with it.

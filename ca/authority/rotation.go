@@ -90,7 +90,7 @@ func (a *Keeper) addSuccessors(ctx context.Context, was *document.Rotation, root
 			return replica.ErrUnchanged // it was ended, or another one was faster
 		}
 		if r.Kind == KindIssuer && a.isOther(next, issuer.Certificate) {
-			return errors.New("the active root has changed meanwhile")
+			return errors.New("the active root was changed concurrently")
 		}
 		state.DropIssuer(r.ToIssuer)
 		r.ToIssuer = ""

@@ -43,7 +43,7 @@ func (a *Keeper) prepare(ctx context.Context) error {
 		return next.Prepared(a.config.Domain), err
 	})
 	if next := a.Document().Prepared(a.config.Domain); err == nil && next != nil {
-		a.config.Logger.Info("next issuer prepared; it signs once its CRL is everywhere", "issuer", next.ID)
+		a.config.Logger.Info("next issuer prepared; it starts signing once its CRL is distributed", "issuer", next.ID)
 	}
 	return err
 }
@@ -79,7 +79,9 @@ func (a *Keeper) Announce(f func(context.Context) error) { a.announce = f }
 // warnUnannounced is for an issuer that is to be used, whatever comes.
 func (a *Keeper) warnUnannounced(why error) {
 	if why != nil {
-		a.config.Logger.Error("the CRL of the new issuer is not out before it signs; verifiers may refuse its first certificates for a moment", "reason", why.Error())
+		a.config.Logger.Error(
+			"activating the new issuer before its CRL is distributed; verifiers may briefly reject its first "+
+				"certificates", "reason", why.Error())
 	}
 }
 
@@ -94,7 +96,7 @@ func (a *Keeper) HoldsPrepared(ctx context.Context) error {
 		}
 		use, err := a.held.Open(ctx, doc, next)
 		if err != nil {
-			return fmt.Errorf("issuer %s is prepared, and cannot be opened here: %w", next.ID, err)
+			return fmt.Errorf("issuer %s is prepared but cannot be opened on this server: %w", next.ID, err)
 		}
 		a.held.Keep(use)
 	}

@@ -23,8 +23,10 @@ import (
 // left out while it is needed. It changes nothing: the document follows by a rotation, whose driver asks here.
 
 // SwapSteps are those by which a plugged-in root is replaced.
-const SwapSteps = "(1) add the new root to the root file beside the old one, with the same issuing key; (2) when `chancery rotate status` says that everybody has it, " +
-	"change issuing certificate and key; (3) when it says that no certificate of the old one is left, take the old root out of the root file"
+const SwapSteps = "(1) add the new root to the root file next to the old one, and keep the issuing key; (2) when " +
+	"`chancery rotate status` shows that all consumers have it, replace the issuing certificate and key; " +
+	"(3) when it shows that no certificate under the old root is left, remove the old root from the root " +
+	"file"
 
 // SwapKind is what files ask for.
 type SwapKind string
@@ -146,7 +148,7 @@ func (j *judge) dropOver() (hint string) {
 	j.added = slices.DeleteFunc(j.added, func(r *x509.Certificate) bool {
 		over := j.over(CertificateID(r))
 		if over != "" {
-			hint = fmt.Sprintf("root %s in %s %s: take it out of the root file", CertificateID(r), j.dir, over)
+			hint = fmt.Sprintf("root %s in %s %s: remove it from the root file", CertificateID(r), j.dir, over)
 		}
 		return over != ""
 	})
@@ -157,15 +159,15 @@ func (j *judge) dropOver() (hint string) {
 // anew once it was out of the files.
 func (j *judge) over(id string) string {
 	if j.r != nil && j.r.Phase == document.PhaseRetire && id == j.r.FromRoot {
-		return "has left the bundle"
+		return "was removed from the bundle"
 	}
 	for _, p := range j.state.Past {
 		switch {
 		case p.Kind != document.KindRoot:
 		case p.Outcome != "aborted" && p.FromRoot == id:
-			return fmt.Sprintf("has left the bundle with rotation %s", p.ID)
+			return fmt.Sprintf("was removed from the bundle by rotation %s", p.ID)
 		case p.Outcome == "aborted" && p.ToRoot == id && !j.seen.came[id].After(p.Ended):
-			return fmt.Sprintf("is that of rotation %s, which was aborted", p.ID)
+			return fmt.Sprintf("belongs to rotation %s, which was aborted", p.ID)
 		case p.FromRoot == id || p.ToRoot == id:
 			return ""
 		}
@@ -178,14 +180,18 @@ func (j *judge) add(have *trust.Bundle, now time.Time) (SwapStep, error) {
 	root := j.added[0]
 	switch {
 	case j.state.Rotation != nil:
-		return SwapStep{}, fmt.Errorf("the root file in %s brings root %s, and rotation %s is under way, in phase %s: add it once that has ended", j.dir, CertificateID(root), j.state.Rotation.ID, j.state.Rotation.Phase)
+		return SwapStep{}, fmt.Errorf(
+			"the root file in %s adds root %s while rotation %s is in progress (phase %s): add it after that "+
+				"rotation finishes", j.dir, CertificateID(root), j.state.Rotation.ID, j.state.Rotation.Phase)
 	case len(j.missing) > 0 || len(j.added) > 1 || len(pki.Paths(j.set.Chain, have.Roots())) == 0:
 		return SwapStep{}, j.refuse()
 	case slices.ContainsFunc(have.Roots(), func(r *x509.Certificate) bool { return CertificateID(r) == CertificateID(root) }):
-		return SwapStep{}, fmt.Errorf("the root %q that %s brings has the key of one that is there: a root that replaces another needs a key of its own", root.Subject, j.dir)
+		return SwapStep{}, fmt.Errorf(
+			"the new root %q in %s has the same key as an existing root: a replacement root needs its own key",
+			root.Subject, j.dir)
 	}
 	if err := parent.CheckRoot(root, now); err != nil {
-		return SwapStep{}, fmt.Errorf("the root %q that %s brings: %w", root.Subject, j.dir, err)
+		return SwapStep{}, fmt.Errorf("the new root %q in %s: %w", root.Subject, j.dir, err)
 	}
 	return SwapStep{Kind: SwapAdd, Root: root}, nil
 }
@@ -202,8 +208,10 @@ func (j *judge) refuse() error {
 		}
 		return strings.Join(all, ", ")
 	}
-	return fmt.Errorf("the root certificates in %s differ from those of this trust domain (new: %s; missing: %s; the issuer is under root %s) by more than one step: it would "+
-		"cut off every proxy that does not know the new ones yet. To change safely: %s. Put the former files back, and take one step at a time",
+	return fmt.Errorf(
+		"the root certificates in %s differ from those of this trust domain (new: %s; missing: %s; the issuer "+
+			"is under root %s) by more than one step, which would cut off every proxy that does not trust the new "+
+			"roots yet. To change safely: %s. Restore the previous files, and take one step at a time",
 		j.dir, names(j.added), names(j.missing), FilesRootID(j.set), SwapSteps)
 }
 
@@ -219,12 +227,16 @@ func (j *judge) remove() (SwapStep, error) {
 		if j.seen.went[id].After(j.r.Started) {
 			return SwapStep{Kind: SwapBack, Root: root}, nil
 		}
-		return SwapStep{Hint: fmt.Sprintf("root %s is distributed by rotation %s, and the root file in %s lacks it: add it there, too", id, j.r.ID, j.dir)}, nil
+		return SwapStep{Hint: fmt.Sprintf(
+			"root %s is being distributed by rotation %s, but the root file in %s lacks it: add it there too",
+			id, j.r.ID, j.dir)}, nil
 	case id == j.r.FromRoot && j.r.Phase == document.PhaseReissue && FilesRootID(j.set) == j.r.ToRoot:
 		return SwapStep{Kind: SwapRemove, Root: root}, nil
 	case id == j.r.FromRoot:
-		return SwapStep{}, fmt.Errorf("root %s was left out of the root file in %s too early: rotation %s is in phase %s, and certificates under it are in use. Put it back, and take it out "+
-			"when `chancery rotate status` says that no certificate of it is left; the steps are: %s", id, j.dir, j.r.ID, j.r.Phase, SwapSteps)
+		return SwapStep{}, fmt.Errorf(
+			"root %s was removed from the root file in %s too early: rotation %s is in phase %s, and certificates "+
+				"under the root are in use. Restore it, and remove it when `chancery rotate status` shows that none "+
+				"is left; the steps are: %s", id, j.dir, j.r.ID, j.r.Phase, SwapSteps)
 	}
 	return SwapStep{}, j.refuse()
 }
@@ -242,7 +254,9 @@ func (j *judge) same() (SwapStep, error) {
 		}
 	case document.PhaseActivate, document.PhaseReissue:
 		if under == j.r.FromRoot && id != j.r.FromIssuer {
-			return SwapStep{}, fmt.Errorf("the files in %s have issuer %s under root %s, which rotation %s replaces: put an issuer under root %s there", j.dir, id, under, j.r.ID, j.r.ToRoot)
+			return SwapStep{}, fmt.Errorf(
+				"the files in %s contain issuer %s under root %s, which rotation %s replaces: put an issuer under "+
+					"root %s there", j.dir, id, under, j.r.ID, j.r.ToRoot)
 		}
 	}
 	return SwapStep{}, nil

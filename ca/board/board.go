@@ -213,8 +213,9 @@ func (b *Board) Err() error {
 	if b.twin.IsZero() || time.Since(b.twin) > twinTime {
 		return nil
 	}
-	return fmt.Errorf("another process writes into the store as replica %s, last seen at %s: each replica needs a name of its own, set as `state.replica`, "+
-		"and a folder of its own for its logs", b.config.Replica, b.twin.UTC().Format(time.RFC3339))
+	return fmt.Errorf(
+		"another process is writing to the store as replica %s, last seen at %s: each replica needs its own "+
+			"name (`state.replica`) and its own log directory", b.config.Replica, b.twin.UTC().Format(time.RFC3339))
 }
 
 // Fresh returns when the notes were read last (zero: never), and why they could not be written or read at the last try.
@@ -272,7 +273,7 @@ func (b *Board) mend(ctx context.Context) error {
 		}
 	}
 	for name, raw := range lost {
-		b.config.Logger.Warn("the note of a replica was gone from the store; putting it back", "replica", name)
+		b.config.Logger.Warn("a replica's status record is missing from the store; restoring it", "replica", name)
 		if err := b.put(ctx, name, raw); err != nil {
 			return err
 		}
@@ -328,7 +329,8 @@ func (b *Board) bequeath(ctx context.Context, logID uint32) error {
 	if err != nil {
 		return err
 	}
-	b.config.Logger.Warn("this replica has another log than before; what was revoked in the former one is kept", "log_id", old.LogID)
+	b.config.Logger.Warn("this replica's issuance log has changed; keeping the revocations of the previous log",
+		"log_id", old.LogID)
 	return b.put(ctx, old.Replica, data)
 }
 
@@ -395,7 +397,7 @@ func (b *Board) take(all map[string][]byte) {
 			delete(b.others, name)
 		}
 		if o.sum != [sha256.Size]byte{} {
-			o.sum, o.trouble = [sha256.Size]byte{}, "it is gone from the store"
+			o.sum, o.trouble = [sha256.Size]byte{}, "it is missing from the store"
 			anew = true
 		}
 	}
@@ -408,7 +410,7 @@ func (b *Board) take(all map[string][]byte) {
 func (b *Board) adopt(name string, o *other, raw []byte) {
 	n, err := decode(raw, b.config.Sealer, b.config.Domain, name)
 	if err == nil && o.note != nil && n.Instance == o.note.Instance && n.Sequence < o.note.Sequence {
-		err = errors.New("it is older than one that was there before: somebody put it back")
+		err = errors.New("it is older than one read earlier: it was rolled back")
 	}
 	before := o.trouble
 	if err == nil {
@@ -416,7 +418,7 @@ func (b *Board) adopt(name string, o *other, raw []byte) {
 		return
 	}
 	if o.trouble = err.Error(); o.trouble != before {
-		b.config.Logger.Error("the note of another replica is not taken", "replica", name, "reason", o.trouble)
+		b.config.Logger.Error("rejected the status record of another replica", "replica", name, "reason", o.trouble)
 	}
 }
 
@@ -440,7 +442,8 @@ func (b *Board) look(raw []byte) bool {
 	}
 	first := b.twin.IsZero() || time.Since(b.twin) > twinTime
 	if b.twin, b.twinSum = time.Now(), sum; first {
-		b.config.Logger.Error("another process writes into the store under this replica's name", "replica", b.config.Replica)
+		b.config.Logger.Error("another process is writing to the store under this replica's name",
+			"replica", b.config.Replica)
 	}
 	return first
 }
@@ -472,7 +475,7 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 	b.mu.Unlock()
 	data, shown, err := b.encode(&n)
 	if err != nil {
-		return fmt.Errorf("writing this replica's note: %w", err)
+		return fmt.Errorf("writing this replica's status record: %w", err)
 	}
 	if err = b.put(ctx, b.config.Replica, data); err == nil {
 		b.mu.Lock()
@@ -516,12 +519,13 @@ func (b *Board) result(ctx context.Context, which int, err error) {
 	switch {
 	case after != nil && before == nil:
 		b.since, b.loud = time.Now(), false
-		b.config.Logger.Warn("replicas do not hear of each other; trying again", "reason", after.Error())
+		b.config.Logger.Warn("cannot exchange replica status records; retrying", "reason", after.Error())
 	case after != nil && !b.loud && time.Since(b.since) > downAfter:
 		b.loud = true
-		b.config.Logger.Error("replicas still do not hear of each other; trying again", "since", b.since.UTC(), "reason", after.Error())
+		b.config.Logger.Error("still cannot exchange replica status records; retrying",
+			"since", b.since.UTC(), "reason", after.Error())
 	case after == nil && before != nil:
-		b.config.Logger.Info("replicas hear of each other again")
+		b.config.Logger.Info("replica status exchange recovered")
 	}
 }
 

@@ -153,31 +153,34 @@ func (e *Evidence) append(b []byte) ([]byte, error) {
 // check reports what a reader would refuse.
 func (e *Evidence) check() error {
 	if len(e.Behind) > MaxBehind || len(e.Settled) > MaxBehind || len(e.Sample) > MaxSample || len(e.Goal.Leave) > MaxLeave {
-		return fmt.Errorf("a note with %d consumers behind and %d settled (at most %d), %d described (at most %d), %d issuers to leave (at most %d)",
+		return fmt.Errorf(
+			"status record is too large: %d consumers behind and %d settled (limit %d), %d described (limit %d), "+
+				"%d outgoing issuers (limit %d)",
 			len(e.Behind), len(e.Settled), MaxBehind, len(e.Sample), MaxSample, len(e.Goal.Leave), MaxLeave)
 	}
 	if !ascend(e.Behind, func(b Behind) uint64 { return b.Consumer }) || !ascend(e.Settled, func(x uint64) uint64 { return x }) ||
 		!ascend(e.Sample, func(l Laggard) uint64 { return l.Consumer }) {
-		return errors.New("the consumers of a note are not in order")
+		return errors.New("the consumers in the status record are not sorted")
 	}
 	for i, id := range e.Goal.Leave {
 		if raw, ok := unhex(id); !ok || len(raw) == 0 || len(raw) > maxIssuer || i > 0 && e.Goal.Leave[i-1] >= id {
-			return fmt.Errorf("issuer %.140q of a goal should be hex of 1 to %d bytes, and after the one before", id, maxIssuer)
+			return fmt.Errorf("goal issuer %.140q must be 1 to %d bytes of hex, in ascending order", id, maxIssuer)
 		}
 	}
 	for _, x := range e.Behind {
 		if s := x.Until.Unix(); s <= 0 || s > maxTime {
-			return fmt.Errorf("a consumer counts until %s", x.Until)
+			return fmt.Errorf("consumer expiry %s is out of range", x.Until)
 		}
 	}
 	for _, t := range []time.Time{e.Ahead, e.Lost} {
 		if !t.IsZero() && (t.Unix() <= 0 || t.Unix() > maxTime) {
-			return fmt.Errorf("certificates that were announced end at %s", t)
+			return fmt.Errorf("announced certificate expiry %s is out of range", t)
 		}
 	}
 	for _, x := range e.Sample {
 		if len(x.Name) > MaxName || len(x.Why) > MaxWhy || !utf8.ValidString(x.Name) || !utf8.ValidString(x.Why) {
-			return fmt.Errorf("a consumer is described in %d and %d bytes; at most %d and %d of UTF-8 fit", len(x.Name), len(x.Why), MaxName, MaxWhy)
+			return fmt.Errorf("consumer name and reason have %d and %d bytes; the limits are %d and %d bytes of UTF-8",
+				len(x.Name), len(x.Why), MaxName, MaxWhy)
 		}
 	}
 	return nil

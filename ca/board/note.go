@@ -99,15 +99,17 @@ func unhex(s string) ([]byte, bool) {
 func (n *Note) encode(s *keys.Sealer, td trust.Domain) ([]byte, error) {
 	for i := range n.Revoked {
 		if i > 0 && compare(n.Revoked[i-1], n.Revoked[i]) >= 0 {
-			return nil, errors.New("the certificates of a note are not in order")
+			return nil, errors.New("the certificates in the status record are not sorted")
 		}
 	}
 	first := base(n.Revoked)
 	if first < 0 {
-		return nil, fmt.Errorf("a certificate ended at %s", time.Unix(first, 0).UTC())
+		return nil, fmt.Errorf("certificate expiry %s is out of range", time.Unix(first, 0).UTC())
 	}
 	if len(n.Revoked) > MaxRevoked || len(n.Checkpoint) > MaxCheckpoint || n.Format < 0 || n.Seen.UnixMilli() < 0 {
-		return nil, fmt.Errorf("a note with %d certificates (at most %d) and a checkpoint of %d bytes (at most %d), format %d, at %s", len(n.Revoked),
+		return nil, fmt.Errorf(
+			"invalid status record: %d certificates (limit %d), checkpoint of %d bytes (limit %d), format %d, "+
+				"time %s", len(n.Revoked),
 			MaxRevoked, len(n.Checkpoint), MaxCheckpoint, n.Format, n.Seen)
 	}
 	b := append(make([]byte, 0, 256+len(n.Checkpoint)+24*len(n.Revoked)), version)
@@ -183,11 +185,11 @@ func appendGroup(b []byte, all []Revoked, base int64) (_ []byte, rest []Revoked,
 	}
 	id, ok := unhex(head.Revocation)
 	if !ok || len(id) != revBytes {
-		return nil, nil, fmt.Errorf("revocation %.40q should be %d bytes in hex", head.Revocation, revBytes)
+		return nil, nil, fmt.Errorf("revocation ID %.40q must be %d bytes of hex", head.Revocation, revBytes)
 	}
 	issuer, ok := unhex(head.Issuer)
 	if !ok || len(issuer) > maxIssuer {
-		return nil, nil, fmt.Errorf("issuer %.140q should be hex of at most %d bytes", head.Issuer, maxIssuer)
+		return nil, nil, fmt.Errorf("issuer %.140q must be at most %d bytes of hex", head.Issuer, maxIssuer)
 	}
 	b = append(b, id...)
 	b = append(b, byte(len(issuer)))
@@ -197,7 +199,7 @@ func appendGroup(b []byte, all []Revoked, base int64) (_ []byte, rest []Revoked,
 	for _, r := range all[:end] {
 		serial, ok := unhex(r.Serial)
 		if !ok || len(serial) == 0 || len(serial) > maxSerial {
-			return nil, nil, fmt.Errorf("serial %.50q should be hex of 1 to %d bytes", r.Serial, maxSerial)
+			return nil, nil, fmt.Errorf("serial %.50q must be 1 to %d bytes of hex", r.Serial, maxSerial)
 		}
 		same := shared(last, serial)
 		b = append(b, byte(min(same, 7)<<5|(len(serial)-same)))
@@ -223,14 +225,15 @@ func shared(a, b []byte) int {
 // decode reads the note of a replica and authenticates it. Each note has one encoding: another is refused.
 func decode(data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Note, error) {
 	if len(data) > store.MaxNote || len(data) < 1+macBytes {
-		return nil, fmt.Errorf("it has %d bytes; %d to %d are read", len(data), 1+macBytes, store.MaxNote)
+		return nil, fmt.Errorf("it has %d bytes; expected %d to %d", len(data), 1+macBytes, store.MaxNote)
 	}
 	body, have := data[:len(data)-macBytes], data[len(data)-macBytes:]
 	if !s.CheckMAC(bound(td, replica, body), have) {
-		return nil, errors.New("it was not written with this sealing key for this replica and trust domain, or was changed since")
+		return nil, errors.New(
+			"it was not written with this sealing key for this replica and trust domain, or was modified")
 	}
 	if body[0] != 1 && body[0] != version {
-		return nil, fmt.Errorf("it has version %d; this binary knows 1 and %d: use a newer one", body[0], version)
+		return nil, fmt.Errorf("it has version %d; this binary supports 1 and %d: use a newer one", body[0], version)
 	}
 	r := &reader{rest: body[1:]}
 	n := &Note{Replica: replica, Instance: binary.BigEndian.Uint64(r.take(8)), LogID: binary.BigEndian.Uint32(r.take(4))}
@@ -251,7 +254,7 @@ func decode(data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Note
 		least = 0
 	}
 	if r.bad || least != base {
-		return nil, errors.New("it does not read as a note")
+		return nil, errors.New("it is malformed")
 	}
 	return n, nil
 }

@@ -18,7 +18,9 @@ func (b *Board) Reseal(ctx context.Context, live []string) error {
 	sealer, td := b.config.Sealer, b.config.Domain
 	for _, name := range live {
 		if _, err := decode(all[name], sealer.Primary(), td, name); err != nil {
-			return fmt.Errorf("replica %s does not seal with this server's first key; restart it with the same key file, or forget it if it is gone", name)
+			return fmt.Errorf(
+				"replica %s does not use this server's primary sealing key; restart it with the same key file, or "+
+					"forget it if it is gone", name)
 		}
 		delete(all, name)
 	}

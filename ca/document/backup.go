@@ -102,15 +102,15 @@ func MakeExport(data []byte, version uint64, s *keys.Sealer, replica string, sou
 // OpenExport reads and authenticates an export, and the document in it.
 func OpenExport(data []byte, s *keys.Sealer) (*Export, *Document, error) {
 	if len(data) > MaxExportSize {
-		return nil, nil, fmt.Errorf("it has more than %d bytes, which no export has", MaxExportSize)
+		return nil, nil, fmt.Errorf("it is larger than %d bytes, the limit for an export", MaxExportSize)
 	}
 	var f file
 	if err := strictjson.Unmarshal(data, &f); err != nil {
-		return nil, nil, fmt.Errorf("it is no export: %w", err)
+		return nil, nil, fmt.Errorf("not a state export: %w", err)
 	}
 	var compact bytes.Buffer // what was authenticated has no space, which the file has for people
 	if err := json.Compact(&compact, f.Export); err != nil {
-		return nil, nil, fmt.Errorf("it is no export: %w", err)
+		return nil, nil, fmt.Errorf("not a state export: %w", err)
 	}
 	raw := compact.Bytes()
 	var head struct {
@@ -119,24 +119,27 @@ func OpenExport(data []byte, s *keys.Sealer) (*Export, *Document, error) {
 		SealingKey string
 	}
 	if err := json.Unmarshal(raw, &head); err != nil || head.Kind != kind {
-		return nil, nil, fmt.Errorf("it is no export: its kind is %.60q, not %q", head.Kind, kind)
+		return nil, nil, fmt.Errorf("not a state export: its kind is %.60q, not %q", head.Kind, kind)
 	}
 	if !s.CheckMAC(bound(raw), f.MAC) {
 		if id := keyID(s); head.SealingKey != id {
-			return nil, nil, fmt.Errorf("it was made with the sealing key of ID %.16q, and the one in use has %s: name the right one in state.sealingKey", head.SealingKey, id)
+			return nil, nil, fmt.Errorf(
+				"it was created with sealing key ID %.16q, but the key in use has ID %s: set state.sealingKey to the "+
+					"right key", head.SealingKey, id)
 		}
-		return nil, nil, errors.New("it was changed since it was made, or cut off")
+		return nil, nil, errors.New("it was modified or truncated")
 	}
 	if head.Format > ExportFormat {
-		return nil, nil, fmt.Errorf("it has format %d; this binary knows up to %d: use a newer one", head.Format, ExportFormat)
+		return nil, nil, fmt.Errorf("it has format %d; this binary supports up to %d: use a newer one",
+			head.Format, ExportFormat)
 	}
 	e := new(Export)
 	if err := strictjson.Unmarshal(raw, e); err != nil {
-		return nil, nil, fmt.Errorf("reading it: %w", err)
+		return nil, nil, fmt.Errorf("decoding the export: %w", err)
 	}
 	doc, err := Decode(e.Document, e.Version, s)
 	if err != nil {
-		return nil, nil, fmt.Errorf("the document in it: %w", err)
+		return nil, nil, fmt.Errorf("the exported document: %w", err)
 	}
 	return e, doc, nil
 }
@@ -146,5 +149,5 @@ func (e *Export) CheckDomain(d *Document, td trust.Domain) error {
 	if _, ok := d.Line(td); ok {
 		return nil
 	}
-	return fmt.Errorf("it is of trust domain %s, and the config is of %s", strings.Join(e.TrustDomains, ", "), td)
+	return fmt.Errorf("it belongs to trust domain %s, but the config is for %s", strings.Join(e.TrustDomains, ", "), td)
 }

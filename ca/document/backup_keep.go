@@ -23,7 +23,8 @@ func KeepExport(restored, replaced *Document) (kept []string) {
 			a := &state.Authorities[i]
 			if since := tainted[string(a.Kind)+a.ID]; since != nil && a.Tainted == nil {
 				a.Tainted, state.TaintedAt = since, restored.Version
-				kept = append(kept, fmt.Sprintf("that %s %s is tainted since %s: rotate it", a.Kind, a.ID, since.UTC().Format(time.RFC3339)))
+				kept = append(kept, fmt.Sprintf("the taint of %s %s, set at %s: rotate it",
+					a.Kind, a.ID, since.UTC().Format(time.RFC3339)))
 			}
 		}
 		if state.BundleKey == nil && old.BundleKey != nil {

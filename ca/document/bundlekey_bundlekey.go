@@ -25,7 +25,7 @@ func MakeBundleKey(d *Document, td trust.Domain, s *keys.Sealer) (bool, error) {
 	}
 	public, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
-		return false, fmt.Errorf("making the bundle key: %w", err)
+		return false, fmt.Errorf("generating the bundle key: %w", err)
 	}
 	pem, err := trust.EncodeKey(key)
 	if err != nil {
@@ -52,7 +52,8 @@ func OpenBundleKey(b *BundleKey, td trust.Domain, s *keys.Sealer) (*trust.Bundle
 	}
 	key, ok := signer.(ed25519.PrivateKey)
 	if !ok || !bytes.Equal(key.Public().(ed25519.PublicKey), b.Public) {
-		return nil, fmt.Errorf("the bundle key of %s is another one than its public key %s", td, trust.KeyFingerprint(b.Public))
+		return nil, fmt.Errorf("the bundle key of %s does not match its public key %s",
+			td, trust.KeyFingerprint(b.Public))
 	}
 	return trust.NewBundleSigner(key), nil
 }

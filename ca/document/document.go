@@ -123,7 +123,7 @@ func (d *Document) State(td trust.Domain) *DomainState {
 
 // lacks is the error where a trust domain was never set up in this document.
 func (d *Document) lacks(td trust.Domain) error {
-	return fmt.Errorf("the authority document has nothing for trust domain %s; it has %v", td, d.domainNames())
+	return fmt.Errorf("the authority document has no entry for trust domain %s; it has %v", td, d.domainNames())
 }
 
 // Active returns the active authority of a kind. Of several active roots, it returns the active issuer's.
@@ -195,31 +195,36 @@ func (d *Document) Encode(s *keys.Sealer) ([]byte, error) {
 // Decode reads and authenticates a document that a store holds as the given version.
 func Decode(data []byte, version uint64, s *keys.Sealer) (*Document, error) {
 	if len(data) > store.MaxDocument {
-		return nil, fmt.Errorf("authority document has %d bytes; at most %d are read", len(data), store.MaxDocument)
+		return nil, fmt.Errorf("authority document has %d bytes; the limit is %d", len(data), store.MaxDocument)
 	}
 	var e envelope
 	if err := strictjson.Unmarshal(data, &e); err != nil {
 		return nil, fmt.Errorf("authority document: %w", err)
 	}
 	if !s.CheckMAC(e.Document, e.MAC) {
-		return nil, fmt.Errorf("authority document: it was not written with %s, which all servers on one store have alike, or was changed since", s)
+		return nil, fmt.Errorf(
+			"authority document: it was modified, or was not written with %s; all servers that share a store need "+
+				"the same sealing key", s)
 	}
 	var format struct{ Format int }
 	if err := json.Unmarshal(e.Document, &format); err != nil {
 		return nil, fmt.Errorf("authority document: %w", err)
 	}
 	if format.Format > Format {
-		return nil, fmt.Errorf("authority document has format %d; this binary knows up to %d: use a newer one", format.Format, Format)
+		return nil, fmt.Errorf("authority document has format %d; this binary supports up to %d: use a newer one",
+			format.Format, Format)
 	}
 	d := new(Document)
 	if err := strictjson.Unmarshal(e.Document, d); err != nil {
 		return nil, fmt.Errorf("authority document: %w", err)
 	}
 	if d.Version != version {
-		return nil, fmt.Errorf("authority document says version %d and the store %d: it was put there from elsewhere", d.Version, version)
+		return nil, fmt.Errorf(
+			"authority document has version %d, but the store reports %d: it was copied from elsewhere",
+			d.Version, version)
 	}
 	if n := len(d.Logs); n == 0 || n > MaxReplicas {
-		return nil, fmt.Errorf("authority document lists %d replicas; 1 to %d are read", n, MaxReplicas)
+		return nil, fmt.Errorf("authority document lists %d replicas; expected 1 to %d", n, MaxReplicas)
 	}
 	for name, state := range d.Domains {
 		if state == nil {
@@ -228,7 +233,7 @@ func Decode(data []byte, version uint64, s *keys.Sealer) (*Document, error) {
 	}
 	for name, f := range d.Foreign {
 		if f == nil {
-			return nil, fmt.Errorf("authority document has null for foreign trust domain %.80q", name)
+			return nil, fmt.Errorf("authority document has null for federated trust domain %.80q", name)
 		}
 	}
 	if err := d.checkLines(); err != nil {

@@ -208,14 +208,14 @@ func (d *Document) CheckMigration(td, to trust.Domain) error {
 	s := d.Domains[key.String()]
 	switch {
 	case s.Present(key) == to:
-		return fmt.Errorf("trust domain %s is the present one already", to)
+		return fmt.Errorf("trust domain %s is already the current one", to)
 	case d.Foreign[to.String()] != nil:
-		return fmt.Errorf("trust domain %s is federated, so others vouch for it; end that first", to)
+		return fmt.Errorf("trust domain %s is federated; remove the federation first", to)
 	case len(s.Former) >= MaxFormerDomains && !slices.Contains(s.Former, to.String()):
-		return fmt.Errorf("this authority was %d trust domains before, and no more are remembered", len(s.Former))
+		return fmt.Errorf("this authority already has %d former trust domains, which is the limit", len(s.Former))
 	}
 	if other, taken := d.Line(to); taken && other != key {
-		return fmt.Errorf("trust domain %s is of another authority in the same state, %s", to, other)
+		return fmt.Errorf("trust domain %s belongs to another authority in the same state, %s", to, other)
 	}
 	return nil
 }
@@ -234,23 +234,23 @@ func (d *Document) checkLines() error {
 		}
 		for _, name := range s.names(key) {
 			if of, is := taken[name]; is {
-				return fmt.Errorf("trust domain %.80q is of two authorities, %.80q and %.80q", name, of, key)
+				return fmt.Errorf("trust domain %.80q belongs to two authorities, %.80q and %.80q", name, of, key)
 			}
 			taken[name] = key
 		}
 	}
 	if len(d.Foreign) > MaxForeign {
-		return fmt.Errorf("it has bundles of %d foreign trust domains; at most %d are read", len(d.Foreign), MaxForeign)
+		return fmt.Errorf("it has bundles of %d federated trust domains; the limit is %d", len(d.Foreign), MaxForeign)
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.Foreign)) {
 		if _, err := trust.ParseDomain(name); err != nil {
-			return fmt.Errorf("foreign trust domain: %w", err)
+			return fmt.Errorf("federated trust domain: %w", err)
 		}
 		if d.Foreign[name] == nil {
-			return fmt.Errorf("it has null for foreign trust domain %s", name)
+			return fmt.Errorf("it has null for federated trust domain %s", name)
 		}
 		if of, is := taken[name]; is {
-			return fmt.Errorf("trust domain %s is both foreign and of the authority %.80q (decision D24)", name, of)
+			return fmt.Errorf("trust domain %s cannot both be federated and belong to authority %.80q", name, of)
 		}
 	}
 	return nil
@@ -266,7 +266,8 @@ func (s *DomainState) checkLine() error {
 		case r.Phase == PhaseIssue && r.Migration == nil:
 			return fmt.Errorf("rotation %.80q is in phase %s, which only a migration has", r.ID, r.Phase)
 		case r.Migration != nil && r.Kind != KindRoot:
-			return fmt.Errorf("rotation %.80q is a migration of a %.40q; each trust domain has a root of its own (decision D10)", r.ID, r.Kind)
+			return fmt.Errorf("rotation %.80q is a migration of kind %.40q; each trust domain needs its own root",
+				r.ID, r.Kind)
 		}
 	}
 	for i := range s.Authorities {

@@ -116,11 +116,12 @@ func (a *Authority) HasKey() bool { return len(a.Key) > 0 || a.KeyRef != "" }
 func (a *Authority) OpenKey(ctx context.Context, td trust.Domain, s *keys.Sealer, store keys.Store) (crypto.Signer, error) {
 	switch {
 	case a.KeyRef != "" && store == nil:
-		return nil, fmt.Errorf("the key of %s %s lies in a key store, as %s; set `keys` in the config to that store", a.Kind, a.ID, a.KeyRef)
+		return nil, fmt.Errorf("the key of %s %s is in a key store, as %s; set `keys` in the config to that store",
+			a.Kind, a.ID, a.KeyRef)
 	case a.KeyRef != "":
 		return store.Open(ctx, a.KeyRef)
 	case len(a.Key) == 0:
-		return nil, fmt.Errorf("the key of %s %s does not lie in the document", a.Kind, a.ID)
+		return nil, fmt.Errorf("the key of %s %s is not stored in the document", a.Kind, a.ID)
 	}
 	return unseal(a.Key, a.sealContext(td), s)
 }
@@ -225,7 +226,9 @@ func (r *RequestedIssuer) Open(ctx context.Context, td trust.Domain, s *keys.Sea
 	case r.KeyRef == "":
 		signer, err = unseal(r.Key, r.sealContext(td), s)
 	case store == nil:
-		err = fmt.Errorf("the key of the requested issuer lies in a key store, as %s; set `keys` in the config to that store", r.KeyRef)
+		err = fmt.Errorf(
+			"the key of the requested issuer is in a key store, as %s; set `keys` in the config to that store",
+			r.KeyRef)
 	default:
 		signer, err = store.Open(ctx, r.KeyRef)
 	}

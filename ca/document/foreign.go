@@ -48,7 +48,7 @@ func ReadFederatedBundle(all FederatedDomains, td trust.Domain) (*spiffebundle.B
 }
 
 // ErrOlderBundle: a bundle has a lower sequence than the one that there is.
-var ErrOlderBundle = errors.New("its sequence goes back")
+var ErrOlderBundle = errors.New("its sequence number decreased")
 
 // FederationVerdict is what taking a bundle would do.
 type FederationVerdict struct {
@@ -66,14 +66,18 @@ type FederationVerdict struct {
 func CheckFederated(all FederatedDomains, b *spiffebundle.Bundle) (FederationVerdict, error) {
 	before, err := ReadFederatedBundle(all, b.Domain)
 	if err != nil {
-		return FederationVerdict{}, fmt.Errorf("the bundle that is stored cannot be read, so whether another one is newer cannot be told; `chancery trust import --older` replaces it: %w", err)
+		return FederationVerdict{}, fmt.Errorf(
+			"the stored bundle is unreadable, so its sequence number cannot be compared; `chancery trust import "+
+				"--older` replaces it: %w", err)
 	}
 	if before == nil {
 		return FederationVerdict{Change: true}, nil
 	}
 	v := FederationVerdict{Before: before, Change: !b.Same(before) || b.Sequence != before.Sequence || b.HasSequence != before.HasSequence || b.RefreshHint != before.RefreshHint}
 	if b.Sequence < before.Sequence {
-		return v, fmt.Errorf("bundle of %s: %w, from %d to %s; it is an old copy, or that trust domain was set up anew or restored: in that case, `chancery trust import --older` takes it",
+		return v, fmt.Errorf(
+			"bundle of %s: %w from %d to %s; it is an old copy, or that trust domain was recreated or restored: "+
+				"in that case, accept it with `chancery trust import --older`",
 			b.Domain, ErrOlderBundle, before.Sequence, number(b))
 	}
 	v.Unordered = b.Sequence == before.Sequence && !b.Same(before)
@@ -124,21 +128,22 @@ func StoreFederated(all FederatedDomains, b *spiffebundle.Bundle, actor string, 
 // checkSize refuses a change of one domain that makes too much of all; rather than that, its bundle before goes.
 func checkSize(all FederatedDomains, name string) error {
 	if len(all) > MaxDomains {
-		return fmt.Errorf("there would be %d foreign trust domains; at most %d are kept", len(all), MaxDomains)
+		return fmt.Errorf("there would be %d federated trust domains; the limit is %d", len(all), MaxDomains)
 	}
 	one, total := all[name], 0
 	for _, d := range all {
 		total += len(d.Bundle) + len(d.Previous)
 	}
 	if n := len(one.Bundle); n > MaxFederatedBundle {
-		return fmt.Errorf("bundle of %s has %d bytes; at most %d are kept of one trust domain", name, n, MaxFederatedBundle)
+		return fmt.Errorf("bundle of %s has %d bytes; the limit is %d per trust domain", name, n, MaxFederatedBundle)
 	}
 	if total > MaxFederatedBytes {
 		total -= len(one.Previous)
 		one.Previous = nil
 	}
 	if total > MaxFederatedBytes {
-		return fmt.Errorf("with the bundle of %s those of all foreign trust domains would have %d bytes; at most %d are kept", name, total, MaxFederatedBytes)
+		return fmt.Errorf("with the bundle of %s, all federated bundles would total %d bytes; the limit is %d",
+			name, total, MaxFederatedBytes)
 	}
 	return nil
 }

@@ -90,7 +90,7 @@ func (d *Document) Promote(td trust.Domain, id string) error {
 	state := d.State(td)
 	at := slices.IndexFunc(state.Authorities, func(a Authority) bool { return a.Kind == KindIssuer && a.ID == id && a.State == StatePrepared })
 	if at < 0 { // an ID alone may be that of the active one, certified anew
-		return fmt.Errorf("issuer %s is not prepared any more", id)
+		return fmt.Errorf("issuer %s is no longer prepared", id)
 	}
 	up := state.Authorities[at]
 	up.State, up.Wanted = StateActive, false

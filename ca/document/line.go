@@ -51,19 +51,20 @@ func (m *Migration) Takes(id trust.ID) bool {
 func (m *Migration) Check() error {
 	from, err := trust.ParseDomain(m.From)
 	if err != nil {
-		return fmt.Errorf("the migration's trust domain from: %w", err)
+		return fmt.Errorf("the migration's source trust domain: %w", err)
 	}
 	to, err := trust.ParseDomain(m.To)
 	if err != nil {
-		return fmt.Errorf("the migration's trust domain to: %w", err)
+		return fmt.Errorf("the migration's target trust domain: %w", err)
 	}
 	switch {
 	case from == to:
-		return fmt.Errorf("the migration leads from trust domain %s to itself", from)
+		return fmt.Errorf("cannot migrate trust domain %s to itself", from)
 	case m.Share < 0 || m.Share > 100:
-		return fmt.Errorf("the migration's share is %d; it should be 0 to 100", m.Share)
+		return fmt.Errorf("the migration's share is %d; it must be 0 to 100", m.Share)
 	case len(m.Namespaces) > MaxMigrationNamespaces:
-		return fmt.Errorf("the migration lists %d namespaces; at most %d are read", len(m.Namespaces), MaxMigrationNamespaces)
+		return fmt.Errorf("the migration lists %d namespaces; the limit is %d",
+			len(m.Namespaces), MaxMigrationNamespaces)
 	}
 	for i, ns := range m.Namespaces {
 		if _, err := trust.WorkloadID(to, ns, "default"); err != nil {
@@ -98,7 +99,7 @@ type LineageParts struct {
 // Check says what is wrong with a line.
 func (p *LineageParts) Check() error {
 	if len(p.Former) > MaxFormerDomains {
-		return fmt.Errorf("it was %d trust domains before; at most %d are read", len(p.Former), MaxFormerDomains)
+		return fmt.Errorf("it has %d former trust domains; the limit is %d", len(p.Former), MaxFormerDomains)
 	}
 	known := slices.Clone(p.Former)
 	if p.Present != "" {
@@ -109,7 +110,7 @@ func (p *LineageParts) Check() error {
 			return err
 		}
 		if slices.Contains(known[:i], name) {
-			return fmt.Errorf("%s occurs twice among what it is and was", name)
+			return fmt.Errorf("%s occurs twice among its current and former trust domains", name)
 		}
 	}
 	for _, m := range append([]*Migration{p.Migration}, p.Past...) {
@@ -125,7 +126,9 @@ func (p *LineageParts) Check() error {
 	}
 	for _, name := range p.Authorities {
 		if name != "" && !slices.Contains(known, name) {
-			return fmt.Errorf("an authority is of trust domain %.80q, which is none of this line's (%s)", name, strings.Join(known, ", "))
+			return fmt.Errorf(
+				"an authority belongs to trust domain %.80q, which is not one of this CA's trust domains (%s)",
+				name, strings.Join(known, ", "))
 		}
 	}
 	return nil

@@ -94,15 +94,18 @@ func RegisterReplica(logs []LogState, name string, have LogState) ([]LogState, e
 
 func newEntry(logs []LogState, have LogState) (LogState, error) {
 	if n := len(LiveReplicas(logs)); n >= store.MaxNotes || len(logs) >= MaxReplicas {
-		return LogState{}, fmt.Errorf("the document lists %d replicas and %d that were forgotten, whose certificates may not have ended, and no more fit; "+
-			"`chancery replica forget NAME` for those that are gone", n, len(logs)-n)
+		return LogState{}, fmt.Errorf(
+			"too many replicas: the document lists %d live ones and %d forgotten ones whose certificates may not "+
+				"have expired; run `chancery replica forget NAME` for those that are gone", n, len(logs)-n)
 	}
 	taken := map[uint32]string{}
 	for _, l := range logs {
 		taken[l.ID] = l.Replica
 	}
 	if by, is := taken[have.ID]; is && have.Key != "" { // by chance, once in billions; more likely a copy that was signed anew
-		return LogState{}, fmt.Errorf("the issuance log's ID %d is that of replica %q: serials would not tell them apart. Move the log's folder away, and a new one is made", have.ID, by)
+		return LogState{}, fmt.Errorf(
+			"issuance log ID %d is already used by replica %q, so their serials would be ambiguous. Move the log "+
+				"directory away to have a new log created", have.ID, by)
 	}
 	for {
 		if _, is := taken[have.ID]; have.ID != 0 && !is {
@@ -119,11 +122,14 @@ func (l *LogState) Check(have LogState) error {
 	case l.Key == have.Key && (have.Key == "" || have.ID == l.ID):
 		return nil
 	case have.Key == "":
-		return fmt.Errorf("the authority document lists the issuance log %s: set issuanceLog in the config to its folder; what is issued would be missing from it", l.Key)
+		return fmt.Errorf(
+			"the authority document lists the issuance log %s: set issuanceLog in the config to its directory, or "+
+				"new certificates would be missing from it", l.Key)
 	case l.Key == "":
 		return errors.New("the authority document lists no issuance log yet: run `chancery authority init -c FILE` once")
 	}
-	return fmt.Errorf("the issuance log is %s, and the authority document lists %s: put the folder of that one back", have.Key, l.Key)
+	return fmt.Errorf("the issuance log is %s, but the authority document lists %s: restore that log's directory",
+		have.Key, l.Key)
 }
 
 // ForgetReplica declares a replica dead: nobody waits for it any more. It reports whether it was not already.
@@ -141,7 +147,7 @@ func ForgetReplica(logs []LogState, name string, now time.Time) (bool, error) {
 		}
 	}
 	if !known {
-		return false, fmt.Errorf("there is no replica %.80q; there are %s", name, strings.Join(names(logs), ", "))
+		return false, fmt.Errorf("there is no replica %.80q; known replicas: %s", name, strings.Join(names(logs), ", "))
 	}
 	return false, nil
 }

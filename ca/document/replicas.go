@@ -51,7 +51,7 @@ func (d *Document) Reissue(seen uint64) (*Document, error) {
 	}
 	epoch := max(d.Version, seen)>>epochBits + 1
 	if epoch >= 1<<(62-epochBits) { // a store's version has 62 bits
-		return nil, fmt.Errorf("version %d has no epoch after it", max(d.Version, seen))
+		return nil, fmt.Errorf("version %d is in the last possible epoch", max(d.Version, seen))
 	}
 	n.Format, n.Version, n.By, n.Driver = n.Needs(), epoch<<epochBits, "", nil
 	n.Previous, n.Before = "", nil

@@ -17,7 +17,7 @@ type Import struct {
 // forgotten by name.
 func (d *Document) ReissueBy(seen uint64, by Import) (*Document, error) {
 	if by.Actor == "" || len(by.Actor) > maxActor {
-		return nil, fmt.Errorf("the actor's name has %d bytes; it should have 1 to %d", len(by.Actor), maxActor)
+		return nil, fmt.Errorf("the actor's name has %d bytes; it must have 1 to %d", len(by.Actor), maxActor)
 	}
 	n, err := d.Reissue(seen)
 	if err != nil {

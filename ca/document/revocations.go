@@ -76,11 +76,13 @@ func (d *Document) Revoke(td trust.Domain, r Revocation) (Revocation, error) {
 		}
 	}
 	if len(r.Actor) > maxActor {
-		return r, fmt.Errorf("the actor's name has %d bytes; at most %d are kept", len(r.Actor), maxActor)
+		return r, fmt.Errorf("the actor's name has %d bytes; the limit is %d", len(r.Actor), maxActor)
 	}
 	if len(state.Revocations) >= MaxRevocations {
-		return r, fmt.Errorf("there are %d revocations already, and no more fit: those by serial, node and time are forgotten once the certificates "+
-			"have ended, those of an identity some time after `chancery restore`", len(state.Revocations))
+		return r, fmt.Errorf(
+			"the limit of %d revocations is reached: those by serial, node or time are removed once the "+
+				"certificates have expired, those of an identity some time after `chancery restore`",
+			len(state.Revocations))
 	}
 	b := make([]byte, 8)
 	rand.Read(b) // never fails
@@ -100,7 +102,7 @@ func (d *Document) Restore(td trust.Domain, id trust.ID, now time.Time) error {
 		}
 	}
 	if !found {
-		return fmt.Errorf("%s is not revoked; `chancery revoke list` prints what is", id)
+		return fmt.Errorf("%s is not revoked; `chancery revoke list` shows the revocations", id)
 	}
 	return nil
 }

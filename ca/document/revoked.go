@@ -82,16 +82,17 @@ func (p *Predicate) Check(line []trust.Domain, now time.Time) error {
 		}
 	}
 	if kinds != 1 {
-		return errors.New("give exactly one of a serial, a SPIFFE ID, or a time and a node, of which one is enough")
+		return errors.New("specify exactly one of: a serial, a SPIFFE ID, or a time and/or a node")
 	}
 	switch {
 	case p.Serial != "":
 		b, err := hex.DecodeString(p.Serial)
 		switch {
 		case err != nil || len(b) == 0 || len(b) > 20 || b[0] == 0 || strings.ToLower(p.Serial) != p.Serial:
-			return fmt.Errorf("serial %.60q should be hex in lower case, of 1 to 20 bytes, without zeros in front", p.Serial)
+			return fmt.Errorf("serial %.60q must be 1 to 20 bytes of lowercase hex, without leading zeros", p.Serial)
 		case !p.listable(): // stored, it would stop every CRL
-			return fmt.Errorf("serial %s can be no certificate's: one of 20 bytes begins with a digit from 0 to 7 (RFC 5280 4.1.2.2)", p.Serial)
+			return fmt.Errorf(
+				"serial %s is invalid: a 20-byte serial starts with a digit from 0 to 7 (RFC 5280 4.1.2.2)", p.Serial)
 		}
 	case p.SPIFFEID != "":
 		id, err := trust.ParseID(p.SPIFFEID)
@@ -99,12 +100,13 @@ func (p *Predicate) Check(line []trust.Domain, now time.Time) error {
 			return err
 		}
 		if !slices.Contains(line, id.Domain()) || id.Reserved() {
-			return fmt.Errorf("%s is not a workload's identity in trust domain %s", id, domains(line))
+			return fmt.Errorf("%s is not a workload identity in trust domain %s", id, domains(line))
 		}
 	case p.IssuedBefore != nil && p.IssuedBefore.After(now):
-		return fmt.Errorf("%s lies in the future; only what was issued can be revoked by time", p.IssuedBefore.UTC().Format(time.RFC3339))
+		return fmt.Errorf("%s is in the future; only certificates that are already issued can be revoked by time",
+			p.IssuedBefore.UTC().Format(time.RFC3339))
 	case p.Node != "" && (len(p.Node) > 253 || p.Cluster == "" || len(p.Cluster) > 253):
-		return errors.New("a node is named by its cluster and its name, each of at most 253 bytes")
+		return errors.New("a node needs a cluster and a name, each of at most 253 bytes")
 	}
 	return nil
 }

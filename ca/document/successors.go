@@ -27,9 +27,9 @@ func (d *Document) AddSuccessors(td trust.Domain, s *keys.Sealer, root, issuer *
 	r := state.Rotation
 	switch {
 	case r == nil:
-		return errors.New("no rotation is under way")
+		return errors.New("no rotation is in progress")
 	case root != nil && r.ToRoot != "" || issuer != nil && r.ToIssuer != "":
-		return fmt.Errorf("rotation %s has its successor already", r.ID)
+		return fmt.Errorf("rotation %s already has a successor", r.ID)
 	}
 	defer func() {
 		if r.Phase == PhaseDistribute { // what was acknowledged by now was without it

@@ -122,7 +122,7 @@ func (f *File) Write(data []byte) (n int, err error) {
 		return err
 	})
 	if err == nil && n < len(data) {
-		err = errors.New("a step was left out without an error")
+		err = errors.New("short write without an error")
 	}
 	return n, err
 }

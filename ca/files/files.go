@@ -185,7 +185,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 			reported = ""
 		case err.Error() != reported:
 			reported = err.Error()
-			w.Logger.Error("new issuer files are not used; the last good ones stay in use", "reason", reported)
+			w.Logger.Error("new issuer files rejected; the last good ones stay in use", "reason", reported)
 		}
 	}
 }

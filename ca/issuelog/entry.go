@@ -53,7 +53,8 @@ func appendEntry(b []byte, r audit.Record) (_ []byte, ok bool, err error) {
 	}
 	n := len(b) - start - 2
 	if n > MaxEntry {
-		return b[:start], false, fmt.Errorf("the entry of serial %s has %d bytes; at most %d fit", r.Serial, n, MaxEntry)
+		return b[:start], false, fmt.Errorf("the entry for serial %s has %d bytes; the limit is %d",
+			r.Serial, n, MaxEntry)
 	}
 	binary.BigEndian.PutUint16(b[start:], uint16(n))
 	return b, true, nil
@@ -62,7 +63,7 @@ func appendEntry(b []byte, r audit.Record) (_ []byte, ok bool, err error) {
 // DecodeEntry reads an entry, strictly.
 func DecodeEntry(data []byte) (*Entry, error) {
 	if len(data) > MaxEntry {
-		return nil, fmt.Errorf("an entry of %d bytes; at most %d are allowed", len(data), MaxEntry)
+		return nil, fmt.Errorf("entry has %d bytes; the limit is %d", len(data), MaxEntry)
 	}
 	e := new(Entry)
 	if err := json.Unmarshal(data, e, json.RejectUnknownMembers(true)); err != nil {
@@ -72,9 +73,9 @@ func DecodeEntry(data []byte) (*Entry, error) {
 	case e.Serial == "":
 		return nil, errors.New("decoding entry: no serial")
 	case e.Event != audit.Intent && e.Event != audit.Issued && e.Event != audit.Failed:
-		return nil, fmt.Errorf("decoding entry: event %q is none of this log", e.Event)
+		return nil, fmt.Errorf("decoding entry: event %q is invalid in an issuance log", e.Event)
 	case (e.Event == audit.Issued) != (len(e.Certificate) > 0):
-		return nil, fmt.Errorf("decoding entry: a certificate in event %q, or none where one belongs", e.Event)
+		return nil, fmt.Errorf("decoding entry: unexpected or missing certificate in event %q", e.Event)
 	}
 	return e, nil
 }

@@ -50,11 +50,11 @@ func checksum(header, payload []byte) uint32 {
 }
 
 // ErrTorn: the rest of a journal is no frame.
-var ErrTorn = errors.New("cut off")
+var ErrTorn = errors.New("truncated")
 
 // errDamaged: a part of a journal is no frame, though frames follow it. Those who wrote them had been told before that
 // the damaged one is written.
-var errDamaged = errors.New("damaged: frames follow a part that is none")
+var errDamaged = errors.New("journal is corrupt: invalid data precedes valid frames")
 
 // ReadJournal gives each entry of a journal with its index. ErrTorn says that the journal ends in a frame that was not
 // written whole; all before it were given.

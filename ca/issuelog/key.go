@@ -34,13 +34,14 @@ var JournalFiles = [2]string{"journal.0", "journal.1"}
 // a second call completes, under the name of the first.
 func Create(dir, name string) (publicKey string, err error) {
 	if err := durable.MakeDirs(dir); err != nil {
-		return "", fmt.Errorf("making issuance log: %w", err)
+		return "", fmt.Errorf("creating issuance log: %w", err)
 	}
 	if _, err := os.Lstat(filepath.Join(dir, CheckpointFile)); err == nil {
-		return "", fmt.Errorf("making issuance log: %s: %w", dir, fs.ErrExist)
+		return "", fmt.Errorf("creating issuance log: %s: %w", dir, fs.ErrExist)
 	}
 	if entries, err := os.ReadDir(filepath.Join(dir, "tile")); err == nil && len(entries) > 0 {
-		return "", fmt.Errorf("making issuance log: %s has tiles and no checkpoint: it was a log; restore its checkpoint", dir)
+		return "", fmt.Errorf(
+			"creating issuance log: %s has the tiles of an existing log but no checkpoint; restore its checkpoint", dir)
 	}
 	d := &disk{dir: dir}
 	secret, err := ReadSmall(filepath.Join(dir, keyFile))
@@ -52,11 +53,11 @@ func Create(dir, name string) (publicKey string, err error) {
 		}
 	}
 	if err != nil {
-		return "", fmt.Errorf("making issuance log: %w", err)
+		return "", fmt.Errorf("creating issuance log: %w", err)
 	}
 	signer, public, err := parseSecret(string(secret))
 	if err != nil {
-		return "", fmt.Errorf("making issuance log: %s: %w", filepath.Join(dir, keyFile), err)
+		return "", fmt.Errorf("creating issuance log: %s: %w", filepath.Join(dir, keyFile), err)
 	}
 	if err := d.replace(publicFile, []byte(public+"\n")); err != nil {
 		return "", err
@@ -69,7 +70,7 @@ func Create(dir, name string) (publicKey string, err error) {
 func PublicKey(dir string) (string, error) {
 	key, err := ReadPublicKey(filepath.Join(dir, publicFile))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
-		return "", fmt.Errorf("%s is no folder of an issuance log, as issuanceLog in a server's config names it: %w", dir, err)
+		return "", fmt.Errorf("%s is not an issuance log directory (issuanceLog in the server's config): %w", dir, err)
 	}
 	return key, err
 }
@@ -86,7 +87,7 @@ func ReadPublicKey(path string) (string, error) {
 		name, rest, _ := strings.Cut(key, "+")
 		hash, text, _ := strings.Cut(rest, "+")
 		if name != v.Name() || hash != fmt.Sprintf("%08x", v.KeyHash()) || !isCanonical(text) {
-			err = errors.New("it is not written as logs write theirs")
+			err = errors.New("it is not in canonical form")
 		}
 	}
 	if err != nil {
@@ -106,12 +107,12 @@ func parseSecret(text string) (note.Signer, string, error) {
 	text = strings.TrimSuffix(text, "\n")
 	signer, err := note.NewSigner(text)
 	if err != nil {
-		return nil, "", errors.New("it holds no key of a log")
+		return nil, "", errors.New("it does not contain a log key")
 	}
 	parts := strings.SplitN(text, "+", 5) // PRIVATE+KEY+NAME+HASH+KEY
 	seed, err := base64.StdEncoding.DecodeString(parts[4])
 	if err != nil {
-		return nil, "", errors.New("it holds no key of a log")
+		return nil, "", errors.New("it does not contain a log key")
 	}
 	public, err := note.NewEd25519VerifierKey(signer.Name(), publicOf(seed[1:]))
 	return signer, public, err
@@ -163,20 +164,20 @@ func ParseCheckpoint(data []byte, publicKey string) (*Checkpoint, error) {
 	}
 	for _, s := range append(n.Sigs, n.UnverifiedSigs...) { // how it is written is not covered by it
 		if !isCanonical(s.Base64) {
-			return nil, fmt.Errorf("the checkpoint's signature by %s is not written as logs write it", s.Name)
+			return nil, fmt.Errorf("the checkpoint's signature by %s is not canonical base64", s.Name)
 		}
 	}
 	lines := strings.Split(n.Text, "\n")
 	if len(lines) < 4 || lines[0] != v.Name() {
-		return nil, fmt.Errorf("the checkpoint is of %q; it should be of %s", lines[0], v.Name())
+		return nil, fmt.Errorf("the checkpoint's origin is %q; expected %s", lines[0], v.Name())
 	}
 	c := &Checkpoint{Origin: lines[0], Note: string(data)}
 	if c.Size, err = strconv.ParseInt(lines[1], 10, 64); err != nil || c.Size < 0 || strconv.FormatInt(c.Size, 10) != lines[1] {
-		return nil, fmt.Errorf("the checkpoint's size is %q", lines[1])
+		return nil, fmt.Errorf("invalid checkpoint size %q", lines[1])
 	}
 	root, err := base64.StdEncoding.Strict().DecodeString(lines[2])
 	if err != nil || len(root) != tlog.HashSize {
-		return nil, fmt.Errorf("the checkpoint's root is %q", lines[2])
+		return nil, fmt.Errorf("invalid checkpoint root hash %q", lines[2])
 	}
 	copy(c.Root[:], root)
 	return c, nil

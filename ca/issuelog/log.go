@@ -90,7 +90,7 @@ func Open(c Config) (_ *Log, err error) {
 		return nil, err
 	}
 	if err := unix.Flock(int(l.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		return nil, fmt.Errorf("another process writes to it (%w)", err)
+		return nil, fmt.Errorf("another process is writing to it (%w)", err)
 	}
 	here, there := bootID(), l.bootOfLock()
 	l.restarted = here != "" && there != "" && here != there
@@ -176,7 +176,8 @@ func (l *Log) refuses() error {
 	case l.broken != nil:
 		return fmt.Errorf("issuance log %s: %w", l.disk.dir, l.broken)
 	case l.bytes[0] > maxJournal:
-		return fmt.Errorf("issuance log %s: %d bytes wait to get into the tree: %w", l.disk.dir, l.bytes[0], l.sequenceFail)
+		return fmt.Errorf("issuance log %s: %d bytes are waiting to be added to the tree: %w",
+			l.disk.dir, l.bytes[0], l.sequenceFail)
 	}
 	return nil
 }
@@ -206,7 +207,8 @@ func (l *Log) Write(records []audit.Record) error {
 		return err
 	}
 	if len(f.data) > maxFrame {
-		return fmt.Errorf("issuance log %s: %d bytes at once; at most %d are taken", l.disk.dir, len(f.data), maxFrame)
+		return fmt.Errorf("issuance log %s: write of %d bytes exceeds the limit of %d",
+			l.disk.dir, len(f.data), maxFrame)
 	}
 	f.finish(l.next)
 	if cap(f.data) <= 1<<20 {
@@ -237,9 +239,9 @@ func (l *Log) Run(ctx context.Context) error {
 		err := l.Sequence()
 		switch {
 		case err != nil && !failing:
-			l.logger.Error("issuance log: no new checkpoint; entries wait in the journal", "reason", err.Error())
+			l.logger.Error("issuance log: checkpoint failed; entries stay in the journal", "reason", err.Error())
 		case err == nil && failing:
-			l.logger.Info("issuance log: checkpoints are made again")
+			l.logger.Info("issuance log: checkpoints recovered")
 		}
 		failing = err != nil
 	}
@@ -341,7 +343,9 @@ func (l *Log) load() (*TileTree, error) {
 		return nil, err
 	}
 	if t.Root() != c.Root {
-		return nil, fmt.Errorf("its last tiles do not give the root of its checkpoint (size %d); see `chancery log verify %s`", c.Size, l.disk.dir)
+		return nil, fmt.Errorf(
+			"its last tiles do not match the root hash of its checkpoint (size %d); run `chancery log verify %s`",
+			c.Size, l.disk.dir)
 	}
 	l.noteCheckpoint(data)
 	return t, nil
@@ -377,12 +381,12 @@ func loadTree(dir string, size int64) (*TileTree, error) {
 	for i, h := range t.Levels[0] {
 		entry, r, ok := CutEntry(rest)
 		if !ok || tlog.RecordHash(entry) != h {
-			return nil, fmt.Errorf("%s: entry %d is not the one that the tree has", name, t.Tile(0)*TileWidth+int64(i))
+			return nil, fmt.Errorf("%s: entry %d does not match the tree", name, t.Tile(0)*TileWidth+int64(i))
 		}
 		rest = r
 	}
 	if len(rest) > 0 {
-		return nil, fmt.Errorf("%s: %d bytes too many", name, len(rest))
+		return nil, fmt.Errorf("%s: %d trailing bytes", name, len(rest))
 	}
 	return t, nil
 }
@@ -403,12 +407,13 @@ func (l *Log) drain(journal *durable.File) error {
 		case index < t.Size:
 			return nil
 		case index > t.Size:
-			return fmt.Errorf("%w: entry %d follows after %d entries", errDamaged, index, t.Size)
+			return fmt.Errorf("%w: found entry %d after only %d entries", errDamaged, index, t.Size)
 		}
 		return w.append(t, entry)
 	})
 	if errors.Is(err, ErrTorn) {
-		l.logger.Info("issuance log: the end of a journal was cut off, by a crash or a full disk; what was cut had not been confirmed", "size", t.Size)
+		l.logger.Info("issuance log: a journal was truncated by a crash or a full disk; the lost entries had not been "+
+			"confirmed", "size", t.Size)
 	} else if errors.Is(err, errDamaged) && l.restarted {
 		if err := l.setAside(journal, err, t.Size); err != nil {
 			return err
@@ -446,7 +451,9 @@ func (l *Log) setAside(journal *durable.File, damage error, size int64) error {
 		return fmt.Errorf("journal %s: %w", journal.Name(), err)
 	}
 	name := filepath.Base(journal.Name()) + ".lost"
-	l.logger.Error("issuance log: the machine failed before the last entries were on disk; the audit log has the intents among them",
+	l.logger.Error(
+		"issuance log: the machine crashed before the last entries reached the disk; their intents are in the "+
+			"audit log",
 		"size", size, "journal", l.disk.path(name), "reason", damage.Error())
 	return l.disk.replace(name, data)
 }

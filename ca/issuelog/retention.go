@@ -165,7 +165,7 @@ func (l *Log) ages(n int64) (written, expiry time.Time, err error) {
 		}
 	}
 	if err != nil {
-		err = fmt.Errorf("pruning stops at %s: %w", path, err)
+		err = fmt.Errorf("pruning stopped at %s: %w", path, err)
 	}
 	return written, expiry, err
 }

@@ -141,7 +141,7 @@ func EncodeHashes(hashes []tlog.Hash) []byte {
 // DecodeHashes reads a tile of the given width.
 func DecodeHashes(b []byte, width int) ([]tlog.Hash, error) {
 	if len(b) != width*tlog.HashSize {
-		return nil, fmt.Errorf("it has %d bytes; %d hashes are %d", len(b), width, width*tlog.HashSize)
+		return nil, fmt.Errorf("it has %d bytes; %d hashes take %d", len(b), width, width*tlog.HashSize)
 	}
 	hashes := make([]tlog.Hash, width)
 	for i := range hashes {

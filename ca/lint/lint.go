@@ -72,7 +72,8 @@ var Lints = []Lint{
 	}},
 	{"signing_id_without_path", "X509-SVID 3.2", func(s *Subject) error {
 		if s.CA && len(s.URIs) == 1 && s.URIs[0] != s.AskedID {
-			return fmt.Errorf("the SPIFFE ID %s of a signing certificate should be its trust domain alone, %s", s.URIs[0], s.AskedID)
+			return fmt.Errorf("the SPIFFE ID %s of a signing certificate must be only its trust domain, %s",
+				s.URIs[0], s.AskedID)
 		}
 		return nil
 	}},
@@ -121,7 +122,7 @@ var Lints = []Lint{
 		}
 		return nil
 	}},
-	{"serial", "RFC 5280 4.1.2.2, decision D13", func(s *Subject) error {
+	{"serial", "RFC 5280 4.1.2.2", func(s *Subject) error {
 		if n := len(s.Serial); n == 0 || n > 20 || s.Serial[0] == 0 || s.Serial[0] > 0x7f {
 			return fmt.Errorf("%x; it should be positive, at most 20 octets, and without leading zeros", s.Serial)
 		}
@@ -135,7 +136,7 @@ var Lints = []Lint{
 	}},
 	{"issuer_name", "RFC 5280 4.1.2.4", func(s *Subject) error {
 		if !bytes.Equal(s.Issuer, s.IssuerName) || bytes.Equal(s.Issuer, tbs.EmptyName) {
-			return errors.New("not the byte-wise subject of the issuer")
+			return errors.New("not byte for byte the subject of the issuer")
 		}
 		return nil
 	}},
@@ -183,33 +184,33 @@ var Lints = []Lint{
 		e := s.Existing
 		switch {
 		case !bytes.Equal(s.Subject, e.RawSubject) || !bytes.Equal(s.SKI, pki.KeyID(e)):
-			return errors.New("subject and subject key identifier should be those of the existing certificate")
+			return errors.New("subject and subject key identifier must match the existing certificate")
 		case !bytes.Equal(s.SPKI, e.RawSubjectPublicKeyInfo):
-			return errors.New("the key should be that of the existing certificate")
+			return errors.New("the key must match the existing certificate")
 		case bytes.Equal(s.Subject, s.Issuer) || bytes.Equal(pki.KeyID(e), s.IssuerSKI):
-			return errors.New("an authority should not certify itself again")
+			return errors.New("an authority must not cross-certify itself")
 		}
 		return nil
 	}},
-	{"validity", "invariant 3", func(s *Subject) error {
+	{"validity", "within the profile's and the issuer's validity", func(s *Subject) error {
 		switch {
 		case !s.NotAfter.After(s.NotBefore):
-			return fmt.Errorf("ends %s, not after it begins %s", s.NotAfter, s.NotBefore)
+			return fmt.Errorf("expires at %s, which is not after its start at %s", s.NotAfter, s.NotBefore)
 		case s.NotBefore.After(s.Now):
-			return fmt.Errorf("begins at %s, in the future", s.NotBefore)
+			return fmt.Errorf("starts at %s, in the future", s.NotBefore)
 		case s.NotAfter.After(s.IssuerNotAfter):
-			return fmt.Errorf("ends at %s, after its chain at %s", s.NotAfter, s.IssuerNotAfter)
+			return fmt.Errorf("expires at %s, after its chain expires at %s", s.NotAfter, s.IssuerNotAfter)
 		case s.NotAfter.After(s.Now.Add(s.MaxTTL)):
-			return fmt.Errorf("ends at %s, later than the profile's %s from now", s.NotAfter, s.MaxTTL)
+			return fmt.Errorf("expires at %s, later than the profile's maximum of %s from now", s.NotAfter, s.MaxTTL)
 		}
 		return nil
 	}},
-	{"what_was_asked", "invariant 2", func(s *Subject) error {
+	{"what_was_asked", "matches the request", func(s *Subject) error {
 		if len(s.URIs) == 1 && s.URIs[0] != s.AskedID {
-			return fmt.Errorf("the ID is %s; asked for %s", s.URIs[0], s.AskedID)
+			return fmt.Errorf("the ID is %s; requested %s", s.URIs[0], s.AskedID)
 		}
 		if !bytes.Equal(s.SPKI, s.AskedSPKI) {
-			return errors.New("the public key is not the one asked for")
+			return errors.New("the public key is not the requested one")
 		}
 		if s.DNS != s.AskedDNS || s.IPs != s.AskedIPs || s.OtherNames != 0 {
 			return errors.New("names were added or lost")

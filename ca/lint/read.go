@@ -82,7 +82,7 @@ func Read(message []byte) (*Contents, error) {
 	case !readElement(&body, &c.Subject) || !readElement(&body, &c.SPKI):
 		return nil, errors.New("subject or public key do not parse")
 	case !body.ReadOptionalASN1(&wrapped, &extended, cbasn1.Tag(3).ContextSpecific().Constructed()) || !body.Empty():
-		return nil, errors.New("there is something else than extensions behind the public key")
+		return nil, errors.New("unexpected data after the public key")
 	case extended && (!wrapped.ReadASN1(&list, cbasn1.SEQUENCE) || !wrapped.Empty()):
 		return nil, errors.New("the extensions do not parse")
 	}

@@ -22,7 +22,9 @@ func AttachLog(ctx context.Context, st store.Store, s *keys.Sealer, name string,
 			}
 			return ErrUnchanged
 		case have.ID != own.ID:
-			return fmt.Errorf("the issuance log %s is not of this authority, whose log ID is %d: name another folder in issuanceLog", have.Key, own.ID)
+			return fmt.Errorf(
+				"the issuance log %s does not belong to this authority, whose log ID is %d: set issuanceLog to "+
+					"another directory", have.Key, own.ID)
 		}
 		own.Key = have.Key
 		return nil

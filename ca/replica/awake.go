@@ -18,7 +18,7 @@ const (
 )
 
 // ErrWoken: this process did not run for a while, and has not asked the store since.
-var ErrWoken = errors.New("this server did not run for a while, and has not asked the store yet what has come meanwhile")
+var ErrWoken = errors.New("this server was suspended and has not checked the store for changes yet")
 
 // keepPulse notes that the process runs, until ctx ends.
 func (h *Hold) keepPulse(ctx context.Context) {
@@ -38,7 +38,8 @@ func (h *Hold) pulse(now time.Time) {
 	at := now.UnixNano()
 	if last := h.beat.Load(); last != 0 && at-last > int64(doze) {
 		h.woke.Store(at) // before the beat: in between nobody may take it for awake
-		h.config.Logger.Warn("this process did not run for a while; nothing is signed until it has asked the store", "since", time.Unix(0, last).UTC())
+		h.config.Logger.Warn("this process was suspended; signing is paused until it has checked the store",
+			"since", time.Unix(0, last).UTC())
 		h.Wake()
 	}
 	h.beat.Store(at)
@@ -57,5 +58,5 @@ func (h *Hold) awake(now time.Time) error {
 	if last == 0 || h.woke.Load() == 0 && now.UnixNano()-last <= int64(doze) {
 		return nil
 	}
-	return fmt.Errorf("%w; it ran last before %s", ErrWoken, time.Unix(0, last).UTC().Format(time.RFC3339))
+	return fmt.Errorf("%w; it last ran at about %s", ErrWoken, time.Unix(0, last).UTC().Format(time.RFC3339))
 }

@@ -16,7 +16,7 @@ import (
 // audit log first.
 func (h *Hold) Forget(ctx context.Context, actor, name string) error {
 	if name == h.config.Name {
-		return fmt.Errorf("replica %s is this server, and alive", name)
+		return fmt.Errorf("replica %s is this server, which is running", name)
 	}
 	if err := noteForget(h.config.Log, actor, name); err != nil {
 		return err
@@ -61,6 +61,6 @@ func (h *Hold) DropDead(ctx context.Context, now time.Time) {
 		}
 	}
 	if err != nil {
-		h.config.Logger.Warn("replicas that were forgotten are not dropped", "reason", err.Error())
+		h.config.Logger.Warn("failed to remove forgotten replicas", "reason", err.Error())
 	}
 }

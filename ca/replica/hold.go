@@ -40,9 +40,9 @@ var (
 	// ErrUnchanged is what a change returns that finds nothing to change: nothing is written, and that is no error.
 	ErrUnchanged = errors.New("nothing to change")
 	// ErrNotDriver: another replica drives, or none does at the moment.
-	ErrNotDriver = errors.New("this replica does not drive changes now")
+	ErrNotDriver = errors.New("this replica is not the leader")
 	// ErrRolledBack: the store has a document that is older than one that was seen, or another one in its place (decision D9).
-	ErrRolledBack = errors.New("the authority document is not the one that was seen before")
+	ErrRolledBack = errors.New("the authority document was rolled back or replaced")
 )
 
 // Config says whose hold it is, and on what.
@@ -180,7 +180,9 @@ func (h *Hold) Err() error {
 func (h *Hold) Ours(d *document.Document) error {
 	own := d.Own(h.config.Name, h.config.Issuance.Key)
 	if own != nil && own.Replica != h.config.Name && own.Replica != "" {
-		return fmt.Errorf("replica %s runs with a copy of the issuance log of this replica, %s: give each server a log of its own", own.Replica, h.config.Name)
+		return fmt.Errorf(
+			"replica %s runs with a copy of the issuance log of this replica, %s: give each server its own log",
+			own.Replica, h.config.Name)
 	}
 	return nil
 }
@@ -337,7 +339,7 @@ func (h *Hold) write(ctx context.Context, next *document.Document, quiet bool) e
 		return err
 	}
 	if len(data) > store.MaxDocument {
-		return fmt.Errorf("the authority document would have %d bytes; at most %d are stored", len(data), store.MaxDocument)
+		return fmt.Errorf("the authority document would have %d bytes; the limit is %d", len(data), store.MaxDocument)
 	}
 	timed, cancel := context.WithTimeout(lasts, writeTimeout)
 	defer cancel()
@@ -349,7 +351,7 @@ func (h *Hold) write(ctx context.Context, next *document.Document, quiet bool) e
 		return nil
 	}
 	if failed := h.reload(lasts); failed != nil {
-		return fmt.Errorf("%w; and whether it happened is not known: %w", hidden{err}, failed)
+		return fmt.Errorf("%w; the outcome of the write is unknown: %w", hidden{err}, failed)
 	}
 	if bytes.Equal(h.data, data) || h.snapshot.Load().Has(next.Version, document.Hash(data)) {
 		return nil
@@ -369,7 +371,9 @@ func (h *Hold) adopt(ctx context.Context, next *document.Document, data []byte, 
 		h.take(ctx, next)
 	}
 	if err := h.putMark(); err != nil { // tried again at the next look at the store
-		h.config.Logger.Error("the mark of the newest document seen is not written; an older one would not be noticed after a restart", "reason", err.Error())
+		h.config.Logger.Error(
+			"failed to write the high-water mark; a rollback of the authority document would go undetected after "+
+				"a restart", "reason", err.Error())
 	}
 	if !quiet {
 		signal(h.changed)
@@ -410,7 +414,7 @@ func (h *Hold) newer(data []byte, version uint64) (*document.Document, error) {
 	have := h.snapshot.Load()
 	switch {
 	case version < have.Version:
-		return nil, rolledBack("the store has version %d, and this replica has seen version %d", version, have.Version)
+		return nil, rolledBack("the store has version %d, but this replica has seen version %d", version, have.Version)
 	case version == have.Version && bytes.Equal(data, h.data):
 		return nil, nil
 	}
@@ -419,9 +423,10 @@ func (h *Hold) newer(data []byte, version uint64) (*document.Document, error) {
 	case err != nil:
 		return nil, err
 	case version == have.Version:
-		return nil, rolledBack("the store has another version %d than the one that this replica has seen", version)
+		return nil, rolledBack("version %d in the store differs from the one that this replica has seen", version)
 	case !next.Follows(have.Version, document.Hash(h.data)):
-		return nil, rolledBack("version %d in the store does not follow the version %d that this replica has seen", version, have.Version)
+		return nil, rolledBack("version %d in the store does not descend from version %d, which this replica has seen",
+			version, have.Version)
 	}
 	return next, nil
 }
@@ -438,8 +443,9 @@ func (h *Hold) CheckStored(ctx context.Context, data []byte, version uint64) err
 
 // rolledBack is ErrRolledBack, with what was found and what to do.
 func rolledBack(format string, args ...any) error {
-	return fmt.Errorf("%w: %s. An older copy was put in its place, or the store lost what it had confirmed; "+
-		"if the copy is to stand, `chancery state import` issues it again, above all that was seen", ErrRolledBack, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%w: %s. An older copy replaced it, or the store lost confirmed writes; to keep that copy, use "+
+		"`chancery state import`, which gives it a version above all that were seen",
+		ErrRolledBack, fmt.Sprintf(format, args...))
 }
 
 // confirm notes what a look at the store gave that began at a time. A store that is away for a moment is a warning: nobody has to do anything. One that stays
@@ -460,7 +466,9 @@ func (h *Hold) confirm(begun time.Time, err error, answered bool) {
 	switch {
 	case err != nil && (was.why == nil || level == slog.LevelError && !was.loud):
 		now.loud = level == slog.LevelError
-		h.config.Logger.Log(context.Background(), level, "the store does not confirm the authority document; issuing goes on with the last one, and nothing is changed",
+		h.config.Logger.Log(context.Background(), level,
+			"cannot confirm the authority document with the store; issuing continues with the last known version, "+
+				"and changes are blocked",
 			"confirmed", now.confirmed.UTC(), "reason", err.Error())
 	case err == nil && was.why != nil:
 		h.config.Logger.Info("the store confirms the authority document again", "version", h.snapshot.Load().Version)

@@ -44,20 +44,23 @@ func (m *markFile) text() []byte {
 func ReadMark(path string, td trust.Domain, s *keys.Sealer) (Mark, error) {
 	data, err := strictjson.Read(path, maxMarkFile)
 	if err != nil {
-		return Mark{}, fmt.Errorf("reading mark: %w", err)
+		return Mark{}, fmt.Errorf("reading high-water mark: %w", err)
 	}
 	var m markFile
 	switch err := strictjson.Unmarshal(data, &m); {
 	case len(data) > maxMarkFile:
-		return Mark{}, fmt.Errorf("reading mark %s: it has more than %d bytes", path, maxMarkFile)
+		return Mark{}, fmt.Errorf("reading high-water mark %s: it has more than %d bytes", path, maxMarkFile)
 	case err != nil:
-		return Mark{}, fmt.Errorf("reading mark %s: it is damaged: %w", path, err)
+		return Mark{}, fmt.Errorf("reading high-water mark %s: it is corrupt: %w", path, err)
 	case m.Format != 1:
-		return Mark{}, fmt.Errorf("reading mark %s: it has format %d; this binary knows 1: use a newer one", path, m.Format)
+		return Mark{}, fmt.Errorf(
+			"reading high-water mark %s: it has format %d; this binary supports 1: use a newer one", path, m.Format)
 	case m.TrustDomain != td.String():
-		return Mark{}, fmt.Errorf("reading mark %s: it is of trust domain %.80q, not of %s", path, m.TrustDomain, td)
+		return Mark{}, fmt.Errorf("reading high-water mark %s: it belongs to trust domain %.80q, not %s",
+			path, m.TrustDomain, td)
 	case !s.CheckMAC(m.text(), m.MAC):
-		return Mark{}, fmt.Errorf("reading mark %s: it was not written with this sealing key, or was changed since", path)
+		return Mark{}, fmt.Errorf(
+			"reading high-water mark %s: it was not written with this sealing key, or was modified", path)
 	}
 	return Mark{m.Version, m.Hash}, nil
 }
@@ -77,12 +80,14 @@ func CheckUnseen(path string, td trust.Domain, sealingKey string) error {
 	if err == nil && m.Version == 0 {
 		return nil
 	}
-	seen := fmt.Sprintf("version %d of an authority document was seen here, as %s says", m.Version, path)
+	seen := fmt.Sprintf("this server has seen version %d of an authority document, according to %s", m.Version, path)
 	if err != nil {
-		seen = fmt.Sprintf("an authority document was seen here, as there is a mark (%v)", err)
+		seen = fmt.Sprintf("this server has seen an authority document, because a high-water mark exists (%v)", err)
 	}
-	return fmt.Errorf("%s, and the store has none: it was lost, or the config names another place than before. `chancery state import` "+
-		"restores an export; if a new authority is meant, with a root that nobody trusts yet, move %s away", seen, path)
+	return fmt.Errorf(
+		"%s, but the store has none: it was lost, or the config points to a different store. `chancery state "+
+			"import` restores an export; to create a new authority, with a root that no client trusts yet, move "+
+			"%s away", seen, path)
 }
 
 // WriteMark writes a mark, whole or not at all.
@@ -94,7 +99,7 @@ func WriteMark(path string, td trust.Domain, s *keys.Sealer, m Mark) error {
 		err = durable.Replace(path, append(data, '\n'), 0o600)
 	}
 	if err != nil {
-		return fmt.Errorf("writing mark %s: %w", path, err)
+		return fmt.Errorf("writing high-water mark %s: %w", path, err)
 	}
 	return nil
 }
@@ -110,17 +115,18 @@ func (h *Hold) checkMark(d *document.Document, data []byte) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return h.mayLackMark(d)
 	case err != nil:
-		return fmt.Errorf("%w; it says what this replica has seen of the authority document. Put it back; if it is lost, "+
-			"take it away and `chancery replica forget %s`, so that this replica is registered anew", err, c.Name)
+		return fmt.Errorf(
+			"%w; it records the newest authority document that this replica has seen. Restore it; if it is lost, "+
+				"remove the file and run `chancery replica forget %s` so that this replica registers again", err, c.Name)
 	}
-	const has = "the store has %s, and this replica has seen version %d, as %s says"
+	const has = "the store has %s, but this replica has seen version %d, according to %s"
 	switch {
 	case d.Version < m.Version:
 		return rolledBack(has, fmt.Sprintf("version %d", d.Version), m.Version, c.Mark)
 	case d.Version == m.Version && document.Hash(data) != m.Hash:
-		return rolledBack(has, fmt.Sprintf("another version %d", d.Version), m.Version, c.Mark)
+		return rolledBack(has, fmt.Sprintf("a different version %d", d.Version), m.Version, c.Mark)
 	case m.Version > 0 && d.Version > m.Version && !d.Follows(m.Version, m.Hash):
-		return rolledBack(has, fmt.Sprintf("a version %d that does not follow it", d.Version), m.Version, c.Mark)
+		return rolledBack(has, fmt.Sprintf("a version %d from a different history", d.Version), m.Version, c.Mark)
 	}
 	h.marked, h.first = m.Version, m.Version == 0
 	return nil
@@ -137,11 +143,14 @@ func (h *Hold) mayLackMark(d *document.Document) error {
 	case own.DeclaredDead != nil:
 		return nil
 	case own.Replica == "":
-		c.Logger.Info("from now on the highest version of the authority document that was seen is noted, so that an older one is refused", "mark", c.Mark, "version", d.Version)
+		c.Logger.Info("creating the high-water mark; older versions of the authority document are rejected from now on",
+			"mark", c.Mark, "version", d.Version)
 		return nil
 	}
-	return fmt.Errorf("the mark %s is missing, which says what this replica, %s, has seen of the authority document: an older document would not be noticed. "+
-		"Put it back; if it is lost, `chancery replica forget %s`, so that this replica is registered anew", c.Mark, own.Replica, own.Replica)
+	return fmt.Errorf(
+		"the high-water mark %s of this replica, %s, is missing: a rollback of the authority document would "+
+			"go undetected. Restore it; if it is lost, run `chancery replica forget %s` so that this replica "+
+			"registers again", c.Mark, own.Replica, own.Replica)
 }
 
 // putMark writes the mark for the document in use. Caller holds the lock or is alone.
@@ -200,7 +209,7 @@ type stamp struct {
 // taint that is newer, MaySign is an error from here on. An error says that the mark is not one of ours.
 func (h *Hold) CheckMark(version, tainted uint64, mac []byte) error {
 	if !h.config.Sealer.CheckMAC(h.markText(version, tainted), mac) {
-		return fmt.Errorf("the mark of document version %d was not made with this sealing key", version)
+		return fmt.Errorf("the high-water mark for document version %d was not created with this sealing key", version)
 	}
 	for {
 		have, old, was := h.Document().Version, h.told.Load(), told{}
@@ -218,7 +227,9 @@ func (h *Hold) CheckMark(version, tainted uint64, mac []byte) error {
 			continue
 		}
 		if tainted > max(have, was.tainted) {
-			h.config.Logger.Error("an agent knows that an authority was tainted; nothing is signed until this server has the document that says so", "version", have, "tainted", tainted)
+			h.config.Logger.Error(
+				"an agent reports that an authority was tainted; signing is paused until this server has loaded that "+
+					"document version", "version", have, "tainted", tainted)
 		}
 		h.Wake()
 		return nil
@@ -239,7 +250,9 @@ func (h *Hold) MaySign() error {
 		return nil
 	}
 	if have := h.Document().Version; t.tainted > have {
-		return fmt.Errorf("%w: version %d of the authority document says so, as an agent knows, and this server has version %d; it signs nothing until it has that from the store",
+		return fmt.Errorf(
+			"%w: an agent reports a taint in version %d of the authority document, and this server has version "+
+				"%d; signing is paused until it has loaded the newer one from the store",
 			ErrTainted, t.tainted, have)
 	}
 	return nil
@@ -260,7 +273,8 @@ func (h *Hold) behind(now time.Time) error {
 	}
 	_, why := h.Fresh()
 	if why != nil {
-		return fmt.Errorf("an agent has seen version %d of the authority document, and this replica has version %d: %w", t.version, have, why)
+		return fmt.Errorf("an agent has seen version %d of the authority document, but this replica has version %d: %w",
+			t.version, have, why)
 	}
-	return rolledBack("an agent has seen version %d, and the store has version %d", t.version, have)
+	return rolledBack("an agent has seen version %d, but the store has version %d", t.version, have)
 }

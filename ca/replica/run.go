@@ -89,7 +89,7 @@ func (h *Hold) mayDrive(d *document.Document) error {
 	case d.Driver == nil || l == nil || l.term == 0:
 		return ErrNotDriver
 	case *d.Driver != document.Driver{Replica: h.config.Name, Term: l.term}:
-		return fmt.Errorf("%w: %s does", ErrNotDriver, d.Driver.Replica)
+		return fmt.Errorf("%w: the leader is %s", ErrNotDriver, d.Driver.Replica)
 	case !time.Now().Before(l.until):
 		return ErrNotDriver
 	}
@@ -141,11 +141,11 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 	was := h.lease.Load()
 	switch {
 	case err != nil: // the lease ends by itself
-		h.config.Logger.Debug("lease not taken", "reason", err.Error())
+		h.config.Logger.Debug("failed to acquire the lease", "reason", err.Error())
 		return h.Drives()
 	case !held:
 		if h.lease.Store(nil); was != nil {
-			h.config.Logger.Info("another replica drives changes", "replica", by)
+			h.config.Logger.Info("another replica is the leader", "replica", by)
 		}
 		return false
 	}
@@ -165,7 +165,8 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 	}
 	h.term = 0
 	if err := h.beginTerm(ctx, now.until); err != nil {
-		h.config.Logger.Warn("this replica has the lease, and does not drive changes yet", "reason", err.Error())
+		h.config.Logger.Warn("this replica holds the lease but could not start its term as leader",
+			"reason", err.Error())
 	}
 	return h.Drives()
 }
@@ -180,7 +181,7 @@ func (h *Hold) mayTry(ctx context.Context) bool {
 	}
 	why := h.unfit()
 	if why != nil {
-		h.config.Logger.Warn("this replica cannot drive changes to any use; another one may for now", "reason", why.Error())
+		h.config.Logger.Warn("releasing the lease: this replica cannot act as leader", "reason", why.Error())
 		h.rest = time.Now().Add(standBack)
 		h.giveUp(ctx)
 	}
@@ -192,7 +193,9 @@ func (h *Hold) mayTry(ctx context.Context) bool {
 func (h *Hold) leaveToTwin() {
 	h.lease.Store(nil)
 	h.term, h.rest = 0, time.Now().Add(twinRest)
-	h.config.Logger.Error("another process drives changes under the name of this replica: each needs a name of its own (state.replica)", "replica", h.config.Name)
+	h.config.Logger.Error(
+		"another process is the leader under this replica's name: each needs its own name (state.replica)",
+		"replica", h.config.Name)
 }
 
 // beginTerm writes this replica into the document as the driver, if it still has the lease by then.
@@ -214,7 +217,7 @@ func (h *Hold) beginTerm(ctx context.Context, until time.Time) error {
 	}
 	h.term = term
 	h.lease.Store(&lease{until, term})
-	h.config.Logger.Info("this replica drives changes", "replica", h.config.Name, "term", term)
+	h.config.Logger.Info("this replica is the leader", "replica", h.config.Name, "term", term)
 	signal(h.driving)
 	return nil
 }
@@ -227,6 +230,6 @@ func (h *Hold) giveUp(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	if err := h.config.Store.GiveUp(ctx, h.config.Name); err != nil {
-		h.config.Logger.Warn("the lease was not given up; it ends by itself", "reason", err.Error())
+		h.config.Logger.Warn("failed to release the lease; it will expire", "reason", err.Error())
 	}
 }

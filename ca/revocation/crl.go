@@ -88,7 +88,7 @@ func (m *Manager) crls(ctx context.Context, signers []authority.CRLSigner, now t
 				delete(m.last, key)
 			}
 		}
-		return nil, nil, nil, fmt.Errorf("keeping CRLs: %w", err)
+		return nil, nil, nil, fmt.Errorf("storing CRLs: %w", err)
 	}
 	if len(r.missing) == 0 {
 		m.without = time.Time{}
@@ -100,8 +100,9 @@ func (m *Manager) crls(ctx context.Context, signers []authority.CRLSigner, now t
 		if now.Sub(m.without) < patience { // agents keep what they have
 			return nil, nil, nil, why
 		}
-		r.off = append(r.off, fmt.Sprintf("%v. Until that is mended no CRL is published, since verifiers would refuse all certificates of that issuer; "+
-			"what is revoked is refused renewal", why))
+		r.off = append(r.off, fmt.Sprintf(
+			"%v. Until that is fixed no CRL is published, because verifiers would reject all certificates of that "+
+				"issuer; revoked certificates cannot be renewed", why))
 		r.failed = append(r.failed, r.missing...)
 	}
 	if len(r.off) > 0 {
@@ -126,14 +127,18 @@ func (m *Manager) one(ctx context.Context, r *round, s *authority.CRLSigner) err
 		}
 		switch {
 		case found && lacks > 0 && !s.Retry:
-			r.stale = append(r.stale, fmt.Sprintf("issuer %s: %v. Its last CRL stands, which lacks %d revoked certificates; these are refused renewal", s.ID, s.Why, lacks))
+			r.stale = append(r.stale, fmt.Sprintf(
+				"issuer %s: %v. Its last CRL stays in effect and lacks %d revoked certificates; these cannot be "+
+					"renewed", s.ID, s.Why, lacks))
 			fallthrough
 		case found && lacks == 0:
 			use(have)
 			return nil
 		case !s.Retry:
-			r.off = append(r.off, fmt.Sprintf("issuer %s cannot sign CRLs: %v. Until its certificates have ended, by %s at the latest, no CRL is published, since "+
-				"verifiers would refuse all of them; what is revoked is refused renewal", s.ID, s.Why, s.NotAfter.UTC().Format(time.RFC3339)))
+			r.off = append(r.off, fmt.Sprintf(
+				"issuer %s cannot sign CRLs: %v. Until its certificates have expired, by %s at the latest, no CRL is "+
+					"published, because verifiers would reject all of them; revoked certificates cannot be renewed",
+				s.ID, s.Why, s.NotAfter.UTC().Format(time.RFC3339)))
 			return nil
 		}
 	}
@@ -154,7 +159,8 @@ func (m *Manager) one(ctx context.Context, r *round, s *authority.CRLSigner) err
 		return nil
 	}
 	use(have)
-	r.failed = append(r.failed, fmt.Errorf("%w; its last CRL stands until %s", err, have.ends.UTC().Format(time.RFC3339)))
+	r.failed = append(r.failed, fmt.Errorf("%w; its last CRL stays in effect until %s",
+		err, have.ends.UTC().Format(time.RFC3339)))
 	return nil
 }
 

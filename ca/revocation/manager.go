@@ -135,7 +135,7 @@ func (m *Manager) look(doc *authority.Document) {
 	all, names := doc.Revocations(m.config.Domain), doc.Names(m.config.Domain)
 	raw, err := json.Marshal(all)
 	if err != nil { // it came from JSON
-		m.config.Logger.Error("revocations do not encode", "reason", err.Error())
+		m.config.Logger.Error("failed to encode revocations", "reason", err.Error())
 	}
 	if m.predicates != nil && bytes.Equal(raw, m.raw) && m.predicates.Of(names) {
 		return
@@ -203,7 +203,7 @@ func (m *Manager) Run(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return nil
 		case err != nil && !failing:
-			m.config.Logger.Error("revocations are not up to date; trying again", "reason", err.Error())
+			m.config.Logger.Error("revocations are not up to date; retrying", "reason", err.Error())
 		case err == nil && failing:
 			m.config.Logger.Info("revocations are up to date again")
 		}
@@ -510,7 +510,9 @@ func (m *Manager) preview(ctx context.Context, r authority.Revocation) (*preview
 	out.upTo, err = m.scan(ctx, NewPredicates(m.config.Authority.Document().Names(m.config.Domain), []authority.Revocation{r}), 0, now, func(c Certificate) error {
 		switch {
 		case c.SPIFFEID != "" && document.IdentityPath(c.SPIFFEID) == c.SPIFFEID: // a trust domain alone
-			return fmt.Errorf("serial %s is that of a signing certificate; what hangs on it cannot be revoked one by one: make a new issuer", c.Serial)
+			return fmt.Errorf(
+				"serial %s belongs to a signing certificate, which cannot be revoked by serial: rotate the issuer "+
+					"instead", c.Serial)
 		case !now.Before(c.NotAfter):
 			out.ended = append(out.ended, c)
 			return nil
@@ -563,7 +565,9 @@ func (m *Manager) left(now time.Time) int {
 }
 
 func tooMany(room int) error {
-	return fmt.Errorf("more than %d certificates would go onto the CRLs, which have %d; at most %d fit. Narrow it by --node or an earlier time",
+	return fmt.Errorf(
+		"more than %d certificates would be added to the CRLs, which have %d; the limit is %d. Narrow the "+
+			"revocation with --node or an earlier time",
 		room, MaxEntries-room, MaxEntries)
 }
 
@@ -605,7 +609,7 @@ func (m *Manager) Restore(ctx context.Context, actor string, id trust.ID) error 
 	}
 	// Nothing on a CRL depends on it: what fails here is tried again.
 	if err := m.Refresh(ctx); err != nil && !errors.Is(err, context.Canceled) {
-		m.config.Logger.Error("revocations are not up to date; trying again", "reason", err.Error())
+		m.config.Logger.Error("revocations are not up to date; retrying", "reason", err.Error())
 	}
 	return nil
 }
@@ -615,23 +619,26 @@ func (m *Manager) register(r prometheus.Registerer) {
 		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return read(m.State()) }))
 	}
 	gauge("chancery_ca_revocations", "Revocations in the authority document.", func(s *State) float64 { return float64(len(s.Revocations)) })
-	gauge("chancery_ca_crl_entries", "Certificates that are revoked and have not ended.", func(s *State) float64 {
+	gauge("chancery_ca_crl_entries", "Certificates that are revoked and have not expired.", func(s *State) float64 {
 		var n uint64
 		for _, c := range s.Counts {
 			n += c
 		}
 		return float64(n)
 	})
-	gauge("chancery_ca_crl_seconds_left", "Seconds until the first CRL ends; 0 if there is none.", func(s *State) float64 {
-		if s.Ends.IsZero() {
+	gauge("chancery_ca_crl_seconds_left", "Seconds until the earliest next update of a CRL; 0 if there is no CRL.",
+		func(s *State) float64 {
+			if s.Ends.IsZero() {
+				return 0
+			}
+			return time.Until(s.Ends).Seconds()
+		})
+	gauge("chancery_ca_crl_failing",
+		"1 if revocations or CRLs are not up to date, or if CRLs cannot be published, else 0.",
+		func(s *State) float64 {
+			if s.Err != nil || len(s.Off) > 0 {
+				return 1
+			}
 			return 0
-		}
-		return time.Until(s.Ends).Seconds()
-	})
-	gauge("chancery_ca_crl_failing", "1 if revocations or CRLs are not up to date, or if there can be no CRLs, else 0.", func(s *State) float64 {
-		if s.Err != nil || len(s.Off) > 0 {
-			return 1
-		}
-		return 0
-	})
+		})
 }

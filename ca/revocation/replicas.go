@@ -250,7 +250,9 @@ func (m *Manager) reach(ctx context.Context, now time.Time, life time.Duration) 
 		last := doc.Domains[m.config.Domain.String()].LastCRL()
 		ahead := last.Content != "" && last.Time.After(now.Add(maxSkew))
 		if ahead && now.Sub(m.corrected) < correctEvery {
-			return fmt.Errorf("CRLs with number %d are of %s: the clock of the replica that took it is ahead, or that of this one behind. Those before stand", last.Number,
+			return fmt.Errorf(
+				"CRL number %d is dated %s: the clock of the replica that allocated it is ahead, or this replica's is "+
+					"behind. The previous CRLs stay in effect", last.Number,
 				last.Time.Format(time.RFC3339))
 		}
 		current := func() bool {
@@ -275,14 +277,15 @@ func (m *Manager) reach(ctx context.Context, now time.Time, life time.Duration) 
 		if err := m.config.Authority.TakeCRL(ctx, doc, next); errors.Is(err, authority.ErrMoved) {
 			continue
 		} else if err != nil {
-			return fmt.Errorf("taking a number for CRLs: %w", err)
+			return fmt.Errorf("allocating a CRL number: %w", err)
 		}
 		if m.took = now; ahead {
 			m.corrected = now
-			m.config.Logger.Error("the last number of CRLs was taken with a clock that is ahead, and another one is taken", "number", last.Number, "time", last.Time)
+			m.config.Logger.Error("the last CRL number was allocated with a clock that is ahead; allocated a new one",
+				"number", last.Number, "time", last.Time)
 		}
 	}
-	return errors.New("taking a number for CRLs: the document is changed all the time")
+	return errors.New("allocating a CRL number: the authority document keeps changing")
 }
 
 // isReached reports whether we have all that the last CRLs list, and takes it over.
@@ -335,10 +338,10 @@ func (m *Manager) mayTake(ctx context.Context, doc *authority.Document, last doc
 		return nil
 	}
 	if err := b.Write(ctx); err != nil {
-		return fmt.Errorf("telling other replicas what is revoked: %w", err)
+		return fmt.Errorf("sharing revoked certificates with other replicas: %w", err)
 	}
 	if err := b.Read(ctx); err != nil {
-		return fmt.Errorf("reading what is revoked elsewhere: %w", err)
+		return fmt.Errorf("reading the revoked certificates of other replicas: %w", err)
 	}
 	m.takeNotes()
 	if m.at != nil || last.Content == "" || now.Sub(m.started) >= patience {
@@ -346,7 +349,9 @@ func (m *Manager) mayTake(ctx context.Context, doc *authority.Document, last doc
 	}
 	for _, l := range m.others(doc) { // we have just started: what we do not know would leave the CRLs
 		if l.Key != "" && m.noteOf(l) == nil && m.listingOf(doc, last).sum != last.Content {
-			return fmt.Errorf("CRLs with number %d list what only replica %s can know, which has left no note; waiting for it until %s", last.Number, nameOf(l),
+			return fmt.Errorf(
+				"CRL number %d lists certificates known only to replica %s, which has no status record; waiting for "+
+					"it until %s", last.Number, nameOf(l),
 				m.started.Add(patience).UTC().Format(time.RFC3339))
 		}
 	}
@@ -399,25 +404,29 @@ func (m *Manager) missingLogs(doc *authority.Document) (out []string) {
 		n := m.noteOf(l)
 		why := ""
 		if t := trouble[l.Replica]; t != "" {
-			why = ": its note is not taken, since " + t
+			why = ": its status record was rejected because " + t
 		}
 		switch {
 		case l.Key == "":
 			add("the replica %s has no issuance log", nameOf(l))
 		case n == nil:
-			add("log %s of replica %s cannot be reached from here, and the replica has left no note%s", l.Key, nameOf(l), why)
+			add("log %s of replica %s is not reachable from this server, and the replica has no status record%s",
+				l.Key, nameOf(l), why)
 		case n.Resolved < need:
-			add("log %s of replica %s, last heard of at %s, was not searched for the newest revocations%s", l.Key, nameOf(l), n.Seen.UTC().Format(time.RFC3339), why)
+			add("log %s of replica %s, last seen at %s, was not searched for the newest revocations%s",
+				l.Key, nameOf(l), n.Seen.UTC().Format(time.RFC3339), why)
 		}
 		if n != nil && n.Omitted > 0 {
-			add("replica %s has %d more revoked certificates than it can tell others; those are on no CRL", nameOf(l), n.Omitted)
+			add("replica %s has %d more revoked certificates than fit in its status record; they are not on any CRL",
+				nameOf(l), n.Omitted)
 		}
 	}
 	if m.omitted > 0 {
-		add("this replica has %d more revoked certificates than it can tell others; those are on no CRL", m.omitted)
+		add("this replica has %d more revoked certificates than fit in its status record; they are not on any CRL",
+			m.omitted)
 	}
 	if m.at != nil && m.at.overflow > 0 {
-		add("%d revoked certificates, those revoked last, are on no CRL: at most %d fit", m.at.overflow, MaxEntries)
+		add("the %d most recently revoked certificates are not on any CRL: the limit is %d", m.at.overflow, MaxEntries)
 	}
 	return out
 }
@@ -426,7 +435,8 @@ func (m *Manager) missingLogs(doc *authority.Document) (out []string) {
 func (m *Manager) unseen() (out []string) {
 	for _, l := range m.others(m.config.Authority.Document()) {
 		if l.Key != "" {
-			out = append(out, fmt.Sprintf("log %s of replica %s: a dry run sees the log of the server that is asked only", l.Key, nameOf(l)))
+			out = append(out, fmt.Sprintf(
+				"log %s of replica %s: a dry run searches only the log of the server that handles it", l.Key, nameOf(l)))
 		}
 	}
 	return out
@@ -452,7 +462,9 @@ func (m *Manager) acknowledge(ctx context.Context, doc *authority.Document) {
 			m.due, m.blockedTold = now.Add(gather/4), false
 		} else if !m.blockedTold {
 			m.blockedTold = true
-			m.config.Logger.Warn("this replica cannot acknowledge the document; until it can, or is declared dead, others wait for it", "version", doc.Version, "reason", m.blocked.Error())
+			m.config.Logger.Warn(
+				"this replica cannot acknowledge the authority document; other replicas wait until it does or is "+
+					"forgotten", "version", doc.Version, "reason", m.blocked.Error())
 		}
 		return
 	}
@@ -515,13 +527,14 @@ func (m *Manager) unacknowledged(version uint64) (out []string) {
 		switch n := m.noteOf(l); {
 		case l.DeclaredDead != nil || n != nil && n.Acknowledged >= version:
 		case n == nil:
-			out = append(out, fmt.Sprintf("replica %s, which was never heard of", nameOf(l)))
+			out = append(out, fmt.Sprintf("replica %s, which has never been seen", nameOf(l)))
 		default:
-			out = append(out, fmt.Sprintf("replica %s, which has version %d and was last heard of at %s", nameOf(l), n.Acknowledged, n.Seen.UTC().Format(time.RFC3339)))
+			out = append(out, fmt.Sprintf("replica %s, which has version %d and was last seen at %s",
+				nameOf(l), n.Acknowledged, n.Seen.UTC().Format(time.RFC3339)))
 		}
 	}
 	if len(out) > 0 && len(m.others(doc)) > 0 {
-		out[len(out)-1] += "; `chancery replica forget NAME` is for those that will not come back"
+		out[len(out)-1] += "; run `chancery replica forget NAME` for replicas that will not return"
 	}
 	return out
 }

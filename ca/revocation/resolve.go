@@ -25,8 +25,10 @@ type Certificate struct {
 func (c *Certificate) gone(now time.Time) bool { return now.After(c.NotAfter.Add(endedStays)) }
 
 // errNoLog: the predicate cannot be resolved.
-var errNoLog = errors.New("without an issuance log it is not known which certificates that means: set `issuanceLog` in the server's config, " +
-	"run `chancery authority init` once, and start the server; what is issued from then on can be revoked so. A serial can be revoked without")
+var errNoLog = errors.New(
+	"cannot find the matching certificates without an issuance log: set `issuanceLog` in the server's " +
+		"config, run `chancery authority init` once, and start the server; certificates issued after that can " +
+		"be revoked this way. Revoking by serial needs no log")
 
 // scan gives each certificate in the log that a predicate means and that was not gone at a time, from an index on, and returns where
 // the log ended.

@@ -89,7 +89,7 @@ func AlgorithmOf(pub crypto.PublicKey) (Algorithm, error) {
 		}
 	}
 	if id.Algorithm == nil {
-		return Algorithm{}, fmt.Errorf("keys of type %T do not sign here", pub)
+		return Algorithm{}, fmt.Errorf("keys of type %T are not supported for signing", pub)
 	}
 	der, err := asn1.Marshal(id)
 	return Algorithm{der, hash}, err

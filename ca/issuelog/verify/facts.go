@@ -51,7 +51,7 @@ func factOf(data []byte) fact {
 		case hex.EncodeToString(serial.Bytes()) != e.Serial:
 			f.problem = fmt.Sprintf("its certificate has serial %x", serial)
 		case hex.EncodeToString(sum[:]) != e.CertHash:
-			f.problem = "its cert_sha256 is not that of its certificate"
+			f.problem = "its cert_sha256 does not match its certificate"
 		case !bytes.Contains(tbs, uriName(e.SPIFFEID)):
 			f.problem = "its certificate does not name " + e.SPIFFEID
 		}
@@ -121,7 +121,7 @@ const (
 	failed
 )
 
-const noIntent = "no intent for it comes before: it was signed behind the log's back, or the log was changed"
+const noIntent = "no intent precedes it: it was signed without being logged, or the log was modified"
 
 // enter holds an entry to those before it and returns what does not fit.
 func (l ledger) enter(f *fact, r *Report) (problem string) {
@@ -131,7 +131,7 @@ func (l ledger) enter(f *fact, r *Report) (problem string) {
 	what := [16]byte(f.what[:16])
 	switch {
 	case f.event == audit.Intent && known:
-		return "the serial has an intent already; each is used once"
+		return "the serial already has an intent; serials must be unique"
 	case f.event == audit.Intent:
 		r.Intents++
 		l[key] = standing{what: what}
@@ -139,12 +139,13 @@ func (l ledger) enter(f *fact, r *Report) (problem string) {
 	case !known:
 		return noIntent
 	case s.state != intended:
-		return "the serial has a result already"
+		return "the serial already has a result"
 	case f.event == audit.Failed:
 		r.Failed++
 		s.state = failed
 	case s.what != what:
-		return "the certificate is not the one of its intent: another SPIFFE ID, or another hash of the to-be-signed bytes"
+		return "the certificate does not match its intent: the SPIFFE ID or the hash of the to-be-signed bytes " +
+			"differs"
 	default:
 		r.Certificates++
 		s.state = issued

@@ -77,7 +77,7 @@ func (r *Reader) searchBundle(n int64, needle []byte, q *Query) (found []Found, 
 		index := n*issuelog.TileWidth + int64(i)
 		raw, rest, ok := issuelog.CutEntry(data)
 		if !ok {
-			return found, fmt.Errorf("%s/%s: entry %d goes beyond its end", r.Dir, name, index)
+			return found, fmt.Errorf("%s/%s: entry %d extends past the end of the file", r.Dir, name, index)
 		}
 		data = rest
 		if index < q.From || !bytes.Contains(raw, needle) || q.Keep != nil && !q.Keep(raw) {
@@ -170,11 +170,11 @@ func (r *Reader) Prove(ctx context.Context, serial string) (*Proof, error) {
 // DecodeProof reads a proof, strictly.
 func DecodeProof(data []byte) (*Proof, error) {
 	if len(data) > maxProof {
-		return nil, fmt.Errorf("a proof of %d bytes; at most %d are read", len(data), maxProof)
+		return nil, fmt.Errorf("proof has %d bytes; the limit is %d", len(data), maxProof)
 	}
 	p := new(Proof)
 	if err := json.Unmarshal(data, p, json.RejectUnknownMembers(true)); err != nil {
-		return nil, fmt.Errorf("it is no proof, as `chancery log prove -o json` prints it: %w", err)
+		return nil, fmt.Errorf("not a proof from `chancery log prove -o json`: %w", err)
 	}
 	return p, nil
 }
@@ -193,7 +193,7 @@ func (p *Proof) Check(publicKey string, certificate []byte) (*issuelog.Checkpoin
 	var serial, tbs string
 	for _, pe := range p.Entries {
 		if pe.Index < 0 || pe.Index >= c.Size {
-			return nil, nil, fmt.Errorf("entry %d is not among the %d of the checkpoint", pe.Index, c.Size)
+			return nil, nil, fmt.Errorf("entry %d is outside the checkpoint of size %d", pe.Index, c.Size)
 		}
 		raw := []byte(pe.Entry)
 		if err := tlog.CheckRecord(pe.Proof, c.Size, c.Root, pe.Index, tlog.RecordHash(raw)); err != nil {
@@ -209,7 +209,7 @@ func (p *Proof) Check(publicKey string, certificate []byte) (*issuelog.Checkpoin
 			tbs = e.TBSHash
 		}
 		if serial != "" && e.Serial != serial {
-			return nil, nil, fmt.Errorf("the proof is about serials %s and %s; it should be about one", serial, e.Serial)
+			return nil, nil, fmt.Errorf("the proof covers serials %s and %s; expected only one", serial, e.Serial)
 		}
 		serial = e.Serial
 		all = append(all, Found{pe.Index, raw, e})
@@ -235,7 +235,7 @@ func matches(der []byte, want string) error {
 		return err
 	}
 	if sum := sha256.Sum256(tbs); hex.EncodeToString(sum[:]) != want {
-		return fmt.Errorf("certificate %x is not the one that the intent announced", serial)
+		return fmt.Errorf("certificate %x does not match the intent", serial)
 	}
 	return nil
 }

@@ -140,7 +140,7 @@ func readBounded(path string, most int64) ([]byte, error) {
 		return nil, err
 	}
 	if info.Size() > most {
-		return nil, fmt.Errorf("it has %d bytes; at most %d are read", info.Size(), most)
+		return nil, fmt.Errorf("it has %d bytes; the limit is %d", info.Size(), most)
 	}
 	data := make([]byte, info.Size())
 	_, err = io.ReadFull(f, data)
@@ -172,7 +172,7 @@ func (t tileReader) ReadTiles(wanted []tlog.Tile) ([][]byte, error) {
 		name := issuelog.TilePath(x.L, x.N, x.W)
 		data, err := t.r.read(name)
 		if err == nil && len(data) != x.W*tlog.HashSize {
-			err = fmt.Errorf("it has %d bytes; %d hashes are %d", len(data), x.W, x.W*tlog.HashSize)
+			err = fmt.Errorf("it has %d bytes; %d hashes take %d", len(data), x.W, x.W*tlog.HashSize)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", filepath.Join(t.r.Dir, name), err)

@@ -57,7 +57,7 @@ func (f Finding) String() string {
 	}
 	serial := f.Serial
 	if serial == "" {
-		serial = "that cannot be read"
+		serial = "unreadable"
 	}
 	return fmt.Sprintf("%s: entry %d, serial %s: %s", f.File, f.Index, serial, f.Problem)
 }
@@ -168,7 +168,7 @@ func (r *Reader) readBundle(n int64) bundle {
 	for range width {
 		entry, rest, ok := issuelog.CutEntry(data)
 		if !ok {
-			b.facts = append(b.facts, fact{serial: guessSerial(data), problem: "its length goes beyond the end of the file"})
+			b.facts = append(b.facts, fact{serial: guessSerial(data), problem: "its length extends past the end of the file"})
 			return b
 		}
 		b.facts = append(b.facts, factOf(entry))
@@ -269,7 +269,8 @@ func (v *verifier) checkUpper(entries, hashes []upper) {
 			if h != e.hashes[k] && h != hashes[i].hashes[k] {
 				span := int64(1) << (8 * e.level)
 				first := (e.n*issuelog.TileWidth + int64(k)) * span
-				v.find(Finding{File: name, Index: -1, Problem: fmt.Sprintf("hash %d is not that of entries %d to %d", k, first, first+span-1)})
+				v.find(Finding{File: name, Index: -1, Problem: fmt.Sprintf("hash %d does not match entries %d to %d",
+					k, first, first+span-1)})
 			}
 		}
 	}
@@ -303,7 +304,7 @@ func (v *verifier) checkRoot() {
 		case hashesRight:
 			f.File, f.Problem = d.bundle, "it is not the entry that was signed"
 		default:
-			f.File, f.Problem = d.bundle, "it does not have the hash in "+filepath.Join(v.r.Dir, d.tile)+"; one of the two was changed"
+			f.File, f.Problem = d.bundle, "it does not match the hash in "+filepath.Join(v.r.Dir, d.tile)+"; one of the two was changed"
 		}
 		if d.problem != "" {
 			f.Problem += " (" + d.problem + ")"
@@ -316,7 +317,8 @@ func (v *verifier) checkRoot() {
 	}
 	if !entriesRight && !hashesRight {
 		got := v.entries.Root()
-		v.find(Finding{File: issuelog.CheckpointFile, Index: -1, Problem: fmt.Sprintf("its root is %v, the entries give %v: the entries are not those that were signed", want, got)})
+		v.find(Finding{File: issuelog.CheckpointFile, Index: -1, Problem: fmt.Sprintf(
+			"its root is %v, but the entries hash to %v: the entries are not those that were signed", want, got)})
 	}
 }
 
@@ -334,7 +336,8 @@ func (v *verifier) checkEarlier(name string) {
 	case e == nil:
 	case e.Size > v.r.Checkpoint.Size:
 		v.find(Finding{File: issuelog.CheckpointFile, Index: -1, Problem: fmt.Sprintf(
-			"FORK: %s is signed by the same key for %d entries; the log has %d: entries were removed, or an old copy was put back", name, e.Size, v.r.Checkpoint.Size)})
+			"FORK: %s is signed by the same key for %d entries; the log has %d: entries were removed, or an old "+
+				"copy was restored", name, e.Size, v.r.Checkpoint.Size)})
 	case e.Root != v.earlierRoot:
 		v.find(Finding{File: issuelog.CheckpointFile, Index: -1, Problem: fmt.Sprintf(
 			"FORK: %s is signed by the same key for the first %d entries with root %v; those of the log give %v: an entry before index %[2]d was removed, added or changed, and the log rebuilt",

@@ -11,15 +11,15 @@ const (
 // check says what is wrong with a set, such as one that was decoded: whatever decides or compiles relies on it.
 func (s *Set) check() error {
 	if n := len(s.Authorizations) + len(s.Requests); n > maxPolicies {
-		return fmt.Errorf("set of policies: %d policies are for one workload; at most %d are allowed", n, maxPolicies)
+		return fmt.Errorf("policy set: %d policies apply to one workload; at most %d are allowed", n, maxPolicies)
 	}
 	rules := 0
 	for i, a := range s.Authorizations {
 		if a == nil {
-			return fmt.Errorf("set of policies: authorizations[%d] is null; it should be an object", i)
+			return fmt.Errorf("policy set: authorizations[%d] is null; it should be an object", i)
 		}
 		if rules += len(a.Rules); rules > maxRules {
-			return fmt.Errorf("set of policies: there are more than %d rules for one workload", maxRules)
+			return fmt.Errorf("policy set: more than %d rules apply to one workload", maxRules)
 		}
 		if err := a.check(); err != nil {
 			return fmt.Errorf("%s: %w", a.Ref, err)
@@ -27,7 +27,7 @@ func (s *Set) check() error {
 	}
 	for i, r := range s.Requests {
 		if r == nil {
-			return fmt.Errorf("set of policies: requests[%d] is null; it should be an object", i)
+			return fmt.Errorf("policy set: requests[%d] is null; it should be an object", i)
 		}
 	}
 	if err := s.Peer.check(); err != nil {
@@ -53,11 +53,12 @@ func (a *Authorization) check() error {
 func (p *PeerModes) check() error {
 	known := func(m Mode) bool { return m == Disable || m == Permissive || m == Strict }
 	if !known(p.Mode) {
-		return fmt.Errorf("set of policies: peer.mode is %.80q; it should be STRICT, PERMISSIVE or DISABLE", string(p.Mode))
+		return fmt.Errorf("policy set: peer.mode is %.80q; it should be STRICT, PERMISSIVE or DISABLE", string(p.Mode))
 	}
 	for port, m := range p.Ports {
 		if !known(m) {
-			return fmt.Errorf("set of policies: peer.ports[%d] is %.80q; it should be STRICT, PERMISSIVE or DISABLE", port, string(m))
+			return fmt.Errorf("policy set: peer.ports[%d] is %.80q; it should be STRICT, PERMISSIVE or DISABLE",
+				port, string(m))
 		}
 	}
 	return nil

@@ -150,7 +150,9 @@ func expand(a *Authorization, aliases trust.Aliases, left *int) (*Authorization,
 	rules := make([]Rule, len(a.Rules))
 	for i, r := range a.Rules {
 		if rules[i] = (Rule{From: clauses(r.From), To: clauses(r.To), When: clause(r.When)}); *left < 0 {
-			return nil, fmt.Errorf("%s: the policies of one workload have more than %d values, aliases of trust domains included", a.Ref, maxValues)
+			return nil, fmt.Errorf(
+				"%s: the policies of one workload have more than %d values, including trust domain aliases",
+				a.Ref, maxValues)
 		}
 	}
 	if !changed {

@@ -75,7 +75,7 @@ func (t *Trace) try(v *ready, f *Facts) {
 			if len(v.compiled[i]) == 0 {
 				base.Why = "the policy has no rules, so it never matches"
 				if len(p.Authorization.Rules) > 0 {
-					base.Why = "none of its rules can match here: what they look at cannot be seen"
+					base.Why = "none of its rules can match here: their fields are not visible to this enforcer"
 				}
 				t.Tried = append(t.Tried, base)
 			}
@@ -130,13 +130,17 @@ func (t *Trace) words(e *Effective, q *Query, v *ready) string {
 	}
 	switch {
 	case d.Why == whyPlain:
-		return fmt.Sprintf("denied: the connection is plain text, and %s says that port %d takes mTLS only (STRICT)", policy, q.Destination.Port())
+		return fmt.Sprintf("denied: the connection is plaintext, and %s requires mTLS on port %d (STRICT)",
+			policy, q.Destination.Port())
 	case d.Why == whyTLS:
-		return fmt.Sprintf("denied: the connection is mTLS, and %s says that port %d takes plain text only (DISABLE)", policy, q.Destination.Port())
+		return fmt.Sprintf("denied: the connection is mTLS, and %s requires plaintext on port %d (DISABLE)",
+			policy, q.Destination.Port())
 	case d.Why == whyToken:
-		return fmt.Sprintf("denied: the request has a token that %s does not take: %s", policy, q.Request.BadToken)
+		return fmt.Sprintf("denied: %s rejects the request's token: %s", policy, q.Request.BadToken)
 	case d.Why == whyNoneMatches:
-		return fmt.Sprintf("denied: %s and none matches", count(v.allows, "ALLOW policy is", "ALLOW policies are")+" for this workload,")
+		return fmt.Sprintf("denied: %s and none matches", count(v.allows, "ALLOW policy applies",
+			"ALLOW policies apply")+
+			" to this workload,")
 	case d.Why == whyCustom:
 		return fmt.Sprintf("denied: rule %d of %s matches, and provider %s denies it", d.Rule, policy, d.Provider)
 	case d.Outcome == NeedsExternal:
@@ -149,9 +153,9 @@ func (t *Trace) words(e *Effective, q *Query, v *ready) string {
 		return "denied: " + d.Why
 	}
 	if len(e.set.Authorizations) == 0 {
-		return "allowed: no AuthorizationPolicy is for this workload"
+		return "allowed: no AuthorizationPolicy applies to this workload"
 	}
-	return "allowed: no policy denies it, and no ALLOW policy is for this workload"
+	return "allowed: no policy denies it, and no ALLOW policy applies to this workload"
 }
 
 func count(n int, one, many string) string {

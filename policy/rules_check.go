@@ -66,13 +66,13 @@ func (f Field) kinds() []string {
 func (m *Match) check() error {
 	kinds := m.Field.kinds()
 	if kinds == nil {
-		return fmt.Errorf("field is %.80q, which this version does not know", string(m.Field))
+		return fmt.Errorf("field is %.80q, which this version does not support", string(m.Field))
 	}
 	if n, ok := fieldKeys[m.Field]; ok && len(m.Key) != n || m.Field == FieldClaim && len(m.Key) == 0 {
 		return fmt.Errorf("field %s has a key of %d names; it should have %d", m.Field, len(m.Key), max(n, 1))
 	}
 	if len(m.Values) == 0 && len(m.Not) == 0 {
-		return fmt.Errorf("field %s has no values; it should have values, or not", m.Field)
+		return fmt.Errorf("field %s has no values; it should have \"values\" or \"not\"", m.Field)
 	}
 	for _, values := range [][]Value{m.Values, m.Not} {
 		for i := range values {

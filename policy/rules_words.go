@@ -101,9 +101,9 @@ func (f *Facts) has(m *Match) string {
 		if q.Request != nil && q.Request.Claims == nil {
 			return "absent (no token)"
 		}
-		return "another, or absent"
+		return "different or absent"
 	case FieldHeader, FieldMetadata:
-		return "another, or absent"
+		return "different or absent"
 	}
 	return "absent"
 }

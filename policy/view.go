@@ -43,7 +43,7 @@ func enforced(a *Authorization, c Capability, compat string) (*Enforced, []Probl
 		denies.DryRun = false // nobody may try out what is not valid
 		e.Authorization = &denies
 		e.Action, e.Rules = Deny, []EnforcedRule{{}}
-		e.Instead = a.Ref.String() + " is not valid, and never was: everything that it is for is denied. " + a.Broken
+		e.Instead = a.Ref.String() + " is invalid, with no earlier valid version: all traffic to its target is denied. " + a.Broken
 		return e, nil
 	}
 	d := dropper{capability: c, action: a.Action, noop: c == Ztunnel && compat == CompatIstio && a.Action == Deny}
@@ -53,10 +53,10 @@ func enforced(a *Authorization, c Capability, compat string) (*Enforced, []Probl
 		}
 	}
 	if c == Ztunnel && (a.Action == Custom || a.Action == Audit) {
-		p := Problem{Field: "spec.action", Message: "ztunnel asks no provider: what the policy matches is denied there"}
+		p := Problem{Field: "spec.action", Message: "ztunnel cannot call a provider: connections that match the policy are denied there"}
 		if e.Action, e.Instead = Deny, a.Ref.String()+" asks a provider, which ztunnel cannot"; a.Action == Audit {
 			e.Action, e.Instead, e.Rules = Audit, "", nil
-			p.Message = "ztunnel has no AUDIT: the policy does nothing there"
+			p.Message = "ztunnel does not support AUDIT: the policy has no effect there"
 		}
 		d.problems = append([]Problem{p}, d.problems...)
 	}
@@ -148,11 +148,11 @@ func (d *dropper) clause(c Clause) Clause {
 func where(c Capability) string {
 	switch c {
 	case HTTP:
-		return "a proxy of HTTP"
+		return "an HTTP proxy"
 	case Ztunnel:
 		return "ztunnel"
 	}
-	return "a port of TCP"
+	return "a TCP port"
 }
 
 func (d *dropper) problem(m Match, rule string) {
@@ -160,12 +160,12 @@ func (d *dropper) problem(m Match, rule string) {
 	if field == "" {
 		field = rule
 	}
-	does := "the field is left out, so that the " + string(d.action) + " policy matches more"
+	does := "the field is ignored, so the " + string(d.action) + " policy matches more"
 	switch {
 	case d.action == Allow:
 		does = "the ALLOW rule never matches there"
 	case d.noop:
-		does = "it is left out, and what has no other field matches nothing there (compat istio)"
+		does = "it is ignored, and a clause with no other field matches nothing there (compat istio)"
 	}
 	d.problems = append(d.problems, Problem{Field: field, Message: fmt.Sprintf("%s cannot see %s: %s", where(d.capability), m.Field, does)})
 }
@@ -226,7 +226,8 @@ func newView(e *Effective, c Capability) *view {
 		p, problems := enforced(a, c, e.set.Mesh.Compat)
 		if why := bad[a.Provider]; a.Action == Custom && p.Action == Custom && why != "" {
 			p.Action, p.Instead = Deny, why+": what "+a.Ref.String()+" matches is denied"
-			problems = append(problems, Problem{Field: "spec.provider.name", Message: why + ": what the policy matches is denied"})
+			problems = append(problems, Problem{Field: "spec.provider.name", Message: why +
+				": requests that match the policy are denied"})
 		}
 		for _, x := range problems {
 			v.problems = append(v.problems, Problem{Field: a.Ref.String() + ": " + x.Field, Message: x.Message})

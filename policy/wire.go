@@ -18,7 +18,9 @@ func (s *Set) Encode() ([]byte, error) {
 		return nil, fmt.Errorf("policies of %s: %w", s.Workload, err)
 	}
 	if len(data) > MaxSetBytes {
-		return nil, fmt.Errorf("the policies of %s are %d bytes; at most %d are allowed: fewer or smaller policies should select it", s.Workload, len(data), MaxSetBytes)
+		return nil, fmt.Errorf(
+			"the policies of %s are %d bytes; at most %d are allowed: select it with fewer or smaller policies",
+			s.Workload, len(data), MaxSetBytes)
 	}
 	return data, nil
 }
@@ -27,19 +29,19 @@ func (s *Set) Encode() ([]byte, error) {
 // that is unset.
 func DecodeSet(data []byte) (*Set, error) {
 	if len(data) > MaxSetBytes {
-		return nil, fmt.Errorf("a set of policies has %d bytes; at most %d are allowed", len(data), MaxSetBytes)
+		return nil, fmt.Errorf("policy set has %d bytes; at most %d are allowed", len(data), MaxSetBytes)
 	}
 	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.DisallowUnknownFields()
 	var s *Set
 	if err := dec.Decode(&s); err != nil {
-		return nil, fmt.Errorf("set of policies: %w", err)
+		return nil, fmt.Errorf("policy set: %w", err)
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("set of policies: there is more than one JSON value")
+		return nil, errors.New("policy set: more than one JSON value")
 	}
 	if s == nil {
-		return nil, errors.New("set of policies: it is null; it should be an object")
+		return nil, errors.New("policy set is null; it should be an object")
 	}
 	if err := s.check(); err != nil {
 		return nil, err

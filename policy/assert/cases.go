@@ -39,7 +39,7 @@ func (t *Test) Cases(own trust.Domain, all []*workloads.Workload) ([]Case, error
 			cases[j].Index = i
 		}
 		if out = append(out, cases...); len(out) > maxCases {
-			return nil, fmt.Errorf("assertions: they stand for more than %d requests; split the document", maxCases)
+			return nil, fmt.Errorf("assertions: they expand to more than %d requests; split the document", maxCases)
 		}
 	}
 	return out, nil
@@ -47,7 +47,7 @@ func (t *Test) Cases(own trust.Domain, all []*workloads.Workload) ([]Case, error
 
 func (a *Assertion) cases(own trust.Domain, all []*workloads.Workload) ([]Case, error) {
 	if n := len(a.To) * len(a.From) * max(1, len(a.Methods)) * max(1, len(a.Paths)); n > maxCases {
-		return nil, fmt.Errorf("it stands for %d requests; at most %d are taken", n, maxCases)
+		return nil, fmt.Errorf("it expands to %d requests; at most %d are allowed", n, maxCases)
 	}
 	var out []Case
 	for _, to := range a.To {
@@ -69,7 +69,9 @@ func (a *Assertion) cases(own trust.Domain, all []*workloads.Workload) ([]Case, 
 						return nil, err
 					}
 					if q.Request == nil && (a.Methods != nil || a.Paths != nil || a.Claims != nil || a.Token != "" || a.Headers != nil || a.Host != "") {
-						return nil, fmt.Errorf("it speaks of a request, but port %d of %s is %s; say protocol: http if it is not", port, w, q.Capability)
+						return nil, fmt.Errorf(
+							"it describes an HTTP request, but port %d of %s is %s; set protocol: http to override",
+							port, w, q.Capability)
 					}
 					out = append(out, Case{Assertion: a, Workload: w, Query: q, Claims: a.Claims, Token: a.Token})
 				}
@@ -111,7 +113,7 @@ func (c *Call) Query(own trust.Domain, w *workloads.Workload, port uint16) (poli
 			continue
 		}
 		if *a.into, err = netip.ParseAddr(a.text); err != nil {
-			return q, fmt.Errorf("%s: %q is no address, such as 10.1.2.3 or 2001:db8::1", a.field, a.text)
+			return q, fmt.Errorf("%s: %q is not an IP address, such as 10.1.2.3 or 2001:db8::1", a.field, a.text)
 		}
 		*a.into = a.into.Unmap().WithZone("")
 	}
@@ -127,11 +129,13 @@ func (c *Call) Query(own trust.Domain, w *workloads.Workload, port uint16) (poli
 		return q, nil
 	}
 	if !httpguts.ValidHeaderFieldName(c.Method) { // a token, as names of headers are (RFC 9110, section 5.6.2)
-		return q, fmt.Errorf("method: %q is none that a request can have, such as GET", c.Method)
+		return q, fmt.Errorf("method: %q is not a valid HTTP method, such as GET", c.Method)
 	}
 	for name := range c.Headers {
 		if !httpguts.ValidHeaderFieldName(name) {
-			return q, fmt.Errorf("header: %q is no name of a header, such as x-tenant; what HTTP/2 has in :method, :path and :authority are method, path and host", name)
+			return q, fmt.Errorf(
+				"header: %q is not a valid header name, such as x-tenant; for :method, :path and :authority use "+
+					"method, path and host", name)
 		}
 	}
 	q.Request = &policy.Request{Method: c.Method, Path: c.Path, Host: c.Host, Headers: map[string][]string{}}
@@ -163,7 +167,9 @@ func ParsePeer(own trust.Domain, s string) (trust.ID, error) {
 	if id, err := trust.ParseID("spiffe://" + s); err == nil && two {
 		return id, nil
 	}
-	return trust.ID{}, fmt.Errorf("%q is no peer; it should be a SPIFFE ID such as spiffe://cluster.local/ns/shop/sa/cart, or NAMESPACE/ACCOUNT such as shop/cart, or %s", s, Plaintext)
+	return trust.ID{}, fmt.Errorf(
+		"invalid peer %q; it should be a SPIFFE ID such as spiffe://cluster.local/ns/shop/sa/cart, or "+
+			"NAMESPACE/ACCOUNT such as shop/cart, or %s", s, Plaintext)
 }
 
 // Problem says how a decision differs from what was wanted; empty if it does not.

@@ -99,7 +99,7 @@ func (s *Strings) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
 		return err
 	}
 	if dec.PeekKind() != '[' {
-		return yamldoc.FieldError("it should be text or a list of texts; put it in quotes if it looks like a number")
+		return yamldoc.FieldError("expected a string or a list of strings; quote it if it looks like a number")
 	}
 	var all []string
 	err := json.UnmarshalDecode(dec, &all)
@@ -118,9 +118,9 @@ func Read(d yamldoc.Document, file string) (*Test, error) {
 	}
 	switch {
 	case len(t.Assertions) == 0:
-		return nil, fmt.Errorf("assertions: there are none; a test without any would pass whatever the policies say")
+		return nil, fmt.Errorf("assertions: the list is empty; a test needs at least one assertion")
 	case len(t.Assertions) > maxAssertions:
-		return nil, fmt.Errorf("assertions: there are %d; at most %d are taken", len(t.Assertions), maxAssertions)
+		return nil, fmt.Errorf("assertions: there are %d; at most %d are allowed", len(t.Assertions), maxAssertions)
 	}
 	for i := range t.Assertions {
 		a := &t.Assertions[i]
@@ -172,33 +172,35 @@ func (a *Assertion) check() error {
 	case len(a.From) == 0:
 		return fmt.Errorf("from is missing; it should be a SPIFFE ID, NAMESPACE/ACCOUNT, or plaintext for a peer without an identity")
 	case a.Want != "allow" && a.Want != "deny" && a.Want != "ask":
-		return fmt.Errorf("want is %q; it should be allow, deny or ask (allowed if the provider of a CUSTOM policy says so)", a.Want)
+		return fmt.Errorf("want is %q; it should be allow, deny or ask (the provider of a CUSTOM policy decides)",
+			a.Want)
 	case a.External != "" && a.External != "allow" && a.External != "deny":
 		return fmt.Errorf("external is %q; it should be allow or deny", a.External)
 	case a.Protocol != "" && a.Protocol != "http" && a.Protocol != "tcp" && a.Protocol != "ztunnel":
 		return fmt.Errorf("protocol is %q; it should be http, tcp or ztunnel", a.Protocol)
 	case a.Claims != nil && a.Token != "":
-		return fmt.Errorf("claims and token are both given; token is a JWT in full, claims stand for one that is valid")
+		return fmt.Errorf(
+			"claims and token are mutually exclusive; token is a complete JWT, claims simulate a valid one")
 	case a.Rule != nil && a.By == "":
-		return fmt.Errorf("rule is given without by; it counts within one policy")
+		return fmt.Errorf("rule requires by, which names the rule's policy")
 	case a.Rule != nil && *a.Rule < 0:
-		return fmt.Errorf("rule is %d; rules count from 0", *a.Rule)
+		return fmt.Errorf("rule is %d; rules are numbered from 0", *a.Rule)
 	case a.Methods != nil && len(a.Methods) == 0:
-		return fmt.Errorf("methods is an empty list, which stands for no request; leave it out for GET")
+		return fmt.Errorf("methods is an empty list, which tests nothing; omit it for GET")
 	case a.Paths != nil && len(a.Paths) == 0:
-		return fmt.Errorf("paths is an empty list, which stands for no request; leave it out for /")
+		return fmt.Errorf("paths is an empty list, which tests nothing; omit it for /")
 	}
 	if a.Protocol == "tcp" || a.Protocol == "ztunnel" {
 		for field, given := range map[string]bool{"methods": a.Methods != nil, "paths": a.Paths != nil, "host": a.Host != "", "headers": a.Headers != nil,
 			"claims": a.Claims != nil, "token": a.Token != ""} {
 			if given {
-				return fmt.Errorf("%s is given, but on protocol %s no request is seen, only a connection", field, a.Protocol)
+				return fmt.Errorf("%s is set, but protocol %s has only connections, not requests", field, a.Protocol)
 			}
 		}
 	}
 	for i, p := range a.Paths {
 		if !strings.HasPrefix(p, "/") && p != "*" {
-			return fmt.Errorf("paths[%d] is %q; the path of a request begins with /", i, p)
+			return fmt.Errorf("paths[%d] is %q; a request path must start with /", i, p)
 		}
 	}
 	return nil

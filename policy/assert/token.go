@@ -44,7 +44,9 @@ type KeylessError struct{ Issuer string }
 
 // Error says so.
 func (e *KeylessError) Error() string {
-	return fmt.Sprintf("a token of %q cannot be judged: the keys of that issuer are fetched by a server, and are not known here", e.Issuer)
+	return fmt.Sprintf(
+		"cannot verify a token from %q: that issuer's keys are fetched by a server and are not available here",
+		e.Issuer)
 }
 
 // place puts a token where the first rule for its issuer looks for it, or else where tokens usually are.
@@ -89,7 +91,7 @@ const maxToken = 64 << 10
 
 // issuerOf reads who says to have issued a token, which is not verified by that. The error does not have the token.
 func issuerOf(token string) (string, error) {
-	wrong := errors.New("the token is no JWT; it should be three parts of base64url with dots between")
+	wrong := errors.New("the token is not a JWT; it should be three base64url parts separated by dots")
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 || len(token) > maxToken {
 		return "", wrong

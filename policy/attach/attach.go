@@ -122,7 +122,8 @@ func once(objects []policy.Object) ([]policy.Object, map[policy.Ref]int) {
 			continue
 		}
 		first := &out[i]
-		first.Warnings = append(slices.Clip(first.Warnings), policy.Problem{Field: "metadata.name", Message: fmt.Sprintf("two objects have this name; that of %s counts, not that of %s", first.Source, o.Source)})
+		first.Warnings = append(slices.Clip(first.Warnings), policy.Problem{Field: "metadata.name", Message: fmt.Sprintf(
+			"duplicate object name; using the one from %s, not the one from %s", first.Source, o.Source)})
 	}
 	return out, has
 }

@@ -93,17 +93,21 @@ func (a *Attacher) warnings(e *entry, attached int, all *places) (out []policy.P
 	o := e.now.object
 	switch {
 	case ignored(o, root):
-		warn("spec.selector", "ignored: a %s of the root namespace %s may have no selector; it should be in the namespace of the workloads", peerKind, a.mesh.RootNamespace)
+		warn("spec.selector",
+			"ignored: a %s in the root namespace %s cannot have a selector; move it to the workloads' namespace",
+			peerKind, a.mesh.RootNamespace)
 	case attached == 0:
-		warn("", "attached to nothing: no workload that is known is selected")
+		warn("", "attached to nothing: it selects no known workload")
 	}
 	if others := len(e.by) - 1; others > 0 {
 		names := slices.Sorted(maps.Keys(e.by))
-		warn("metadata.name", "several sources have an object of this name; that of %s counts, not that of %s", names[0], strings.Join(names[1:], ", "))
+		warn("metadata.name",
+			"several sources have an object with this name; using the one from %s, not the one from %s",
+			names[0], strings.Join(names[1:], ", "))
 	}
 	if p := e.now.peer; p != nil && !ignored(o, root) {
 		if len(p.Ports) > 0 && len(p.Target.Labels) == 0 {
-			warn("spec.portLevelMtls", "ignored: ports count only in a %s with a selector", peerKind)
+			warn("spec.portLevelMtls", "ignored: ports apply only in a %s with a selector", peerKind)
 		}
 		a.shadowed(p, all, attached, warn)
 	}
@@ -118,7 +122,7 @@ func (a *Attacher) warnings(e *entry, attached int, all *places) (out []policy.P
 // shadowed warns of a PeerAuthentication that does not count, as an older one is for the same workloads.
 func (a *Attacher) shadowed(p *policy.PeerAuthentication, all *places, attached int, warn func(string, string, ...any)) {
 	if older := a.elder(p); older != nil {
-		warn("", "does not count: %s is older, and of each namespace and of the mesh the oldest counts", older)
+		warn("", "ignored: %s is older, and only the oldest policy of a namespace or of the mesh applies", older)
 		return
 	}
 	if a.scopeOf(p) != ofWorkload {
@@ -133,7 +137,8 @@ func (a *Attacher) shadowed(p *policy.PeerAuthentication, all *places, attached 
 		}
 	}
 	if n > 0 {
-		warn("spec.selector", "does not count for %d of its %d workloads: an older %s selects them, such as %s", n, attached, peerKind, by)
+		warn("spec.selector", "ignored for %d of its %d workloads: an older %s selects them, such as %s",
+			n, attached, peerKind, by)
 	}
 }
 

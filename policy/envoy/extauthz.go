@@ -66,20 +66,20 @@ const allPolicies = "istio-ext-authz-"
 func ExtAuthzCheck(p policy.Provider, agentCluster string, http bool) error {
 	switch {
 	case p.Invalid != "":
-		return fmt.Errorf("the provider is not valid: %s", p.Invalid)
+		return fmt.Errorf("invalid provider: %s", p.Invalid)
 	case p.Type == "agent" && agentCluster == "":
-		return fmt.Errorf("the provider is the node's agent, and no cluster of it is named")
+		return fmt.Errorf("the provider is the node's agent, but no cluster is configured for it")
 	case p.Type == "agent":
 		return nil
 	case p.Type != "grpc" && p.Type != "http":
-		return fmt.Errorf("a provider of type %q; it should be grpc, http or agent", p.Type)
+		return fmt.Errorf("unknown provider type %q; it should be grpc, http or agent", p.Type)
 	case host(p) == "" || p.Port == 0:
 		return fmt.Errorf("the provider has no service and port")
 	case p.Type == "http" && !http:
-		return fmt.Errorf("the provider is of type http, which can only be asked about HTTP requests")
+		return fmt.Errorf("the provider is of type http, which can only authorize HTTP requests")
 	}
 	if _, known := typev3.StatusCode_name[int32(p.StatusOnError)]; !known {
-		return fmt.Errorf("the provider's status on error is %d, which is none of HTTP", p.StatusOnError)
+		return fmt.Errorf("the provider's status on error, %d, is not an HTTP status", p.StatusOnError)
 	}
 	return nil
 }
@@ -272,7 +272,7 @@ func ProviderCluster(p policy.Provider) (*clusterv3.Cluster, error) {
 			},
 		})
 		if err != nil {
-			return nil, fmt.Errorf("options of the cluster %s: %w", name, err)
+			return nil, fmt.Errorf("options of cluster %s: %w", name, err)
 		}
 		c.TypedExtensionProtocolOptions = map[string]*anypb.Any{"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": options}
 	}

@@ -180,7 +180,8 @@ func (c *Config) ECDSProblems() []policy.Problem {
 		}
 		for _, ref := range cu.refs {
 			out = append(out, policy.Problem{Field: ref.String() + ": spec.provider.name", Message: fmt.Sprintf(
-				"an Envoy that takes its filters by name can ask one provider, which is %q: what the policy matches is denied there", first)})
+				"an Envoy that gets its filters by ECDS can call only one provider, %q: requests that match this "+
+					"policy are denied there", first)})
 		}
 	}
 	return out

@@ -113,7 +113,7 @@ func (w writer) permissions(c policy.Clause) (*rbacv3.Permission, error) {
 	var and []*rbacv3.Permission
 	for _, m := range c {
 		if !isPermission(m.Field) {
-			return nil, fmt.Errorf("%s: the field %s is of the peer; it cannot be in To", m.At, m.Field)
+			return nil, fmt.Errorf("%s: field %s describes the peer and cannot be in To", m.At, m.Field)
 		}
 		if len(m.Values) > 0 {
 			p, err := w.permission(m, m.Values)
@@ -140,7 +140,7 @@ func (w writer) principals(c policy.Clause) (*rbacv3.Principal, error) {
 	var and []*rbacv3.Principal
 	for _, m := range c {
 		if isPermission(m.Field) {
-			return nil, fmt.Errorf("%s: the field %s is of what is asked for; it cannot be in From", m.At, m.Field)
+			return nil, fmt.Errorf("%s: field %s describes the operation and cannot be in From", m.At, m.Field)
 		}
 		if len(m.Values) > 0 {
 			p, err := w.principal(m, m.Values)

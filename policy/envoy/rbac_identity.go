@@ -105,7 +105,9 @@ func trustDomain(v policy.Value) (*rbacv3.Principal, error) {
 func pattern(s string) (*rbacv3.Principal, error) {
 	m := regex(s)
 	if !fits(m) {
-		return nil, fmt.Errorf("a regular expression of %d bytes; Envoy takes at most about %d: the value should be shorter, or exact", len(s), maxPattern)
+		return nil, fmt.Errorf(
+			"regular expression of %d bytes exceeds Envoy's limit of about %d: use a shorter or exact value",
+			len(s), maxPattern)
 	}
 	return authenticated(m), nil
 }

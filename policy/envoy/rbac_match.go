@@ -43,7 +43,7 @@ func (w writer) permission(m policy.Match, values []policy.Value) (*rbacv3.Permi
 			return nil, err
 		}
 		if len(m.Key) != 2 {
-			return nil, fmt.Errorf("a key of %d parts; it should be a filter and a key", len(m.Key))
+			return nil, fmt.Errorf("key has %d parts; it should be a filter and a key", len(m.Key))
 		}
 		//lint:ignore SA1019 as in claimOf
 		return &rbacv3.Permission{Rule: &rbacv3.Permission_Metadata{Metadata: rbacMetadata(m.Key[0], v, m.Key[1])}}, nil
@@ -84,7 +84,7 @@ func (w writer) permissionValue(f policy.Field, v policy.Value) (*rbacv3.Permiss
 	case policy.FieldPath:
 		return path(v)
 	}
-	return nil, fmt.Errorf("no permission of Envoy is for the field %s", f)
+	return nil, fmt.Errorf("Envoy has no permission for field %s", f)
 }
 
 // path matches without query and fragment, as Envoy does for both forms.
@@ -136,12 +136,12 @@ func (w writer) principalValue(m policy.Match, v policy.Value) (*rbacv3.Principa
 		return requestPrincipal(v)
 	case policy.FieldHeader:
 		if len(m.Key) != 1 || m.Key[0] == "" {
-			return nil, fmt.Errorf("a key of %d parts; it should be a header's name", len(m.Key))
+			return nil, fmt.Errorf("key has %d parts; it should be a header name", len(m.Key))
 		}
 		h, err := header(m.Key[0], v, false)
 		return &rbacv3.Principal{Identifier: &rbacv3.Principal_Header{Header: h}}, err
 	}
-	return nil, fmt.Errorf("no principal of Envoy is for the field %s", m.Field)
+	return nil, fmt.Errorf("Envoy has no principal for field %s", m.Field)
 }
 
 // requestPrincipal matches issuer and subject apart, which Envoy has as two claims.
@@ -164,7 +164,7 @@ func requestPrincipal(v policy.Value) (*rbacv3.Principal, error) {
 // claim matches a text, or a list that has such a text.
 func claim(values []policy.Value, path ...string) (*rbacv3.Principal, error) {
 	if len(path) == 0 {
-		return nil, fmt.Errorf("a claim without a name")
+		return nil, fmt.Errorf("claim has no name")
 	}
 	or := make([]*matcherv3.ValueMatcher, 0, len(values))
 	for _, v := range values {
@@ -255,7 +255,7 @@ func header(name string, v policy.Value, ignoreCase bool) (*routev3.HeaderMatche
 // text returns the matcher of the value behind a fixed beginning.
 func text(v policy.Value, begin, present string) (*matcherv3.StringMatcher, error) {
 	if v.Text == "" && v.Type != policy.Present && v.Type != policy.Exact {
-		return nil, fmt.Errorf("a %s of nothing", v.Type)
+		return nil, fmt.Errorf("empty %s", v.Type)
 	}
 	switch v.Type {
 	case policy.Exact:
@@ -297,5 +297,5 @@ func cidr(v policy.Value) (*corev3.CidrRange, error) {
 }
 
 func badType(v policy.Value) error {
-	return fmt.Errorf("a value of type %q is not possible here", v.Type)
+	return fmt.Errorf("value type %q is not allowed here", v.Type)
 }

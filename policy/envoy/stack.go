@@ -98,7 +98,8 @@ func (s *stack) add(p *policy.Enforced, e *policy.Effective, o Options, as polic
 	dry := p.DryRun && p.Broken == ""
 	if p.Broken == "" && p.Authorization.Action == policy.Custom {
 		if dry {
-			c.problem(p, "metadata.annotations", "a dry run of CUSTOM asks nobody: Envoy could not take back the answer")
+			c.problem(p, "metadata.annotations",
+				"a CUSTOM dry run does not call the provider: Envoy could not ignore its answer")
 			return nil
 		}
 		cu := customs[p.Provider]
@@ -114,7 +115,7 @@ func (s *stack) add(p *policy.Enforced, e *policy.Effective, o Options, as polic
 				cu.refs = append(cu.refs, p.Ref)
 				return AddRules(cu.asked, p, options)
 			}
-			c.problem(p, "spec.provider.name", fmt.Sprintf("%v: what the policy matches is denied", err))
+			c.problem(p, "spec.provider.name", fmt.Sprintf("%v: requests that match the policy are denied", err))
 		}
 		options.Names.Suffix = badCustom
 		return AddRules(cu.denied, p, options)
@@ -125,7 +126,7 @@ func (s *stack) add(p *policy.Enforced, e *policy.Effective, o Options, as polic
 		into = &s.allow
 	case policy.Audit:
 		if into = &s.audit; dry {
-			c.problem(p, "metadata.annotations", "a dry run of AUDIT does nothing, as AUDIT itself decides nothing")
+			c.problem(p, "metadata.annotations", "an AUDIT dry run has no effect, because AUDIT decides nothing")
 			return nil
 		}
 	}

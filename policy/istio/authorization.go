@@ -19,9 +19,9 @@ func authorization(spec node, h head) *policy.Authorization {
 	a.DryRun = dryRun(r, h, a.Action)
 	switch {
 	case a.Action == policy.Custom && spec.empty("rules"):
-		r.fail("spec.rules", "is missing; a policy with action CUSTOM and no rules never acts. For each request, it should be [{}]")
+		r.fail("spec.rules", "is missing; a CUSTOM policy without rules has no effect. To match every request, use [{}]")
 	case a.Action == policy.Deny && spec.empty("rules"):
-		r.fail("spec.rules", "is missing; a policy with action DENY and no rules never acts. To deny everything, it should be [{}]")
+		r.fail("spec.rules", "is missing; a DENY policy without rules has no effect. To deny everything, use [{}]")
 	}
 	provider(spec, a)
 	for _, n := range spec.objects("rules", maxRules) {
@@ -40,7 +40,7 @@ func provider(spec node, a *policy.Authorization) {
 	case a.Action == policy.Custom && a.Provider == "":
 		spec.r.fail("spec.provider.name", "is missing; with action CUSTOM it should name one of the mesh's extensionProviders")
 	case a.Action != policy.Custom && ok:
-		spec.r.fail("spec.provider", "is set with action %s; it should be left out, or the action be CUSTOM", a.Action)
+		spec.r.fail("spec.provider", "is set with action %s; remove it, or use action CUSTOM", a.Action)
 	case len(a.Provider) > 253:
 		spec.r.fail("spec.provider.name", "has %d bytes; at most 253 are allowed", len(a.Provider))
 	}
@@ -93,7 +93,7 @@ func rule(n node, a *policy.Authorization, h head) policy.Rule {
 // entries are the objects that lie one level below those of a list: from[i].source.
 func entries(n node, field, inner string, most int) []node {
 	if n.has(field) && n.empty(field) {
-		n.r.fail(n.place(field), "is empty; it should be left out, or have an entry")
+		n.r.fail(n.place(field), "is empty; add an entry or remove it")
 	}
 	var all []node
 	for _, e := range n.objects(field, most) {
@@ -103,7 +103,7 @@ func entries(n node, field, inner string, most int) []node {
 		case !e.has(inner):
 			e.r.fail(e.place(inner), "is missing")
 		case ok && len(o.fields) == 0:
-			e.r.fail(o.at, "is empty; it should have a field, or the whole of %s be left out", field)
+			e.r.fail(o.at, "is empty; add a field, or remove %s entirely", field)
 		case ok:
 			all = append(all, o)
 		}
@@ -157,7 +157,7 @@ func clause(n node, h head, fields []field) policy.Clause {
 		out = append(out, m)
 	}
 	if len(out) == 0 && len(n.r.errors) == before {
-		n.r.fail(n.at, "says nothing, as its lists are empty; it should have a value")
+		n.r.fail(n.at, "has only empty lists; it should have a value")
 	}
 	return out
 }
@@ -168,7 +168,9 @@ func source(n node, h head) policy.Clause {
 	out := clause(n, h, sourceFields)
 	account := n.has("serviceAccounts") || n.has("notServiceAccounts")
 	if account && (n.has("principals") || n.has("notPrincipals") || n.has("namespaces") || n.has("notNamespaces")) {
-		n.r.fail(n.place("serviceAccounts"), "cannot be set with principals or namespaces, or their negations, in one source; they should be sources of their own")
+		n.r.fail(n.place("serviceAccounts"),
+			"cannot be combined with principals or namespaces, or their negations, in one source; use separate "+
+				"sources")
 	}
 	return out
 }
@@ -180,7 +182,7 @@ func onlyConnection(r *reader, c policy.Clause) {
 		switch m.Field {
 		case policy.FieldPrincipal, policy.FieldNamespace, policy.FieldServiceAccount, policy.FieldTrustDomain,
 			policy.FieldRequestPrincipal, policy.FieldAudience, policy.FieldPresenter, policy.FieldClaim:
-			r.fail(m.At, "is not supported with action CUSTOM; such a condition should be in a policy with action DENY or ALLOW beside it")
+			r.fail(m.At, "is not supported with action CUSTOM; put this condition in a separate DENY or ALLOW policy")
 		}
 	}
 }
@@ -191,9 +193,9 @@ func warnTCP(n node, r policy.Rule) {
 	switch {
 	case !slices.ContainsFunc(slices.Concat(r.From, r.To, when), func(c policy.Clause) bool { return slices.ContainsFunc(c, onHTTPOnly) }):
 	case blind(r.From) && blind(r.To) && blind(when):
-		n.r.warn(n.at, "has fields of HTTP only: on TCP ports it denies everything; add ports to it if those are not meant")
+		n.r.warn(n.at, "has only HTTP fields, so it denies everything on TCP ports; add ports to limit it")
 	default:
-		n.r.warn(n.at, "has fields of HTTP, which are left out on TCP ports: there it denies more than what it says; add ports to it if those are not meant")
+		n.r.warn(n.at, "has HTTP fields, which are ignored on TCP ports, so it denies more there; add ports to limit it")
 	}
 }
 

@@ -19,7 +19,7 @@ func keySet(n node, text string) string {
 		Keys []jsontext.Value `json:"keys"`
 	}
 	if err := json.Unmarshal([]byte(text), &one); err != nil {
-		n.r.fail(at, "is no set of keys; it should be JSON like {\"keys\": [{\"kty\": \"RSA\", ...}]}") // the error might quote a key
+		n.r.fail(at, "is not a JSON Web Key Set; it should be JSON like {\"keys\": [{\"kty\": \"RSA\", ...}]}") // the error might quote a key
 		return ""
 	}
 	list := one.Keys
@@ -33,13 +33,13 @@ func keySet(n node, text string) string {
 	for i, raw := range list {
 		var k jose.JSONWebKey
 		if err := k.UnmarshalJSON(raw); err != nil || !k.Valid() {
-			n.r.fail(at, "the key at %d cannot be read; it should be a whole public key of kty RSA, EC or OKP", i)
+			n.r.fail(at, "cannot parse the key at index %d; it should be a complete public key with kty RSA, EC or OKP", i)
 			continue
 		}
 		if k.IsPublic() {
 			continue
 		}
-		n.r.warn(at, "the key at %d is private or symmetric; tokens are verified by public keys, and a private one should not be here", i)
+		n.r.warn(at, "the key at index %d is private or symmetric; only public keys belong here", i)
 		if public := k.Public(); public.Valid() {
 			if b, err := public.MarshalJSON(); err == nil {
 				list[i], stripped = b, true
@@ -51,7 +51,7 @@ func keySet(n node, text string) string {
 	}
 	b, err := json.Marshal(map[string][]jsontext.Value{"keys": list})
 	if err != nil {
-		n.r.fail(at, "cannot be written as a set of keys")
+		n.r.fail(at, "cannot be encoded as a JSON Web Key Set")
 	}
 	return string(b)
 }

@@ -62,12 +62,13 @@ func (o Options) ParseYAML(data []byte, source string) (objects []policy.Object,
 	for _, d := range docs {
 		at := d.At(source)
 		if d.Kind != "" && !Known(d) {
-			others = append(others, fmt.Sprintf("%s: %s %s is no policy; it is passed over", at, d.Kind, d.Name))
+			others = append(others, fmt.Sprintf("%s: %s %s is not a policy; skipped", at, d.Kind, d.Name))
 			continue
 		}
 		object := o.ParseJSON(d.JSON, at)
 		if before, twice := first[object.Ref]; twice && object.Ref.Name != "" {
-			object.Errors = append(object.Errors, policy.Problem{Field: "metadata.name", Message: fmt.Sprintf("%s is there twice, before at %s", object.Ref, before)})
+			object.Errors = append(object.Errors, policy.Problem{Field: "metadata.name", Message: fmt.Sprintf(
+				"duplicate %s, first defined at %s", object.Ref, before)})
 			object.Authorization, object.Peer, object.Request = nil, nil, nil
 		} else {
 			first[object.Ref] = at
@@ -173,18 +174,20 @@ func (o Options) metadata(n node, h *head, out *policy.Object) {
 	if name == "" {
 		n.r.fail("metadata.name", "is missing")
 	} else if len(name) > 253 || !subdomain.MatchString(name) {
-		n.r.fail("metadata.name", "%q is no name; it should be of lower-case letters, digits, - and ., at most 253", clip(name))
+		n.r.fail("metadata.name", "invalid name %q; it should have at most 253 lower-case letters, digits, - and .",
+			clip(name))
 	}
 	if ns, _ := n.text("namespace"); ns != "" {
 		h.ref.Namespace = ns
 		if len(ns) > 63 || !label.MatchString(ns) {
-			n.r.fail("metadata.namespace", "%q is no namespace; it should be of lower-case letters, digits and -, at most 63", clip(ns))
+			n.r.fail("metadata.namespace",
+				"invalid namespace %q; it should have at most 63 lower-case letters, digits and -", clip(ns))
 		}
 	}
 	if s, ok := n.text("creationTimestamp"); ok {
 		t, err := time.Parse(time.RFC3339, s)
 		if err != nil {
-			n.r.fail("metadata.creationTimestamp", "%q is no time; it should be like 2026-01-31T12:00:00Z", clip(s))
+			n.r.fail("metadata.creationTimestamp", "invalid time %q; it should be like 2026-01-31T12:00:00Z", clip(s))
 		}
 		h.created = t
 	}

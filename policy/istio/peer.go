@@ -16,23 +16,24 @@ func peer(spec node, h head) *policy.PeerAuthentication {
 		p.Mode = mode(n)
 	}
 	if h.root && len(p.Target.Labels) > 0 {
-		spec.r.warn("spec.selector", "of a %s in the root namespace selects nothing; it should be in the workloads' namespace", KindPeer)
+		spec.r.warn("spec.selector",
+			"of a %s in the root namespace selects nothing; move it to the workloads' namespace", KindPeer)
 	}
 	n, ok := spec.object("portLevelMtls")
 	switch {
 	case !ok:
 		return p
 	case len(n.fields) == 0:
-		n.r.fail(n.at, "is empty; it should have at least one port, or be left out")
+		n.r.fail(n.at, "is empty; add a port or remove it")
 	case len(p.Target.Labels) == 0 && len(spec.r.errors) == 0: // else a label may be what is wrong
-		n.r.fail(n.at, "needs a selector with labels: ports are those of workloads")
+		n.r.fail(n.at, "needs a selector with labels, because ports are workload ports")
 	}
 	p.Ports = map[uint16]policy.Mode{}
 	for _, port := range slices.Sorted(maps.Keys(n.fields)) {
 		at := n.at + "[" + clip(port) + "]"
 		v, err := strconv.ParseUint(port, 10, 16)
 		if err != nil || strconv.FormatUint(v, 10) != port || v == 0 {
-			n.r.fail(at, "%q is no port; it should be a number from 1 to 65535", clip(port))
+			n.r.fail(at, "invalid port %q; it should be a number from 1 to 65535", clip(port))
 		}
 		m, ok := n.r.asObject(n.fields[port], at)
 		if ok {

@@ -37,7 +37,7 @@ func jwtRule(n node) policy.JWTRule {
 	out.Issuer = n.filled("issuer")
 	out.OutputPayloadToHeader, _ = n.text("outputPayloadToHeader")
 	if s := out.OutputPayloadToHeader; s != "" && !isHeader(s) {
-		n.r.fail(n.place("outputPayloadToHeader"), "%q is no name of a header", clip(s))
+		n.r.fail(n.place("outputPayloadToHeader"), "invalid header name %q", clip(s))
 	}
 	keys(n, &out)
 	checkIssuer(n, &out)
@@ -45,11 +45,12 @@ func jwtRule(n node) policy.JWTRule {
 		h.known("name", "prefix")
 		name := h.required("name")
 		if name != "" && !isHeader(name) {
-			n.r.fail(h.place("name"), "%q is no name of a header", clip(name))
+			n.r.fail(h.place("name"), "invalid header name %q", clip(name))
 		}
 		prefix, _ := h.text("prefix")
 		if strings.ContainsAny(prefix, "\x00\r\n") {
-			n.r.fail(h.place("prefix"), "%q has a line break, which no header has", clip(prefix)) // Envoy refuses all of a filter with it
+			n.r.fail(h.place("prefix"), "%q contains a line break, which is not allowed in a header",
+				clip(prefix)) // Envoy refuses all of a filter with it
 		}
 		out.FromHeaders = append(out.FromHeaders, policy.JWTHeader{Name: name, Prefix: prefix})
 	}
@@ -57,12 +58,14 @@ func jwtRule(n node) policy.JWTRule {
 		c.known("header", "claim")
 		to := policy.ClaimToHeader{Header: c.required("header"), Claim: c.required("claim")}
 		if to.Header != "" && !headerName.MatchString(to.Header) {
-			n.r.fail(c.place("header"), "%q is no name of a header; it should be of letters, digits, - and _", clip(to.Header))
+			n.r.fail(c.place("header"), "invalid header name %q; use letters, digits, - and _", clip(to.Header))
 		}
 		out.OutputClaimToHeaders = append(out.OutputClaimToHeaders, to)
 	}
 	if n.choice("presence", defaultPresence, "REQUIRED") != defaultPresence {
-		n.r.fail(n.place("presence"), "REQUIRED is not supported; it should be left out, and an %s with requestPrincipals: [\"*\"] say that a token is needed", KindAuthorization)
+		n.r.fail(n.place("presence"),
+			"REQUIRED is not supported; remove it, and require a token with an %s that has requestPrincipals: "+
+				"[\"*\"]", KindAuthorization)
 	}
 	out.Timeout = timeout(n)
 	return out
@@ -74,10 +77,12 @@ func checkIssuer(n node, rule *policy.JWTRule) {
 	case rule.Issuer == "" && rule.JWKSURI == "":
 		n.r.fail(n.at, "has neither issuer nor jwksUri; it should have an issuer")
 	case rule.Issuer == "":
-		n.r.warn(n.at, "has no issuer: any token that the keys verify is taken, whoever it says that it is from")
+		n.r.warn(n.at, "has no issuer: any token that the keys verify is accepted, whatever its issuer")
 	case rule.JWKSURI == "" && rule.JWKS == "":
 		if u, err := url.Parse(rule.Issuer); err != nil || u.Scheme != "https" || u.Hostname() == "" {
-			n.r.warn(n.place("issuer"), "%q is no https URL, where its keys could be found, and there are neither jwks nor jwksUri: all its tokens are refused", clip(rule.Issuer))
+			n.r.warn(n.place("issuer"),
+				"%q is not an https URL for key discovery, and neither jwks nor jwksUri is set: all its tokens are "+
+					"rejected", clip(rule.Issuer))
 		}
 	}
 }
@@ -88,7 +93,7 @@ var headerName = regexp.MustCompile(`^[-_A-Za-z0-9]+$`)
 func (n node) filled(field string) string {
 	s, ok := n.text(field)
 	if ok && s == "" {
-		n.r.fail(n.place(field), "is empty; it should say something, or be left out")
+		n.r.fail(n.place(field), "is empty; set a value or remove it")
 	}
 	return s
 }
@@ -122,11 +127,13 @@ func keys(n node, out *policy.JWTRule) {
 		case len(s) > maxURI:
 			n.r.fail(n.place(f), "has %d bytes; at most %d are allowed", len(s), maxURI)
 		case err == nil && u.User != nil, err != nil && strings.Contains(s, "@"): // not quoted: it may be a password
-			n.r.fail(n.place(f), "has a user or password in it; it should have none")
+			n.r.fail(n.place(f), "must not contain a user name or password")
 		case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || !portInRange(u.Port()):
-			n.r.fail(n.place(f), "%q is no URL to fetch keys from; it should be like https://issuer.example/jwks.json", clip(s))
+			n.r.fail(n.place(f), "invalid key set URL %q; it should be like https://issuer.example/jwks.json", clip(s))
 		case u.Scheme == "http":
-			n.r.warn(n.place(f), "is http, so that whoever is in between can put in keys of his own; it should be https. Servers fetch from it only where their config says so")
+			n.r.warn(n.place(f),
+				"uses http, so an attacker on the network path can substitute keys; use https. Servers fetch it only "+
+					"if their config allows http")
 		}
 	}
 	out.JWKS, _ = n.text("jwks")
@@ -147,7 +154,8 @@ func timeout(n node) time.Duration {
 	}
 	d, err := time.ParseDuration(s)
 	if err != nil || d < time.Millisecond || d%time.Millisecond != 0 {
-		n.r.fail(n.place("timeout"), "%q is no time; it should be at least 1ms, in whole milliseconds, such as 5s", clip(s))
+		n.r.fail(n.place("timeout"), "invalid duration %q; it should be at least 1ms, in whole milliseconds, such as 5s",
+			clip(s))
 	}
 	return d
 }

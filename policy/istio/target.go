@@ -54,7 +54,8 @@ func selector(spec node) map[string]string {
 	labels := n.labels("matchLabels")
 	at := n.place("matchLabels")
 	if len(labels) == 0 {
-		n.r.warn(n.at, "has no labels: each workload of the namespace is meant; leave the selector out to say so")
+		n.r.warn(n.at, "has no labels, so it selects every workload in the namespace; omit the selector to make that "+
+			"explicit")
 	}
 	if len(labels) > maxLabels {
 		n.r.fail(at, "has %d labels; at most %d are allowed", len(labels), maxLabels)
@@ -63,7 +64,7 @@ func selector(spec node) map[string]string {
 		v := labels[k]
 		switch {
 		case k == "":
-			n.r.fail(at, "has an empty key; it should be the name of a label")
+			n.r.fail(at, "has an empty key; it should be a label name")
 		case strings.Contains(k+v, "*"):
 			n.r.fail(at+"["+clip(k)+"]", "%q has a wildcard; labels are matched exactly", clip(k+"="+v))
 		case len(v) > 63:
@@ -89,7 +90,7 @@ func targetRef(n node, h head) policy.TargetRef {
 		n.r.fail(n.place("name"), "has %d bytes; at most 253 are allowed", len(name))
 	}
 	if ns, _ := n.text("namespace"); ns != "" {
-		n.r.fail(n.place("namespace"), "is set; only objects of the policy's own namespace can be named, so leave it out")
+		n.r.fail(n.place("namespace"), "is set; a policy can only target objects in its own namespace, so remove it")
 	}
 	canonical := group
 	if group == "core" {
@@ -104,7 +105,7 @@ func targetRef(n node, h head) policy.TargetRef {
 		n.r.fail(n.place("group"), "%q is not the group of a %s; it should be %q", clip(group), kind, want)
 	}
 	if kind == "GatewayClass" && !h.root {
-		n.r.warn(n.at, "a GatewayClass is attached to from the root namespace only; this does nothing")
+		n.r.warn(n.at, "only a policy in the root namespace can target a GatewayClass; this has no effect")
 	}
 	ref := policy.TargetRef{Group: canonical, Kind: kind, Namespace: h.ref.Namespace, Name: name}
 	if kind == "GatewayClass" {

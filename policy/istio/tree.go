@@ -42,7 +42,7 @@ type node struct {
 func (r *reader) tree(data []byte) node {
 	var v any
 	if err := json.Unmarshal(data, &v); err != nil {
-		r.fail("", "it is no JSON object: %v", err)
+		r.fail("", "not a JSON object: %v", err)
 		return node{r: r}
 	}
 	m, ok := v.(map[string]any)
@@ -76,19 +76,19 @@ func (n node) known(fields ...string) {
 	for _, f := range slices.Sorted(maps.Keys(n.fields)) {
 		if slices.Contains(fields, f) {
 			if n.fields[f] == nil {
-				n.r.warn(n.place(f), "is null, and counts as left out")
+				n.r.warn(n.place(f), "is null, and is treated as unset")
 				delete(n.fields, f)
 			}
 			continue
 		}
 		for _, k := range fields {
 			if fold(k) == fold(f) {
-				n.r.fail(n.place(clip(f)), "is not a field; it should be %s", k)
+				n.r.fail(n.place(clip(f)), "is an unknown field; did you mean %s?", k)
 				f = ""
 			}
 		}
 		if f != "" {
-			n.r.fail(n.place(clip(f)), "is not a field; known are %s", strings.Join(fields, ", "))
+			n.r.fail(n.place(clip(f)), "is an unknown field; known fields are %s", strings.Join(fields, ", "))
 		}
 	}
 }
@@ -109,7 +109,7 @@ func kindOf(v any) string {
 	case nil:
 		return "null"
 	case string:
-		return "text"
+		return "a string"
 	case bool:
 		return fmt.Sprint(v)
 	case float64:
@@ -132,7 +132,7 @@ func (n node) object(field string) (node, bool) {
 func (r *reader) asObject(v any, at string) (node, bool) {
 	m, ok := v.(map[string]any)
 	if !ok {
-		r.fail(at, "is %s; it should be an object, or left out", kindOf(v))
+		r.fail(at, "is %s; it should be an object, or omitted", kindOf(v))
 	}
 	return node{r, at, m}, ok
 }
@@ -149,7 +149,7 @@ func (n node) text(field string) (string, bool) {
 func (r *reader) asText(v any, at string) (string, bool) {
 	s, ok := v.(string)
 	if !ok {
-		r.fail(at, "is %s; it should be text: put it in quotes", kindOf(v))
+		r.fail(at, "is %s; it should be a string: put it in quotes", kindOf(v))
 	}
 	return s, ok
 }
@@ -176,7 +176,7 @@ func (n node) list(field string, most int) []any {
 	l, ok := v.([]any)
 	switch {
 	case !ok:
-		n.r.fail(n.place(field), "is %s; it should be a list, or left out", kindOf(v))
+		n.r.fail(n.place(field), "is %s; it should be a list, or omitted", kindOf(v))
 	case len(l) > most:
 		n.r.fail(n.place(field), "has %d entries; at most %d are allowed", len(l), most)
 		return l[:most]
@@ -213,7 +213,7 @@ func (n node) eachText(field string, most int) iter.Seq2[int, string] {
 			at := n.item(field, i)
 			switch s, ok := n.r.asText(v, at); {
 			case ok && s == "":
-				n.r.fail(at, "is empty; it should say something, or be left out")
+				n.r.fail(at, "is empty; set a value or remove it")
 			case ok && len(s) > maxText:
 				n.r.fail(at, "has %d bytes; at most %d are allowed", len(s), maxText)
 			case ok && !yield(i, s):

@@ -33,7 +33,8 @@ func patterns(n node, field string, _ head) []policy.Value {
 	for i, s := range n.eachText(field, maxList) {
 		v := pattern(s)
 		if strings.Contains(v.Text, "*") {
-			n.r.warn(n.item(field, i), "%q has a * that is not alone at its beginning or end: it is taken for itself, and for no wildcard", clip(s))
+			n.r.warn(n.item(field, i),
+				"%q has a * that is not a single leading or trailing wildcard: it is matched literally", clip(s))
 		}
 		all = append(all, v)
 	}
@@ -50,11 +51,14 @@ func namePatterns(n node, field string, _ head) []policy.Value {
 		v := pattern(s)
 		switch {
 		case strings.Contains(v.Text, "*"):
-			n.r.fail(n.item(field, i), "%q has a * that is not alone at its beginning or end; it should be exact, or PREFIX*, *SUFFIX or *", clip(s))
+			n.r.fail(n.item(field, i),
+				"%q has a * that is not a single leading or trailing wildcard; it should be exact, or PREFIX*, "+
+					"*SUFFIX or *", clip(s))
 		case strings.Contains(s, "/"):
-			n.r.fail(n.item(field, i), "%q has a /, which no namespace or trust domain has", clip(s))
+			n.r.fail(n.item(field, i), "%q contains a /, which is not allowed in a namespace or trust domain", clip(s))
 		case v.Type != policy.Exact && len(regexp.QuoteMeta(v.Text)) > maxWild:
-			n.r.fail(n.item(field, i), "%q is longer than an Envoy takes with a wildcard; it should have at most %d bytes", clip(s), maxWild)
+			n.r.fail(n.item(field, i), "%q is too long for a wildcard match in Envoy; it should have at most %d bytes",
+				clip(s), maxWild)
 		}
 		all = append(all, v)
 	}
@@ -71,9 +75,9 @@ func accounts(n node, field string, h head) []policy.Value {
 		}
 		switch {
 		case strings.Contains(s, "*"):
-			n.r.fail(at, "%q has a wildcard; an account is matched exactly", clip(s))
+			n.r.fail(at, "%q has a wildcard; service accounts are matched exactly", clip(s))
 		case ns == "" || name == "" || strings.Contains(name, "/"):
-			n.r.fail(at, "%q should be NAMESPACE/ACCOUNT, or ACCOUNT for one of the policy's namespace", clip(s))
+			n.r.fail(at, "%q should be NAMESPACE/ACCOUNT, or ACCOUNT for one in the policy's namespace", clip(s))
 		case len(s) > maxAccount:
 			n.r.fail(at, "has %d bytes; at most %d are allowed", len(s), maxAccount)
 		default:
@@ -89,13 +93,14 @@ func networks(n node, field string, _ head) []policy.Value {
 		at := n.item(field, i)
 		p, err := network(s)
 		if err != nil {
-			n.r.fail(at, "%q is no address or network; it should be like 10.1.2.3 or 10.1.0.0/16", clip(s))
+			n.r.fail(at, "%q is not an IP address or CIDR range, such as 10.1.2.3 or 10.1.0.0/16", clip(s))
 			continue
 		}
 		if a := p.Addr(); a.Is4In6() {
-			n.r.fail(at, "%q is an IPv4 address in the form of IPv6, which proxies do not take for the same; it should be written as IPv4", clip(s))
+			n.r.fail(at, "%q is an IPv4-mapped IPv6 address, which proxies do not treat as IPv4; write it as IPv4",
+				clip(s))
 		} else if p.Masked() != p {
-			n.r.warn(at, "%q has bits below its mask; it is read as %s", clip(s), p.Masked())
+			n.r.warn(at, "%q has host bits set; it is read as %s", clip(s), p.Masked())
 		}
 		all = append(all, policy.Value{Type: policy.Network, Net: p.Masked()})
 	}
@@ -118,7 +123,7 @@ func ports(n node, field string, _ head) []policy.Value {
 	for i, s := range n.eachText(field, maxList) {
 		p, err := strconv.ParseUint(s, 10, 16)
 		if err != nil {
-			n.r.fail(n.item(field, i), "%q is no port; it should be a number up to 65535, in quotes", clip(s))
+			n.r.fail(n.item(field, i), "invalid port %q; it should be a number up to 65535, in quotes", clip(s))
 		}
 		all = append(all, policy.Value{Type: policy.Port, Number: uint16(p)})
 	}
@@ -148,7 +153,9 @@ func paths(n node, field string, _ head) []policy.Value {
 		case strings.ContainsAny(s, "{}"):
 			n.r.fail(at, "%q has a brace; only {*} and {**} as whole segments are templates", clip(s))
 		case strings.Contains(v.Text, "*"):
-			n.r.warn(at, "%q has a * that is not alone at its beginning or end: it is taken for itself; {*} stands for a segment", clip(s))
+			n.r.warn(at,
+				"%q has a * that is not a single leading or trailing wildcard: it is matched literally; use {*} to "+
+					"match a segment", clip(s))
 		}
 		all = append(all, v)
 	}
@@ -170,7 +177,7 @@ func template(r *reader, at, s string) {
 		r.fail(at, "%q has %d characters without its braces; at most %d are allowed", clip(s), n, maxTemplate)
 	}
 	if !strings.HasPrefix(s, "/") {
-		r.fail(at, "%q should begin with /, as a template is of a whole path", clip(s))
+		r.fail(at, "%q should start with /, because a template matches the whole path", clip(s))
 	}
 	for segment := range strings.SplitSeq(strings.TrimSuffix(strings.TrimPrefix(s, "/"), "/"), "/") {
 		switch {
@@ -181,7 +188,8 @@ func template(r *reader, at, s string) {
 			last = true
 		case segment == one:
 		case !literal.MatchString(segment):
-			r.fail(at, "%q has the segment %q; in a template a segment should be {*}, {**}, or of the characters that a path may have", clip(s), clip(segment))
+			r.fail(at, "%q has the segment %q; a template segment should be {*}, {**}, or valid path characters",
+				clip(s), clip(segment))
 			return
 		}
 	}

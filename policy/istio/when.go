@@ -31,10 +31,10 @@ const (
 
 // gone are keys of Istio's former API, and what took their place.
 var gone = map[string]string{
-	"destination.namespace": "the policy's own namespace says it",
-	"destination.labels":    "the policy's selector says it",
-	"destination.name":      "it was of an API that is gone",
-	"destination.user":      "it was of an API that is gone",
+	"destination.namespace": "use the policy's own namespace instead",
+	"destination.labels":    "use the policy's selector instead",
+	"destination.name":      "it belongs to a removed API",
+	"destination.user":      "it belongs to a removed API",
 }
 
 func condition(n node, h head) (policy.Match, bool) {
@@ -74,7 +74,8 @@ func keyOf(n node, key string) (f field, names []string, ok bool) {
 	case base == keyClaims && bracketed:
 		names, ok := claimPath(name)
 		if !ok {
-			n.r.fail(at, "%q should be request.auth.claims[NAME], or request.auth.claims[NAME][NAME] for a claim within one", clip(key))
+			n.r.fail(at, "%q should be request.auth.claims[NAME], or request.auth.claims[NAME][NAME] for a nested claim",
+				clip(key))
 		}
 		return field{field: policy.FieldClaim, values: patterns}, names, ok
 	case strings.HasPrefix(base, keyMetadata) && len(base) > len(keyMetadata) && bracketed:
@@ -82,8 +83,10 @@ func keyOf(n node, key string) (f field, names []string, ok bool) {
 	case strings.HasPrefix(key, keyHeader), strings.HasPrefix(key, keyClaims), strings.HasPrefix(key, keyMetadata):
 		n.r.fail(at, "%q should have a name in brackets, such as request.headers[X-Name]", clip(key))
 	default:
-		n.r.fail(at, "%q is no attribute; known are request.headers[NAME], request.auth.principal, .audiences, .presenter, .claims[NAME], source.ip, .namespace, .principal, "+
-			".serviceAccount and .trustDomain, remote.ip, destination.ip and .port, connection.sni, and experimental.envoy.filters.FILTER[KEY]", clip(key))
+		n.r.fail(at, "unknown attribute %q; known attributes are request.headers[NAME], request.auth.principal, "+
+			".audiences, .presenter, .claims[NAME], source.ip, .namespace, .principal, .serviceAccount and "+
+			".trustDomain, remote.ip, destination.ip and .port, connection.sni, and "+
+			"experimental.envoy.filters.FILTER[KEY]", clip(key))
 	}
 	return field{}, nil, false
 }
@@ -91,7 +94,7 @@ func keyOf(n node, key string) (f field, names []string, ok bool) {
 // headerKey refuses what Envoy takes for no name. Names are the same in any case.
 func headerKey(n node, name string) (field, []string, bool) {
 	if !isHeader(strings.TrimPrefix(name, ":")) {
-		n.r.fail(n.place("key"), "%q is no name of a header", clip(name))
+		n.r.fail(n.place("key"), "invalid header name %q", clip(name))
 		return field{}, nil, false
 	}
 	return field{field: policy.FieldHeader, values: patterns}, []string{strings.ToLower(name)}, true
@@ -126,7 +129,8 @@ func metadata(n node, field string, h head) []policy.Value {
 	list, _ := n.fields[field].([]any)
 	for i, v := range list {
 		if s, ok := v.(string); ok && strings.HasPrefix(s, "[") && strings.HasSuffix(s, "]") {
-			n.r.fail(n.item(field, i), "%q asks for an entry of a list, which is not supported for metadata of filters; it should be a text", clip(s))
+			n.r.fail(n.item(field, i),
+				"%q matches a list entry, which is not supported for filter metadata; it should be a string", clip(s))
 		}
 	}
 	return patterns(n, field, h)

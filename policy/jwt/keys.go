@@ -109,7 +109,7 @@ func ParseKeys(text string) (*KeySet, error) {
 		s.keys = append(s.keys, k)
 	}
 	if len(s.keys) == 0 {
-		return nil, fmt.Errorf("it has no key to verify by: %w", why)
+		return nil, fmt.Errorf("it has no usable verification key: %w", why)
 	}
 	return s, nil
 }
@@ -192,14 +192,14 @@ func parseKey(raw json.RawMessage) (key, error) {
 	case "oct":
 		k.public, err = f.secret(k.algorithm)
 	default:
-		err = fmt.Errorf("kty %.40q is none of RSA, EC, OKP, oct", kind)
+		err = fmt.Errorf("kty %.40q is not RSA, EC, OKP or oct", kind)
 	}
 	return k, err
 }
 
 func (f fields) rsa(algorithm string) (*rsa.PublicKey, error) {
 	if algorithm != "" && !strings.HasPrefix(algorithm, "RS") && !strings.HasPrefix(algorithm, "PS") {
-		return nil, fmt.Errorf("alg %.40q is not one of RSA keys", algorithm)
+		return nil, fmt.Errorf("alg %.40q is invalid for RSA keys", algorithm)
 	}
 	n, err := f.bytes("n")
 	if err != nil {
@@ -219,7 +219,7 @@ func (f fields) rsa(algorithm string) (*rsa.PublicKey, error) {
 		return nil, errors.New(`"e" is neither 3 nor 65537`)
 	}
 	if bits := k.N.BitLen(); bits < 1024 || bits > maxModulus || k.N.Bit(0) == 0 {
-		return nil, fmt.Errorf("the modulus has %d bits; an odd one with 1024 to %d is taken", bits, maxModulus)
+		return nil, fmt.Errorf("the modulus has %d bits; it must be odd and have 1024 to %d bits", bits, maxModulus)
 	}
 	return k, nil
 }
@@ -229,7 +229,7 @@ var curves = map[string]elliptic.Curve{"ES256": elliptic.P256(), "ES384": ellipt
 
 func (f fields) ec(algorithm string) (*ecdsa.PublicKey, error) {
 	if algorithm != "" && curves[algorithm] == nil {
-		return nil, fmt.Errorf("alg %.40q is not one of EC keys", algorithm)
+		return nil, fmt.Errorf("alg %.40q is invalid for EC keys", algorithm)
 	}
 	name := ""
 	if _, there := f["crv"]; there {
@@ -242,7 +242,7 @@ func (f fields) ec(algorithm string) (*ecdsa.PublicKey, error) {
 	for _, c := range curves {
 		if name != "" && c.Params().Name == name {
 			if curve != nil && curve != c {
-				return nil, fmt.Errorf("alg %q is not one of curve %q", algorithm, name)
+				return nil, fmt.Errorf("alg %q is invalid for curve %q", algorithm, name)
 			}
 			curve = c
 		}
@@ -252,7 +252,7 @@ func (f fields) ec(algorithm string) (*ecdsa.PublicKey, error) {
 	case name == "":
 		curve = elliptic.P256()
 	default:
-		return nil, fmt.Errorf("crv %.40q is none of P-256, P-384, P-521", name)
+		return nil, fmt.Errorf("crv %.40q is not P-256, P-384 or P-521", name)
 	}
 	x, err := f.bytes("x")
 	if err != nil {
@@ -266,11 +266,11 @@ func (f fields) ec(algorithm string) (*ecdsa.PublicKey, error) {
 	x, okX := sized(x, size)
 	y, okY := sized(y, size)
 	if !okX || !okY {
-		return nil, errors.New(`"x" and "y" are no point of the curve`)
+		return nil, errors.New("\"x\" and \"y\" are not a point on the curve")
 	}
 	k, err := ecdsa.ParseUncompressedPublicKey(curve, slices.Concat([]byte{4}, x, y))
 	if err != nil {
-		return nil, errors.New(`"x" and "y" are no point of the curve`)
+		return nil, errors.New("\"x\" and \"y\" are not a point on the curve")
 	}
 	return k, nil
 }
@@ -288,7 +288,7 @@ func sized(n []byte, size int) ([]byte, bool) {
 
 func (f fields) ed25519(algorithm string) (ed25519.PublicKey, error) {
 	if algorithm != "" && algorithm != "EdDSA" {
-		return nil, fmt.Errorf("alg %.40q is not one of OKP keys", algorithm)
+		return nil, fmt.Errorf("alg %.40q is invalid for OKP keys", algorithm)
 	}
 	if name, err := f.text("crv"); err != nil {
 		return nil, err
@@ -307,7 +307,7 @@ func (f fields) ed25519(algorithm string) (ed25519.PublicKey, error) {
 
 func (f fields) secret(algorithm string) ([]byte, error) {
 	if algorithm != "" && algorithm != "HS256" && algorithm != "HS384" && algorithm != "HS512" {
-		return nil, fmt.Errorf("alg %.40q is not one of secrets", algorithm)
+		return nil, fmt.Errorf("alg %.40q is invalid for symmetric keys", algorithm)
 	}
 	k, err := f.bytes("k")
 	if err == nil && len(k) == 0 {
@@ -329,9 +329,9 @@ func (s *KeySet) verify(t *token) string {
 		}
 	}
 	if !tried {
-		return "its issuer has no key of its kid and alg"
+		return "its issuer has no key with its kid and alg"
 	}
-	return "its signature is not by a key of its issuer"
+	return "its signature does not verify with any key of its issuer"
 }
 
 // hash is that of an algorithm whose name ends so; SHA-256 for those that name none.

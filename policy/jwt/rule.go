@@ -13,9 +13,9 @@ import (
 // skew is how far clocks may differ.
 const skew = 60 * time.Second
 
-const otherIssuer = "no rule takes tokens of its issuer in that place"
+const otherIssuer = "no rule accepts tokens from its issuer in that location"
 
-const noKeys = "the keys of its issuer are not known"
+const noKeys = "its issuer's keys are not available"
 
 // rule is one issuer, made ready.
 type rule struct {
@@ -55,7 +55,7 @@ func newRule(j *policy.JWTRule) *rule {
 	if j.JWKS == "" {
 		r.why = noKeys
 	} else if keys, err := ParseKeys(j.JWKS); err != nil {
-		r.why = "the keys of its issuer cannot be read: " + err.Error()
+		r.why = "its issuer's keys cannot be parsed: " + err.Error()
 	} else {
 		r.keys = keys
 	}

@@ -41,7 +41,7 @@ func parse(text string) (*token, *bad) {
 	}
 	sections := strings.FieldsFunc(text, func(r rune) bool { return r == '.' })
 	if len(sections) != 3 {
-		return nil, unauthorized("it does not have three sections with dots between them")
+		return nil, unauthorized("it does not have three sections separated by dots")
 	}
 	t := &token{signed: sections[0] + "." + sections[1], payload: sections[1]}
 	header, err := section(sections[0])
@@ -50,10 +50,10 @@ func parse(text string) (*token, *bad) {
 	}
 	var ok bool
 	if t.algorithm, ok = header["alg"].(string); !ok {
-		return nil, unauthorized("its header has no alg that is a string")
+		return nil, unauthorized("its header has no string alg")
 	}
 	if !algorithms[t.algorithm] {
-		return nil, unauthorized("its alg is none that a proxy verifies")
+		return nil, unauthorized("its alg is not supported by proxies")
 	}
 	if t.keyID, err = stringOf(header, "kid"); err != nil {
 		return nil, unauthorized("its header's " + err.Error())
@@ -96,7 +96,7 @@ func (t *token) standard() (err error) {
 		for _, a := range aud {
 			s, ok := a.(string)
 			if !ok {
-				return errors.New("aud is a list with something else than strings")
+				return errors.New("aud is a list with a non-string entry")
 			}
 			t.audiences = append(t.audiences, s)
 		}
@@ -123,7 +123,7 @@ func section(text string) (map[string]any, error) {
 		return nil, errors.New("not a JSON object") // what the decoder says could quote the token
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return nil, errors.New("a JSON object with something after it")
+		return nil, errors.New("a JSON object with trailing data")
 	}
 	return object, nil
 }
@@ -149,7 +149,7 @@ func seconds(object map[string]any, name string) (uint64, error) {
 	case !ok:
 		return 0, errors.New(name + " is not a number")
 	case n < 0 || n >= math.MaxUint64:
-		return 0, errors.New(name + " is no time")
+		return 0, errors.New(name + " is not a valid time")
 	}
 	return uint64(n), nil
 }

@@ -93,13 +93,13 @@ func (l *linter) coveredBy(r *ready, at int, others []ready) {
 			by = fmt.Sprintf("rule %d", o.index)
 		}
 		if !same {
-			l.add(AllowDenied, r.policy.Ref, field, "it allows nothing: "+by+" denies all that it matches")
+			l.add(AllowDenied, r.policy.Ref, field, "it allows nothing: "+by+" denies everything that it matches")
 			return
 		}
 		if wider(r.policy.Target, o.policy.Target) && r.over(o) && at < j {
 			continue // they are the same, and the other one is told
 		}
-		l.add(Shadowed, r.policy.Ref, field, "it decides nothing: "+by+" matches all that it matches")
+		l.add(Shadowed, r.policy.Ref, field, "it has no effect: "+by+" matches everything that it matches")
 		return
 	}
 }

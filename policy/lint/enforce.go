@@ -12,7 +12,7 @@ import (
 // capabilities looks for rules that an enforcer of one of its workloads cannot express.
 func (l *linter) capabilities(a *policy.Authorization) {
 	if on := l.tcp(a.Ref); on != "" {
-		l.inexpressible(a, policy.TCP, "on "+on+", where Envoy sees connections only")
+		l.inexpressible(a, policy.TCP, "on "+on+", where Envoy sees only connections")
 	}
 	if l.Ztunnel {
 		l.inexpressible(a, policy.Ztunnel, "where ztunnel enforces it")
@@ -54,11 +54,13 @@ func (l *linter) evasions(a *policy.Authorization) {
 			}
 			merges := l.Mesh.Paths == policy.PathMerge || l.Mesh.Paths == policy.PathDecodeMerge
 			if m.Field == policy.FieldPath && !merges {
-				l.add(PathEvades, a.Ref, m.At, fmt.Sprintf("/%s is not %q to the proxy, but may be to the workload: paths are normalised by %s, which keeps double slashes; "+
-					"say what is allowed rather than what is not, or take MERGE_SLASHES", v.Pattern(), v.Pattern(), l.Mesh.Paths))
+				l.add(PathEvades, a.Ref, m.At, fmt.Sprintf(
+					"/%s differs from %q for the proxy, but may not for the workload: path normalization %s keeps double "+
+						"slashes; use an allow list, or MERGE_SLASHES", v.Pattern(), v.Pattern(), l.Mesh.Paths))
 			}
 			if m.Field == policy.FieldHost && v.Type == policy.Exact && !strings.Contains(v.Text, ":") && !slices.Contains(values, policy.Value{Type: policy.Prefix, Text: v.Text + ":"}) {
-				l.add(HostEvades, a.Ref, m.At, fmt.Sprintf("a client that asks for %s:PORT is not meant by %q; add %q", v.Text, v.Text, v.Text+":*"))
+				l.add(HostEvades, a.Ref, m.At, fmt.Sprintf("a request for %s:PORT does not match %q; add %q",
+					v.Text, v.Text, v.Text+":*"))
 			}
 		}
 	})
@@ -72,9 +74,12 @@ func (l *linter) provider(a *policy.Authorization) {
 	p, known := l.Mesh.Providers[a.Provider]
 	switch {
 	case !known:
-		l.add(NoProvider, a.Ref, "spec.provider.name", fmt.Sprintf("there is no provider %q (extensionProviders of the mesh config): what the policy matches is denied", a.Provider))
+		l.add(NoProvider, a.Ref, "spec.provider.name", fmt.Sprintf(
+			"provider %q is not in the mesh config's extensionProviders: requests that match the policy are "+
+				"denied", a.Provider))
 	case p.Invalid != "":
-		l.add(NoProvider, a.Ref, "spec.provider.name", fmt.Sprintf("provider %q cannot be asked, so that what the policy matches is denied: %s", a.Provider, p.Invalid))
+		l.add(NoProvider, a.Ref, "spec.provider.name", fmt.Sprintf(
+			"provider %q is unusable, so requests that match the policy are denied: %s", a.Provider, p.Invalid))
 	}
 }
 
@@ -92,7 +97,9 @@ func (l *linter) tokens(a *policy.Authorization) {
 				return
 			}
 			if len(requests) == 0 {
-				l.add(NoTokens, a.Ref, m.At, fmt.Sprintf("%s verifies no tokens: no RequestAuthentication is for it, so that no request has one", l.Workloads[i]))
+				l.add(NoTokens, a.Ref, m.At, fmt.Sprintf(
+					"%s verifies no tokens: no RequestAuthentication applies to it, so no request has a verified token",
+					l.Workloads[i]))
 				return
 			}
 			for _, v := range m.Values {
@@ -101,7 +108,8 @@ func (l *linter) tokens(a *policy.Authorization) {
 					continue
 				}
 				if issuer := v.Text[:cut]; !issues(requests, issuer, v.Type == policy.Prefix) {
-					l.add(NoTokens, a.Ref, m.At, fmt.Sprintf("%s verifies no tokens of issuer %q", l.Workloads[i], issuer))
+					l.add(NoTokens, a.Ref, m.At, fmt.Sprintf("%s verifies no tokens from issuer %q",
+						l.Workloads[i], issuer))
 				}
 			}
 		})
@@ -127,7 +135,8 @@ func (l *linter) request(r *policy.RequestAuthentication) {
 			eachMatch(a, func(_ int, m *policy.Match) { asked = asked || aboutToken(m.Field) })
 		}
 		if !asked {
-			l.add(TokenNotRequired, r.Ref, "spec.jwtRules", fmt.Sprintf("%s takes requests without a token: no AuthorizationPolicy asks for one", l.Workloads[i]))
+			l.add(TokenNotRequired, r.Ref, "spec.jwtRules", fmt.Sprintf(
+				"%s accepts requests without a token: no AuthorizationPolicy requires one", l.Workloads[i]))
 			break
 		}
 	}
@@ -137,7 +146,8 @@ func (l *linter) request(r *policy.RequestAuthentication) {
 			for _, rule := range o.Rules {
 				for _, p := range locations(rule) {
 					if before, twice := places[p]; twice && before != rule.Issuer && o == r {
-						l.add(TokenLocation, r.Ref, rule.At, fmt.Sprintf("tokens of %s and of %s are both looked for in %s; each should have a place of its own", before, rule.Issuer, p))
+						l.add(TokenLocation, r.Ref, rule.At, fmt.Sprintf(
+							"tokens from %s and %s are both read from %s; give each issuer its own location", before, rule.Issuer, p))
 					}
 					places[p] = rule.Issuer
 				}
@@ -180,7 +190,7 @@ func (l *linter) ports(a *policy.Authorization) {
 }
 
 func portWords(port uint16) string {
-	return fmt.Sprintf("none of its workloads listens on port %d; ports are those of workloads, not of Services", port)
+	return fmt.Sprintf("none of its workloads listens on port %d; use the workload's port, not the Service's", port)
 }
 
 func (l *linter) peerPorts(p *policy.PeerAuthentication) {
@@ -233,7 +243,7 @@ func (l *linter) statuses() {
 			}
 		}
 		if s.Attached == 0 && s.Accepted && len(l.Workloads) > 0 {
-			l.add(Unattached, s.Ref, "", "it is for none of the known workloads")
+			l.add(Unattached, s.Ref, "", "it selects no known workload")
 		}
 	}
 }

@@ -41,28 +41,30 @@ func (l *linter) never(field policy.Field, v policy.Value) string {
 		}
 	case policy.FieldNamespace:
 		if strings.ContainsAny(text, "/*") || text != strings.ToLower(text) {
-			return "a namespace has lower case letters, digits and - only; a * counts at the begin or end"
+			return "a namespace has only lower-case letters, digits and -; * is a wildcard only at the start or end"
 		}
 	case policy.FieldMethod:
 		if text != strings.ToUpper(text) {
-			return "the case of a method counts, and methods are in upper case"
+			return "methods are case-sensitive and upper case"
 		}
 	case policy.FieldPath:
 		if (v.Type == policy.Exact || v.Type == policy.Prefix) && text != "" && !strings.HasPrefix(text, "/") {
-			return "the path of a request begins with /"
+			return "a request path starts with /"
 		}
 		if strings.ContainsAny(text, "?#") && v.Type != policy.Template {
-			return "the query of a request is no part of its path"
+			return "the query string is not part of the path"
 		}
 		if strings.Contains(text, "*") && v.Type != policy.Template {
-			return "a * counts at the begin or end only; within a path it is {*} or {**}"
+			return "* is a wildcard only at the start or end; within a path use {*} or {**}"
 		}
 	case policy.FieldRequestPrincipal:
 		if v.Type == policy.Exact && !strings.Contains(text, "/") {
 			return "a request principal is ISSUER/SUBJECT"
 		}
 		if issuer, _ := v.RequestPrincipal(); issuer.Type == policy.Exact && (issuer.Text == "https:/" || issuer.Text == "http:/") {
-			return fmt.Sprintf("issuer and subject are compared one by one, and what is before the last slash is the issuer: %q here; write ISSUER/*", issuer.Text)
+			return fmt.Sprintf(
+				"issuer and subject are compared separately, and the issuer is the part before the last slash, here "+
+					"%q; write ISSUER/*", issuer.Text)
 		}
 	}
 	return ""
@@ -75,14 +77,14 @@ func (l *linter) neverPrincipal(v policy.Value) string {
 	case strings.HasPrefix(text, "spiffe:"):
 		return "principals are written without spiffe://"
 	case strings.Contains(text, "*"):
-		return "a * counts at the begin or end only"
+		return "* is a wildcard only at the start or end"
 	case v.Type == policy.Exact:
 		id, err := trust.ParseID("spiffe://" + text)
 		if err != nil {
-			return "it is no identity; it should be like cluster.local/ns/NAMESPACE/sa/ACCOUNT"
+			return "it is not a valid identity; it should be like cluster.local/ns/NAMESPACE/sa/ACCOUNT"
 		}
 		if _, _, workload := id.Workload(); !workload && l.ours(id.Domain().String()) {
-			return "workloads of ours have identities like cluster.local/ns/NAMESPACE/sa/ACCOUNT"
+			return "workloads in this trust domain have identities like cluster.local/ns/NAMESPACE/sa/ACCOUNT"
 		}
 		return l.strange(id.Domain().String())
 	case v.Type == policy.Prefix:
@@ -98,7 +100,8 @@ func (l *linter) strange(domain string) string {
 	if l.ours(domain) || slices.Contains(l.Mesh.Foreign, domain) || len(l.Mesh.TrustDomains) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s is neither our trust domain (%s) nor an alias of it, and not federated", domain, l.Mesh.TrustDomains[0])
+	return fmt.Sprintf("%s is not the local trust domain (%s), an alias of it, or a federated domain",
+		domain, l.Mesh.TrustDomains[0])
 }
 
 func (l *linter) ours(domain string) bool {
@@ -133,10 +136,12 @@ func (l *linter) plaintext(a *policy.Authorization) {
 			}
 			switch {
 			case a.Action == policy.Allow && needs == nil && excludes != nil:
-				l.add(PlaintextAdmitted, a.Ref, excludes.At, "an exclusion alone also matches who has no identity, and so lets plain text in"+where+
-					`; add principals ["*"], or a PeerAuthentication with STRICT`)
+				l.add(PlaintextAdmitted, a.Ref, excludes.At,
+					"an exclusion alone also matches peers without an identity, and so admits plaintext"+where+
+						`; add principals ["*"], or a PeerAuthentication with STRICT`)
 			case a.Action == policy.Deny && needs != nil:
-				l.add(PlaintextEvades, a.Ref, needs.At, "who sends plain text has no identity and is not denied"+where+"; a PeerAuthentication with STRICT closes that")
+				l.add(PlaintextEvades, a.Ref, needs.At, "a plaintext caller has no identity and is not denied"+where+
+					"; a PeerAuthentication with STRICT prevents this")
 			}
 		}
 	}
@@ -148,12 +153,12 @@ func (l *linter) takesPlaintext(ref policy.Ref) (string, bool) {
 		w := l.Workloads[i]
 		if len(w.Ports) == 0 {
 			if mode, _ := l.Effectives[i].Mode(0); mode != policy.Strict {
-				return fmt.Sprintf(" on %s, which takes it (%s)", w, mode), true
+				return fmt.Sprintf(" on %s, which accepts plaintext (%s)", w, mode), true
 			}
 		}
 		for _, p := range w.Ports {
 			if mode, _ := l.Effectives[i].Mode(p.Number); mode != policy.Strict {
-				return fmt.Sprintf(" on %s:%d, which takes it (%s)", w, p.Number, mode), true
+				return fmt.Sprintf(" on %s:%d, which accepts plaintext (%s)", w, p.Number, mode), true
 			}
 		}
 	}

@@ -60,7 +60,7 @@ type Record struct {
 func Parse(line []byte) (*Record, error) {
 	line = bytes.TrimSpace(line)
 	if len(line) > MaxLine {
-		return nil, fmt.Errorf("it is longer than %d bytes", MaxLine)
+		return nil, fmt.Errorf("line is longer than %d bytes", MaxLine)
 	}
 	if bytes.HasPrefix(line, []byte("{")) {
 		return parseJSON(line)
@@ -97,7 +97,7 @@ type entry struct {
 func parseJSON(line []byte) (*Record, error) {
 	fields := map[string]any{}
 	if err := json.Unmarshal(line, &fields); err != nil {
-		return nil, errors.New("it is no JSON object")
+		return nil, errors.New("not a JSON object")
 	}
 	for k, v := range fields { // Envoy writes null for what is not there; - is the same in text
 		if s, ok := v.(string); ok && s == "-" {
@@ -116,7 +116,7 @@ func parseJSON(line []byte) (*Record, error) {
 		if s, ok := errors.AsType[*json.SemanticError](err); ok {
 			return nil, yamldoc.DecodingError(s)
 		}
-		return nil, errors.New("it is no JSON object that can be read")
+		return nil, errors.New("malformed JSON object")
 	}
 	if _, has := fields["claims"]; has && e.Claims == nil {
 		var none any
@@ -139,7 +139,7 @@ func (e *entry) record() (*Record, error) {
 	}
 	r.TCP = e.Method == ""
 	if r.TCP && code != 0 && e.Path != "" {
-		return nil, errors.New("it has a path and no method; is `method` among the log's fields?")
+		return nil, errors.New("it has a path but no method; check that the log format includes `method`")
 	}
 	if e.Peer != nil {
 		first, _, _ := strings.Cut(*e.Peer, ",")
@@ -175,7 +175,7 @@ func (e *entry) record() (*Record, error) {
 	for name, v := range e.Headers {
 		s, ok := v.(string)
 		if !ok && v != nil {
-			return nil, fmt.Errorf("headers.%s should be text", name)
+			return nil, fmt.Errorf("headers.%s should be a string", name)
 		}
 		r.header(name, strings.TrimPrefix(s, "-"))
 	}
@@ -251,7 +251,9 @@ func parseText(line string) (*Record, error) {
 	}
 	names, ok := formats[len(fields)]
 	if !ok {
-		return nil, fmt.Errorf("it has %d fields; Envoy's default format has 13, Istio's 22, and any other should be JSON", len(fields))
+		return nil, fmt.Errorf(
+			"it has %d fields; Envoy's default format has 13 and Istio's has 22; use JSON for any other format",
+			len(fields))
 	}
 	get := map[string]string{}
 	for i, name := range names {

@@ -95,7 +95,7 @@ func (j *Judge) Decide(r *Record, port uint16) Verdict {
 		base.Request.Claims = r.Claims
 	}
 	if r.BadToken && base.Request != nil {
-		base.Request.BadToken = "it was refused when it was logged"
+		base.Request.BadToken = "it was rejected when it was logged"
 	}
 	queries, lacks := j.vary(base, r)
 	if queries == nil {
@@ -114,7 +114,7 @@ func (j *Judge) Decide(r *Record, port uint16) Verdict {
 	return v
 }
 
-const portLacks = "the port of the workload"
+const portLacks = "the workload's port"
 
 // vary returns the queries that a line may stand for, nil if they are too many, and what it does not say.
 func (j *Judge) vary(base policy.Query, r *Record) (all []policy.Query, lacks []string) {
@@ -143,10 +143,12 @@ func (j *Judge) vary(base policy.Query, r *Record) (all []policy.Query, lacks []
 		lacks = append(lacks, portLacks)
 	}
 	if j.identity && !r.PeerKnown {
-		by("who called (downstream_peer_uri_san)", len(j.peers), func(q *policy.Query, i int) { q.Peer.ID = j.peers[i] })
+		by("the caller's identity (downstream_peer_uri_san)",
+			len(j.peers), func(q *policy.Query, i int) { q.Peer.ID = j.peers[i] })
 	}
 	if len(j.source) > 1 && !r.Source.IsValid() {
-		by("the address at the other end (downstream_direct_remote_address)", len(j.source), func(q *policy.Query, i int) { q.Peer.Source = j.source[i] })
+		by("the direct peer's address (downstream_direct_remote_address)",
+			len(j.source), func(q *policy.Query, i int) { q.Peer.Source = j.source[i] })
 	}
 	if len(j.remote) > 0 && !r.Remote.IsValid() {
 		all0 := append([]netip.Addr{netip.MustParseAddr("192.0.2.1")}, j.remote...)
@@ -156,7 +158,8 @@ func (j *Judge) vary(base policy.Query, r *Record) (all []policy.Query, lacks []
 		lacks = append(lacks, "the workload's address (downstream_local_address)")
 	}
 	if len(j.names) > 1 && !r.ServerKnown {
-		by("the server name of TLS (requested_server_name)", len(j.names), func(q *policy.Query, i int) { q.Peer.ServerName = j.names[i] })
+		by("the TLS server name (requested_server_name)",
+			len(j.names), func(q *policy.Query, i int) { q.Peer.ServerName = j.names[i] })
 	}
 	if base.Request != nil {
 		j.varyRequest(r, by)
@@ -190,7 +193,7 @@ func (j *Judge) varyRequest(r *Record, by func(string, int, func(*policy.Query, 
 	if j.tokens && !r.ClaimsKnown && !r.BadToken {
 		by("the token's claims (claims)", len(j.claims)+1, func(q *policy.Query, i int) {
 			if i == len(j.claims) {
-				q.Request.BadToken = "it may have been bad"
+				q.Request.BadToken = "it may have been invalid"
 				return
 			}
 			q.Request.Claims = j.claims[i]

@@ -33,9 +33,10 @@ func Authenticate(requests []*policy.RequestAuthentication, claims map[string]an
 	case rules == 0:
 		return nil, ""
 	case !issuers:
-		return nil, fmt.Sprintf("no RequestAuthentication of the workload takes tokens of issuer %q", issuer)
+		return nil, fmt.Sprintf("no RequestAuthentication of the workload accepts tokens from issuer %q", issuer)
 	}
-	return nil, fmt.Sprintf("the audience %v of the token is none that the RequestAuthentications of issuer %q take", claims["aud"], issuer)
+	return nil, fmt.Sprintf("token audience %v is not accepted by any RequestAuthentication for issuer %q",
+		claims["aud"], issuer)
 }
 
 // listed returns the claims with those taken apart that are lists with blanks between, as the proxy does: scope, permission, and what the rule names.

@@ -20,7 +20,7 @@ func Unsaid(set *policy.Set, q *policy.Query) []string {
 		switch m.Field {
 		case policy.FieldSourceIP:
 			if !q.Peer.Source.IsValid() {
-				what = "the address at the other end (--source-ip)"
+				what = "the direct peer's address (--source-ip)"
 			}
 		case policy.FieldRemoteIP:
 			if !q.Peer.Remote.IsValid() && !q.Peer.Source.IsValid() {
@@ -32,7 +32,7 @@ func Unsaid(set *policy.Set, q *policy.Query) []string {
 			}
 		case policy.FieldSNI:
 			if q.Peer.ServerName == "" && !q.Peer.ID.IsZero() {
-				what = "the server name that TLS asked for (--sni)"
+				what = "the TLS server name (--sni)"
 			}
 		case policy.FieldMetadata:
 			if q.Peer.Metadata == nil {
@@ -41,7 +41,8 @@ func Unsaid(set *policy.Set, q *policy.Query) []string {
 		}
 		if what != "" {
 			seen[m.Field] = true
-			out = append(out, fmt.Sprintf("policies look at %s, which is not given: the answer is for a request without it", what))
+			out = append(out, fmt.Sprintf(
+				"policies check %s, which was not given: the result is for a request without it", what))
 		}
 	}
 	return out

@@ -20,7 +20,9 @@ func ParsePort(s string) (name string, port uint16, err error) {
 			return name, uint16(n), nil
 		}
 	}
-	return "", 0, fmt.Errorf("%q should be NAMESPACE/NAME:PORT, such as shop/cart:8080, with the port on which the workload itself listens", s)
+	return "", 0, fmt.Errorf(
+		"%q should be NAMESPACE/NAME:PORT, such as shop/cart:8080, where PORT is the port that the workload "+
+			"listens on", s)
 }
 
 // Find returns the workload that NAMESPACE/NAME means: by its name, or else by its account, or by its label app, if just one has that, or all that have it
@@ -45,11 +47,14 @@ func Find(all []*Workload, name string) (*Workload, error) {
 		case len(found) > 0 && !slices.ContainsFunc(found, func(w *Workload) bool { return !w.same(found[0]) }):
 			return found[0], nil // which policies cannot tell from the others
 		case len(found) > 1:
-			return nil, fmt.Errorf("workload %s could be any of %s; say which by its name, or by --labels", name, describe(found))
+			return nil, fmt.Errorf("workload %s is ambiguous: it matches %s; give its full name, or use --labels",
+				name, describe(found))
 		}
 	}
 	if len(all) == 0 {
-		return nil, fmt.Errorf("workload %s is not known: no workloads are; name files with Pods, Deployments or Workloads, or give its --labels", name)
+		return nil, fmt.Errorf(
+			"unknown workload %s: no workloads were loaded; give files with Pods, Deployments or Workloads, or "+
+				"use --labels", name)
 	}
 	near := all
 	for _, w := range all {
@@ -64,7 +69,7 @@ func Find(all []*Workload, name string) (*Workload, error) {
 			}
 		}
 	}
-	return nil, fmt.Errorf("workload %s is not known; known are %s", name, describe(near))
+	return nil, fmt.Errorf("unknown workload %s; known workloads are %s", name, describe(near))
 }
 
 func describe(all []*Workload) string {

@@ -253,16 +253,17 @@ func check(w *Workload) error {
 	case w.Name == "":
 		return fmt.Errorf("metadata.name is missing")
 	case len(w.Labels) > maxLabels:
-		return fmt.Errorf("it has %d labels; at most %d are taken", len(w.Labels), maxLabels)
+		return fmt.Errorf("it has %d labels; at most %d are allowed", len(w.Labels), maxLabels)
 	case len(w.Ports) > maxPorts:
-		return fmt.Errorf("it has %d ports; at most %d are taken", len(w.Ports), maxPorts)
+		return fmt.Errorf("it has %d ports; at most %d are allowed", len(w.Ports), maxPorts)
 	}
 	for i, p := range w.Ports {
 		if p.Number == 0 {
 			return fmt.Errorf("ports[%d].port is missing; it should be 1 to 65535", i)
 		}
 		if p.Protocol != "" && p.Protocol != "http" && p.Protocol != "tcp" {
-			return fmt.Errorf("ports[%d].protocol is %q; it should be http or tcp, or be left out if that is not known", i, p.Protocol)
+			return fmt.Errorf("ports[%d].protocol is %q; it should be http or tcp, or omitted if unknown",
+				i, p.Protocol)
 		}
 	}
 	return nil

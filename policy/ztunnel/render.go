@@ -154,11 +154,12 @@ func (r *renderer) ofDomains(m policy.Match, values []policy.Value) []*istiosecu
 					out = append(out, prefix(d+"/"))
 				}
 			}
-			what := "no trust domain that is known"
+			what := "no known trust domain"
 			if len(out) > n {
-				what = "those that are known: " + strings.Join(r.domains, ", ")
+				what = "the known ones: " + strings.Join(r.domains, ", ")
 			}
-			r.problems = append(r.problems, policy.Problem{Field: m.At, Message: "ztunnel cannot match the end of a trust domain, so *" + v.Text + " stands for " + what})
+			r.problems = append(r.problems, policy.Problem{Field: m.At, Message: "ztunnel cannot match a trust domain suffix, so *" + v.Text +
+				" expands to " + what})
 		}
 	}
 	if len(values) > 0 && len(out) == 0 {

@@ -19,16 +19,23 @@ func checkCommand() *cobra.Command {
 	var strict, ztunnel bool
 	var ignore []string
 	cmd := &cobra.Command{
-		Use: "check FILE|FOLDER...", Short: "Say what is wrong with policies, and what in them is probably not meant", Args: cobra.ArbitraryArgs,
-		Long: "Validates each policy by the same rules as the server and its webhook, and lints what is valid (docs/policy.md#lints). It ends with 0, or with 1 if a policy is\n" +
-			"not valid; with --strict also if there is a warning. Files without any policy are an error, as a mistyped name would look like policies without fault; --allow-empty\n" +
-			"takes them. Some lints need workloads: give files that have them, or --kubeconfig. What is printed is bounded; all is counted.",
+		Use: "check FILE|DIR...", Short: "Validate policies and warn about likely mistakes",
+		Args: cobra.ArbitraryArgs,
+		Long: "Validates each policy with the same rules as the server and its webhook, then lints the valid ones\n" +
+			"(docs/policy.md#lints). Exits with 1 if a policy is invalid, or with --strict if there is a " +
+			"warning.\n" +
+			"\n" +
+			"Files that contain no policy are an error, so that a mistyped path does not pass; --allow-empty " +
+			"accepts them.\n" +
+			"Some lints need workloads: give files that contain them, or --kubeconfig. Long output is truncated, " +
+			"but the\n" +
+			"totals include everything.",
 		Example: "  chancery policy check policies/ workloads.yaml\n  chancery policy check --kubeconfig ~/.kube/config",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			err := process.CheckFormat(format, "text", "json")
 			for _, id := range ignore {
 				if err == nil && !slices.ContainsFunc(lint.Catalogue, func(l lint.Lint) bool { return l.ID == id }) {
-					err = fmt.Errorf("--ignore %q is no lint; docs/policy.md has them all", id)
+					err = fmt.Errorf("--ignore: unknown lint %q; see docs/policy.md#lints", id)
 				}
 			}
 			var w *World
@@ -48,8 +55,8 @@ func checkCommand() *cobra.Command {
 	}
 	f.Add(cmd)
 	cmd.Flags().BoolVar(&strict, "strict", false, "fail on warnings as well")
-	cmd.Flags().BoolVar(&ztunnel, "ztunnel", false, "also warn of what ztunnel cannot express")
-	cmd.Flags().StringArrayVar(&ignore, "ignore", nil, "lint that is left out, by its ID; may be given several times")
+	cmd.Flags().BoolVar(&ztunnel, "ztunnel", false, "also warn about rules that ztunnel cannot express")
+	cmd.Flags().StringArrayVar(&ignore, "ignore", nil, "ID of a lint to skip (repeatable)")
 	AddFormat(cmd, &format)
 	return cmd
 }
@@ -98,7 +105,7 @@ func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 	r := &report{Objects: len(w.Objects), Workloads: len(w.Workloads), Errors: []problemJSON{}, Warnings: []problemJSON{}, Notes: w.Notes,
 		PassedOver: w.Passed[:min(len(w.Passed), maxListed)], PassedOverCount: len(w.Passed)}
 	if len(w.Workloads) == 0 && len(w.Objects) > 0 {
-		r.Notes = append(r.Notes, "no workloads are known: what is only seen with them was not looked for (docs/policy.md#lints)")
+		r.Notes = append(r.Notes, "no workloads were loaded: lints that need them were skipped (docs/policy.md#lints)")
 	}
 	for _, one := range w.Wrong {
 		r.fault(problemJSON{Source: one.At, Message: one.Message})
@@ -133,7 +140,7 @@ func (r *report) finish(out io.Writer, format string, strict bool) error {
 	case r.ErrorCount > 0:
 		return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy check: %d errors", r.ErrorCount)}
 	case strict && r.WarningCount > 0:
-		return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy check: %d warnings, and --strict", r.WarningCount)}
+		return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy check: %d warnings with --strict", r.WarningCount)}
 	}
 	return nil
 }
@@ -158,7 +165,7 @@ func (r *report) print(p Printer) {
 	p.Notes(r.Notes)
 	over := ""
 	if n := r.PassedOverCount; n > 0 {
-		over = fmt.Sprintf("; %d others passed over", n)
+		over = fmt.Sprintf("; %d other objects skipped", n)
 	}
 	p.Line("%d policies, %d workloads: %d errors, %d warnings%s", r.Objects, r.Workloads, r.ErrorCount, r.WarningCount, over)
 }

@@ -14,8 +14,10 @@ import (
 func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "policy", Short: "Check, explain, test, compare and compile policies", Args: cli.Group, RunE: cli.Help,
-		Long: "Works on PeerAuthentication, RequestAuthentication and AuthorizationPolicy objects as Istio has them: of files, of a cluster, or of a running\n" +
-			"server. docs/policy.md has the file formats and what is different from Istio.",
+		Long: "Works with Istio's PeerAuthentication, RequestAuthentication and AuthorizationPolicy objects, read " +
+			"from files,\n" +
+			"a cluster or a running server. See docs/policy.md for the file formats and the differences from " +
+			"Istio.",
 	}
 	cmd.AddCommand(checkCommand(), explainCommand(), compileCommand(), testCommand(), diffCommand(), SimulateCommand(), StatusCommand())
 	return cmd

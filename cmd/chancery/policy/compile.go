@@ -33,10 +33,13 @@ func compileCommand() *cobra.Command {
 	c := new(compiling)
 	cmd := &cobra.Command{
 		Use:   "compile --for NAMESPACE/WORKLOAD[:PORT] --format envoy|ztunnel -f FILE...|--kubeconfig FILE|-c FILE|--admin SOCKET",
-		Short: "Print what a proxy gets of the policies of a workload", Args: cli.NoArgs,
-		Long: "Prints Envoy's configuration or ztunnel's. For Envoy, without a port: the HTTP filters, the filters of TCP, and the clusters of providers. With a port: the whole\n" +
-			"listener, with its filter chains by the mode of mTLS. With --ecds: each filter under the name by which the agent serves it. What could not be expressed is said\n" +
-			"on standard error.",
+		Short: "Print the proxy configuration for a workload's policies", Args: cli.NoArgs,
+		Long: "Prints the configuration for Envoy or ztunnel. For Envoy, it prints the HTTP filters, TCP filters " +
+			"and provider\n" +
+			"clusters; with a port, the whole listener with filter chains for the mTLS mode; with --ecds, each " +
+			"filter under\n" +
+			"the name that the agent serves it by. Anything that the proxy cannot express is reported on standard " +
+			"error.",
 		Example: "  chancery policy compile --for foo/httpbin --format envoy -f policies/ -f workloads.yaml",
 		RunE:    func(cmd *cobra.Command, _ []string) error { return c.run(cmd) },
 	}
@@ -45,10 +48,12 @@ func compileCommand() *cobra.Command {
 	c.keys.Add(cmd)
 	fs := cmd.Flags()
 	fs.StringVar(&c.to, "for", "", "NAMESPACE/WORKLOAD, or NAMESPACE/WORKLOAD:PORT for the whole listener of a port")
-	fs.StringVar(&c.kind, "format", "envoy", "envoy or ztunnel")
-	fs.BoolVar(&c.ecds, "ecds", false, "for Envoy: the extension configs that the agent serves, by name")
-	fs.BoolVar(&c.peerInRBAC, "peer-in-rbac", false, "for Envoy: deny peers without an identity where mTLS is STRICT, for a listener that is not ours (--ecds does so)")
-	fs.StringVarP(&c.out, "output", "o", "yaml", "yaml or json")
+	fs.StringVar(&c.kind, "format", "envoy", "proxy to compile for: envoy or ztunnel")
+	fs.BoolVar(&c.ecds, "ecds", false, "Envoy only: print the extension configs that the agent serves, by name")
+	fs.BoolVar(&c.peerInRBAC, "peer-in-rbac", false,
+		"Envoy only: deny peers without an identity where mTLS is STRICT, for use in your own listener "+
+			"(implied by --ecds)")
+	fs.StringVarP(&c.out, "output", "o", "yaml", "output format: yaml or json")
 	return cmd
 }
 
@@ -117,7 +122,8 @@ func keyless(set *model.Set, kind string) (all []model.Problem) {
 		for _, r := range set.Requests[i].Rules {
 			if r.JWKS == "" {
 				all = append(all, model.Problem{Field: set.Requests[i].Ref.String() + ": " + r.At, Message: fmt.Sprintf(
-					"the keys of %q are not known here, as this command fetches none: what is printed takes no token of it; what agents get has them. --jwks gives them", r.Issuer)})
+					"this command does not fetch the keys of %q, so the printed configuration rejects its tokens; agents "+
+						"do receive them. Supply them with --jwks", r.Issuer)})
 			}
 		}
 	}
@@ -130,11 +136,11 @@ func (c *compiling) check() error {
 	}
 	switch {
 	case c.to == "":
-		return fmt.Errorf("for whom? Use --for with NAMESPACE/WORKLOAD")
+		return fmt.Errorf("--for is required; give NAMESPACE/WORKLOAD")
 	case c.kind != "envoy" && c.kind != "ztunnel":
-		return fmt.Errorf("--format %q is not known; use envoy, ztunnel", c.kind)
+		return fmt.Errorf("unknown --format %q; use envoy or ztunnel", c.kind)
 	case c.kind == "ztunnel" && (c.ecds || c.peerInRBAC):
-		return fmt.Errorf("--ecds and --peer-in-rbac are of Envoy; they do not go with --format ztunnel")
+		return fmt.Errorf("--ecds and --peer-in-rbac are for Envoy and cannot be used with --format ztunnel")
 	}
 	return nil
 }
@@ -142,7 +148,7 @@ func (c *compiling) check() error {
 func (c *compiling) ztunnel(e *model.Effective) ([]byte, []model.Problem, error) {
 	config := ztunnel.Compile(e)
 	if len(config.Authorizations) == 0 {
-		config.Problems = append(config.Problems, model.Problem{Message: "no policy is for this workload: ztunnel is told of none, and lets everything through"})
+		config.Problems = append(config.Problems, model.Problem{Message: "no policy applies to this workload: ztunnel allows all connections"})
 	}
 	if c.out == "json" {
 		text, err := config.JSON()

@@ -34,10 +34,16 @@ const (
 func diffCommand() *cobra.Command {
 	d := new(differing)
 	cmd := &cobra.Command{
-		Use: "diff OLD NEW [-f FILE...]", Short: "Say whose requests are decided otherwise by other policies", Args: cli.TwoArgs,
-		Long: "Decides requests of every known peer to every known workload by the policies of OLD and of NEW, and prints those that are decided otherwise. OLD and NEW are files or\n" +
-			"folders; " + cluster + " is what --kubeconfig has, " + running + " what a running server has. Workloads are those of both, and of -f. The requests are made from the\n" +
-			"rules of both: for each rule some that it matches, and some that it just does not. It ends with 0, or with --exit-code with 1 if anything differs.",
+		Use: "diff OLD NEW [-f FILE...]", Short: "Show requests whose decision differs between two policy sets",
+		Args: cli.TwoArgs,
+		Long: "Evaluates requests from every known peer to every known workload under OLD and under NEW, and prints " +
+			"those whose\n" +
+			"decision differs. OLD and NEW are files or directories, " + cluster + " for the cluster of --kubeconfig, or " + running + " for a\n" +
+			"running server. Workloads come from both sides and from -f.\n" +
+			"\n" +
+			"The requests are generated from the rules of both sides: for each rule, some that match and some " +
+			"that narrowly\n" +
+			"miss. With --exit-code, exits with 1 if any decision differs.",
 		Example: "  chancery policy diff " + cluster + " policies/ --kubeconfig ~/.kube/config",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r, err := d.run(cmd.Context(), args[0], args[1])
@@ -50,14 +56,14 @@ func diffCommand() *cobra.Command {
 				r.print(cmd.OutOrStdout())
 			}
 			if n := r.changed(); err == nil && d.exitCode && n > 0 {
-				return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy diff: %d requests are decided otherwise", n)}
+				return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy diff: the decision differs for %d requests", n)}
 			}
 			return err
 		},
 	}
 	d.source.Add(cmd)
-	cmd.Flags().BoolVar(&d.ztunnel, "ztunnel", false, "compare what ztunnel decides of connections")
-	cmd.Flags().BoolVar(&d.exitCode, "exit-code", false, "end with 1 if anything differs")
+	cmd.Flags().BoolVar(&d.ztunnel, "ztunnel", false, "compare ztunnel's decisions on connections")
+	cmd.Flags().BoolVar(&d.exitCode, "exit-code", false, "exit with 1 if any decision differs")
 	AddFormat(cmd, &d.format)
 	return cmd
 }
@@ -116,7 +122,9 @@ func (d *differing) run(ctx context.Context, before, after string) (*diffJSON, e
 	}
 	all := workloads.Join(append(append([]*workloads.Workload{}, was.Workloads...), is.Workloads...))
 	if len(all) == 0 {
-		return nil, fmt.Errorf("no workloads are known; give files with Pods, Deployments or Workloads by -f, --kubeconfig, or a running server")
+		return nil, fmt.Errorf(
+			"no workloads were loaded; give files with Pods, Deployments or Workloads with -f, or use " +
+				"--kubeconfig or a running server")
 	}
 	own, err := is.Own()
 	if err != nil {
@@ -194,7 +202,8 @@ func (d *differing) load(ctx context.Context, name string) (*World, error) {
 		}
 	default:
 		if strings.HasPrefix(name, "@") {
-			return nil, fmt.Errorf("%s is not known; %s and %s are, and a file of that name is ./%s", name, cluster, running, name)
+			return nil, fmt.Errorf("unknown source %s; use %s or %s, or ./%s for a file with that name",
+				name, cluster, running, name)
 		}
 		f.Files = []string{name}
 	}
@@ -231,7 +240,7 @@ func pairsOf(was, is *World, all []*workloads.Workload) ([]compare.Pair, []strin
 	for side, statuses := range map[string][]model.Status{"OLD": old, "NEW": now} {
 		for _, s := range statuses {
 			if s.Attached == 0 {
-				unattached = append(unattached, fmt.Sprintf("%s of %s (%s)", s.Ref, side, s.Source))
+				unattached = append(unattached, fmt.Sprintf("%s in %s (%s)", s.Ref, side, s.Source))
 			}
 		}
 	}

@@ -44,9 +44,9 @@ func because(d model.Decision) string {
 	by := By(d)
 	switch {
 	case by == "":
-		return "as " + d.Why
+		return "because " + d.Why
 	case d.Rule < 0:
-		return "by " + by + ", as " + d.Why
+		return "by " + by + ", because " + d.Why
 	}
 	return "by " + by
 }
@@ -55,7 +55,7 @@ func (r *diffJSON) print(out io.Writer) {
 	p := Printer{Out: out}
 	groups := r.groups()
 	last := ""
-	p.First(len(groups), "of a port and a peer", func(i int) {
+	p.First(len(groups), "port and peer pairs", func(i int) {
 		g := groups[i]
 		if g.result != last {
 			last = g.result
@@ -70,30 +70,31 @@ func (r *diffJSON) print(out io.Writer) {
 		}
 	})
 	p.First(len(r.Incomplete), "INCOMPLETE", func(i int) {
-		p.Line("INCOMPLETE: the rules for %s give rise to more requests than were tried", r.Incomplete[i])
+		p.Line("INCOMPLETE: the rules for %s generate more requests than were tried", r.Incomplete[i])
 	})
-	p.First(len(r.Unattached), "that are for none of the known workloads", func(i int) {
-		p.Line("note: %s is for none of the known workloads: of what it does nothing was tried", r.Unattached[i])
+	p.First(len(r.Unattached), "policies that select no known workload", func(i int) {
+		p.Line("note: %s selects no known workload, so it was not compared", r.Unattached[i])
 	})
 	p.Notes(r.Notes)
 	if r.Unchanged == r.Workloads {
-		p.Line("nothing changes: for each of the %d workloads the very same policies count", r.Workloads)
+		p.Line("no changes: the same policies apply to each of the %d workloads", r.Workloads)
 		return
 	}
 	n := r.changed()
-	p.Line("%d of %d requests are decided otherwise, over %d pairs of a port and a peer; for %d of %d workloads nothing changes", n, r.Tried, r.Pairs, r.Unchanged, r.Workloads)
+	p.Line("%d of %d requests change decision, over %d port and peer pairs; %d of %d workloads are unchanged",
+		n, r.Tried, r.Pairs, r.Unchanged, r.Workloads)
 	if n > 0 {
 		var counts []string
 		for _, c := range []struct {
 			countJSON
 			what string
-		}{{r.NewlyDenied, "newly denied"}, {r.NewlyAllowed, "newly allowed"}, {r.NowAsked, "now up to a provider"}} {
+		}{{r.NewlyDenied, "newly denied"}, {r.NewlyAllowed, "newly allowed"}, {r.NowAsked, "now decided by a provider"}} {
 			counts = append(counts, fmt.Sprintf("%d %s (over %d pairs)", c.Requests, c.what, c.Pairs))
 		}
 		p.Line("%s", strings.Join(counts, ", "))
 	}
 	if r.Omitted > 0 {
-		p.Line("%d of them are counted and not listed", r.Omitted)
+		p.Line("%d of them are counted but not listed", r.Omitted)
 	}
 }
 

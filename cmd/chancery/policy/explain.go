@@ -42,11 +42,19 @@ func explainCommand() *cobra.Command {
 	q := new(question)
 	cmd := &cobra.Command{
 		Use:   "explain --from ID|--plaintext --to NAMESPACE/WORKLOAD:PORT -f FILE...|--kubeconfig FILE|-c FILE|--admin SOCKET",
-		Short: "Say whether a request or connection is let in, by which policy, and what else was tried", Args: cli.NoArgs,
-		Long: "Decides one request as a proxy beside the workload would, and tells how: the decision, the policy and rule that made it, and each other rule that was\n" +
-			"tried with the field that did not match. --from is a SPIFFE ID, or NAMESPACE/ACCOUNT of the own trust domain.\n\n" +
-			"A token (--jwt) is verified by the keys that the RequestAuthentication has in it, and by those of --jwks; this command fetches none. That a token cannot\n" +
-			"be judged for want of keys is an error. --claim stands for a token that is signed and in time. Else it ends with 0 whatever the decision is; for scripts there is `chancery policy test`.",
+		Short: "Explain why a request or connection is allowed or denied", Args: cli.NoArgs,
+		Long: "Evaluates one request as the workload's proxy would. Prints the decision, the policy and rule that " +
+			"made it, and\n" +
+			"every other rule tried, with the field that did not match. --from is a SPIFFE ID, or " +
+			"NAMESPACE/ACCOUNT in the\n" +
+			"local trust domain.\n" +
+			"\n" +
+			"A token (--jwt) is verified with the RequestAuthentication's inline keys and those from --jwks. This " +
+			"command\n" +
+			"fetches no keys, and missing keys are an error. --claim simulates a validly signed, unexpired " +
+			"token.\n" +
+			"\n" +
+			"Exits with 0 whatever the decision; in scripts, use `chancery policy test`.",
 		Example: "  chancery policy explain -f policies/ -f workloads.yaml --from default/curl --to foo/httpbin:8000 --method GET --path /headers",
 		RunE:    func(cmd *cobra.Command, _ []string) error { return q.run(cmd) },
 	}
@@ -55,22 +63,24 @@ func explainCommand() *cobra.Command {
 	q.keys.Add(cmd)
 	AddFormat(cmd, &q.format)
 	fs := cmd.Flags()
-	fs.StringVar(&q.call.From, "from", "", "who calls: a SPIFFE ID, or NAMESPACE/ACCOUNT")
-	fs.BoolVar(&q.plain, "plaintext", false, "the caller has no identity, in place of --from")
-	fs.StringVar(&q.to, "to", "", "NAMESPACE/WORKLOAD:PORT, the port on which the workload itself listens")
-	fs.StringVar(&q.call.Method, "method", "GET", "method of the request")
-	fs.StringVar(&q.call.Path, "path", "/", "path of the request, with its query")
-	fs.StringVar(&q.call.Host, "host", "", "host of the request (default: WORKLOAD.NAMESPACE)")
-	fs.StringArrayVar(&q.headers, "header", nil, "header of the request, as NAME: VALUE; may be given several times")
-	fs.StringVar(&q.jwt, "jwt", "", "file with a token (JWT) that the request has, where the workload looks for it; - is standard input")
-	fs.StringArrayVar(&q.claims, "claim", nil, "claim of a token that is signed and in time, as NAME=VALUE, such as iss=https://accounts.example; several of one name are a list")
-	fs.StringVar(&q.call.SourceIP, "source-ip", "", "address at the other end of the connection")
-	fs.StringVar(&q.call.RemoteIP, "remote-ip", "", "address of the client behind proxies (default: that of --source-ip)")
-	fs.StringVar(&q.call.DestinationIP, "destination-ip", "", "address of the workload")
-	fs.StringVar(&q.call.SNI, "sni", "", "server name that TLS asked for")
-	fs.StringVar(&q.call.External, "external", "", "what the provider of a CUSTOM policy says: allow or deny")
-	fs.BoolVar(&q.tcp, "tcp", false, "a connection, of which Envoy sees no request")
-	fs.BoolVar(&q.ztunnel, "ztunnel", false, "a connection, as ztunnel sees it")
+	fs.StringVar(&q.call.From, "from", "", "the caller: a SPIFFE ID, or NAMESPACE/ACCOUNT")
+	fs.BoolVar(&q.plain, "plaintext", false, "the caller has no identity (instead of --from)")
+	fs.StringVar(&q.to, "to", "", "the target, as NAMESPACE/WORKLOAD:PORT, with the port that the workload listens on")
+	fs.StringVar(&q.call.Method, "method", "GET", "request method")
+	fs.StringVar(&q.call.Path, "path", "/", "request path, including the query string")
+	fs.StringVar(&q.call.Host, "host", "", "request host (default: WORKLOAD.NAMESPACE)")
+	fs.StringArrayVar(&q.headers, "header", nil, "request header, as NAME: VALUE (repeatable)")
+	fs.StringVar(&q.jwt, "jwt", "", "file with a JWT to send where the workload expects it; - is standard input")
+	fs.StringArrayVar(&q.claims, "claim", nil,
+		"claim of a simulated valid token, as NAME=VALUE, such as iss=https://accounts.example; repeat a name "+
+			"for a list")
+	fs.StringVar(&q.call.SourceIP, "source-ip", "", "IP address of the direct peer")
+	fs.StringVar(&q.call.RemoteIP, "remote-ip", "", "IP address of the client behind proxies (default: --source-ip)")
+	fs.StringVar(&q.call.DestinationIP, "destination-ip", "", "IP address of the workload")
+	fs.StringVar(&q.call.SNI, "sni", "", "TLS server name (SNI)")
+	fs.StringVar(&q.call.External, "external", "", "answer of the CUSTOM policy's provider: allow or deny")
+	fs.BoolVar(&q.tcp, "tcp", false, "evaluate a TCP connection through Envoy instead of an HTTP request")
+	fs.BoolVar(&q.ztunnel, "ztunnel", false, "evaluate a connection as ztunnel sees it")
 	return cmd
 }
 
@@ -122,10 +132,11 @@ func (q *question) run(cmd *cobra.Command) error {
 	}
 	x.Notes = append(w.Notes, witness.Unsaid(e.Set(), &query)...)
 	if (q.jwt != "" || len(q.claims) > 0) && len(e.Set().Requests) == 0 {
-		x.Notes = append(x.Notes, "no RequestAuthentication is for this workload: its proxy looks for no token, and the request counts as one without")
+		x.Notes = append(x.Notes, "no RequestAuthentication applies to this workload: its proxy ignores the token")
 	}
 	if _, port, err := workloads.ParsePort(q.to); err == nil && len(one.Ports) > 0 && !one.Listens(port) {
-		x.Notes = append(x.Notes, fmt.Sprintf("%s does not say that it listens on port %d; ports are those of the workload, not of a Service: %s", one, port, one.Known()))
+		x.Notes = append(x.Notes, fmt.Sprintf(
+			"%s does not declare port %d; use the workload's port, not the Service's: %s", one, port, one.Known()))
 	}
 	if q.format == "json" {
 		return process.WriteJSON(cmd.OutOrStdout(), x)
@@ -141,28 +152,28 @@ func (q *question) check(given func(string) bool) error {
 	}
 	switch {
 	case q.plain && q.call.From != "":
-		return fmt.Errorf("--plaintext and --from are both given; a caller has an identity or has none")
+		return fmt.Errorf("--plaintext and --from are mutually exclusive")
 	case q.plain:
 		q.call.From = assert.Plaintext
 	case q.call.From == "":
-		return fmt.Errorf("who calls? Use --from with a SPIFFE ID or NAMESPACE/ACCOUNT, or --plaintext")
+		return fmt.Errorf("no caller given; use --from with a SPIFFE ID or NAMESPACE/ACCOUNT, or --plaintext")
 	}
 	if q.to == "" {
-		return fmt.Errorf("to whom? Use --to with NAMESPACE/WORKLOAD:PORT")
+		return fmt.Errorf("--to is required; give NAMESPACE/WORKLOAD:PORT")
 	}
 	if q.tcp && q.ztunnel {
-		return fmt.Errorf("--tcp and --ztunnel are both given; choose one")
+		return fmt.Errorf("--tcp and --ztunnel are mutually exclusive")
 	}
 	if q.call.External != "" && q.call.External != "allow" && q.call.External != "deny" {
-		return fmt.Errorf("--external %q is not known; it should be allow or deny", q.call.External)
+		return fmt.Errorf("invalid --external %q; it should be allow or deny", q.call.External)
 	}
 	for _, flag := range ofRequests {
 		if q.request = q.request || given(flag); given(flag) && (q.tcp || q.ztunnel) {
-			return fmt.Errorf("a connection has no request: --%s does not go with --tcp or --ztunnel", flag)
+			return fmt.Errorf("a connection has no request: --%s cannot be used with --tcp or --ztunnel", flag)
 		}
 	}
 	if q.call.Method == "" {
-		return fmt.Errorf("--method is empty; it should be one such as GET")
+		return fmt.Errorf("--method is empty; it should be a method such as GET")
 	}
 	switch {
 	case q.tcp:
@@ -171,10 +182,11 @@ func (q *question) check(given func(string) bool) error {
 		q.call.Protocol = string(model.Ztunnel)
 	}
 	if !strings.HasPrefix(q.call.Path, "/") && q.call.Path != "*" {
-		return fmt.Errorf("--path %q should begin with /", q.call.Path)
+		return fmt.Errorf("--path %q should start with /", q.call.Path)
 	}
 	if q.jwt != "" && len(q.claims) > 0 {
-		return fmt.Errorf("--jwt and --claim are both given; --jwt is a token in full, --claim stands for one that is valid")
+		return fmt.Errorf(
+			"--jwt and --claim are mutually exclusive; --jwt is a complete token, --claim simulates a valid one")
 	}
 	for _, c := range q.claims {
 		if name, _, ok := strings.Cut(c, "="); !ok || name == "" {
@@ -185,7 +197,9 @@ func (q *question) check(given func(string) bool) error {
 	for _, h := range q.headers {
 		name, value, ok := strings.Cut(h, ":")
 		if name = strings.ToLower(strings.TrimSpace(name)); !ok || name == "" {
-			return fmt.Errorf("--header %q should be NAME: VALUE; a name has no colon, and what HTTP/2 has in :method, :path and :authority are --method, --path and --host", name)
+			return fmt.Errorf(
+				"--header %q should be NAME: VALUE, with no colon in the name; for :method, :path and :authority use "+
+					"--method, --path and --host", name)
 		}
 		q.call.Headers[name] = append(q.call.Headers[name], strings.TrimSpace(value))
 	}
@@ -216,13 +230,14 @@ func (q *question) query(w *World, stdin io.Reader) (e *model.Effective, query m
 		return
 	}
 	if q.request && query.Request == nil {
-		return nil, query, nil, fmt.Errorf("port %d of %s is tcp, where no request is seen: --%s do not count there", port, one, strings.Join(ofRequests, ", --"))
+		return nil, query, nil, fmt.Errorf("port %d of %s is tcp, which has no requests: ignoring --%s",
+			port, one, strings.Join(ofRequests, ", --"))
 	}
 	query, err = assert.Present(e.Set(), query, claimsOf(q.claims), token, time.Now())
 	if _, keyless := errors.AsType[*assert.KeylessError](err); err != nil && !keyless {
 		err = fmt.Errorf("--jwt: %w", err)
 	}
-	err = Keyless(err, "--jwks %s=FILE, or say what a good token has by --claim")
+	err = Keyless(err, "--jwks %s=FILE, or simulate a valid token with --claim")
 	return
 }
 
@@ -263,7 +278,8 @@ func (q *question) token(stdin io.Reader) (string, error) {
 	if q.jwt != "-" {
 		f, err := os.Open(q.jwt)
 		if err != nil {
-			return "", fmt.Errorf("--jwt: it should be a file with a token, not the token itself: %w", withoutName(err))
+			return "", fmt.Errorf("--jwt: expected a file that contains the token, not the token itself: %w",
+				withoutName(err))
 		}
 		defer f.Close()
 		in = f

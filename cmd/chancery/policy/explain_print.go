@@ -9,7 +9,7 @@ import (
 )
 
 // outcomes in words.
-var outcomes = map[model.Outcome]string{model.Allowed: "allowed", model.Denied: "denied", model.NeedsExternal: "allowed if the provider says so"}
+var outcomes = map[model.Outcome]string{model.Allowed: "allowed", model.Denied: "denied", model.NeedsExternal: "allowed if the provider allows it"}
 
 // print prints an explanation in plain words: the decision first, then how it came about.
 func (x *explanation) print(out io.Writer) {
@@ -31,7 +31,7 @@ func (x *explanation) print(out io.Writer) {
 		why = x.Why
 	}
 	p.Line("  why  %s", why) // without the outcome, which the first line has
-	from := "as nothing says otherwise"
+	from := "by default"
 	if x.ModeFrom != nil {
 		from = "by " + x.ModeFrom.String()
 	}
@@ -39,9 +39,9 @@ func (x *explanation) print(out io.Writer) {
 	if r := x.Request; r != nil {
 		switch {
 		case r.BadToken != "":
-			p.Line("  token not taken: %s", r.BadToken)
+			p.Line("  token rejected: %s", r.BadToken)
 		case r.Claims != nil:
-			p.Line("  token of %v, subject %v", r.Claims["iss"], r.Claims["sub"])
+			p.Line("  token from %v, subject %v", r.Claims["iss"], r.Claims["sub"])
 		}
 	}
 	if len(x.Tried) > 0 {
@@ -56,7 +56,7 @@ func (x *explanation) print(out io.Writer) {
 		}
 	}
 	if left > 0 {
-		p.Line("  and %d more; -o json has them", left)
+		p.Line("  and %d more; see -o json", left)
 	}
 	p.First(len(x.Problems), "that cannot be expressed here", func(i int) { p.Line("cannot be expressed here: %s", x.Problems[i]) })
 	p.Notes(x.Notes)

@@ -31,7 +31,7 @@ func (p Printer) First(n int, what string, line func(i int)) {
 		line(i)
 	}
 	if n > Shown {
-		p.Line("and %d more %s; -o json has them", n-Shown, what)
+		p.Line("and %d more %s; see -o json", n-Shown, what)
 	}
 }
 
@@ -53,5 +53,5 @@ func By(d policy.Decision) string {
 
 // AddFormat adds -o.
 func AddFormat(cmd *cobra.Command, format *string) {
-	cmd.Flags().StringVarP(format, "output", "o", "text", "text or json")
+	cmd.Flags().StringVarP(format, "output", "o", "text", "output format: text or json")
 }

@@ -44,10 +44,16 @@ func SimulateCommand() *cobra.Command {
 	s := new(simulating)
 	cmd := &cobra.Command{
 		Use: "simulate --access-log FILE -f FILE...", Short: "Replay Envoy's access logs against policies", Args: cli.NoArgs,
-		Long: "Decides each request of an access log by these policies, and says which were let in and would be denied, and which the other way around. Logs are in JSON, with the\n" +
-			"fields that docs/policy.md#access-logs lists, or in Envoy's or Istio's text format. Where a line does not say what the policies look at, such as who called, and the\n" +
-			"decision hangs on that, it is counted as one that cannot be told. It ends with 0, or with 1 if it cannot read the policies, the log, or any line of it;\n" +
-			"with --exit-code also if a request is decided otherwise.",
+		Long: "Evaluates each request in an access log against the policies, and shows those that were allowed and " +
+			"would now be\n" +
+			"denied, and the reverse. The log is JSON with the fields in docs/policy.md#access-logs, or Envoy's " +
+			"or Istio's\n" +
+			"text format. A line counts as undetermined if the decision depends on something that it lacks, such " +
+			"as the caller.\n" +
+			"\n" +
+			"Exits with 1 if the policies or the log cannot be read, or no line can be parsed; with --exit-code, " +
+			"also if a\n" +
+			"decision changes.",
 		Example: "  chancery policy simulate --access-log access.log --for foo/httpbin -f policies/ -f workloads.yaml",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			r, err := s.run(cmd.Context(), cmd.InOrStdin())
@@ -62,10 +68,10 @@ func SimulateCommand() *cobra.Command {
 				r.print(cmd.OutOrStdout())
 			}
 			if r.Lines > 0 && r.Unread == r.Lines {
-				return fmt.Errorf("policy simulate: --access-log: none of its %d lines could be read", r.Lines)
+				return fmt.Errorf("policy simulate: --access-log: none of its %d lines could be parsed", r.Lines)
 			}
 			if n := r.NewlyDenied + r.NewlyAllowed; s.exit && n > 0 {
-				return &cli.ExitError{Code: 1, Err: fmt.Errorf("policy simulate: %d requests are decided otherwise", n)}
+				return &cli.ExitError{Code: 1, Err: fmt.Errorf("policy simulate: the decision differs for %d requests", n)}
 			}
 			return nil
 		},
@@ -73,11 +79,11 @@ func SimulateCommand() *cobra.Command {
 	s.source.Add(cmd)
 	s.chosen.Add(cmd)
 	fs := cmd.Flags()
-	fs.StringVar(&s.log, "access-log", "", "file with the access log; - is standard input")
-	fs.StringVar(&s.to, "for", "", "NAMESPACE/WORKLOAD that logged, where the lines do not say (workload, namespace)")
-	fs.Uint16Var(&s.port, "port", 0, "port of the workload, where the lines do not say (upstream_host, downstream_local_address)")
-	fs.BoolVar(&s.all, "all", false, "print requests that are decided as they were, too")
-	fs.BoolVar(&s.exit, "exit-code", false, "end with 1 if any request is newly denied or newly allowed")
+	fs.StringVar(&s.log, "access-log", "", "access log file; - is standard input")
+	fs.StringVar(&s.to, "for", "", "NAMESPACE/WORKLOAD that wrote the log, if the lines lack workload and namespace")
+	fs.Uint16Var(&s.port, "port", 0, "workload port, if the lines lack upstream_host and downstream_local_address")
+	fs.BoolVar(&s.all, "all", false, "also print requests whose decision is unchanged")
+	fs.BoolVar(&s.exit, "exit-code", false, "exit with 1 if any request is newly denied or newly allowed")
 	AddFormat(cmd, &s.format)
 	return cmd
 }
@@ -147,10 +153,10 @@ func (s *simulating) run(ctx context.Context, stdin io.Reader) (*simulation, err
 		return nil, err
 	}
 	if strings.Contains(s.to, ":") {
-		return nil, fmt.Errorf("--for %q should be NAMESPACE/WORKLOAD, such as shop/cart; a port that the lines do not say goes into --port", s.to)
+		return nil, fmt.Errorf("--for %q should be NAMESPACE/WORKLOAD, such as shop/cart; give the port with --port", s.to)
 	}
 	if s.log == "" {
-		return nil, errors.New("which log? Use --access-log with a file of Envoy's access log")
+		return nil, errors.New("--access-log is required; give a file with Envoy's access log")
 	}
 	w, err := s.source.Load(ctx)
 	if err == nil {
@@ -182,7 +188,8 @@ func (s *simulating) run(ctx context.Context, stdin io.Reader) (*simulation, err
 		return nil, err
 	}
 	if r.out.Lines == 0 && !s.source.AllowEmpty {
-		return nil, fmt.Errorf("--access-log: %s has no line; it should have a request a line. --allow-empty takes a log without any", s.log)
+		return nil, fmt.Errorf(
+			"--access-log: %s is empty; expected one request per line. Use --allow-empty to accept an empty log", s.log)
 	}
 	return r.finish(), nil
 }
@@ -202,7 +209,8 @@ func (r *replaying) read(ctx context.Context, in io.Reader) error {
 		r.line(scan.Bytes())
 	}
 	if err := scan.Err(); errors.Is(err, bufio.ErrTooLong) {
-		return fmt.Errorf("--access-log: line %d is longer than %d bytes; is it a log with a request a line?", r.out.Lines+1, replay.MaxLine)
+		return fmt.Errorf("--access-log: line %d is longer than %d bytes; expected one request per line",
+			r.out.Lines+1, replay.MaxLine)
 	} else if err != nil {
 		return fmt.Errorf("--access-log: line %d: %w", r.out.Lines+1, err)
 	}
@@ -238,7 +246,7 @@ func (r *replaying) line(text []byte) {
 		name = r.to
 	}
 	if name == "" {
-		r.unread(errors.New("it does not say whose log it is (workload, namespace); --for says that"))
+		r.unread(errors.New("it does not name its workload (workload, namespace); use --for"))
 		return
 	}
 	j := r.judge(name)
@@ -347,7 +355,7 @@ func (s *simulation) print(out io.Writer) {
 	last := ""
 	for i, g := range s.Groups {
 		if i == Shown {
-			p.Line("and %d more; -o json has them", len(s.Groups)-Shown)
+			p.Line("and %d more; see -o json", len(s.Groups)-Shown)
 			break
 		}
 		if g.Result != last {
@@ -364,16 +372,19 @@ func (s *simulation) print(out io.Writer) {
 		p.Line("  %d x %s from %s to %s (line %d): %s", g.Count, g.Request, g.From, g.To, g.Line, why)
 	}
 	for _, problem := range s.Problems {
-		p.Line("not read: %s", problem)
+		p.Line("not parsed: %s", problem)
 	}
 	p.Notes(s.Notes)
-	p.Line("%d lines: %d newly denied, %d newly allowed, %d as before, %d cannot be told, %d do not say what became of them, %d not read", s.Lines, s.NewlyDenied, s.NewlyAllowed,
+	p.Line("%d lines: %d newly denied, %d newly allowed, %d unchanged, %d undetermined, %d with no logged "+
+		"outcome, %d not parsed", s.Lines, s.NewlyDenied, s.NewlyAllowed,
 		s.Same, s.Untold, s.Unclear, s.Unread)
 	if s.Omitted > 0 {
-		p.Line("%d lines are counted and not shown", s.Omitted)
+		p.Line("%d lines are counted but not shown", s.Omitted)
 	}
 }
 
 // headings of the groups.
-var headings = map[string]string{"newly denied": "let in then, denied now", "newly allowed": "denied then, let in now", "untold": "cannot be told",
-	"unclear": "the log does not say whether it was let in", "same": "as before"}
+var headings = map[string]string{"newly denied": "allowed before, denied now",
+	"newly allowed": "denied before, allowed now",
+	"untold":        "undetermined",
+	"unclear":       "the log does not show whether it was allowed", "same": "unchanged"}

@@ -17,7 +17,8 @@ type Chosen struct {
 
 // Add adds the flags to a command.
 func (c *Chosen) Add(cmd *cobra.Command) {
-	cmd.Flags().StringToStringVar(&c.labels, "labels", nil, "labels of the workload, such as app=cart,version=v1, if no file or cluster has it")
+	cmd.Flags().StringToStringVar(&c.labels, "labels", nil,
+		"labels of a workload that is not in any file or cluster, such as app=cart,version=v1")
 	cmd.Flags().StringVar(&c.account, "service-account", "", "service account of the workload, with --labels")
 }
 
@@ -25,7 +26,7 @@ func (c *Chosen) Add(cmd *cobra.Command) {
 func (c *Chosen) Find(w *World, name string) (*workloads.Workload, error) {
 	if c.labels == nil {
 		if c.account != "" {
-			return nil, fmt.Errorf("--service-account is of a workload that --labels describes")
+			return nil, fmt.Errorf("--service-account requires --labels")
 		}
 		return workloads.Find(w.Workloads, name)
 	}

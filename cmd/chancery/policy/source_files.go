@@ -34,7 +34,7 @@ func (w *World) Read(name string, kinds Kinds) error {
 		return fmt.Errorf("reading policies: %w", err)
 	}
 	if len(files) == 0 {
-		return fmt.Errorf("%s has no file whose name ends in .yaml, .yml or .json", name)
+		return fmt.Errorf("%s has no .yaml, .yml or .json files", name)
 	}
 	found := func() int { return len(w.Objects) + len(w.Workloads) + len(w.Tests) + len(w.Wrong) }
 	before, read := found(), len(w.seen)
@@ -77,7 +77,7 @@ func (w *World) read(file string, kinds Kinds) error {
 		return fmt.Errorf("reading policies: %w", err)
 	}
 	if w.size += len(data); w.size > maxRead {
-		return fmt.Errorf("reading policies: all files up to %s are larger than %d bytes", file, maxRead)
+		return fmt.Errorf("reading policies: the files up to %s total more than %d bytes", file, maxRead)
 	}
 	docs, err := yamldoc.Read(data)
 	if e, ok := errors.AsType[*yamldoc.Error](err); ok {
@@ -117,9 +117,10 @@ func (w *World) document(d yamldoc.Document, file string, kinds Kinds) {
 		}
 		w.Workloads = append(w.Workloads, one)
 	case d.APIVersion == assert.APIVersion:
-		wrong(fmt.Errorf("there is no kind %s of %s; known are %s and %s", d.Kind, d.APIVersion, assert.Kind, workloads.Kind))
+		wrong(fmt.Errorf("unknown kind %s in %s; known kinds are %s and %s",
+			d.Kind, d.APIVersion, assert.Kind, workloads.Kind))
 	case d.Kind == "":
-		wrong(errors.New("kind is missing; it should be an object such as kubectl applies, or a " + assert.Kind + " or " + workloads.Kind))
+		wrong(errors.New("kind is missing; expected a Kubernetes object, or a " + assert.Kind + " or " + workloads.Kind))
 	default:
 		w.Passed = append(w.Passed, fmt.Sprintf("%s: %s %s is neither a policy nor a workload", d.At(file), d.Kind, d.Name))
 	}
@@ -138,7 +139,8 @@ func (w *World) policy(o policy.Object) {
 		w.first = map[policy.Ref]string{}
 	}
 	if before, twice := w.first[o.Ref]; twice && o.Ref.Name != "" {
-		o.Errors = append(o.Errors, policy.Problem{Field: "metadata.name", Message: fmt.Sprintf("%s is there twice, before at %s", o.Ref, before)})
+		o.Errors = append(o.Errors, policy.Problem{Field: "metadata.name", Message: fmt.Sprintf(
+			"duplicate %s, first defined at %s", o.Ref, before)})
 		o.Authorization, o.Peer, o.Request = nil, nil, nil
 	} else {
 		w.first[o.Ref] = o.Source

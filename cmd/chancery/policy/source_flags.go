@@ -51,25 +51,33 @@ type SourceFlags struct {
 
 // Add adds the flags to a command.
 func (f *SourceFlags) Add(cmd *cobra.Command) {
-	cmd.Flags().StringArrayVarP(&f.Files, "file", "f", nil, "file or folder with policies and workloads (YAML); may be given several times")
+	cmd.Flags().StringArrayVarP(&f.Files, "file", "f", nil,
+		"YAML file or directory with policies and workloads (repeatable)")
 	AddAllowEmpty(cmd, &f.AllowEmpty)
 	f.AddMesh(cmd)
-	cmd.Flags().StringVar(&f.Kubeconfig, "kubeconfig", "", "read policies and pods of this cluster as well")
+	cmd.Flags().StringVar(&f.Kubeconfig, "kubeconfig", "",
+		"also read policies and pods from the cluster of this kubeconfig")
 	f.Server.Add(cmd)
 }
 
 // AddAllowEmpty adds the flag that takes files without any policy.
 func AddAllowEmpty(cmd *cobra.Command, to *bool) {
-	cmd.Flags().BoolVar(to, "allow-empty", false, "take files that have no policy, which are an error otherwise")
+	cmd.Flags().BoolVar(to, "allow-empty", false, "accept files that contain no policy")
 }
 
 // AddMesh adds those that say what counts for all policies.
 func (f *SourceFlags) AddMesh(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.MeshConfig, "mesh-config", "", "Istio's mesh config (YAML), of which providers, path normalisation, trust domain and its aliases, and the root namespace count")
-	cmd.Flags().StringVar(&f.TrustDomain, "trust-domain", "", "own trust domain (default: as the mesh config or the server says, else "+defaultDomain+")")
-	cmd.Flags().StringArrayVar(&f.Aliases, "trust-domain-alias", nil, "another trust domain whose identities count as ours; may be given several times")
-	cmd.Flags().StringVar(&f.RootNamespace, "root-namespace", "", "namespace whose policies are for all (default: as the mesh config or the server says, else istio-system)")
-	cmd.Flags().StringVar(&f.Compat, "compat", "", `"istio" does as Istio does where that fails open`)
+	cmd.Flags().StringVar(&f.MeshConfig, "mesh-config", "",
+		"Istio mesh config (YAML), for providers, path normalization, trust domain and aliases, and the root "+
+			"namespace")
+	cmd.Flags().StringVar(&f.TrustDomain, "trust-domain", "",
+		"local trust domain (default: from the mesh config or the server, else "+defaultDomain+")")
+	cmd.Flags().StringArrayVar(&f.Aliases, "trust-domain-alias", nil,
+		"another trust domain whose identities are treated as local (repeatable)")
+	cmd.Flags().StringVar(&f.RootNamespace, "root-namespace", "",
+		"namespace whose policies apply mesh-wide (default: from the mesh config or the server, else "+
+			"istio-system)")
+	cmd.Flags().StringVar(&f.Compat, "compat", "", "\"istio\" to match Istio's behavior where it fails open")
 }
 
 // Given reports whether any source is named.
@@ -80,7 +88,9 @@ func (f *SourceFlags) Given() bool {
 // Load reads all that the flags name.
 func (f *SourceFlags) Load(ctx context.Context) (*World, error) {
 	if !f.Given() {
-		return nil, errors.New("which policies? Use -f with files or folders, --kubeconfig with a cluster, or -c or --admin with a running server")
+		return nil, errors.New(
+			"no policies given; use -f with files or directories, --kubeconfig with a cluster, or -c or --admin " +
+				"with a running server")
 	}
 	w := &World{}
 	if f.Base != nil {
@@ -97,7 +107,7 @@ func (f *SourceFlags) Load(ctx context.Context) (*World, error) {
 			return nil, err
 		}
 		if err := json.Unmarshal(exported.GetMesh(), &w.Mesh); err != nil {
-			return nil, fmt.Errorf("the server's answer: mesh: %w", err)
+			return nil, fmt.Errorf("server response: mesh: %w", err)
 		}
 	}
 	if err := f.mesh(w); err != nil {
@@ -160,7 +170,8 @@ func (w *World) settle(domain string, aliases []string, root, compat string) err
 	}
 	if root != "" {
 		if len(validation.IsDNS1123Label(root)) > 0 {
-			return fmt.Errorf("root namespace %q is no name of a namespace, such as %s", root, istio.DefaultRootNamespace)
+			return fmt.Errorf("root namespace %q is not a valid namespace name, such as %s",
+				root, istio.DefaultRootNamespace)
 		}
 		w.Mesh.RootNamespace = root
 	}
@@ -168,7 +179,7 @@ func (w *World) settle(domain string, aliases []string, root, compat string) err
 		w.Mesh.RootNamespace = istio.DefaultRootNamespace
 	}
 	if compat != "" && compat != policy.CompatIstio {
-		return fmt.Errorf("--compat %q is not known; it should be istio, or be left out", compat)
+		return fmt.Errorf("invalid --compat %q; the only value is istio", compat)
 	}
 	if compat != "" {
 		w.Mesh.Compat = compat
@@ -183,7 +194,7 @@ func (w *World) settle(domain string, aliases []string, root, compat string) err
 func (w *World) object(data []byte, source string) {
 	o := istio.Options{RootNamespace: w.Mesh.RootNamespace}.ParseJSON(data, source)
 	if file, has := w.first[o.Ref]; has && file != source {
-		w.Notes = append(w.Notes, fmt.Sprintf("%s of %s stands for that of %s", o.Ref, file, source))
+		w.Notes = append(w.Notes, fmt.Sprintf("%s from %s overrides the one from %s", o.Ref, file, source))
 		return
 	}
 	w.policy(o)
@@ -216,7 +227,7 @@ func (w *World) export(e *chanceryv1.ExportPoliciesResponse) error {
 	for i, data := range e.GetWorkloads() {
 		var one policy.Workload
 		if err := json.Unmarshal(data, &one); err != nil {
-			return fmt.Errorf("the server's answer: workloads[%d]: %w", i, err)
+			return fmt.Errorf("server response: workloads[%d]: %w", i, err)
 		}
 		w.Workloads = append(w.Workloads, workloads.OfPod(one, theServer))
 	}

@@ -20,7 +20,8 @@ type Keys struct{ given []string }
 
 // Add adds the flag to a command.
 func (k *Keys) Add(cmd *cobra.Command) {
-	cmd.Flags().StringArrayVar(&k.given, "jwks", nil, "file with the keys of an issuer that a server would fetch (JSON Web Key Set), as ISSUER=FILE; may be given several times")
+	cmd.Flags().StringArrayVar(&k.given, "jwks", nil,
+		"JSON Web Key Set of an issuer whose keys a server would fetch, as ISSUER=FILE (repeatable)")
 }
 
 // Read puts the keys into the policies of w.
@@ -33,7 +34,8 @@ func (k *Keys) Read(w *World) error {
 		}
 		issuer, file := one[:at], one[at+1:]
 		if before, twice := files[issuer]; twice {
-			return fmt.Errorf("--jwks: the keys of %q are given twice, in %s and %s; a key set can have several keys", issuer, before, file)
+			return fmt.Errorf("--jwks: the keys of %q are given twice, in %s and %s; put them in one key set",
+				issuer, before, file)
 		}
 		files[issuer] = file
 	}
@@ -46,7 +48,7 @@ func (k *Keys) Read(w *World) error {
 // keys puts key sets, files by issuer, into the rules whose keys a server would fetch.
 func (w *World) keys(files map[string]string) error {
 	if len(files) > maxKeyIssuers {
-		return fmt.Errorf("there are %d issuers; at most %d are taken", len(files), maxKeyIssuers)
+		return fmt.Errorf("there are %d issuers; at most %d are allowed", len(files), maxKeyIssuers)
 	}
 	for _, issuer := range slices.Sorted(maps.Keys(files)) {
 		keys, err := readKeys(files[issuer])
@@ -103,12 +105,14 @@ func (w *World) give(issuer, keys string) error {
 	case given:
 		return nil
 	case own:
-		return fmt.Errorf("%q: its RequestAuthentication has the keys in it (jwks), and they count", issuer)
+		return fmt.Errorf("%q: its RequestAuthentication has inline keys (jwks), which are used instead", issuer)
 	case len(known) == 0:
-		return fmt.Errorf("%q: no RequestAuthentication needs keys that are fetched", issuer)
+		return fmt.Errorf("%q: no RequestAuthentication needs fetched keys", issuer)
 	}
 	slices.Sort(known)
-	return fmt.Errorf("%q: no RequestAuthentication takes tokens of that issuer; those whose keys are fetched are %s", issuer, firstOf(known))
+	return fmt.Errorf(
+		"%q: no RequestAuthentication accepts tokens from that issuer; the issuers with fetched keys are %s",
+		issuer, firstOf(known))
 }
 
 func firstOf(names []string) string {
@@ -124,5 +128,5 @@ func Keyless(err error, how string) error {
 	if !ok {
 		return err
 	}
-	return fmt.Errorf("%w; give them by %s", err, fmt.Sprintf(how, k.Issuer))
+	return fmt.Errorf("%w; supply them with %s", err, fmt.Sprintf(how, k.Issuer))
 }

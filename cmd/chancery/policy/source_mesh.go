@@ -15,7 +15,9 @@ func (w *World) meshConfig(file string) error {
 		return fmt.Errorf("reading the mesh config: %w", err)
 	}
 	if docs, err := yamldoc.Read(data); err == nil && len(docs) == 1 && docs[0].Kind != "" && docs[0].Kind != "ConfigMap" {
-		return fmt.Errorf("mesh config %s: it is an object of kind %s; it should be the mesh config itself, with fields such as extensionProviders, or the ConfigMap that holds it", file, docs[0].Kind)
+		return fmt.Errorf(
+			"mesh config %s: found an object of kind %s; expected the mesh config itself, with fields such as "+
+				"extensionProviders, or the ConfigMap that holds it", file, docs[0].Kind)
 	}
 	c, err := mesh.Read(data)
 	if err != nil {

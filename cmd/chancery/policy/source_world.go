@@ -38,7 +38,7 @@ type Wrong struct {
 // Own is the own trust domain.
 func (w *World) Own() (trust.Domain, error) {
 	if len(w.Mesh.TrustDomains) == 0 {
-		return trust.Domain{}, fmt.Errorf("no trust domain is known; give --trust-domain")
+		return trust.Domain{}, fmt.Errorf("the trust domain is unknown; set --trust-domain")
 	}
 	return trust.ParseDomain(w.Mesh.TrustDomains[0])
 }
@@ -63,7 +63,7 @@ func (w *World) Effectives(of []*workloads.Workload) ([]*policy.Effective, []pol
 	for i, set := range sets {
 		e, err := policy.NewEffective(set)
 		if err != nil {
-			return nil, nil, fmt.Errorf("the policies of %s: %w", of[i], err)
+			return nil, nil, fmt.Errorf("policies of %s: %w", of[i], err)
 		}
 		out[i] = e
 	}
@@ -91,9 +91,10 @@ func (w *World) Empty(names []string) error {
 	}
 	other := ""
 	if n := len(w.Passed); n > 0 {
-		other = fmt.Sprintf(", the first of them %s", w.Passed[0])
+		other = fmt.Sprintf(", the first being %s", w.Passed[0])
 	}
-	return fmt.Errorf("there is no policy in %s: read were %s with %s, %s and %s%s. A policy is a %s, %s or %s of %s; --allow-empty takes files without any", firstOf(names),
+	return fmt.Errorf("no policy found in %s: read %s with %s, %s and %s%s. A policy is a %s, %s or %s of %s; use "+
+		"--allow-empty to accept files without one", firstOf(names),
 		many(len(w.seen), "file"), many(len(w.Workloads), "workload"), many(len(w.Tests), "test"), many(len(w.Passed), "other object"), other, istio.KindPeer, istio.KindRequest, istio.KindAuthorization, istio.Group)
 }
 
@@ -109,9 +110,9 @@ func many(n int, what string) string {
 
 // denying says what an object that is not valid does where it is. A server exports the last valid state if it knows one.
 func denying(o policy.Object) string {
-	said := fmt.Sprintf("%s of %s is not valid, and denies everything that it is for: %s", o.Ref, o.Source, o.Errors[0])
+	said := fmt.Sprintf("%s from %s is invalid and denies all traffic to its target: %s", o.Ref, o.Source, o.Errors[0])
 	if o.Source == theCluster {
-		said += " (a server that knows an earlier, valid state of it goes by that)"
+		said += " (a server that has an earlier valid version uses that instead)"
 	}
 	return said
 }
@@ -144,5 +145,5 @@ func (w *World) Invalid() error {
 	case 1:
 		return fmt.Errorf("%s", first)
 	}
-	return fmt.Errorf("%s (and %d more; `chancery policy check` has all of them)", first, n-1)
+	return fmt.Errorf("%s (and %d more; `chancery policy check` lists them all)", first, n-1)
 }

@@ -31,9 +31,13 @@ func StatusCommand() *cobra.Command {
 	var server admin.Flags
 	var format string
 	cmd := &cobra.Command{
-		Use: "status [NAMESPACE[/NAME]] -c FILE|--admin SOCKET", Short: "Show what became of each policy", Args: cli.MaybeOneArg,
-		Long: "Prints each object that policies are read from: whether it is accepted, for how many workloads it counts, how many agents' proxies have it, and what\n" +
-			"is wrong with it. It ends with 1 if an object is not valid, a proxy rejects what was compiled of one, or the one that is named is not there.",
+		Use: "status [NAMESPACE[/NAME]] -c FILE|--admin SOCKET", Short: "Show the status of each policy on a running server",
+		Args: cli.MaybeOneArg,
+		Long: "Prints each policy object: whether it is accepted, how many workloads it applies to, how many " +
+			"agents' proxies\n" +
+			"have applied it, and its errors and warnings. Exits with 1 if an object is invalid, a proxy rejects " +
+			"its compiled\n" +
+			"configuration, a source cannot be read, or the named object does not exist.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return fmt.Errorf("policy status: %w", err)
@@ -50,7 +54,7 @@ func StatusCommand() *cobra.Command {
 	}
 	server.Dev = dev.DefaultAdmin()
 	server.Add(cmd)
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
+	cmd.Flags().StringVarP(&format, "output", "o", "text", "output format: text or json")
 	return cmd
 }
 
@@ -74,7 +78,8 @@ func missing(q *chanceryv1.ListPoliciesRequest, resp *chanceryv1.ListPoliciesRes
 	if q.GetName() == "" || len(resp.GetPolicies()) > 0 {
 		return nil
 	}
-	return fmt.Errorf("no policy %s/%s is known to the server; without a name it shows all", q.GetNamespace(), q.GetName())
+	return fmt.Errorf("the server has no policy %s/%s; omit the name to list all policies",
+		q.GetNamespace(), q.GetName())
 }
 
 // The shape of -o json. It is stable: fields are added, never changed. docs/policy.md has them all.
@@ -106,7 +111,7 @@ func show(out io.Writer, format string, resp *chanceryv1.ListPoliciesResponse) e
 	for _, p := range resp.GetPolicies() {
 		one := policyJSON{Agents: p.GetAgents(), Acknowledged: p.GetAcknowledged()}
 		if err := json.Unmarshal(p.GetStatus(), &one.Status); err != nil {
-			return fmt.Errorf("the server's answer cannot be read; it may be of another version than this command: %w", err)
+			return fmt.Errorf("cannot parse the server's response; the server may be a different version: %w", err)
 		}
 		for _, r := range p.GetRejections() {
 			one.Rejections = append(one.Rejections, rejectionJSON{r.GetResource(), r.GetConsumer(), r.GetWhy(), r.GetGeneration()})
@@ -128,13 +133,13 @@ func show(out io.Writer, format string, resp *chanceryv1.ListPoliciesResponse) e
 	}
 	switch {
 	case invalid > 0 && rejected > 0:
-		return fmt.Errorf("%d objects are not valid, and proxies reject %d", invalid, rejected)
+		return fmt.Errorf("%d objects are invalid, and proxies reject %d", invalid, rejected)
 	case invalid > 0:
-		return fmt.Errorf("%d objects are not valid", invalid)
+		return fmt.Errorf("%d objects are invalid", invalid)
 	case rejected > 0:
 		return fmt.Errorf("proxies reject %d objects", rejected)
 	case len(all.Trouble) > 0:
-		return errors.New("not all policies can be read now; what was last read of them counts")
+		return errors.New("some policy sources cannot be read; their last known policies remain in effect")
 	}
 	return nil
 }
@@ -148,7 +153,7 @@ func text(out io.Writer, all *listJSON) {
 		p := &all.Policies[i]
 		line("%s: %s (%s)", p.Ref, state(p), p.Source)
 		if len(p.Examples) > 0 {
-			line("  counts for %s", strings.Join(p.Examples, ", ")+more(p.Attached-len(p.Examples)))
+			line("  applies to %s", strings.Join(p.Examples, ", ")+more(p.Attached-len(p.Examples)))
 		}
 		for _, e := range p.Errors {
 			line("  error: %s", e)
@@ -164,7 +169,7 @@ func text(out io.Writer, all *listJSON) {
 		line("and %d more", all.Omitted)
 	}
 	for _, t := range all.Trouble {
-		line("trouble: %s", t)
+		line("problem: %s", t)
 	}
 }
 
@@ -180,15 +185,15 @@ func state(p *policyJSON) string {
 	var s string
 	switch {
 	case !p.Accepted && p.LastGood:
-		s = "NOT VALID, counts as it last was"
+		s = "INVALID, last valid version in effect"
 	case !p.Accepted:
-		s = "NOT VALID, denies all on its target"
+		s = "INVALID, denies all traffic to its target"
 	default:
 		s = "accepted"
 	}
 	s += fmt.Sprintf(", %d workloads", p.Attached)
 	if p.Agents > 0 {
-		s += fmt.Sprintf(", in force with %d of %d", p.Acknowledged, p.Agents)
+		s += fmt.Sprintf(", applied by %d of %d agents", p.Acknowledged, p.Agents)
 	}
 	if len(p.Rejections) > 0 {
 		s += ", REJECTED"

@@ -18,16 +18,20 @@ func testCommand() *cobra.Command {
 	var format string
 	verbose, empty := false, false
 	cmd := &cobra.Command{
-		Use: "test FILE|FOLDER... [-v]", Short: "Hold policies against the assertions kept with them", Args: cobra.ArbitraryArgs,
-		Long: "Reads documents of kind PolicyTest (docs/policy.md#assertions), decides each request that they speak of by the policies that they name, and says which are\n" +
-			"not decided as they should be. It ends with 0 if all are, and 1 if one is not or cannot be decided.",
+		Use: "test FILE|DIR... [-v]", Short: "Check policies against their test assertions",
+		Args: cobra.ArbitraryArgs,
+		Long: "Reads PolicyTest documents (docs/policy.md#assertions), evaluates each request in them against the " +
+			"policies that\n" +
+			"they name, and reports those with an unexpected decision. Exits with 1 if an assertion fails or " +
+			"cannot be\n" +
+			"evaluated.",
 		Example: "  chancery policy test deploy/samples",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return fmt.Errorf("policy test: %w", err)
 			}
 			if len(args) == 0 {
-				return fmt.Errorf("policy test: an argument is missing; use it as chancery policy test FILE|FOLDER... [-v]")
+				return fmt.Errorf("policy test: missing argument; usage: chancery policy test FILE|DIR... [-v]")
 			}
 			r, err := runTests(args, empty, time.Now())
 			if err != nil {
@@ -36,7 +40,7 @@ func testCommand() *cobra.Command {
 			return r.report(cmd.OutOrStdout(), format, verbose)
 		},
 	}
-	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "print those that passed as well")
+	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "also print assertions that passed")
 	AddAllowEmpty(cmd, &empty)
 	AddFormat(cmd, &format)
 	return cmd
@@ -83,7 +87,8 @@ func runTests(args []string, empty bool, now time.Time) (*testsJSON, error) {
 		return nil, err
 	}
 	if len(w.Tests) == 0 {
-		return nil, fmt.Errorf("there is no document of kind %s in %s; docs/policy.md#assertions has its form", assert.Kind, strings.Join(args[:min(len(args), 5)], ", "))
+		return nil, fmt.Errorf("no %s document found in %s; see docs/policy.md#assertions for the format",
+			assert.Kind, strings.Join(args[:min(len(args), 5)], ", "))
 	}
 	all := &testsJSON{Tests: []*testJSON{}}
 	for _, t := range w.Tests {
@@ -159,7 +164,8 @@ func Decided(w *World, t *assert.Test, now time.Time) ([]Decision, error) {
 			}
 			e := effective[i]
 			if c.Query, err = assert.Present(e.Set(), c.Query, c.Claims, c.Token, now); err != nil {
-				return nil, fmt.Errorf("assertions[%d]: %w", c.Index, Keyless(err, "the field jwks of the test, as jwks: {%q: FILE}"))
+				return nil, fmt.Errorf("assertions[%d]: %w", c.Index, Keyless(err,
+					"the test's jwks field, as jwks: {%q: FILE}"))
 			}
 			out = append(out, Decision{c, e, e.Explain(c.Query)})
 		}
@@ -224,7 +230,7 @@ func (r *testsJSON) print(p Printer, verbose bool) {
 			p.Line("    %s", one.Why)
 		}
 		if shown > Shown {
-			p.Line("  and %d more; -o json has them", shown-Shown)
+			p.Line("  and %d more; see -o json", shown-Shown)
 		}
 	}
 	p.Line("%d passed, %d failed", r.Passed, r.Failed)

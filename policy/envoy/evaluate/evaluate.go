@@ -80,7 +80,7 @@ func begin(q policy.Query, o Options, http bool) (*traffic, error) {
 		return t, nil
 	}
 	if q.Request == nil {
-		return nil, errors.New("a query of HTTP without a request")
+		return nil, errors.New("HTTP query has no request")
 	}
 	t.path, t.headers = q.Request.Path, q.Request.Headers
 	if q.Request.Claims != nil && !o.Wire {
@@ -102,7 +102,7 @@ func (t *traffic) denied() bool { return t.result.Outcome == policy.Denied }
 func Listener(l *listenerv3.Listener, q policy.Query, o Options) (Result, error) {
 	chains := l.GetFilterChains()
 	if d := l.GetDefaultFilterChain(); d != nil {
-		return Result{}, errors.New("a default filter chain is not known here")
+		return Result{}, errors.New("a default filter chain is not supported")
 	}
 	c, err := choose(chains, q, o)
 	if err != nil {
@@ -146,7 +146,7 @@ func choose(chains []*listenerv3.FilterChain, q policy.Query, o Options) (*liste
 		if m != nil {
 			m.TransportProtocol, m.ApplicationProtocols, m.DestinationPort, m.ServerNames = "", nil, nil, nil
 			if !proto.Equal(m, &listenerv3.FilterChainMatch{}) {
-				return nil, fmt.Errorf("chain %s: its match %v is not known here", c.GetName(), m)
+				return nil, fmt.Errorf("chain %s: match %v is not supported", c.GetName(), m)
 			}
 		}
 	}
@@ -177,7 +177,7 @@ func choose(chains []*listenerv3.FilterChain, q policy.Query, o Options) (*liste
 	case 1:
 		return chains[0], nil
 	}
-	return nil, fmt.Errorf("%d chains have the same match; Envoy takes no such listener", len(chains))
+	return nil, fmt.Errorf("%d chains have the same match; Envoy rejects such a listener", len(chains))
 }
 
 // handshake says what the chain's transport socket leaves of the peer. Plain: the filters see the bytes as they come, TLS or not.
@@ -197,7 +197,7 @@ func handshake(c *listenerv3.FilterChain, q *policy.Query, o Options) (plain, ok
 	}
 	common := t.GetCommonTlsContext()
 	if common.GetValidationContextType() == nil {
-		return false, false, errors.New("TLS without a validation context: any certificate would do")
+		return false, false, errors.New("TLS without a validation context accepts any certificate")
 	}
 	if t.GetRequireClientCertificate().GetValue() && q.Peer.ID.IsZero() {
 		return false, false, nil
@@ -288,7 +288,7 @@ func TCP(filters []*listenerv3.Filter, q policy.Query, o Options) (Result, error
 // unpack is strict: a type that is not the expected one is an error.
 func unpack(a *anypb.Any, m proto.Message) error {
 	if a == nil {
-		return errors.New("it has no configuration here")
+		return errors.New("its configuration is missing")
 	}
 	return a.UnmarshalTo(m)
 }

@@ -35,7 +35,7 @@ const (
 // filter is one step, by the type of its configuration.
 func (t *traffic) filter(name string, a *anypb.Any) error {
 	if a == nil {
-		return errors.New("its configuration is not here: it is discovered, or empty")
+		return errors.New("its configuration is missing: it is discovered, or empty")
 	}
 	if a.GetTypeUrl() == terminalEcho {
 		return nil
@@ -47,12 +47,12 @@ func (t *traffic) filter(name string, a *anypb.Any) error {
 	switch m := m.(type) {
 	case *httprbacv3.RBAC:
 		if m.GetMatcher() != nil || m.GetShadowMatcher() != nil {
-			return errors.New("matcher trees are not known here")
+			return errors.New("matcher trees are not supported")
 		}
 		return t.rbac(name, httpRBAC, m.GetRules(), m.GetShadowRules(), m.GetShadowRulesStatPrefix())
 	case *netrbacv3.RBAC:
 		if m.GetMatcher() != nil || m.GetShadowMatcher() != nil {
-			return errors.New("matcher trees are not known here")
+			return errors.New("matcher trees are not supported")
 		}
 		return t.rbac(name, networkRBAC, m.GetRules(), m.GetShadowRules(), m.GetShadowRulesStatPrefix())
 	case *jwtv3.JwtAuthentication:
@@ -65,7 +65,7 @@ func (t *traffic) filter(name string, a *anypb.Any) error {
 			}
 		}
 		if m.GetDenyAtDisable() != nil || len(m.GetAllowedHeaders().GetPatterns()) > 0 && m.GetGrpcService() == nil && m.GetHttpService() == nil {
-			return errors.New("deny_at_disable, or no service, is not known here")
+			return errors.New("deny_at_disable, or a missing service, is not supported")
 		}
 		provider := m.GetGrpcService().GetEnvoyGrpc().GetClusterName()
 		if h := m.GetHttpService(); h != nil {
@@ -77,7 +77,7 @@ func (t *traffic) filter(name string, a *anypb.Any) error {
 	case *routerv3.Router, *tcpproxyv3.TcpProxy:
 		return nil
 	}
-	return fmt.Errorf("%s is not known here", a.GetTypeUrl())
+	return fmt.Errorf("%s is not supported", a.GetTypeUrl())
 }
 
 // certain says whether a fraction is all or none.
@@ -88,12 +88,12 @@ func certain(f *typev3.FractionalPercent) (bool, error) {
 	case map[typev3.FractionalPercent_DenominatorType]uint32{0: 100, 1: 10000, 2: 1000000}[f.GetDenominator()]:
 		return true, nil
 	}
-	return false, fmt.Errorf("a share of requests (%v) is not known here", f)
+	return false, fmt.Errorf("a fraction of requests (%v) is not supported", f)
 }
 
 func (t *traffic) extAuthz(name string, enabled *matcherv3.MetadataMatcher, provider string) error {
 	if provider == "" {
-		return errors.New("it names no cluster that it asks")
+		return errors.New("it names no cluster to call")
 	}
 	if enabled != nil {
 		on, err := t.metadata(enabled)
@@ -162,10 +162,10 @@ func (t *traffic) engine(r *rbacv3.RBAC) (allowed bool, id string, err error) {
 
 func (t *traffic) policy(p *rbacv3.Policy) (bool, error) {
 	if p.GetCondition() != nil || p.GetCheckedCondition() != nil || p.GetCelConfig() != nil {
-		return false, errors.New("conditions in CEL are not known here")
+		return false, errors.New("CEL conditions are not supported")
 	}
 	if len(p.GetPermissions()) == 0 || len(p.GetPrincipals()) == 0 {
-		return false, errors.New("no permissions, or no principals: Envoy takes no such policy")
+		return false, errors.New("no permissions or no principals: Envoy rejects such a policy")
 	}
 	if ok, err := some(p.GetPermissions(), t.permission); err != nil || !ok {
 		return false, err
@@ -193,7 +193,7 @@ func all[M any](of []M, f func(M) (bool, error)) (bool, error) {
 
 func not(ok bool, err error) (bool, error) { return !ok && err == nil, err }
 
-var errEmpty = errors.New("an empty list of matches: Envoy takes no such rule")
+var errEmpty = errors.New("empty match list: Envoy rejects such a rule")
 
 func (t *traffic) permission(p *rbacv3.Permission) (bool, error) {
 	switch r := p.GetRule().(type) {
@@ -232,7 +232,7 @@ func (t *traffic) permission(p *rbacv3.Permission) (bool, error) {
 	case *rbacv3.Permission_RequestedServerName:
 		return matchString(r.RequestedServerName, lower(t.Peer.ServerName))
 	}
-	return false, fmt.Errorf("a permission by %T is not known here", p.GetRule())
+	return false, fmt.Errorf("permission type %T is not supported", p.GetRule())
 }
 
 func (t *traffic) principal(p *rbacv3.Principal) (bool, error) {
@@ -273,12 +273,12 @@ func (t *traffic) principal(p *rbacv3.Principal) (bool, error) {
 	case *rbacv3.Principal_SourcedMetadata:
 		return t.sourced(r.SourcedMetadata)
 	}
-	return false, fmt.Errorf("a principal by %T is not known here", p.GetIdentifier())
+	return false, fmt.Errorf("principal type %T is not supported", p.GetIdentifier())
 }
 
 func (t *traffic) sourced(s *rbacv3.SourcedMetadata) (bool, error) {
 	if s.GetMetadataSource() != rbacv3.MetadataSource_DYNAMIC {
-		return false, errors.New("metadata of routes are not known here")
+		return false, errors.New("route metadata is not supported")
 	}
 	return t.metadata(s.GetMetadataMatcher())
 }
@@ -311,7 +311,7 @@ func matchValue(m *matcherv3.ValueMatcher, v any) (bool, error) {
 		return matchString(p.StringMatch, s)
 	case *matcherv3.ValueMatcher_ListMatch:
 		if p.ListMatch.GetOneOf() == nil {
-			return false, errors.New("a list match by anything but one_of is not known here")
+			return false, errors.New("a list match other than one_of is not supported")
 		}
 		list, _ := v.([]any)
 		return some(list, func(e any) (bool, error) { return matchValue(p.ListMatch.GetOneOf(), e) })
@@ -329,5 +329,5 @@ func matchValue(m *matcherv3.ValueMatcher, v any) (bool, error) {
 		}
 		return ok && math.Abs(f-p.DoubleMatch.GetExact()) == 0, nil
 	}
-	return false, fmt.Errorf("a value match by %T is not known here", m.GetMatchPattern())
+	return false, fmt.Errorf("value match type %T is not supported", m.GetMatchPattern())
 }

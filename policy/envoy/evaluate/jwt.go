@@ -18,7 +18,7 @@ import (
 // jwt is the filter jwt_authn. Without Wire it believes the query, and refuses what that calls a bad token if there is any provider.
 func (t *traffic) jwt(m *jwtv3.JwtAuthentication) error {
 	if m.GetFilterStateRules() != nil || len(m.GetRequirementMap()) > 0 {
-		return errors.New("requirements by name or filter state are not known here")
+		return errors.New("requirements by name or filter state are not supported")
 	}
 	if m.GetBypassCorsPreflight() && t.preflight() || len(m.GetRules()) == 0 {
 		return nil
@@ -32,7 +32,7 @@ func (t *traffic) jwt(m *jwtv3.JwtAuthentication) error {
 	for _, r := range m.GetRules() {
 		prefix, ok := r.GetMatch().GetPathSpecifier().(*routev3.RouteMatch_Prefix)
 		if !ok || len(r.GetMatch().GetHeaders())+len(r.GetMatch().GetQueryParameters()) > 0 {
-			return fmt.Errorf("a rule for %v is not known here", r.GetMatch())
+			return fmt.Errorf("a rule for %v is not supported", r.GetMatch())
 		}
 		if !strings.HasPrefix(withoutQuery(t.path), prefix.Prefix) {
 			continue
@@ -85,7 +85,7 @@ func (v *verification) requirement(r *jwtv3.JwtRequirement, siblings []string) (
 	case *jwtv3.JwtRequirement_AllowMissing:
 		return v.missing(siblings)
 	}
-	return "", fmt.Errorf("a requirement %T is not known here", r.GetRequiresType())
+	return "", fmt.Errorf("requirement type %T is not supported", r.GetRequiresType())
 }
 
 // any: the first that is met is enough. That a token may be missing is asked last, of the providers named beside it.
@@ -116,7 +116,7 @@ func (v *verification) any(r *jwtv3.JwtRequirementOrList) (string, error) {
 func (v *verification) provider(name string) (string, error) {
 	p := v.providers[name]
 	if p == nil {
-		return "", fmt.Errorf("provider %s is not there", name)
+		return "", fmt.Errorf("provider %s is not defined", name)
 	}
 	tokens, err := v.t.tokens(p)
 	if err != nil || len(tokens) == 0 {
@@ -195,7 +195,7 @@ func (t *traffic) tokens(p *jwtv3.JwtProvider) ([]string, error) {
 	if _, query, ok := strings.Cut(t.path, "?"); ok && len(params) > 0 {
 		values, err := url.ParseQuery(query)
 		if err != nil {
-			return nil, fmt.Errorf("the parameters %q: %w", query, err)
+			return nil, fmt.Errorf("query parameters %q: %w", query, err)
 		}
 		for _, name := range params {
 			if values.Has(name) {

@@ -57,22 +57,22 @@ func matchString(m *matcherv3.StringMatcher, s string) (bool, error) {
 		return s == fold(p.Exact), nil
 	case *matcherv3.StringMatcher_Prefix:
 		if p.Prefix == "" {
-			return false, errors.New("an empty prefix: Envoy takes no such match")
+			return false, errors.New("empty prefix: Envoy rejects such a match")
 		}
 		return strings.HasPrefix(s, fold(p.Prefix)), nil
 	case *matcherv3.StringMatcher_Suffix:
 		if p.Suffix == "" {
-			return false, errors.New("an empty suffix: Envoy takes no such match")
+			return false, errors.New("empty suffix: Envoy rejects such a match")
 		}
 		return strings.HasSuffix(s, fold(p.Suffix)), nil
 	case *matcherv3.StringMatcher_Contains:
 		if p.Contains == "" {
-			return false, errors.New("an empty contains: Envoy takes no such match")
+			return false, errors.New("empty contains: Envoy rejects such a match")
 		}
 		return strings.Contains(s, fold(p.Contains)), nil
 	case *matcherv3.StringMatcher_SafeRegex:
 		if m.GetIgnoreCase() {
-			return false, errors.New("ignore_case with an expression: Envoy takes no such match")
+			return false, errors.New("ignore_case with a regular expression: Envoy rejects such a match")
 		}
 		r, err := expression(p.SafeRegex.GetRegex())
 		if err != nil {
@@ -80,7 +80,7 @@ func matchString(m *matcherv3.StringMatcher, s string) (bool, error) {
 		}
 		return r.MatchString(s), nil
 	}
-	return false, fmt.Errorf("a string match by %T is not known here", m.GetMatchPattern())
+	return false, fmt.Errorf("string match type %T is not supported", m.GetMatchPattern())
 }
 
 // header: of several of one name each is matched for itself, and one is enough, as Envoy does since it has rbac_match_headers_individually; a match of
@@ -98,11 +98,11 @@ func (t *traffic) header(m *routev3.HeaderMatcher) (bool, error) {
 			values = []string{""}
 		}
 		if m.GetInvertMatch() {
-			return false, errors.New("invert_match is not known here")
+			return false, errors.New("invert_match is not supported")
 		}
 		return some(values, func(v string) (bool, error) { return matchString(p.StringMatch, v) })
 	}
-	return false, fmt.Errorf("a header match by %T is not known here", m.GetHeaderMatchSpecifier())
+	return false, fmt.Errorf("header match type %T is not supported", m.GetHeaderMatchSpecifier())
 }
 
 func (t *traffic) headerValues(name string) []string {
@@ -134,7 +134,7 @@ func withoutQuery(path string) string {
 
 func (t *traffic) urlPath(m *matcherv3.PathMatcher) (bool, error) {
 	if m.GetPath() == nil {
-		return false, errors.New("a path match without a path: Envoy takes no such match")
+		return false, errors.New("path match without a path: Envoy rejects such a match")
 	}
 	if !t.http {
 		return false, checkString(m.GetPath())
@@ -152,7 +152,7 @@ func (t *traffic) uriTemplate(e *corev3.TypedExtensionConfig) (bool, error) {
 		return false, err
 	}
 	if !strings.HasPrefix(m.GetPathTemplate(), "/") || strings.ContainsAny(m.GetPathTemplate(), "{}") {
-		return false, fmt.Errorf("the path template %q is not known here", m.GetPathTemplate())
+		return false, fmt.Errorf("path template %q is not supported", m.GetPathTemplate())
 	}
 	var text strings.Builder
 	wide := false
@@ -160,14 +160,15 @@ func (t *traffic) uriTemplate(e *corev3.TypedExtensionConfig) (bool, error) {
 		text.WriteString("/")
 		switch {
 		case strings.HasPrefix(segment, "*") && wide:
-			return false, fmt.Errorf("path template %q: a wildcard after **: Envoy takes no such template", m.GetPathTemplate())
+			return false, fmt.Errorf("path template %q has a wildcard after **: Envoy rejects such a template",
+				m.GetPathTemplate())
 		case strings.HasPrefix(segment, "**"):
 			wide = true
 			text.WriteString("[" + literal + "/]*" + regexp.QuoteMeta(segment[2:]))
 		case strings.HasPrefix(segment, "*"):
 			text.WriteString("[" + literal + "]+" + regexp.QuoteMeta(segment[1:]))
 		case strings.Contains(segment, "*"), segment == "" && i < strings.Count(m.GetPathTemplate(), "/")-1:
-			return false, fmt.Errorf("path template %q: Envoy takes no such template", m.GetPathTemplate())
+			return false, fmt.Errorf("path template %q: Envoy rejects such a template", m.GetPathTemplate())
 		default:
 			text.WriteString(regexp.QuoteMeta(segment))
 		}

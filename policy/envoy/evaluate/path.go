@@ -11,7 +11,7 @@ import (
 // findRemote takes the client's address from X-Forwarded-For, as the connection manager trusts it.
 func (t *traffic) findRemote(m *hcmv3.HttpConnectionManager) error {
 	if len(m.GetOriginalIpDetectionExtensions()) > 0 {
-		return fmt.Errorf("extensions that detect the client's address are not known here")
+		return fmt.Errorf("original IP detection extensions are not supported")
 	}
 	hops := int(m.GetXffNumTrustedHops())
 	t.remote = t.Peer.Source
@@ -34,7 +34,7 @@ func (t *traffic) findRemote(m *hcmv3.HttpConnectionManager) error {
 // normalise makes the path what filters see.
 func (t *traffic) normalise(m *hcmv3.HttpConnectionManager) error {
 	if m.GetPathNormalizationOptions() != nil {
-		return fmt.Errorf("path_normalization_options are not known here")
+		return fmt.Errorf("path_normalization_options are not supported")
 	}
 	if strings.Contains(t.path, "#") || t.path == "" || t.path[0] != '/' {
 		t.result.deny("path", 400)
@@ -49,7 +49,7 @@ func (t *traffic) normalise(m *hcmv3.HttpConnectionManager) error {
 	case hcmv3.HttpConnectionManager_UNESCAPE_AND_FORWARD:
 		path = strings.NewReplacer("%2f", "/", "%2F", "/", "%5c", `\`, "%5C", `\`).Replace(path)
 	default:
-		return fmt.Errorf("path_with_escaped_slashes_action %v is not known here", m.GetPathWithEscapedSlashesAction())
+		return fmt.Errorf("path_with_escaped_slashes_action %v is not supported", m.GetPathWithEscapedSlashesAction())
 	}
 	if m.GetNormalizePath().GetValue() {
 		if strings.Contains(path, "%00") {

@@ -61,7 +61,7 @@ type meta struct {
 func (o *object) UnmarshalJSON(data []byte) error {
 	var w wire
 	if err := json.Unmarshal(data, &w); err != nil {
-		return fmt.Errorf("reading a policy of the API server: %w", err)
+		return fmt.Errorf("reading a policy from the API server: %w", err)
 	}
 	*o = object{TypeMeta: w.TypeMeta, ObjectMeta: w.ObjectMeta}
 	if len(w.Status) > 0 {

@@ -85,7 +85,7 @@ func New(c Config) (*Reader, error) {
 		metav1.AddToGroupVersion(scheme, v)
 		client, err := kube.Group(cfg, c.HTTP, scheme, v)
 		if err != nil {
-			return nil, fmt.Errorf("making a client for policies of %s: %w", c.Source, err)
+			return nil, fmt.Errorf("creating a client for the policies of %s: %w", c.Source, err)
 		}
 		r.clients = append(r.clients, client)
 	}
@@ -227,11 +227,11 @@ func (f *feed) listed(ctx context.Context) error {
 	discover := func(path string, kind string, into any) error {
 		text, err := f.r.clients[0].Get().AbsPath(path).SetHeader("Accept", runtime.ContentTypeJSON).Do(ctx).Raw()
 		if err != nil {
-			return fmt.Errorf("asking what the API server serves: %w", err)
+			return fmt.Errorf("API discovery: %w", err)
 		}
 		var what metav1.TypeMeta
 		if err := errors.Join(json.Unmarshal(text, &what), json.Unmarshal(text, into)); err != nil || what.Kind != kind {
-			return fmt.Errorf("asking what the API server serves: the answer at %s is no %s", path, kind)
+			return fmt.Errorf("API discovery: the response from %s is not a valid %s", path, kind)
 		}
 		return nil
 	}
@@ -249,7 +249,8 @@ func (f *feed) listed(ctx context.Context) error {
 				return err
 			}
 			if slices.ContainsFunc(all.APIResources, func(r metav1.APIResource) bool { return r.Name == f.resource }) {
-				return fmt.Errorf("the API server says that it serves %s in %s, and that they are not found", f.resource, v.GroupVersion)
+				return fmt.Errorf("the API server advertises %s in %s but returns not found for them",
+					f.resource, v.GroupVersion)
 			}
 		}
 	}
@@ -263,7 +264,7 @@ func (f *feed) miss() {
 	f.absent, f.failed, f.upTo = true, nil, "" // there is nothing that could be older
 	f.mu.Unlock()
 	if first {
-		f.log.Info("the cluster has no definition of this kind, and so no policies of it", "kind", f.kind)
+		f.log.Info("the cluster has no CRD for this kind, so it has no such policies", "kind", f.kind)
 		f.replace(nil)
 	}
 }
@@ -293,7 +294,8 @@ func (f *feed) follow(ctx context.Context, client *rest.RESTClient) {
 // hint says what an operator can do about an error.
 func hint(err error) error {
 	if apierrors.IsForbidden(err) {
-		return fmt.Errorf("%w; the server's account needs get, list and watch of the group %s (see deploy/kubernetes/policy)", err, istio.Group)
+		return fmt.Errorf("%w; the server's service account needs get, list and watch on API group %s (see "+
+			"deploy/kubernetes/policy)", err, istio.Group)
 	}
 	return err
 }
@@ -316,7 +318,8 @@ func (f *feed) trouble(long time.Duration) string {
 	if f.failed == nil || time.Since(f.since) < long {
 		return ""
 	}
-	return fmt.Sprintf("%s of %s cannot be read since %s: %.300s", f.resource, f.r.config.Source, f.since.UTC().Format(time.RFC3339), strings.ToValidUTF8(f.failed.Error(), "?"))
+	return fmt.Sprintf("cannot read %s from %s since %s: %.300s",
+		f.resource, f.r.config.Source, f.since.UTC().Format(time.RFC3339), strings.ToValidUTF8(f.failed.Error(), "?"))
 }
 
 // parse reads an object by the same code as everybody does.

@@ -134,7 +134,8 @@ func (r *Reader) patch(ctx context.Context, client *rest.RESTClient, ref policy.
 	case apierrors.IsConflict(err), apierrors.IsNotFound(err):
 		return nil // it changed meanwhile, or is gone; the watch tells, and the next call writes
 	case apierrors.IsForbidden(err):
-		return fmt.Errorf("%w; the server's account needs patch of %s/status (see deploy/kubernetes/policy)", err, resources[ref.Kind])
+		return fmt.Errorf("%w; the server's service account needs patch on %s/status (see deploy/kubernetes/policy)",
+			err, resources[ref.Kind])
 	case err != nil:
 		return err
 	}
@@ -208,27 +209,35 @@ func conditions(o Outcome) []condition {
 	accepted := condition{Type: Accepted, Status: "True", Reason: "Valid", Message: words("", o.Warnings)}
 	switch {
 	case !o.Accepted && o.LastGood:
-		accepted.Status, accepted.Reason, accepted.Message = "False", "LastGoodCounts", words("not valid; the last version that was valid counts: ", o.Errors)
+		accepted.Status, accepted.Reason, accepted.Message = "False", "LastGoodCounts", words(
+			"invalid; the last valid version remains in effect: ", o.Errors)
 	case !o.Accepted:
-		accepted.Status, accepted.Reason, accepted.Message = "False", "Invalid", words("not valid, and never was: everything is denied on its target until it is corrected: ", o.Errors)
+		accepted.Status, accepted.Reason, accepted.Message = "False", "Invalid", words(
+			"invalid, with no earlier valid version: all traffic to its target is denied until it is fixed: ", o.Errors)
 	case len(o.Warnings) > 0:
 		accepted.Reason = "ValidWithWarnings"
 	}
-	attached := condition{Type: Attached, Status: "True", Reason: "Attached", Message: fmt.Sprintf("counts for %d workloads", o.Attached)}
+	attached := condition{Type: Attached, Status: "True", Reason: "Attached", Message: fmt.Sprintf(
+		"applies to %d workloads", o.Attached)}
 	if len(o.Examples) > 0 {
 		attached.Message += ", such as " + strings.Join(o.Examples, ", ")
 	}
 	if o.Attached == 0 {
-		attached.Status, attached.Reason, attached.Message = "False", "NoWorkload", "no workload that is known is meant by its selector or targetRefs"
+		attached.Status, attached.Reason, attached.Message = "False", "NoWorkload",
+			"its selector or targetRefs match no known workload"
 	}
-	programmed := condition{Type: Programmed, Status: "True", Reason: "Programmed", Message: fmt.Sprintf("taken by %d of %d agents", o.Took, o.Of)}
+	programmed := condition{Type: Programmed, Status: "True", Reason: "Programmed", Message: fmt.Sprintf(
+		"applied by %d of %d agents", o.Took, o.Of)}
 	switch {
 	case len(o.Rejections) > 0:
-		programmed.Status, programmed.Reason, programmed.Message = "False", "Rejected", clip(fmt.Sprintf("taken by %d of %d agents; rejected: %s", o.Took, o.Of, strings.Join(o.Rejections, "; ")))
+		programmed.Status, programmed.Reason, programmed.Message = "False", "Rejected", clip(fmt.Sprintf(
+			"applied by %d of %d agents; rejected: %s", o.Took, o.Of, strings.Join(o.Rejections, "; ")))
 	case o.Of == 0:
-		programmed.Status, programmed.Reason, programmed.Message = "Unknown", "NoAgent", "no agent has a workload for which it counts"
+		programmed.Status, programmed.Reason, programmed.Message = "Unknown", "NoAgent",
+			"no agent has a workload that it applies to"
 	case o.Took < o.Of:
-		programmed.Status, programmed.Reason, programmed.Message = "False", "Pending", fmt.Sprintf("taken by %d of %d agents yet", o.Took, o.Of)
+		programmed.Status, programmed.Reason, programmed.Message = "False", "Pending", fmt.Sprintf(
+			"applied by %d of %d agents so far", o.Took, o.Of)
 	}
 	return []condition{accepted, attached, programmed}
 }

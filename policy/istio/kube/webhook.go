@@ -37,37 +37,37 @@ type Webhook struct {
 func (h *Webhook) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	if q.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
-		http.Error(w, "it should be a POST of an AdmissionReview", http.StatusMethodNotAllowed)
+		http.Error(w, "expected a POST of an AdmissionReview", http.StatusMethodNotAllowed)
 		return
 	}
 	if kind, _, err := mime.ParseMediaType(q.Header.Get("Content-Type")); err != nil || kind != "application/json" {
-		http.Error(w, "it should be JSON", http.StatusUnsupportedMediaType)
+		http.Error(w, "expected a JSON body", http.StatusUnsupportedMediaType)
 		return
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(w, q.Body, maxReview))
 	if err != nil {
-		http.Error(w, "the review is too large, or its connection ended", http.StatusRequestEntityTooLarge)
+		http.Error(w, "the review is too large, or the connection closed", http.StatusRequestEntityTooLarge)
 		return
 	}
 	var review admissionv1.AdmissionReview
 	if err := json.Unmarshal(body, &review); err != nil || review.Request == nil || review.Request.UID == "" {
-		http.Error(w, "it should be an AdmissionReview of admission.k8s.io/v1 with a request", http.StatusBadRequest)
+		http.Error(w, "expected an admission.k8s.io/v1 AdmissionReview with a request", http.StatusBadRequest)
 		return
 	}
 	if review.APIVersion != admissionv1.SchemeGroupVersion.String() || review.Kind != "AdmissionReview" {
-		http.Error(w, "it should be an AdmissionReview of admission.k8s.io/v1", http.StatusBadRequest)
+		http.Error(w, "expected an admission.k8s.io/v1 AdmissionReview", http.StatusBadRequest)
 		return
 	}
 	response := h.answer(review.Request)
 	response.UID = review.Request.UID
 	out, err := json.Marshal(&admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response})
 	if err != nil {
-		http.Error(w, "the answer cannot be written", http.StatusInternalServerError)
+		http.Error(w, "cannot encode the response", http.StatusInternalServerError)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
 	if _, err := w.Write(out); err != nil {
-		h.Logger.Debug("an admission review was not answered, as its connection ended", "error", err)
+		h.Logger.Debug("connection closed before the admission review was answered", "error", err)
 	}
 }
 
@@ -101,7 +101,8 @@ func (h *Webhook) answer(q *admissionv1.AdmissionRequest) *admissionv1.Admission
 	if object.Ref.Name == "" {
 		name = q.Kind.Kind + " " + q.Namespace + "/" + q.Name
 	}
-	h.Logger.Info("a policy was refused at admission", "policy", name, "user", q.UserInfo.Username, "reason", errors[0].String(), "errors", len(errors))
+	h.Logger.Info("admission webhook rejected a policy",
+		"policy", name, "user", q.UserInfo.Username, "reason", errors[0].String(), "errors", len(errors))
 	status := &metav1.Status{Status: metav1.StatusFailure, Code: http.StatusUnprocessableEntity, Reason: metav1.StatusReasonInvalid, Details: &metav1.StatusDetails{
 		Name: q.Name, Group: q.Kind.Group, Kind: q.Kind.Kind,
 	}}
@@ -114,7 +115,7 @@ func (h *Webhook) answer(q *admissionv1.AdmissionRequest) *admissionv1.Admission
 		all = append(all, p.String())
 		status.Details.Causes = append(status.Details.Causes, metav1.StatusCause{Type: metav1.CauseTypeFieldValueInvalid, Field: p.Field, Message: p.Message})
 	}
-	status.Message = fmt.Sprintf("%s is not valid: %s", name, strings.Join(all, "; "))
+	status.Message = fmt.Sprintf("%s is invalid: %s", name, strings.Join(all, "; "))
 	return &admissionv1.AdmissionResponse{Result: status, Warnings: lines(object.Ref, warnings)}
 }
 

@@ -61,7 +61,7 @@ func Read(data []byte) (*Config, error) {
 	case len(docs) == 0: // all defaults
 		return config(map[string]jsontext.Value{}, nil)
 	case len(docs) > 1:
-		return nil, fmt.Errorf("it has %d documents; a mesh configuration is one", len(docs))
+		return nil, fmt.Errorf("the file has %d documents; a mesh config must be a single document", len(docs))
 	}
 	if d := docs[0]; d.Kind == "ConfigMap" {
 		var m struct {
@@ -72,7 +72,7 @@ func Read(data []byte) (*Config, error) {
 		}
 		text, ok := m.Data["mesh"]
 		if !ok {
-			return nil, fmt.Errorf("the ConfigMap %s has no data.mesh, where istiod has its mesh configuration", d.Name)
+			return nil, fmt.Errorf("ConfigMap %s has no data.mesh, the key that holds istiod's mesh config", d.Name)
 		}
 		inner, err := yamldoc.Read([]byte(text))
 		if err != nil || len(inner) > 1 {
@@ -129,7 +129,7 @@ func config(fields map[string]jsontext.Value, text []byte) (*Config, error) {
 		}
 	}
 	if len(others) > 0 {
-		c.Warnings = append(c.Warnings, policy.Problem{Message: "fields that say nothing of policies are passed over: " + strings.Join(others, ", ")})
+		c.Warnings = append(c.Warnings, policy.Problem{Message: "ignoring fields that do not affect policies: " + strings.Join(others, ", ")})
 	}
 	return c, nil
 }
@@ -171,14 +171,16 @@ func (c *Config) provider(at string, raw jsontext.Value) error {
 		err = checkName(name)
 	}
 	if _, twice := c.Providers[name]; twice && err == nil {
-		err = errors.New("the name is there twice")
+		err = errors.New("duplicate name")
 	}
 	if err != nil {
 		p.Invalid = err.Error()
-		c.Warnings = append(c.Warnings, policy.Problem{Field: at, Message: fmt.Sprintf("provider %q cannot be asked, so what its policies match is denied: %s", name, p.Invalid)})
+		c.Warnings = append(c.Warnings, policy.Problem{Field: at, Message: fmt.Sprintf(
+			"provider %q is unusable, so requests that match its policies are denied: %s", name, p.Invalid)})
 	}
 	if strings.Contains(string(raw), `"clearRouteCache":true`) {
-		c.Warnings = append(c.Warnings, policy.Problem{Field: at, Message: fmt.Sprintf("clearRouteCache of provider %q is passed over: routes are not chosen again after it answered", name)})
+		c.Warnings = append(c.Warnings, policy.Problem{Field: at, Message: fmt.Sprintf(
+			"clearRouteCache of provider %q is ignored: routes are not recomputed after it responds", name)})
 	}
 	c.Providers[name] = p
 	return nil

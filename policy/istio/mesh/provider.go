@@ -52,7 +52,7 @@ func read(kinds map[string]jsontext.Value) (p policy.Provider, kind string, err 
 	overHTTP, overGRPC := kinds["envoyExtAuthzHttp"], kinds["envoyExtAuthzGrpc"]
 	switch {
 	case overHTTP != nil && overGRPC != nil:
-		return p, "both", errors.New("it has envoyExtAuthzHttp and envoyExtAuthzGrpc; it should have one of them")
+		return p, "both", errors.New("it has both envoyExtAuthzHttp and envoyExtAuthzGrpc; set only one")
 	case overHTTP != nil:
 		var h httpAuthorizer
 		if err := (yamldoc.Document{JSON: overHTTP}).Decode(&h); err != nil {
@@ -80,20 +80,21 @@ func (a *authorizer) provider(kind string) (policy.Provider, error) {
 		return p, err
 	}
 	if a.Port < 1 || a.Port > 65535 {
-		return p, fmt.Errorf("port: %d is no port; it should be from 1 to 65535", a.Port)
+		return p, fmt.Errorf("port: %d is out of range (1-65535)", a.Port)
 	}
 	p.Port = uint16(a.Port)
 	if a.Timeout != "" {
 		d, err := time.ParseDuration(a.Timeout)
 		if err != nil || d < time.Millisecond {
-			return p, fmt.Errorf("timeout: %q is no time; it should be at least 1ms, such as 2s", a.Timeout)
+			return p, fmt.Errorf("timeout: invalid duration %q; it should be at least 1ms, such as 2s", a.Timeout)
 		}
 		p.Timeout = d
 	}
 	if a.StatusOnError != "" {
 		code, err := strconv.Atoi(a.StatusOnError)
 		if err != nil || !isStatus(code) {
-			return p, fmt.Errorf("statusOnError: %q is no HTTP status that a proxy can answer with; it should be like \"403\"", a.StatusOnError)
+			return p, fmt.Errorf("statusOnError: %q is not an HTTP status that a proxy can return, such as \"403\"",
+				a.StatusOnError)
 		}
 		p.StatusOnError = code
 	}
@@ -115,7 +116,7 @@ func (h *httpAuthorizer) provider() (policy.Provider, error) {
 		return p, err
 	}
 	if _, err := url.Parse(h.PathPrefix); h.PathPrefix != "" && (err != nil || !strings.HasPrefix(h.PathPrefix, "/")) {
-		return p, fmt.Errorf("pathPrefix: %q is no path; it should begin with /", h.PathPrefix)
+		return p, fmt.Errorf("pathPrefix: invalid path %q; it should start with /", h.PathPrefix)
 	}
 	for field, list := range map[string][]string{
 		"includeHeadersInCheck": h.IncludeHeaders, "includeRequestHeadersInCheck": h.IncludeRequestHeaders, "headersToUpstreamOnAllow": h.HeadersToUpstreamOnAllow,
@@ -127,10 +128,10 @@ func (h *httpAuthorizer) provider() (policy.Provider, error) {
 	}
 	for name, value := range h.IncludeAdditionalHeaders {
 		if strings.EqualFold(name, "host") { // nor :NAME, which is no name of a header at all
-			return p, fmt.Errorf("includeAdditionalHeadersInCheck: %q cannot be set, as Envoy refuses that", name)
+			return p, fmt.Errorf("includeAdditionalHeadersInCheck: Envoy does not allow setting %q", name)
 		}
 		if len(name) > 256 || !headerName.MatchString(name) || strings.ContainsAny(value, "\x00\r\n") {
-			return p, fmt.Errorf("includeAdditionalHeadersInCheck: %q is no header", name)
+			return p, fmt.Errorf("includeAdditionalHeadersInCheck: invalid header %q", name)
 		}
 	}
 	return p, nil
@@ -160,7 +161,7 @@ func checkService(s string) error {
 // checkName refuses what could be taken for a part of something else where it is in a proxy's metadata and the names of rules.
 func checkName(name string) error {
 	if !providerName.MatchString(name) {
-		return errors.New("the name should be of lower-case letters, digits and -, at most 63")
+		return errors.New("the name should have at most 63 lower-case letters, digits and -")
 	}
 	return nil
 }

@@ -46,10 +46,10 @@ func newClient(c Config) *client {
 		},
 		CheckRedirect: func(r *http.Request, via []*http.Request) error {
 			if len(via) > maxRedirects {
-				return fmt.Errorf("it redirects more than %d times", maxRedirects)
+				return fmt.Errorf("more than %d redirects", maxRedirects)
 			}
 			if err := cl.checkURL(r.URL); err != nil {
-				return fmt.Errorf("it redirects elsewhere: %w", err)
+				return fmt.Errorf("redirect rejected: %w", err)
 			}
 			return nil
 		},
@@ -72,7 +72,7 @@ var forbidden = []netip.Prefix{
 func checkAddress(address string, allowed []netip.Prefix) error {
 	ap, err := netip.ParseAddrPort(address)
 	if err != nil {
-		return fmt.Errorf("%q is no address and port", address)
+		return fmt.Errorf("%q is not an IP address and port", address)
 	}
 	a := ap.Addr().Unmap().WithZone("")
 	for _, p := range allowed {
@@ -86,7 +86,8 @@ func checkAddress(address string, allowed []netip.Prefix) error {
 			bad = bad || p.Contains(inner)
 		}
 		if bad {
-			return fmt.Errorf("%s is not called: it is an address of this machine or of its platform, and none that was allowed", a)
+			return fmt.Errorf(
+				"refusing to connect to %s: it is a local or platform address that is not on the allow list", a)
 		}
 	}
 	return nil
@@ -110,13 +111,15 @@ func embedded(a netip.Addr) netip.Addr {
 func (c *client) checkURL(u *url.URL) error {
 	switch {
 	case u.Scheme == "http" && !c.allowHTTP:
-		return fmt.Errorf("%s: plain HTTP is not allowed, as anybody on the way could give other keys; use https", shown(u))
+		return fmt.Errorf(
+			"%s: plain HTTP is not allowed, because an attacker on the network path could substitute keys; use "+
+				"https", shown(u))
 	case u.Scheme != "https" && u.Scheme != "http":
-		return fmt.Errorf("%s: its scheme is not https", shown(u))
+		return fmt.Errorf("%s: scheme is not https", shown(u))
 	case u.Host == "" || u.Opaque != "":
-		return fmt.Errorf("%s: it names no host", shown(u))
+		return fmt.Errorf("%s: URL has no host", shown(u))
 	case u.User != nil:
-		return fmt.Errorf("%s: it has a user in it", shown(u))
+		return fmt.Errorf("%s: URL contains a user name", shown(u))
 	}
 	return nil
 }
@@ -134,7 +137,7 @@ func (c *client) keys(ctx context.Context, s source, timeout time.Duration) (str
 	defer cancel()
 	keys, err := c.find(ctx, s)
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		err = fmt.Errorf("no answer within %s: %w", timeout, err)
+		err = fmt.Errorf("no response within %s: %w", timeout, err)
 	}
 	return keys, err
 }
@@ -153,7 +156,7 @@ func (c *client) find(ctx context.Context, s source) (string, error) {
 	}
 	keys, err := Public(body)
 	if err != nil {
-		return "", fmt.Errorf("what came %w", err)
+		return "", fmt.Errorf("the response %w", err)
 	}
 	return keys, nil
 }
@@ -162,14 +165,14 @@ func (c *client) find(ctx context.Context, s source) (string, error) {
 func Public(body []byte) (string, error) {
 	set, err := jwt.ParseKeys(string(body))
 	if err != nil {
-		return "", fmt.Errorf("is no key set: %w", err)
+		return "", fmt.Errorf("is not a key set: %w", err)
 	}
 	if set.Len() > MaxKeys {
-		return "", fmt.Errorf("has %d keys; at most %d are taken", set.Len(), MaxKeys)
+		return "", fmt.Errorf("has %d keys; at most %d are allowed", set.Len(), MaxKeys)
 	}
 	public := set.Public()
 	if public == "" {
-		return "", errors.New("has only secrets (kty oct); who can fetch them could make tokens")
+		return "", errors.New("has only symmetric keys (kty oct); anyone who can fetch them could forge tokens")
 	}
 	return public, nil
 }
@@ -177,7 +180,7 @@ func Public(body []byte) (string, error) {
 // discover asks an issuer where its keys are (OpenID Connect Discovery 1.0, section 4).
 func (c *client) discover(ctx context.Context, issuer string) (string, error) {
 	if u, err := url.Parse(issuer); err != nil || u.Scheme != "https" && u.Scheme != "http" || u.RawQuery != "" || u.Fragment != "" {
-		return "", fmt.Errorf("issuer %.200q is no URL that can be asked; set jwksUri or jwks", issuer)
+		return "", fmt.Errorf("issuer %.200q is not a URL usable for discovery; set jwksUri or jwks", issuer)
 	}
 	body, err := c.get(ctx, strings.TrimSuffix(issuer, "/")+"/.well-known/openid-configuration")
 	if err != nil {
@@ -188,11 +191,12 @@ func (c *client) discover(ctx context.Context, issuer string) (string, error) {
 		URI    string `json:"jwks_uri"`
 	}
 	if err := json.Unmarshal(body, &document); err != nil {
-		return "", errors.New("what came is no discovery document: it is not JSON, or its issuer or jwks_uri is no string")
+		return "", errors.New(
+			"the response is not a discovery document: it is not JSON, or its issuer or jwks_uri is not a string")
 	}
 	switch {
 	case document.Issuer != issuer:
-		return "", fmt.Errorf("the document is one of issuer %.200q, not %.200q", document.Issuer, issuer)
+		return "", fmt.Errorf("the document is for issuer %.200q, not %.200q", document.Issuer, issuer)
 	case document.URI == "":
 		return "", errors.New("the document has no jwks_uri")
 	}
@@ -202,7 +206,7 @@ func (c *client) discover(ctx context.Context, issuer string) (string, error) {
 func (c *client) get(ctx context.Context, uri string) ([]byte, error) {
 	u, err := url.Parse(uri)
 	if err != nil {
-		return nil, errors.New("the URI cannot be read as one") // what it says could have a password in it
+		return nil, errors.New("invalid URI") // what it says could have a password in it
 	}
 	if err := c.checkURL(u); err != nil {
 		return nil, err
@@ -225,14 +229,14 @@ func (c *client) get(ctx context.Context, uri string) ([]byte, error) {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s answered with HTTP status %d", shown(resp.Request.URL), resp.StatusCode)
+		return nil, fmt.Errorf("%s returned HTTP status %d", shown(resp.Request.URL), resp.StatusCode)
 	}
 	data, err := io.ReadAll(io.LimitReader(resp.Body, MaxBody+1))
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("reading what %s sends: %w", shown(resp.Request.URL), err)
+		return nil, fmt.Errorf("reading the response from %s: %w", shown(resp.Request.URL), err)
 	case len(data) > MaxBody:
-		return nil, fmt.Errorf("%s sends more than %d bytes", shown(resp.Request.URL), MaxBody)
+		return nil, fmt.Errorf("%s sent more than %d bytes", shown(resp.Request.URL), MaxBody)
 	}
 	return data, nil
 }

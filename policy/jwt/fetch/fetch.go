@@ -144,7 +144,8 @@ func (f *Fetcher) Want(requests []*policy.RequestAuthentication) {
 		st := f.sources[s]
 		if st == nil {
 			if !f.room() {
-				f.cfg.Logger.Error("a key set is not fetched: there are too many", "source", s.String(), "limit", MaxSources)
+				f.cfg.Logger.Error("too many JWT key sets; not fetching this one",
+					"source", s.String(), "limit", MaxSources)
 				continue
 			}
 			st = &state{retry: Retry, next: now}
@@ -234,13 +235,15 @@ func (f *Fetcher) Problems(r *policy.RequestAuthentication) []policy.Problem {
 		}
 		switch st := f.sources[s]; {
 		case st == nil:
-			say("its keys are not fetched; tokens of %s are refused", r.Rules[i].Issuer)
+			say("its keys are not fetched; tokens from %s are rejected", r.Rules[i].Issuer)
 		case st.keys == "" && st.err == "":
-			say("its keys are being fetched for the first time; until then tokens of %s are refused", r.Rules[i].Issuer)
+			say("its keys are being fetched for the first time; until then tokens from %s are rejected",
+				r.Rules[i].Issuer)
 		case st.keys == "":
-			say("its keys were never fetched, so tokens of %s are refused: %s", r.Rules[i].Issuer, st.err)
+			say("its keys were never fetched, so tokens from %s are rejected: %s", r.Rules[i].Issuer, st.err)
 		case st.err != "":
-			say("its keys are those of %s, as newer ones were not to be had: %s", st.fetched.UTC().Format(time.RFC3339), st.err)
+			say("using the keys fetched at %s, because refreshing them failed: %s",
+				st.fetched.UTC().Format(time.RFC3339), st.err)
 		}
 	}
 	return all
@@ -347,7 +350,7 @@ func (f *Fetcher) fetch(ctx context.Context, s source, timeout time.Duration) {
 	}
 	st.running = false
 	if err == nil && f.total-len(st.keys)+len(keys) > MaxTotal {
-		err = fmt.Errorf("with these keys all key sets together would have more than %d bytes", MaxTotal)
+		err = fmt.Errorf("these keys would bring all key sets to more than %d bytes", MaxTotal)
 	}
 	f.metrics.fetched(err)
 	was := st.err
@@ -356,7 +359,8 @@ func (f *Fetcher) fetch(ctx context.Context, s source, timeout time.Duration) {
 			defer f.tell()
 		}
 		st.next, st.retry = now.Add(around(st.retry)), min(2*st.retry, RetryMost)
-		f.cfg.Logger.Warn("keys of a JWT issuer were not fetched", "source", s.String(), "error", st.err, "have", st.keys != "", "next", st.next)
+		f.cfg.Logger.Warn("failed to fetch JWT issuer keys",
+			"source", s.String(), "error", st.err, "have", st.keys != "", "next", st.next)
 		return
 	}
 	st.err, st.fetched, st.next, st.retry = "", now, now.Add(around(Every)), Retry
@@ -366,7 +370,7 @@ func (f *Fetcher) fetch(ctx context.Context, s source, timeout time.Duration) {
 		}
 		return
 	}
-	f.cfg.Logger.Info("keys of a JWT issuer", "source", s.String(), "first", st.keys == "")
+	f.cfg.Logger.Info("fetched JWT issuer keys", "source", s.String(), "first", st.keys == "")
 	f.total += len(keys) - len(st.keys)
 	st.keys = keys
 	f.tell()

@@ -42,29 +42,30 @@ func (f *Fetcher) State() ([]byte, error) {
 // that has an error is taken.
 func (f *Fetcher) Restore(state []byte) error {
 	if len(state) > 2*MaxTotal {
-		return fmt.Errorf("kept keys of JWT issuers: %d bytes are more than %d", len(state), 2*MaxTotal)
+		return fmt.Errorf("cached JWT issuer keys: %d bytes exceed the limit of %d", len(state), 2*MaxTotal)
 	}
 	d := json.NewDecoder(bytes.NewReader(state))
 	d.DisallowUnknownFields()
 	var k kept
 	if err := d.Decode(&k); err != nil {
-		return fmt.Errorf("kept keys of JWT issuers: %w", err)
+		return fmt.Errorf("cached JWT issuer keys: %w", err)
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return errors.New("kept keys of JWT issuers: something comes after them")
+		return errors.New("cached JWT issuer keys: unexpected trailing data")
 	}
 	if k.Version != 1 {
-		return fmt.Errorf("kept keys of JWT issuers: version %d is not known; this program knows 1", k.Version)
+		return fmt.Errorf("cached JWT issuer keys: unsupported version %d; this build reads version 1", k.Version)
 	}
 	if len(k.Sources) > MaxSources {
-		return fmt.Errorf("kept keys of JWT issuers: sources has %d; there may be %d", len(k.Sources), MaxSources)
+		return fmt.Errorf("cached JWT issuer keys: sources has %d entries; at most %d are allowed",
+			len(k.Sources), MaxSources)
 	}
 	for i, s := range k.Sources {
 		if (s.Issuer == "") == (s.URI == "") {
-			return fmt.Errorf("kept keys of JWT issuers: sources[%d]: one of issuer and uri is to be set", i)
+			return fmt.Errorf("cached JWT issuer keys: sources[%d]: exactly one of issuer and uri must be set", i)
 		}
 		if _, err := jwt.ParseKeys(s.Keys); err != nil {
-			return fmt.Errorf("kept keys of JWT issuers: sources[%d].keys: %w", i, err)
+			return fmt.Errorf("cached JWT issuer keys: sources[%d].keys: %w", i, err)
 		}
 	}
 	f.take(k.Sources)

@@ -12,12 +12,13 @@ type metrics struct {
 func newMetrics(reg prometheus.Registerer, f *Fetcher) *metrics {
 	p := promauto.With(reg)
 	m := &metrics{fetches: p.NewCounterVec(prometheus.CounterOpts{
-		Name: "chancery_policy_jwks_fetches_total", Help: "Fetches of key sets of JWT issuers, by result (ok, error).",
+		Name: "chancery_policy_jwks_fetches_total", Help: "Fetches of JWT issuer key sets, by result (ok, error).",
 	}, []string{"result"})}
 	for _, state := range []string{"fresh", "kept", "never"} {
 		p.NewGaugeFunc(prometheus.GaugeOpts{
-			Name:        "chancery_policy_jwks_sources",
-			Help:        "Key sets of JWT issuers that policies need: fetched (fresh), as they were before a fetch that failed (kept), never fetched (never: tokens are refused).",
+			Name: "chancery_policy_jwks_sources",
+			Help: "JWT issuer key sets that policies need, by state: fresh, kept (cached after a failed refresh), never " +
+				"(never fetched; tokens are rejected).",
 			ConstLabels: prometheus.Labels{"state": state},
 		}, func() float64 { return f.count(state) })
 	}

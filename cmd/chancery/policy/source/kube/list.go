@@ -110,7 +110,7 @@ func (r *reader) get(ctx context.Context, address string, into any) (found bool,
 	req.Header.Set("Accept", "application/json")
 	resp, err := r.client.Do(req)
 	if err != nil {
-		return false, fmt.Errorf("asking the API server: %w", err)
+		return false, fmt.Errorf("calling the API server: %w", err)
 	}
 	defer resp.Body.Close()
 	path := req.URL.Path
@@ -119,19 +119,21 @@ func (r *reader) get(ctx context.Context, address string, into any) (found bool,
 	case http.StatusNotFound:
 		return false, nil
 	case http.StatusForbidden, http.StatusUnauthorized:
-		return false, fmt.Errorf("the API server answers %s for %s; whoever the kubeconfig names needs the right to list pods and the policies of security.istio.io", resp.Status, path)
+		return false, fmt.Errorf(
+			"the API server returned %s for %s; the kubeconfig's user needs permission to list pods and "+
+				"security.istio.io policies", resp.Status, path)
 	default:
-		return false, fmt.Errorf("the API server answers %s for %s", resp.Status, path)
+		return false, fmt.Errorf("the API server returned %s for %s", resp.Status, path)
 	}
 	data, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
 	if err != nil {
-		return false, fmt.Errorf("reading %s of the API server: %w", path, err)
+		return false, fmt.Errorf("reading %s from the API server: %w", path, err)
 	}
 	if len(data) > maxAnswer {
-		return false, fmt.Errorf("the API server's answer for %s is larger than %d bytes", path, maxAnswer)
+		return false, fmt.Errorf("the API server's response for %s is larger than %d bytes", path, maxAnswer)
 	}
 	if err := json.Unmarshal(data, into); err != nil {
-		return false, fmt.Errorf("the API server's answer for %s is not what it should be: %w", path, err)
+		return false, fmt.Errorf("the API server's response for %s is malformed: %w", path, err)
 	}
 	return true, nil
 }

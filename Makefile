@@ -45,7 +45,7 @@ test-cluster: ## the image and the chart on a real Kubernetes node; needs root
 	bash test/run.sh cluster
 
 test-full: lint ## before a release, and after changes to rotation, state or parsers
-	CHANCERY_FULL=1 bash test/run.sh tools build packages keystores e2e rings cluster race fuzz
+	CHANCERY_FULL=1 bash test/run.sh tools build packages keystores e2e rings cluster portable race fuzz
 
 soak: tools ## rotations under kill -9 with ever new seeds, for RING_SOAK (2h); RING_SEED=N repeats one
 	RING_SOAK=$${RING_SOAK:-2h} $(GO) test -v -count=1 -timeout 0 -run '^TestRingSoak$$' ./test/e2e

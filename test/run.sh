@@ -46,6 +46,14 @@ step_vulnerabilities() {
 	fi
 }
 
+# The client commands also run on macOS and Windows.
+step_portable() {
+	local target
+	for target in darwin/arm64 windows/amd64; do
+		CGO_ENABLED=0 GOOS=${target%/*} GOARCH=${target#*/} go build -o /dev/null ./cmd/chancery
+	done
+}
+
 step_tools() { make --no-print-directory tools; }
 
 step_build() { make --no-print-directory build; }

@@ -15,7 +15,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"golang.org/x/sys/unix"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // Kind says what a step does.
@@ -133,9 +133,9 @@ func (f *File) Sync() error { return step(Sync, f.Name(), f.File.Sync) }
 // SyncData is Sync without the time of the last change.
 func (f *File) SyncData() error {
 	if injected.Load() == nil {
-		return unix.Fdatasync(int(f.Fd()))
+		return sys.SyncData(f.File)
 	}
-	return step(Sync, f.Name(), func() error { return unix.Fdatasync(int(f.Fd())) })
+	return step(Sync, f.Name(), func() error { return sys.SyncData(f.File) })
 }
 
 // Empty cuts the file to nothing.
@@ -160,7 +160,7 @@ func RenameFile(from, to string) error {
 // RenameFree is RenameFile to a name that must be free.
 func RenameFree(from, to string) error {
 	return Do(Step{Kind: Rename, Path: from, To: to}, func(int) error {
-		return unix.Renameat2(unix.AT_FDCWD, from, unix.AT_FDCWD, to, unix.RENAME_NOREPLACE)
+		return sys.RenameNew(from, to)
 	})
 }
 

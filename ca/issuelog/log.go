@@ -18,10 +18,10 @@ import (
 
 	"golang.org/x/mod/sumdb/note"
 	"golang.org/x/mod/sumdb/tlog"
-	"golang.org/x/sys/unix"
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // sequenceEvery is the time from one checkpoint to the next while entries come in.
@@ -89,7 +89,7 @@ func Open(c Config) (_ *Log, err error) {
 	if l.lock, err = durable.OpenFile(filepath.Join(c.Dir, lockFile), os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600); err != nil {
 		return nil, err
 	}
-	if err := unix.Flock(int(l.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := sys.TryLock(l.lock); err != nil {
 		return nil, fmt.Errorf("another process is writing to it (%w)", err)
 	}
 	here, there := bootID(), l.bootOfLock()

@@ -18,6 +18,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/tbs"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // Store holds private keys of authorities. A key is made in its store and never leaves it: callers get a reference,
@@ -102,9 +103,9 @@ func Private(info fs.FileInfo) bool {
 // Lent reports whether a file or folder is root's, for a group that this process is in and root is not. That is what Kubernetes
 // makes of what it mounts for a pod that is not root (fsGroup): root's with mode 0440 is the least that a Secret can have there.
 func Lent(info fs.FileInfo) bool {
-	st, ok := info.Sys().(*syscall.Stat_t)
+	st, ok := sys.IDOf(info)
 	groups, err := os.Getgroups()
-	return ok && err == nil && st.Uid == 0 && st.Gid != 0 && os.Geteuid() != 0 && slices.Contains(append(groups, os.Getegid()), int(st.Gid))
+	return ok && err == nil && st.UID == 0 && st.GID != 0 && os.Geteuid() != 0 && slices.Contains(append(groups, os.Getegid()), int(st.GID))
 }
 
 // maxSecret bounds the file of a secret. Cloud IAM tokens that serve as passwords have several kilobytes.

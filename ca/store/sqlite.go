@@ -12,10 +12,10 @@ import (
 	"strings"
 	"sync"
 
-	"golang.org/x/sys/unix"
 	_ "modernc.org/sqlite" // the driver "sqlite"
 
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // SQLite is the embedded store: one row in a database file, held by one process.
@@ -87,7 +87,7 @@ func lockFile(path string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := sys.TryLock(f); err != nil {
 		owner := make([]byte, 20)
 		n, _ := f.Read(owner)
 		f.Close()

@@ -7,11 +7,13 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 func (d *driver) checkTarget(path string) error {
@@ -52,7 +54,7 @@ func bind(source, target string) error {
 	if err := os.MkdirAll(target, 0o755); err != nil {
 		return err
 	}
-	return unix.Mount(source, target, "", unix.MS_BIND, "")
+	return sys.BindMount(source, target)
 }
 
 func (d *driver) NodeUnpublishVolume(
@@ -66,9 +68,9 @@ func (d *driver) NodeUnpublishVolume(
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for err == nil { // mounts can be stacked
-		err = unix.Unmount(target, unix.UMOUNT_NOFOLLOW)
+		err = sys.Unmount(target)
 	}
-	if errors.Is(err, unix.EINVAL) { // not a mount point
+	if errors.Is(err, syscall.EINVAL) { // not a mount point
 		err = os.Remove(target)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

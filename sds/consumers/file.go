@@ -12,10 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/strictjson"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // format of the file.
@@ -79,7 +78,7 @@ func hold(path string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("consumer table: %w", err)
 	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := sys.TryLock(f); err != nil {
 		f.Close()
 		return nil, fmt.Errorf("consumer table: %s is locked by another agent (%w); give each agent its own file",
 			path, err)

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"sync"
 
-	"golang.org/x/sys/unix"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // Limit bounds the connections of each Unix user but root. Anybody on the machine may connect to the socket; without a
@@ -23,9 +23,8 @@ const maxPerUser = 4096
 // NewLimit returns a limit of 4,096 connections for each user, or an eighth of our file descriptors if that is less.
 func NewLimit() *Limit {
 	most := maxPerUser
-	var files unix.Rlimit
-	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &files); err == nil && files.Cur/8 < uint64(most) {
-		most = max(1, int(files.Cur/8))
+	if files, err := sys.MaxOpenFiles(); err == nil && files/8 < uint64(most) {
+		most = max(1, int(files/8))
 	}
 	return &Limit{most: most, conns: map[uint32]int{}}
 }

@@ -7,10 +7,11 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // maxPath is the room in sockaddr_un, less the closing zero.
@@ -30,6 +31,9 @@ func Listen(path string) (net.Listener, error) { return ListenWithLock(path, pat
 // ListenWithLock is like Listen with the lock file elsewhere. A workload that could open the lock file could keep the
 // agent from restarting.
 func ListenWithLock(path, lockFile string) (net.Listener, error) {
+	if runtime.GOOS != "linux" { // peers could not be identified
+		return nil, fmt.Errorf("running a server or an agent: %w", sys.ErrNeedsLinux)
+	}
 	if len(path) > maxPath {
 		return nil, fmt.Errorf("listening on socket: path %q is %d bytes long; the kernel allows %d", path, len(path), maxPath)
 	}
@@ -72,16 +76,16 @@ func ignoreClosed(err error) error {
 }
 
 func hold(path string) (*os.File, error) {
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW, 0o600)
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|sys.OpenNoFollow, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("opening the lock file: %w", err)
 	}
-	err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	err = sys.TryLock(f)
 	if err == nil {
 		return f, nil
 	}
 	f.Close()
-	if errors.Is(err, unix.EWOULDBLOCK) {
+	if errors.Is(err, sys.ErrLocked) {
 		return nil, errServed
 	}
 	return nil, fmt.Errorf("locking %s: %w", path, err)

@@ -15,9 +15,10 @@ import (
 	"strings"
 	"sync"
 
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
+
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // Peer is the process at the other end of a connection, as the kernel noted it when the connection was made.
@@ -130,23 +131,16 @@ func peerOfConn(c net.Conn) (Peer, error) {
 	if err != nil {
 		return Peer{}, fmt.Errorf("reading peer credentials: %w", err)
 	}
-	var p Peer
-	var ucred *unix.Ucred
+	var cred sys.Credentials
 	var credErr error
-	err = raw.Control(func(fd uintptr) {
-		if ucred, credErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); credErr != nil {
-			return
-		}
-		if n, err := unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PEERPIDFD); err == nil {
-			p.PIDFD = os.NewFile(uintptr(n), "pidfd")
-		} else if !errors.Is(err, unix.ENOPROTOOPT) {
-			p.unverified = true
-		}
-	})
+	err = raw.Control(func(fd uintptr) { cred, credErr = sys.PeerCredentials(fd) })
 	if err := errors.Join(err, credErr); err != nil {
 		return Peer{}, fmt.Errorf("reading peer credentials: %w", err)
 	}
-	p.UID, p.GID, p.PID = ucred.Uid, ucred.Gid, ucred.Pid
+	p := Peer{UID: cred.UID, GID: cred.GID, PID: cred.PID, unverified: cred.Unverified}
+	if cred.PIDFD >= 0 {
+		p.PIDFD = os.NewFile(uintptr(cred.PIDFD), "pidfd")
+	}
 	p.Start = startOf(p)
 	return p, nil
 }
@@ -190,9 +184,9 @@ func alive(pidfd *os.File) bool {
 	if err != nil {
 		return false
 	}
-	var gone error
-	err = raw.Control(func(fd uintptr) { gone = unix.PidfdSendSignal(int(fd), 0, nil, 0) })
-	return err == nil && !errors.Is(gone, unix.ESRCH) // EPERM: it is another user's, and lives
+	var exited bool
+	err = raw.Control(func(fd uintptr) { exited = sys.PIDFDExited(fd) })
+	return err == nil && !exited
 }
 
 // PeerOf returns the peer that a gRPC call comes from; ok is false if the connection was not made with Credentials.
@@ -210,7 +204,7 @@ func Exited(pid int32, start uint64) bool {
 	if pid <= 0 || start>>63 != 0 {
 		return false
 	}
-	if errors.Is(unix.Kill(int(pid), 0), unix.ESRCH) {
+	if sys.Exited(int(pid)) {
 		return true
 	} // /proc may hide other users' processes
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))

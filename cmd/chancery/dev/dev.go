@@ -10,10 +10,10 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/ca"
@@ -135,7 +135,7 @@ func (d *dev) pick(addr string, any bool) string {
 	if err == nil {
 		l.Close()
 	}
-	if !any || !errors.Is(err, unix.EADDRINUSE) {
+	if !any || !errors.Is(err, syscall.EADDRINUSE) {
 		return addr
 	}
 	d.say("Address %s is in use; choosing another port.", addr)

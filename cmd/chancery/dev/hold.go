@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"golang.org/x/sys/unix"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // hold keeps other dev processes out of a folder, before anything in it is touched. The kernel lets go of it with the
@@ -18,8 +18,8 @@ func hold(dir string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("locking the directory: %w", err)
 	}
-	err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-	if errors.Is(err, unix.EWOULDBLOCK) {
+	err = sys.TryLock(f)
+	if errors.Is(err, sys.ErrLocked) {
 		owner := make([]byte, 20)
 		n, _ := f.Read(owner)
 		f.Close()

@@ -8,9 +8,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // room is what a file system has left.
@@ -24,30 +23,30 @@ func (e *exam) checkDisks(context.Context) {
 	c := e.settings.Config
 	seen := map[uint64]bool{}
 	for _, p := range []struct{ what, path string }{
-		{"audit log", c.AuditLog}, {"issuance log", c.IssuanceLog}, {"state", c.State.SQLite}, {"server directory",
-			c.State.Dir}, {"key directory",
-			c.Keys.Dir},
+		{"audit log", c.AuditLog},
+		{"issuance log", c.IssuanceLog},
+		{"state", c.State.SQLite},
+		{"server directory", c.State.Dir},
+		{"key directory", c.Keys.Dir},
 	} {
 		if p.path == "" {
 			continue
 		}
 		path, err := existing(p.path)
-		var st unix.Stat_t
-		var fs unix.Statfs_t
+		var disk sys.Disk
 		if err == nil {
-			err = errors.Join(unix.Stat(path, &st), unix.Statfs(path, &fs))
+			disk, err = sys.DiskOf(path)
 		}
 		if err != nil {
 			e.unchecked("disk of "+p.path, err)
 			continue
 		}
-		if seen[st.Dev] {
+		if seen[disk.Device] {
 			continue
 		}
-		seen[st.Dev] = true
-		block := uint64(fs.Bsize)
+		seen[disk.Device] = true
 		e.findings = append(e.findings, judgeRoom("disk of "+p.what+" "+p.path,
-			room{free: fs.Bavail * block, total: fs.Blocks * block, freeNodes: fs.Ffree, inodes: fs.Files})...)
+			room{free: disk.Available, total: disk.Size, freeNodes: disk.FreeInodes, inodes: disk.Inodes})...)
 	}
 }
 
@@ -102,9 +101,6 @@ func isVolatile(path string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	var fs unix.Statfs_t
-	if err := unix.Statfs(path, &fs); err != nil {
-		return false, err
-	}
-	return fs.Type == unix.TMPFS_MAGIC || fs.Type == unix.RAMFS_MAGIC, nil
+	disk, err := sys.DiskOf(path)
+	return disk.InMemory, err
 }

@@ -8,15 +8,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/keys/pkcs11"
+	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -148,7 +146,7 @@ func (e *exam) checkFile(f file, user int64) {
 		e.findings = append(e.findings, judgeMode(f, mode)...)
 	}
 	if f.needed {
-		if err := unix.Faccessat(unix.AT_FDCWD, f.path, unix.R_OK, unix.AT_EACCESS); err != nil && e.isStranger() {
+		if err := sys.Access(f.path, sys.Read); err != nil && e.isStranger() {
 			e.unchecked(subject, err)
 		} else if err != nil {
 			e.found("file.unreadable", checkup.Critical, subject, "cannot be read by %s: %v", owner(uint32(os.Geteuid())), err)
@@ -206,8 +204,7 @@ func (e *exam) checkFolder(dir string, user int64) {
 	if keys.Lent(info) { // a pod's volume
 		mode &^= 0o020
 	}
-	var mount unix.Statfs_t
-	if mode&0o022 != 0 && (unix.Statfs(dir, &mount) != nil || mount.Flags&unix.ST_RDONLY == 0) { // Kubernetes mounts Secrets so
+	if disk, _ := sys.DiskOf(dir); mode&0o022 != 0 && !disk.ReadOnly { // Secret volumes are mode 0777, but read-only
 		e.found("folder.writable", checkup.Warning, "directory "+dir, "has mode %04o; others can write to it", info.Mode().Perm())
 	}
 	if uid := ownerOf(info); uid != 0 && user >= 0 && int64(uid) != user {
@@ -218,10 +215,8 @@ func (e *exam) checkFolder(dir string, user int64) {
 
 // ownerOf returns the Unix user that a file belongs to.
 func ownerOf(info fs.FileInfo) uint32 {
-	if st, ok := info.Sys().(*syscall.Stat_t); ok {
-		return st.Uid
-	}
-	return 0
+	id, _ := sys.IDOf(info)
+	return id.UID
 }
 
 // canWrite returns why this user could not append to a file, or make it. Nothing is opened.
@@ -235,7 +230,7 @@ func canWrite(path string) error {
 		} else if !info.IsDir() {
 			return fmt.Errorf("%s is not a directory", dir)
 		}
-		if err := unix.Faccessat(unix.AT_FDCWD, dir, unix.W_OK|unix.X_OK, unix.AT_EACCESS); err != nil {
+		if err := sys.Access(dir, sys.Write|sys.Execute); err != nil {
 			return fmt.Errorf("its directory %s is not writable by %s: %w", dir, owner(uint32(os.Geteuid())), err)
 		}
 		return nil
@@ -244,7 +239,7 @@ func canWrite(path string) error {
 	case info.IsDir():
 		return errors.New("it is a directory, not a file")
 	}
-	if err := unix.Faccessat(unix.AT_FDCWD, path, unix.R_OK|unix.W_OK, unix.AT_EACCESS); err != nil {
+	if err := sys.Access(path, sys.Read|sys.Write); err != nil {
 		return fmt.Errorf("as %s: %w", owner(uint32(os.Geteuid())), err)
 	}
 	return nil

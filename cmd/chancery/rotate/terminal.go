@@ -4,7 +4,7 @@ import (
 	"io"
 	"os"
 
-	"golang.org/x/sys/unix"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // Bounds of what a terminal says of its size: one that says nothing, or nonsense, counts as 80 by 24.
@@ -19,14 +19,14 @@ func screenOf(out io.Writer) *screen {
 	if !ok || os.Getenv("TERM") == "dumb" || os.Getenv("TERM") == "" {
 		return nil
 	}
-	if _, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err != nil {
+	if _, _, ok := sys.TerminalSize(f); !ok {
 		return nil
 	}
 	return &screen{out: f, size: func() (int, int) {
-		size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
-		if err != nil || size.Col < minWidth || size.Row < minHeight {
+		width, height, _ := sys.TerminalSize(f)
+		if width < minWidth || height < minHeight {
 			return stdWidth, stdHeight
 		}
-		return int(size.Col), int(size.Row)
+		return width, height
 	}}
 }

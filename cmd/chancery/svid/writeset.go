@@ -9,11 +9,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
-	"golang.org/x/sys/unix"
 
+	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -78,9 +79,9 @@ func explainAccess(err error) error {
 	switch {
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("%w; the directory must be writable by this user (uid %d)", err, os.Getuid())
-	case errors.Is(err, unix.EROFS):
+	case errors.Is(err, syscall.EROFS):
 		return fmt.Errorf("%w; choose a writable directory", err)
-	case errors.Is(err, unix.ENOTDIR):
+	case errors.Is(err, syscall.ENOTDIR):
 		return fmt.Errorf("%w; specify a directory, or a path where one can be created", err)
 	}
 	return err
@@ -99,11 +100,11 @@ func makeDir(dir string) error {
 
 // lockDir holds off other writers of the folder, whose sets this one would sweep up, until the file is closed.
 func lockDir(dir string) (*os.File, error) {
-	f, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	f, err := os.OpenFile(dir, os.O_RDONLY|sys.OpenDirectory, 0)
 	if err != nil {
 		return nil, err
 	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX); err != nil {
+	if err := sys.Lock(f); err != nil {
 		f.Close()
 		return nil, fmt.Errorf("locking %s: %w", dir, err)
 	}

@@ -7,10 +7,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 const (
@@ -36,9 +36,8 @@ type sample struct {
 func disksOf(dirs []string) (disks []*disk) {
 	seen := map[uint64]bool{}
 	for _, dir := range dirs {
-		var st unix.Stat_t
-		if unix.Stat(dir, &st) == nil && !seen[st.Dev] {
-			seen[st.Dev], disks = true, append(disks, &disk{dir: dir})
+		if d, err := sys.DiskOf(dir); err == nil && !seen[d.Device] {
+			seen[d.Device], disks = true, append(disks, &disk{dir: dir})
 		}
 	}
 	return disks
@@ -46,12 +45,12 @@ func disksOf(dirs []string) (disks []*disk) {
 
 // measure returns nil if the file system does not report its size.
 func (d *disk) measure(now time.Time) *chanceryv1.GetStatusResponse_Disk {
-	var st unix.Statfs_t
-	if unix.Statfs(d.dir, &st) != nil || st.Blocks == 0 {
+	space, err := sys.DiskOf(d.dir)
+	if err != nil || space.Size == 0 {
 		return nil
 	}
-	d.reserve = min(maxReserve, st.Blocks*uint64(st.Bsize)/16)
-	return d.observe(now, st.Bavail*uint64(st.Bsize))
+	d.reserve = min(maxReserve, space.Size/16)
+	return d.observe(now, space.Available)
 }
 
 func (d *disk) observe(now time.Time, free uint64) *chanceryv1.GetStatusResponse_Disk {
@@ -92,7 +91,7 @@ func (d *disk) adjustReserve(logger *slog.Logger) {
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
 	if err == nil {
-		err = errors.Join(unix.Fallocate(int(f.Fd()), 0, 0, int64(d.reserve)), f.Close())
+		err = errors.Join(sys.Allocate(f, int64(d.reserve)), f.Close())
 	}
 	if err != nil {
 		logger.Warn("cannot reserve disk space for admin actions", "file", path, "reason", err.Error())

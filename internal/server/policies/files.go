@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
@@ -205,8 +206,8 @@ func (w *Watcher) read(name string, f *file, room int64) (told bool, err error) 
 
 func printOf(info fs.FileInfo) fingerprint {
 	p := fingerprint{size: info.Size(), modified: info.ModTime()}
-	if s, ok := info.Sys().(*syscall.Stat_t); ok {
-		p.inode, p.device = s.Ino, s.Dev
+	if s, ok := sys.IDOf(info); ok {
+		p.inode, p.device = s.Inode, s.Device
 	}
 	return p
 }

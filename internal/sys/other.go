@@ -1,0 +1,40 @@
+//go:build !linux
+
+package sys
+
+import (
+	"io/fs"
+	"os"
+)
+
+// SyncData writes a file to disk.
+func SyncData(f *os.File) error { return f.Sync() }
+
+// RenameNew renames a file or directory, and fails if the target exists. The check is not atomic here.
+func RenameNew(from, to string) error {
+	if _, err := os.Lstat(to); err == nil {
+		return &os.LinkError{Op: "rename", Old: from, New: to, Err: fs.ErrExist}
+	}
+	return os.Rename(from, to)
+}
+
+// Allocate is not supported.
+func Allocate(*os.File, int64) error { return ErrNeedsLinux }
+
+// DiskOf is not supported.
+func DiskOf(string) (Disk, error) { return Disk{}, ErrNeedsLinux }
+
+// BindMount is not supported.
+func BindMount(source, target string) error { return ErrNeedsLinux }
+
+// Unmount is not supported.
+func Unmount(string) error { return ErrNeedsLinux }
+
+// PeerCredentials is not supported.
+func PeerCredentials(uintptr) (Credentials, error) { return Credentials{}, ErrNeedsLinux }
+
+// PIDFDExited reports false, because it is not known.
+func PIDFDExited(uintptr) bool { return false }
+
+// Exited reports false, because it is not known.
+func Exited(int) bool { return false }

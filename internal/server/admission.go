@@ -12,27 +12,28 @@ import (
 //
 // It refuses bounds that could not be followed. How requests wait is package csr's.
 
-// AdmissionConfig bounds the load. Concurrency and waiting are always bounded; rates apply only where they are set.
+// AdmissionConfig limits load. Concurrency and queueing are always bounded; rates apply only where they are set.
 type AdmissionConfig struct {
-	// MaxInFlight is how many requests are worked on at a time. Default 128.
+	// MaxInFlight is the number of concurrent requests. Default 128.
 	MaxInFlight int `json:"maxInFlight,omitempty"`
-	// MaxQueue is how many requests wait. Default 10000.
+	// MaxQueue is the number of waiting requests. Default 10000.
 	MaxQueue int `json:"maxQueue,omitempty"`
-	// MaxWait is how long a request waits before it is refused. Default 5s.
+	// MaxWait is the longest wait in the queue. Default 5s. Agents time out after 15s, or 8s if they have other
+	// servers.
 	MaxWait string `json:"maxWait,omitempty"`
-	// PerIdentity bounds the rate of each SPIFFE ID. Default no bound.
+	// PerIdentity is a rate limit for each SPIFFE ID.
 	PerIdentity RateConfig `json:"perIdentity,omitzero"`
-	// PerNode bounds the rate of each node. Default no bound.
+	// PerNode is a rate limit for each node.
 	PerNode RateConfig `json:"perNode,omitzero"`
-	// Global bounds the rate of the server. Default no bound.
+	// Global is a rate limit for the server.
 	Global RateConfig `json:"global,omitzero"`
 }
 
 // RateConfig is a token bucket.
 type RateConfig struct {
-	// PerSecond is how many requests a second are let in over time.
+	// PerSecond is the sustained rate. Required.
 	PerSecond float64 `json:"perSecond"`
-	// Burst is how many may come at once. Default PerSecond, at least 1.
+	// Burst defaults to `perSecond`, at least 1.
 	Burst int `json:"burst,omitempty"`
 }
 

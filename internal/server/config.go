@@ -15,79 +15,109 @@ import (
 	"github.com/chancery-project/chancery/internal/server/stores"
 )
 
-// Config is the file of `chancery server -c FILE`. Relative paths count from the file's folder.
+// Config is the file read by `chancery server -c FILE`. The comments on its fields, and on those of its groups, are the
+// source of docs/config.md.
 type Config struct {
-	// TrustDomain names the identities that are issued, such as cluster.local. Required. After a migration each name that the authority had works; the
-	// present one is better, and `chancery doctor` says so.
+	// TrustDomain is the trust domain of issued identities, such as cluster.local. Required. After a migration, former
+	// names still work.
 	TrustDomain string `json:"trustDomain"`
-	// TrustDomainAliases are other trust domains whose identities count as those of the own one where a request names one, such as the one that a mesh
-	// had before. None is issued, and none has roots here. At most 32.
+	// TrustDomainAliases are other trust domains whose identities count as local in requests, naming rules and
+	// policies. They are never issued, have no roots and cannot be federated. At most 32.
 	TrustDomainAliases []string `json:"trustDomainAliases,omitempty"`
-	// Listen is the gRPC address, host:port. Default 127.0.0.1:8443. Port 0: the system picks one; see AddrFile.
+	// Listen is the gRPC address. Port 0 picks a free port. Default 127.0.0.1:8443.
 	Listen string `json:"listen,omitempty"`
 	// ServerNames are the DNS names and IPs in the server's certificate, for clients that check host names, such as
-	// Istio's agents. Default: the host of Listen, and localhost.
+	// Istio's agents. Default: localhost and the host of `listen`.
 	ServerNames []string `json:"serverNames,omitempty"`
-	// MinTLSVersion is the lowest TLS version accepted on Listen: "1.3" (default), or "1.2" for Istio's FIPS builds.
+	// MinTLSVersion is the lowest TLS version on `listen`: 1.3 (default), or 1.2 for Istio's FIPS builds.
 	MinTLSVersion TLSVersion `json:"minTLSVersion,omitempty"`
-	// Metrics is the HTTP address of /metrics, /healthz and /readyz, host:port. It is not authenticated. Default
-	// 127.0.0.1:9443. On a loopback address /readyz also says what is missing, and Go's profiles are served, under /debug/pprof/.
+	// Metrics is the unauthenticated HTTP address of /metrics, /healthz and /readyz. On loopback, /readyz also gives
+	// the reason and /debug/pprof/ is served. Default 127.0.0.1:9443.
 	Metrics string `json:"metrics,omitempty"`
-	// AddrFile, if set, is written once the server listens: lines listen=HOST:PORT, metrics=HOST:PORT and, with a BundleEndpoint,
-	// bundleEndpoint=HOST:PORT, with a webhook of Policy policyWebhook=HOST:PORT.
+	// AddrFile is a file written once the server listens, with a line NAME=HOST:PORT for listen, metrics and, if
+	// configured, bundleEndpoint and policyWebhook.
 	AddrFile string `json:"addrFile,omitempty"`
-	// State is where the authority document lies. Required.
+	// State is the store of the authority document (docs/state.md). Set exactly one of `sqlite`, `postgres` and
+	// `kubernetes`; several servers can share the last two. Write access to the store allows rolling the state back or
+	// deleting it, but not forging it.
 	State stores.Config `json:"state"`
-	// AuditLog is the file of the audit log. Required. Who can change it can hide what was issued.
+	// AuditLog is the audit log file (JSON lines). Required. Nothing is signed while it is unwritable. SIGHUP reopens
+	// it. Write access allows hiding issuance.
 	AuditLog string `json:"auditLog"`
-	// IssuanceLog is the folder of the issuance log: a Merkle tree over all that is issued, which `chancery log` verifies.
-	// Default none. Once the authority document lists it, a server does not start without it. Who can write it can hide what
-	// was issued from those who hold no checkpoint of it.
+	// IssuanceLog is the directory of the optional issuance log (docs/log.md), which `chancery authority init` creates.
+	// From then on the server does not start without it, and signs nothing while it is unwritable. Write access allows
+	// hiding issuance from anyone without a checkpoint.
 	IssuanceLog string `json:"issuanceLog,omitempty"`
-	// Logs turns on rotation, compression and retention of both logs. Default: on for new servers, off for upgraded ones.
+	// Logs sets the rotation and retention of both logs (docs/log.md). New servers apply the defaults; a server
+	// installed without retention deletes nothing until this group is set.
 	Logs *logs.Config `json:"logs,omitempty"`
-	// Issuer names a plugged-in issuer. Default: root and issuer in the state, made by `authority init`.
+	// Issuer plugs in an existing issuer from files (docs/existing-ca.md), instead of a root and issuer in the state.
+	// Set exactly one key. It excludes `parent`, `keys` and `lifetimes`. Write access to the directory gives control of
+	// the CA. Changed files are reloaded; invalid ones are ignored. A new issuer under the same root is used once every
+	// server has it and every agent has its CRL.
+	//
+	// Replace the root in three steps, on all servers while they run, and follow `chancery rotate status`. Files that
+	// skip a step are rejected.
+	//
+	//  1. Add the new root to the root file. Removing it from the leader's file aborts the rotation.
+	//  2. When only the gate `successor` waits, replace the certificate and key. A server restarted during this step is
+	//     not ready until its issuer is the active one. There is no rollback from here: finish, then rotate back.
+	//  3. When only the gate `files` waits, remove the old root, on the leader first.
 	Issuer *IssuerConfig `json:"issuer,omitempty"`
-	// Parent names a CA that signs this server's issuer, again and again, under a root that is kept elsewhere. Default none.
+	// Parent is an external CA that signs and renews this server's issuer (docs/parents.md). Set exactly one kind. Each
+	// issuer is verified against the roots given to `authority init --root`, and a failing parent never affects the
+	// issuer in use. Credential and root files are reread for each request.
 	Parent *ParentConfig `json:"parent,omitempty"`
-	// Issuers lists the servers below this one that may have an issuer signed by its root. Default none.
+	// Issuers lists the downstream servers that may obtain an issuer under this server's root, whose key must be held
+	// here. Each can then issue any identity of the trust domain. They authenticate with a token from one of
+	// `clusters`, not with a certificate.
 	Issuers []DownstreamConfig `json:"issuers,omitempty"`
-	// Siblings lists the other CAs under the same roots, whose CRLs proxies need along with this CA's. Default none.
+	// Siblings lists the other CAs under the same roots, whose CRLs proxies also need (docs/revocation.md). Each sets
+	// exactly one of `server`, `files` and `noCRL`.
 	Siblings []siblings.Config `json:"siblings,omitempty"`
-	// Keys says where private keys of root and issuer are made and kept. Default: sealed in the state.
+	// Keys selects where new root and issuer keys are created (docs/keys.md); existing keys stay where they are. Set at
+	// most one of `dir`, `secrets`, `pkcs11` and `kms`. By default keys are sealed in the state.
 	Keys KeysConfig `json:"keys,omitzero"`
-	// Lifetimes are those of the root and issuers that the server makes. Not beside Issuer, which brings its own, or Parent,
-	// which has a lifetime of its own.
+	// Lifetimes sets the lifetimes of the root and issuers that the server creates. It excludes `issuer` and `parent`.
 	Lifetimes LifetimesConfig `json:"lifetimes,omitzero"`
-	// Rotation says what a rotation of roots and issuers goes by. All fields have defaults.
+	// Rotation tunes root and issuer rotation (docs/rotation.md).
 	Rotation admin.RotationConfig `json:"rotation,omitzero"`
-	// Naming says who may serve which service, for the SDS names service:NAMESPACE/NAME of agents. Default none: of no service is anything known.
+	// Naming enables secure naming: which identities may serve a service (docs/naming.md). Set at least one of
+	// `clusters` and `rules`.
 	Naming *naming.Config `json:"naming,omitempty"`
-	// Policy says where policies are read, for agents to enforce. Default none: agents are told of none.
+	// Policy enables policy distribution to agents (docs/policy.md). Set at least one of `files` and `clusters`. An
+	// object in several sources is taken from the first: clusters by name, then files. Write access to a source gives
+	// control of authorization. The last valid objects are kept in policy-objects.json in `state.dir`.
 	Policy *policies.Config `json:"policy,omitempty"`
-	// Profile sets lifetimes and key types of workload certificates. All fields have defaults.
+	// Profile sets the lifetimes and key types of workload certificates.
 	Profile ca.ProfileConfig `json:"profile,omitzero"`
-	// Clusters lists whose tokens are accepted. At least one.
+	// Clusters lists the clusters whose tokens are accepted. Required. Each needs one of `jwksFile`, `discovery`,
+	// `kubeconfig` and `inCluster`. Only the last two watch pods; otherwise a token is accepted until it expires. The
+	// server is ready once every cluster has been; a later outage fails only that cluster's requests.
 	Clusters []clusters.Config `json:"clusters"`
-	// Signing says which of Kubernetes' own requests for certificates are signed. Default none.
+	// Signing makes the leader sign Kubernetes certificate requests (docs/kubernetes.md).
 	Signing *signing.Config `json:"signing,omitempty"`
-	// Publishing says where the roots are published in Kubernetes. Default nowhere.
+	// Publishing makes the leader publish the local roots to Kubernetes (docs/kubernetes.md). After publishing a new
+	// root, a rotation waits for twice `kubeletSync` plus `reread`, or for `rotation.readers` if that is longer.
 	Publishing *publishing.Config `json:"publishing,omitempty"`
-	// Admission bounds the load. All fields have defaults.
+	// Admission limits load. Waiting requests are queued fairly by node, then by identity, earliest SVID expiry first;
+	// a caller without a valid SVID counts as having 15s left. Rejected requests get ResourceExhausted with a
+	// randomized retry delay.
 	Admission AdmissionConfig `json:"admission,omitzero"`
-	// Connections says when connections end. All fields have defaults.
+	// Connections controls when client connections close.
 	Connections ConnectionsConfig `json:"connections,omitzero"`
-	// Federation lists the foreign trust domains whose identities are verified, each by its own roots. Default none.
+	// Federation lists up to 100 federated trust domains (docs/federation.md). None may be the local trust domain, a
+	// former one or an alias. Write access to `roots` or `bootstrap` allows impersonating that trust domain.
 	Federation []federating.RelationshipConfig `json:"federation,omitempty"`
-	// BundleEndpoint is where others get the roots of this trust domain, to federate with it. Default none.
+	// BundleEndpoint serves this trust domain's roots to federated peers, without authentication.
 	BundleEndpoint *federating.EndpointConfig `json:"bundleEndpoint,omitempty"`
 }
 
-// IssuerConfig names the folder of a plugged-in issuer; exactly one field is set. Who can write it is the CA.
+// IssuerConfig names the directory of a plugged-in issuer. Exactly one field is set.
 type IssuerConfig struct {
-	// CACerts is a folder with ca-cert.pem, ca-key.pem, cert-chain.pem and root-cert.pem, as in Istio.
+	// CACerts is a directory in Istio's layout: ca-cert.pem, ca-key.pem, cert-chain.pem and root-cert.pem.
 	CACerts string `json:"cacerts,omitempty"`
-	// TLS is a folder with tls.crt, tls.key and ca.crt, as in Secrets of type kubernetes.io/tls.
+	// TLS is a directory in the layout of a kubernetes.io/tls Secret: tls.crt, tls.key and ca.crt.
 	TLS string `json:"tls,omitempty"`
 }
 

@@ -11,13 +11,13 @@ import (
 //
 // It refuses times that would wear out callers, or hold up a stop for ever. How connections end is package csr's.
 
-// ConnectionsConfig says when connections end.
+// ConnectionsConfig controls when client connections close.
 type ConnectionsConfig struct {
-	// MaxAge is how old a connection gets before its caller is asked to open another one, to any server, give or take a tenth;
-	// calls under way are finished. Sync streams of agents end before, after 7 to 9 tenths of it. From 1m to 24h. Default 30m.
+	// MaxAge is the age (±10%) at which a client is told to reconnect; calls in progress finish. Sync streams close at
+	// 70-90% of it. 1m to 24h. Default 30m.
 	MaxAge string `json:"maxAge,omitempty"`
-	// DrainDelay is how long a server that is to stop serves on while it says that it is not ready: longer than a balancer in
-	// front of it takes to notice. At most 5m. Default 0s: agents that know several servers need no delay.
+	// DrainDelay is how long a stopping server keeps serving while it reports not ready, such as 10s behind a
+	// Kubernetes Service. At most 5m. Default 0s.
 	DrainDelay string `json:"drainDelay,omitempty"`
 }
 

@@ -18,36 +18,34 @@ import (
 //
 // It refuses a group that could not be followed, such as two places at once, before anything is opened.
 
-// KeysConfig says where new private keys are made and kept: Dir with PassphraseFile, or Secrets, PKCS11 or KMS, or, with none
-// of them, sealed in the state. Keys that are there stay where they are.
+// KeysConfig selects where new private keys are created and stored.
 type KeysConfig struct {
-	// Dir is a folder of encrypted key files, in the age format. It is made if it does not exist.
+	// Dir is a directory of age-encrypted key files, created if missing. Not allowed with a shared store.
 	Dir string `json:"dir,omitempty"`
-	// PassphraseFile holds the passphrase of the files in Dir: one line of at least 16 bytes, mode 0600. Who can read it
-	// and Dir has the CA's keys: keep them apart.
+	// PassphraseFile holds the passphrase for `dir`: one line of at least 16 bytes, mode 0600. Keep it separate from
+	// `dir`.
 	PassphraseFile string `json:"passphraseFile,omitempty"`
-	// Secrets are those of a Kubernetes namespace, sealed with the state's sealing key.
+	// Secrets stores keys in Kubernetes Secrets, sealed with `state.sealingKey`. Set `kubeconfig` or `inCluster`.
 	Secrets *SecretsConfig `json:"secrets,omitempty"`
-	// PKCS11 names a token: pkcs11:module-path=FILE;token=LABEL?pin-source=FILE, where FILE is absolute and the PIN's has
-	// mode 0600. It works in binaries built with the tag pkcs11.
+	// PKCS11 is a token URI, `pkcs11:module-path=FILE;token=LABEL?pin-source=FILE`, with absolute paths and a PIN file
+	// of mode 0600. Needs the build tag pkcs11.
 	PKCS11 string `json:"pkcs11,omitempty"`
-	// KMS names a cloud's key management service: awskms:region=REGION, gcpkms:ring=projects/P/locations/L/keyRings/R or
-	// azurekms:vault=NAME. It works in binaries built with the tag awskms, gcpkms or azurekms.
+	// KMS is `awskms:region=REGION`, `gcpkms:ring=projects/P/locations/L/keyRings/R` or `azurekms:vault=NAME`. Needs
+	// the build tag of the same name.
 	KMS string `json:"kms,omitempty"`
-	// Type is that of new keys: p256 (default), p384, rsa, or, but not in a token or a cloud, ed25519 or mldsa65. An issuer
-	// made by the server has its root's type, but p256 under an mldsa65 root.
+	// Type is p256 (default), p384 or rsa; except with `pkcs11` and `kms`, also ed25519 or mldsa65. Issuers get their
+	// root's type, or p256 under mldsa65.
 	Type string `json:"type,omitempty"`
 }
 
-// SecretsConfig names the Secrets that hold keys. One of Kubeconfig and InCluster is set.
+// SecretsConfig locates the Secrets that hold keys.
 type SecretsConfig struct {
-	// Namespace is where the Secrets lie. Required. Who can delete Secrets there can take the CA its keys; who can read them
-	// and the sealing key has the keys. It should hold nothing else.
+	// Namespace is a namespace that holds nothing else. Required. The server needs create, get and delete on its
+	// Secrets. Deleting them destroys the keys.
 	Namespace string `json:"namespace"`
-	// Kubeconfig reaches the API server. Its account needs create, get and delete of secrets in Namespace, and no more.
+	// Kubeconfig is a kubeconfig file.
 	Kubeconfig string `json:"kubeconfig,omitempty"`
-	// InCluster reaches the API server by the service account of the pod that the server runs in, instead of Kubeconfig.
-	// Default false.
+	// InCluster uses the pod's service account.
 	InCluster bool `json:"inCluster,omitempty"`
 }
 

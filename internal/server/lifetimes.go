@@ -13,14 +13,13 @@ import (
 //
 // It refuses lifetimes under which certificates would be cut short, or that are longer than a ceremony could give.
 
-// LifetimesConfig sets how long signing certificates live, as durations.
+// LifetimesConfig sets the lifetimes of CA certificates.
 type LifetimesConfig struct {
-	// Root is the root's, which `authority init` makes: at least twice Issuer, at most 219000h (25 years). Default 87600h (10
-	// years). It has no effect on a root that exists, or that is kept elsewhere.
+	// Root is the lifetime of a new root: at least twice `issuer`, at most 219000h (25 years). Default 87600h (10
+	// years).
 	Root string `json:"root,omitempty"`
-	// Issuer is that of each issuer, which the server renews at half of it: at least twice profile.defaultTTL and 10m, at most
-	// 87600h. Default 168h (7 days). Certificates of a
-	// stolen issuer are good until it ends, so longer is worse.
+	// Issuer is the lifetime of each new issuer, which is renewed halfway: at least 10m and twice `profile.defaultTTL`,
+	// at most 87600h. Default 168h. A stolen issuer is usable until it expires.
 	Issuer string `json:"issuer,omitempty"`
 }
 

@@ -25,112 +25,111 @@ const (
 	maxPathLen  = 8
 )
 
-// ParentConfig names the CA that signs this server's issuer; exactly one of the kinds is set. Whatever it answers, the issuer is held
-// against the roots given at `authority init --root`.
+// ParentConfig names the CA that signs this server's issuer. Exactly one kind is set.
 type ParentConfig struct {
-	// Lifetime is what the parent is asked for. Default 168h. With cfssl it is the profile's there, and should be left out.
+	// Lifetime is the issuer lifetime to request: 10s to 87600h. Default 168h. Not allowed with `cfssl`, whose profile
+	// decides.
 	Lifetime string `json:"lifetime,omitempty"`
-	// Files is a parent whose certificate and key lie in files. Who can write them can have issuers under the same root.
+	// Files is a CA whose certificate and key are in a directory. Set exactly one key.
 	Files *FilesConfig `json:"files,omitempty"`
-	// Chancery is another Chancery server of the same trust domain, whose config lists us in issuers.
+	// Chancery is a Chancery server of the same trust domain that lists this one in `issuers`.
 	Chancery *ChanceryConfig `json:"chancery,omitempty"`
-	// CertManager is an issuer of cert-manager's, asked by CertificateRequests.
+	// CertManager is a cert-manager issuer. Set `kubeconfig` or `inCluster`.
 	CertManager *CertManagerConfig `json:"certManager,omitempty"`
-	// Vault is a PKI secrets engine of Vault or OpenBao.
+	// Vault is a PKI secrets engine of Vault or OpenBao. Set `tokenFile` or `kubernetes`.
 	Vault *VaultConfig `json:"vault,omitempty"`
-	// CFSSL is a remote multirootca, asked by authenticated sign.
+	// CFSSL is a cfssl multirootca, called with authenticated signing.
 	CFSSL *CFSSLConfig `json:"cfssl,omitempty"`
 }
 
-// FilesConfig names the folder of a parent; exactly one field is set. It is read again for each issuer.
+// FilesConfig names the directory of a parent CA, which is reread for each issuer. Exactly one field is set.
 type FilesConfig struct {
-	// CACerts is a folder with ca-cert.pem, ca-key.pem, cert-chain.pem and root-cert.pem, as in Istio.
+	// CACerts is a directory like `issuer.cacerts`.
 	CACerts string `json:"cacerts,omitempty"`
-	// TLS is a folder with tls.crt, tls.key and ca.crt, as in Secrets of type kubernetes.io/tls.
+	// TLS is a directory like `issuer.tls`.
 	TLS string `json:"tls,omitempty"`
 }
 
-// ChanceryConfig names a server above this one.
+// ChanceryConfig names an upstream Chancery server.
 type ChanceryConfig struct {
-	// Server is its gRPC address, host:port. Required.
+	// Server is its gRPC address. Required.
 	Server string `json:"server"`
-	// ServerRoots is a PEM file with the roots that vouch for it, such as its roots.pem. Required. Read again for each call.
+	// ServerRoots is a PEM file of the roots that verify it. Required.
 	ServerRoots string `json:"serverRoots"`
-	// Cluster is sent as clusterid. Default: not sent.
+	// Cluster is sent as clusterid, if set.
 	Cluster string `json:"cluster,omitempty"`
-	// TokenFile is a service-account token of this server's own pod, whose identity the server above lists in issuers. Required.
-	// Read again for each call. Who can read it can have an issuer, and with that any identity.
+	// TokenFile holds this pod's service account token. Required. Read access allows obtaining an issuer.
 	TokenFile string `json:"tokenFile"`
 }
 
-// CertManagerConfig names an issuer of cert-manager's.
+// CertManagerConfig names a cert-manager issuer.
 type CertManagerConfig struct {
-	// Kubeconfig reaches the API server; or InCluster is set.
+	// Kubeconfig is a kubeconfig file.
 	Kubeconfig string `json:"kubeconfig,omitempty"`
-	// InCluster reaches the API server by the service account of the pod that the server runs in. Default false.
+	// InCluster uses the pod's service account.
 	InCluster bool `json:"inCluster,omitempty"`
-	// Namespace is where CertificateRequests are made. Required. The account needs create, get and delete of them there.
+	// Namespace is where the server needs create, get and delete on CertificateRequests. Required.
 	Namespace string `json:"namespace"`
-	// Issuer is the name of the issuer. Required. It must be one that signs CAs.
+	// Issuer names an issuer that signs CA certificates. Required.
 	Issuer string `json:"issuer"`
-	// Kind is Issuer (default), ClusterIssuer, or that of an external issuer.
+	// Kind is Issuer (default), ClusterIssuer or an external kind.
 	Kind string `json:"kind,omitempty"`
-	// Group is the API group of the issuer. Default cert-manager.io.
+	// Group is the issuer's API group. Default cert-manager.io.
 	Group string `json:"group,omitempty"`
 }
 
 // VaultConfig names a PKI secrets engine; one of TokenFile and Kubernetes is set.
 type VaultConfig struct {
-	// Address is that of the API, such as https://vault.example:8200. Required. Plain http is for loopback addresses only.
+	// Address is the API's URL. Required. Plain http works only on loopback.
 	Address string `json:"address"`
-	// Roots is a PEM file with the roots that vouch for Address. Default: the system's. Read again for each call.
+	// Roots is a PEM file that verifies `address`. Default: system roots.
 	Roots string `json:"roots,omitempty"`
-	// Namespace is sent as X-Vault-Namespace. Default: not sent.
+	// Namespace is sent as X-Vault-Namespace, if set.
 	Namespace string `json:"namespace,omitempty"`
-	// Mount is where the engine is mounted. Default pki.
+	// Mount is the engine's mount path. Default pki.
 	Mount string `json:"mount,omitempty"`
-	// Issuer is the ID or name of the issuer in the engine. Default: the engine's default issuer.
+	// Issuer is an issuer ID or name. Default: the engine's.
 	Issuer string `json:"issuer,omitempty"`
-	// TokenFile holds a token, one line, mode 0600. Read again for each call, so that an agent of Vault's can renew it.
+	// TokenFile holds a Vault token: one line, mode 0600.
 	TokenFile string `json:"tokenFile,omitempty"`
-	// Kubernetes logs in with a service-account token instead.
+	// Kubernetes logs in with the kubernetes auth method; the token is revoked after each request.
 	Kubernetes *VaultLoginConfig `json:"kubernetes,omitempty"`
 }
 
-// VaultLoginConfig is a login by Vault's kubernetes auth method.
+// VaultLoginConfig configures Vault's kubernetes auth method.
 type VaultLoginConfig struct {
-	// Role is the role to log in as. Required.
+	// Role is the Vault role. Required.
 	Role string `json:"role"`
-	// Mount is where the auth method is mounted. Default kubernetes.
+	// Mount is the method's mount path. Default kubernetes.
 	Mount string `json:"mount,omitempty"`
-	// TokenFile is the service-account token. Default /var/run/secrets/kubernetes.io/serviceaccount/token.
+	// TokenFile defaults to /var/run/secrets/kubernetes.io/serviceaccount/token.
 	TokenFile string `json:"tokenFile,omitempty"`
 }
 
 // CFSSLConfig names a signer of a multirootca.
 type CFSSLConfig struct {
-	// Address is that of the API, such as https://ca.example:8888. Required. Plain http is for loopback addresses only.
+	// Address is the API's URL. Required. Plain http works only on loopback.
 	Address string `json:"address"`
-	// Roots is a PEM file with the roots that vouch for Address. Default: the system's. Read again for each call.
+	// Roots is a PEM file that verifies `address`. Default: system roots.
 	Roots string `json:"roots,omitempty"`
-	// Label is that of the signer. Default: the default one there.
+	// Label selects the signer. Default: cfssl's.
 	Label string `json:"label,omitempty"`
-	// Profile is a signing profile there, of a CA with path length 0. Default: the default one there.
+	// Profile is a CA signing profile with path length 0. Default: cfssl's.
 	Profile string `json:"profile,omitempty"`
-	// AuthKeyFile holds the auth key of the profile in hex, one line, mode 0600. Required. Who can read it can have any issuer
-	// that the profile gives.
+	// AuthKeyFile holds the profile's auth key in hex: one line, mode 0600. Required. Read access allows obtaining an
+	// issuer.
 	AuthKeyFile string `json:"authKeyFile"`
-	// ChainFile is a PEM file with the signer's certificate and those up to the root. Default none: the signer is the root.
+	// ChainFile is a PEM chain from the signer to the root, unless the signer is the root.
 	ChainFile string `json:"chainFile,omitempty"`
 }
 
-// DownstreamConfig allows one server below this one to have an issuer. Who holds it can give any identity of the trust domain.
+// DownstreamConfig allows one downstream server to obtain an issuer.
 type DownstreamConfig struct {
-	// Identity is the SPIFFE ID of the server's pod, which comes with a token of a cluster that is listed in clusters. Required.
+	// Identity is the SPIFFE ID of the server's pod. Required.
 	Identity string `json:"identity"`
-	// MaxLifetime is the longest that its issuer may live. Required.
+	// MaxLifetime is the longest lifetime of its issuer. Required.
 	MaxLifetime string `json:"maxLifetime"`
-	// PathLength is how many CAs may stand below its issuer. Default 0: it signs workloads' certificates only.
+	// PathLength is the number of CAs allowed below its issuer. Default 0.
 	PathLength int `json:"pathLength,omitempty"`
 }
 

@@ -7,19 +7,16 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// RotationConfig says what a rotation of roots and issuers goes by.
+// RotationConfig tunes root and issuer rotation.
 type RotationConfig struct {
-	// RootMaxAge is the age at which the server starts a rotation of its root by itself: at least four times profile.maxTTL
-	// and readers together, which a rotation may take, and at most half of lifetimes.root. Default: never, only an admin does. Not beside
-	// Issuer or Parent, whose root is kept elsewhere.
+	// RootMaxAge is the age at which the root is rotated automatically: at least four times the sum of `profile.maxTTL`
+	// and `readers`, at most half of `lifetimes.root`. Not allowed with `issuer` or `parent`. Default: never.
 	RootMaxAge string `json:"rootMaxAge,omitempty"`
-	// Readers is how long those need to get a new set of roots who cannot say that they have it: federated peers, ConfigMaps,
-	// ClusterTrustBundles. A rotation waits at least that long before it signs under a new root: max(5 x the refresh hint,
-	// 2 x kubelet's sync period + the time after which the client reads its file again). At most 168h. Default 0s: there are none, or,
-	// with a bundleEndpoint, five times its refreshHint, which is the least then.
+	// Readers is how long a rotation waits for readers that cannot acknowledge a new root: federated peers, ConfigMaps
+	// and ClusterTrustBundles. At most 168h. Default 0s; never less than five times `bundleEndpoint.refreshHint`.
 	Readers string `json:"readers,omitempty"`
-	// ReissueRate is how many SVIDs per second this server asks its agents to replace after a compromise or with --now.
-	// Default 600.
+	// ReissueRate is how many SVIDs per second this server has replaced after a compromise or with `--now`. Default
+	// 600, which takes about one core. Lower it for a KMS or HSM.
 	ReissueRate int `json:"reissueRate,omitempty"`
 }
 

@@ -10,39 +10,41 @@ import (
 
 // Config is one cluster whose tokens are accepted.
 type Config struct {
-	// Name is what callers send as clusterid. Required. Renaming a cluster makes its workloads come with a token again.
+	// Name is what callers send as clusterid, which they may omit if there is one cluster. Required. After a rename,
+	// workloads must present a token again.
 	Name string `json:"name"`
-	// Issuer is the exact iss of tokens, such as https://kubernetes.default.svc. Required, except with InCluster, where it
-	// defaults to the issuer of the server's own token.
+	// Issuer is the exact iss of tokens; see `kubectl get --raw /.well-known/openid-configuration`. Required, except
+	// that `inCluster` defaults to the issuer of the server's own token.
 	Issuer string `json:"issuer"`
-	// AdditionalIssuers are accepted besides Issuer, such as the former issuer of an API server that changed it. With
-	// Discovery each has its own keys; otherwise they share the cluster's. Not needed with TokenReview. Default none.
+	// AdditionalIssuers are other accepted iss values. With `discovery` each has its own keys. Not needed with
+	// `tokenReview`.
 	AdditionalIssuers []string `json:"additionalIssuers,omitempty"`
-	// Audiences are the accepted aud values, one of which a token must have. At least one, and never the issuer, which
-	// is the API server's own audience.
+	// Audiences are the accepted aud values. Required. Never the issuer, which is the audience of every pod's default
+	// token.
 	Audiences []string `json:"audiences"`
-	// JWKSFile holds the keys that sign tokens. It is read again when it changes. With it alone, pods are not watched: a
-	// token is good until it ends. Who can write it can be anybody in this cluster.
+	// JWKSFile holds the token signing keys, and overrides other key sources. It is reloaded on change; keep it
+	// current, since clusters rotate keys. Not allowed with `tokenReview: always`. Write access allows impersonating
+	// any workload.
 	JWKSFile string `json:"jwksFile,omitempty"`
-	// Discovery fetches the keys that sign tokens from the issuer by OpenID Connect discovery, and follows their rotation.
-	// Default false.
+	// Discovery fetches the keys by OpenID Connect discovery, every 5 minutes and on an unknown key ID.
 	Discovery bool `json:"discovery,omitempty"`
-	// DiscoveryCAFile holds the roots that verify the issuer's HTTPS server. Default: the system's roots.
+	// DiscoveryCAFile holds the roots that verify the issuer's HTTPS server. Default: system roots.
 	DiscoveryCAFile string `json:"discoveryCAFile,omitempty"`
-	// Kubeconfig reaches the API server, for keys, pods and TokenReview. Who can write it can be anybody in this cluster.
+	// Kubeconfig gives API server access, for keys, pods and TokenReview. Write access allows impersonating any
+	// workload.
 	Kubeconfig string `json:"kubeconfig,omitempty"`
-	// InCluster reaches the API server by the service account of the pod that the server runs in, instead of Kubeconfig.
-	// Default false.
+	// InCluster uses the pod's service account instead of `kubeconfig`.
 	InCluster bool `json:"inCluster,omitempty"`
-	// TokenReview says when the API server is asked about a token: never (default), fallback (unknown keys or issuers)
-	// or always. The latter two need Kubeconfig or InCluster.
+	// TokenReview is when to ask the API server about a token: never (default), fallback (unknown keys or issuers) or
+	// always. Needs API server access.
 	TokenReview string `json:"tokenReview,omitempty"`
-	// NodeAgents lists NAMESPACE/NAME of service accounts that may ask for the pods of their own node, where
-	// pods are watched. Default none.
+	// NodeAgents lists the service accounts (NAMESPACE/NAME) that may request the identities of pods on their node.
+	// Needs API server access.
 	NodeAgents []string `json:"nodeAgents,omitempty"`
-	// AllowUnboundTokens accepts tokens that are bound to no pod though pods are watched. Default false.
+	// AllowUnboundTokens accepts tokens not bound to a pod (VMs) although pods are watched. Such workloads renew while
+	// their ServiceAccount exists.
 	AllowUnboundTokens bool `json:"allowUnboundTokens,omitempty"`
-	// MaxRenewalAge is how long an SVID may renew itself by certificate after its last token. Default 24h.
+	// MaxRenewalAge is how long after its last token a workload may renew by certificate. Default 24h.
 	MaxRenewalAge string `json:"maxRenewalAge,omitempty"`
 }
 

@@ -9,39 +9,35 @@ import (
 	"github.com/chancery-project/chancery/trust/federation"
 )
 
-// RelationshipConfig says where the bundle of one foreign trust domain is got.
+// RelationshipConfig describes where to fetch the bundle of one federated trust domain.
 type RelationshipConfig struct {
-	// TrustDomain is the foreign trust domain. Required. Its roots vouch for its own identities, and nobody else's.
+	// TrustDomain is the federated trust domain. Required. Its roots verify only its own identities.
 	TrustDomain string `json:"trustDomain"`
-	// URL is that of its bundle endpoint, https://... Required. Redirects are followed to such URLs only.
+	// URL is its HTTPS bundle endpoint, without user information. Required. Up to five HTTPS redirects are followed.
 	URL string `json:"url"`
-	// Profile is how the endpoint proves itself: https_web (a certificate for the host name) or https_spiffe (an SVID). Required.
+	// Profile is how the endpoint authenticates: https_web or https_spiffe. Required.
 	Profile string `json:"profile"`
-	// Roots is a PEM file of those that vouch for the endpoint's certificate, with https_web. It is read for each fetch. Default: the system's.
-	// Who can write it can be the endpoint, and so anybody in the foreign trust domain.
+	// Roots is a PEM file that verifies an https_web endpoint, read for each fetch. Default: system roots.
 	Roots string `json:"roots,omitempty"`
-	// EndpointID is the SPIFFE ID that the endpoint must prove. Required with https_spiffe. One of the foreign domain itself is verified by
-	// the bundle that came last; one of another domain by the bundle of that, which must be our own or federated, too.
+	// EndpointID is the endpoint's SPIFFE ID. Required with https_spiffe. It is verified against the latest bundle of
+	// its trust domain, which must be local or federated.
 	EndpointID string `json:"endpointID,omitempty"`
-	// Bootstrap is a file with a bundle of the foreign domain, as SPIFFE has it (JSON), to verify the endpoint by before the first fetch, with
-	// https_spiffe and an EndpointID of that domain. Default: one that was taken with `chancery trust import`. Once a bundle is stored it counts
-	// no more. Who can write it until then can be anybody in the foreign trust domain.
+	// Bootstrap is a SPIFFE bundle file that verifies an `endpointID` in the federated trust domain until a bundle is
+	// stored. Alternatively, use `chancery trust import`.
 	Bootstrap string `json:"bootstrap,omitempty"`
 }
 
-// EndpointConfig is the bundle endpoint, where others get this trust domain's roots.
+// EndpointConfig configures the bundle endpoint, which serves this trust domain's roots.
 type EndpointConfig struct {
-	// Listen is its HTTPS address, host:port. Required. Port 0: the system picks one; see addrFile.
+	// Listen is the HTTPS address. Required.
 	Listen string `json:"listen"`
-	// Profile is how it proves itself: https_web (Certificate and Key) or https_spiffe (the server's own SVID, spiffe://TD/chancery/server).
-	// Required.
+	// Profile is https_web, or https_spiffe with the server's SVID, spiffe://TRUSTDOMAIN/chancery/server. Required.
 	Profile string `json:"profile"`
-	// Certificate is a PEM file with the chain for the host name that others use, with https_web. It is read again when it changes.
+	// Certificate is the PEM chain for https_web. It is reloaded on change; an invalid pair is ignored.
 	Certificate string `json:"certificate,omitempty"`
-	// Key is the PEM file of its private key. Who can read it can show others any roots.
+	// Key is its PEM private key. Read access allows serving forged roots.
 	Key string `json:"key,omitempty"`
-	// RefreshHint is how often others are asked to come: 1m to 24h. A rotation of the root waits five times as long before it signs under the
-	// new one. Default 5m.
+	// RefreshHint is how often peers should poll: 1m to 24h. Default 5m. A root rotation waits five times as long.
 	RefreshHint string `json:"refreshHint,omitempty"`
 }
 

@@ -15,33 +15,34 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
-// Config says who may serve which service, and where that is read.
+// Config lists the sources of secure naming.
 type Config struct {
-	// Clusters lists the clusters whose Services, EndpointSlices, pods, ServiceEntries and WorkloadEntries say who may serve what. Nothing is said of any
-	// service before each has been read once. Default none. Who can write those objects in a namespace can name who serves its services.
+	// Clusters lists the clusters whose Services, EndpointSlices, pods, ServiceEntries and WorkloadEntries are watched.
+	// Nothing is served until all have synced. Write access to these objects controls who may serve their namespace's
+	// services.
 	Clusters []ClusterConfig `json:"clusters,omitempty"`
-	// Rules name identities of services, whatever the objects say. Default none.
+	// Rules add identities to those from clusters.
 	Rules []RuleConfig `json:"rules,omitempty"`
-	// RootNamespace is the namespace whose ServiceEntries may name identities of Services in all namespaces, as Istio's root namespace. Default
+	// RootNamespace is the namespace whose ServiceEntries may name identities for Services in any namespace. Default
 	// istio-system.
 	RootNamespace string `json:"rootNamespace,omitempty"`
-	// ClusterDomain is the DNS domain of Services, by which a ServiceEntry's host NAME.NAMESPACE.svc.DOMAIN is known to be one. Default cluster.local.
+	// ClusterDomain is the DNS domain of Services, to recognize them in ServiceEntry hosts. Default cluster.local.
 	ClusterDomain string `json:"clusterDomain,omitempty"`
 }
 
-// ClusterConfig is a cluster that is read.
+// ClusterConfig is a watched cluster.
 type ClusterConfig struct {
-	// Name is that of an entry of the server's clusters, which has kubeconfig or inCluster. Required.
+	// Name is an entry of `clusters` with API server access. Required.
 	Name string `json:"name"`
-	// TrustDomain is that of the cluster's service accounts. Default: the server's.
+	// TrustDomain is the trust domain of its service accounts. Default: the server's.
 	TrustDomain string `json:"trustDomain,omitempty"`
 }
 
-// RuleConfig names who may serve a service.
+// RuleConfig lists the identities that may serve a service.
 type RuleConfig struct {
-	// Service is NAMESPACE/NAME, or NAMESPACE/HOST for one outside of Kubernetes. Required.
+	// Service is NAMESPACE/NAME, or NAMESPACE/HOST outside Kubernetes. Required and unique.
 	Service string `json:"service"`
-	// Identities are the SPIFFE IDs that may serve it, besides those that objects name. An empty list says that there is the service, and names nobody.
+	// Identities are up to 200 SPIFFE IDs. An empty list declares the service without allowing any.
 	Identities []string `json:"identities"`
 }
 

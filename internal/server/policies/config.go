@@ -14,100 +14,104 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
-// Config says where policies are read, and what counts for all of them.
+// Config lists the sources of policies and the settings that apply to all of them.
 type Config struct {
-	// Files lists YAML files with PeerAuthentications, RequestAuthentications and AuthorizationPolicies as Istio has them, and folders of such files
-	// (*.yaml, *.yml, *.json, also in folders within). They are read again when they change. Default none. Who can write them decides who may talk to whom.
+	// Files lists up to 1,000 files or directories of Istio security policies; other objects are ignored. Directories
+	// are searched recursively for `*.yaml`, `*.yml` and `*.json`, following links and skipping hidden names. Changes
+	// are reloaded; a broken file or directory keeps its last good contents. Limits: 10,000 files, 8 MiB each, 64 MiB
+	// in total.
 	Files []string `json:"files,omitempty"`
-	// DefaultNamespace is the namespace of objects in files that name none. Default: "default".
+	// DefaultNamespace is the namespace of file objects that name none. Default "default".
 	DefaultNamespace string `json:"defaultNamespace,omitempty"`
-	// Clusters lists the clusters whose objects of these kinds are followed. Agents are told nothing before each has been read once. Default none. Who
-	// can write such objects in a namespace decides who may talk to its workloads.
+	// Clusters lists the clusters whose policies are watched. Agents get no policies until all have synced.
 	Clusters []ClusterConfig `json:"clusters,omitempty"`
-	// RootNamespace is the namespace whose objects are for all namespaces. Default: that of MeshConfig, else istio-system.
+	// RootNamespace is the namespace of mesh-wide policies. A change needs a restart. Default: from `meshConfig`, else
+	// istio-system.
 	RootNamespace string `json:"rootNamespace,omitempty"`
-	// MeshConfig is a file as Istio's mesh config, of which rootNamespace, trustDomainAliases, extensionProviders and pathNormalization are read; what
-	// this group says itself comes first. It is read again when it changes. Default none.
+	// MeshConfig is an Istio mesh config file, reloaded on change. It supplies rootNamespace, trustDomainAliases,
+	// extensionProviders and pathNormalization; this group takes precedence.
 	MeshConfig string `json:"meshConfig,omitempty"`
-	// Providers are those that policies with action CUSTOM may name, besides those of MeshConfig. Default none.
+	// Providers are up to 1,000 external authorizers for CUSTOM policies. The path and header keys apply only to type
+	// http.
 	Providers []ProviderConfig `json:"providers,omitempty"`
-	// SeveralProviders lets the CUSTOM policies of one workload name several providers. Default false: such a workload denies what they match, as Istio's
-	// does.
+	// SeveralProviders lets one workload's CUSTOM policies name several providers. Otherwise matching requests are
+	// denied, as in Istio.
 	SeveralProviders bool `json:"severalProviders,omitempty"`
-	// PathNormalization is what proxies do to paths before they are matched: NONE, BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES. Default: that of
-	// MeshConfig, else BASE.
+	// PathNormalization is NONE, BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES. Default: from `meshConfig`, else
+	// BASE.
 	PathNormalization string `json:"pathNormalization,omitempty"`
-	// Compat "istio" takes over what Istio does where it fails open (docs/policy.md). Default: what an enforcer cannot see makes a denial wider.
+	// Compat is istio to fail open where Istio does. By default, an attribute that the enforcer cannot see widens a
+	// denial.
 	Compat string `json:"compat,omitempty"`
-	// JWKS says how the keys of tokens are fetched. All fields have defaults.
+	// JWKS controls how the server fetches each jwksUri, which it does every 20 minutes. Keys are cached in
+	// policy-keys.json in `state.dir`.
 	JWKS JWKSConfig `json:"jwks,omitzero"`
-	// Webhook answers the API server of a cluster whether an object may be stored. Default none.
+	// Webhook enables the validating admission webhook (deploy/kubernetes/policy/webhook.yaml).
 	Webhook *WebhookConfig `json:"webhook,omitempty"`
 }
 
-// ClusterConfig is a cluster whose objects are followed.
+// ClusterConfig is a cluster whose policies are watched.
 type ClusterConfig struct {
-	// Name is that of an entry of the server's clusters, which has kubeconfig or inCluster. Required.
+	// Name is an entry of `clusters` with API server access. Required.
 	Name string `json:"name"`
-	// Status says whether the server with the lease writes what became of an object into its status: write (default) or none, such as beside an istiod
-	// that does.
+	// Status is write (default) for the leader to write object statuses, or none if istiod does.
 	Status string `json:"status,omitempty"`
 }
 
 // ProviderConfig is an external authorizer.
 type ProviderConfig struct {
-	// Name is what spec.provider.name of policies says. Required.
+	// Name matches spec.provider.name in policies. Required.
 	Name string `json:"name"`
-	// Type is grpc or http, or agent: the node's own agent, which answers by the other policies of the workload. Required.
+	// Type is grpc, http or agent (the local agent, applying the workload's other policies). Required.
 	Type string `json:"type"`
-	// Service is HOST or NAMESPACE/HOST. Required with grpc and http.
+	// Service is HOST or NAMESPACE/HOST. Required for grpc and http.
 	Service string `json:"service,omitempty"`
-	// Port is that of Service. Required with grpc and http.
+	// Port is required for grpc and http.
 	Port int `json:"port,omitempty"`
-	// Timeout is how long an answer may take. Default 600s.
+	// Timeout is at most 1h. Default 600s.
 	Timeout string `json:"timeout,omitempty"`
-	// FailOpen allows what the provider does not answer. Default false.
+	// FailOpen allows requests when the provider fails.
 	FailOpen bool `json:"failOpen,omitempty"`
-	// StatusOnError is the HTTP status of what it does not answer, 200 to 599. Default 403.
+	// StatusOnError is the HTTP status when it fails: 200 to 599. Default 403.
 	StatusOnError int `json:"statusOnError,omitempty"`
-	// MaxBodyBytes is how much of a request's body is sent along. Default 0: nothing.
+	// MaxBodyBytes is how much of the request body is sent. Default 0.
 	MaxBodyBytes uint32 `json:"maxBodyBytes,omitempty"`
-	// PartialBody sends what fits of a longer body. Default false: a longer one is refused with 413.
+	// PartialBody truncates a longer body instead of responding 413.
 	PartialBody bool `json:"partialBody,omitempty"`
-	// PackAsBytes sends the body as bytes instead of text, with grpc. Default false.
+	// PackAsBytes sends the body as bytes instead of text (grpc).
 	PackAsBytes bool `json:"packAsBytes,omitempty"`
-	// PathPrefix is put before the path of what is asked, with http. Default none.
+	// PathPrefix is prepended to the request path.
 	PathPrefix string `json:"pathPrefix,omitempty"`
-	// IncludeRequestHeaders are those that the provider is sent, with http. Default: Host, Method, Path and Authorization alone.
+	// IncludeRequestHeaders are sent besides Host, Method, Path and Authorization.
 	IncludeRequestHeaders []string `json:"includeRequestHeaders,omitempty"`
-	// IncludeAdditionalHeaders are sent along with the values given, with http. Default none.
+	// IncludeAdditionalHeaders are fixed headers to send.
 	IncludeAdditionalHeaders map[string]string `json:"includeAdditionalHeaders,omitempty"`
-	// HeadersToUpstreamOnAllow are those of the answer that the workload gets, with http. Default none.
+	// HeadersToUpstreamOnAllow are response headers passed to the workload.
 	HeadersToUpstreamOnAllow []string `json:"headersToUpstreamOnAllow,omitempty"`
-	// HeadersToDownstreamOnAllow are those of the answer that who asked gets when it is allowed, with http. Default none.
+	// HeadersToDownstreamOnAllow are response headers passed to an allowed client.
 	HeadersToDownstreamOnAllow []string `json:"headersToDownstreamOnAllow,omitempty"`
-	// HeadersToDownstreamOnDeny are those that it gets when it is denied, with http. Default: all.
+	// HeadersToDownstreamOnDeny are response headers passed to a denied client. Default: all.
 	HeadersToDownstreamOnDeny []string `json:"headersToDownstreamOnDeny,omitempty"`
 }
 
-// JWKSConfig says how the keys of tokens are fetched.
+// JWKSConfig controls how JWT signing keys are fetched.
 type JWKSConfig struct {
-	// AllowHTTP takes jwksUri with http://, where who is on the way can make tokens. Default false.
+	// AllowHTTP accepts http URLs, which lets an on-path attacker forge tokens.
 	AllowHTTP bool `json:"allowHTTP,omitempty"`
-	// AllowNetworks lists networks (CIDR) that keys may be fetched from though they are loopback, link-local or otherwise not for all. Default none.
+	// AllowNetworks lists up to 100 CIDRs to allow although they are loopback, link-local or otherwise restricted.
 	AllowNetworks []string `json:"allowNetworks,omitempty"`
-	// Roots is a PEM file of those that vouch for the servers of keys. Default: the system's. Who can write it can be such a server, and make tokens.
+	// Roots is a PEM file that verifies JWKS servers, read at startup. Default: system roots. Write access allows
+	// forging tokens.
 	Roots string `json:"roots,omitempty"`
 }
 
-// WebhookConfig says where an API server asks.
+// WebhookConfig configures the validating admission webhook.
 type WebhookConfig struct {
-	// Listen is its HTTPS address, host:port. Required. It shows the server's own certificate, so that the name by which the API server calls must be
-	// among serverNames.
+	// Listen is the HTTPS address. Required. The name that the API server calls must be in `serverNames`.
 	Listen string `json:"listen"`
-	// Configuration is the name of the ValidatingWebhookConfiguration whose caBundle the server with the lease keeps right. Default chancery-policy.
+	// Configuration is the ValidatingWebhookConfiguration whose caBundle the leader maintains. Default chancery-policy.
 	Configuration string `json:"configuration,omitempty"`
-	// Cluster is the one of policy.clusters that asks. Default: the only one.
+	// Cluster is the entry of `policy.clusters` that calls it. Default: the only one.
 	Cluster string `json:"cluster,omitempty"`
 }
 

@@ -19,42 +19,42 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Config says where the roots are published in Kubernetes.
+// Config selects where the roots are published in Kubernetes.
 type Config struct {
-	// Cluster names the entry of clusters whose API server is written to; it needs kubeconfig or inCluster. Default: the only one that has.
+	// Cluster is an entry of `clusters` with API server access. Default: the only one.
 	Cluster string `json:"cluster,omitempty"`
-	// ClusterTrustBundle publishes two ClusterTrustBundles, live and canary. Default none.
+	// ClusterTrustBundle publishes two ClusterTrustBundles, live and canary.
 	ClusterTrustBundle *BundleConfig `json:"clusterTrustBundle,omitempty"`
-	// ConfigMaps publishes ConfigMaps in namespaces. Default none.
+	// ConfigMaps publishes a ConfigMap in each namespace.
 	ConfigMaps *MapsConfig `json:"configMaps,omitempty"`
-	// Istio replaces istiod's CA; it implies ConfigMaps. Default none.
+	// Istio replaces istiod's CA (docs/istio.md). Implies `configMaps`.
 	Istio *IstioConfig `json:"istio,omitempty"`
-	// FieldManager is under which name fields are applied, and others are told apart. Default chancery- and the trust domain. Two authorities
-	// that publish in one cluster need two.
+	// FieldManager is the server-side apply manager; two CAs in one cluster need different ones. Default
+	// chancery-TRUSTDOMAIN.
 	FieldManager string `json:"fieldManager,omitempty"`
-	// Force takes keys that another manager had first, such as istiod. Default false: they are left, and reported.
+	// Force takes over keys owned by another manager, such as istiod. Otherwise conflicts are reported.
 	Force bool `json:"force,omitempty"`
-	// KubeletSync is the kubelets' syncFrequency: a projected file follows its object within twice that. From 1s to 1h. Default 1m.
+	// KubeletSync is the kubelets' syncFrequency: 1s to 1h. Default 1m.
 	KubeletSync string `json:"kubeletSync,omitempty"`
-	// Reread is how long those who read the files may take to read them again. At most 168h. Default 1m.
+	// Reread is how long applications take to reload the files. At most 168h. Default 1m.
 	Reread string `json:"reread,omitempty"`
 }
 
-// BundleConfig says which ClusterTrustBundles there are.
+// BundleConfig configures the ClusterTrustBundles.
 type BundleConfig struct {
-	// SignerName is DOMAIN/NAME, such as chancery.dev/workload; the names are made of it. Required.
+	// SignerName is DOMAIN/NAME, from which the objects' names derive. Required.
 	SignerName string `json:"signerName"`
-	// CanaryLead is how much earlier the canary has new roots. At most 168h. Default 1m.
+	// CanaryLead is how much earlier the canary gets new roots; rotations wait for it. At most 168h. Default 1m.
 	CanaryLead string `json:"canaryLead,omitempty"`
 }
 
-// MapsConfig says which ConfigMaps there are.
+// MapsConfig configures the ConfigMaps.
 type MapsConfig struct {
 	// NamespaceSelector is a label selector, such as istio-injection=enabled. Default: all namespaces.
 	NamespaceSelector string `json:"namespaceSelector,omitempty"`
-	// Name is that of our own, with roots.pem and bundle.json. Default chancery-roots.
+	// Name is the ConfigMap with roots.pem and bundle.json (a SPIFFE bundle). Default chancery-roots.
 	Name string `json:"name,omitempty"`
-	// Istio publishes istio-ca-root-cert as well, for Istio's proxies. Default false. istiod does that itself unless it is told not to.
+	// Istio also publishes istio-ca-root-cert, and always selects istio-system and ambient namespaces.
 	Istio bool `json:"istio,omitempty"`
 }
 

@@ -12,16 +12,16 @@ import (
 
 // IstioConfig makes the server replace istiod's CA.
 type IstioConfig struct {
-	// Namespace is where istiod runs. Default istio-system.
+	// Namespace is where istiod runs and the Secret istiod-tls is written. Default istio-system.
 	Namespace string `json:"namespace,omitempty"`
-	// ZtunnelNamespace is where ztunnel runs. Default: Namespace.
+	// ZtunnelNamespace is where ztunnel runs; it gets CRLs that sidecars cannot use. Default: `namespace`.
 	ZtunnelNamespace string `json:"ztunnelNamespace,omitempty"`
-	// Revisions adds the name istiod-REVISION.NAMESPACE.svc to istiod's certificate for each revision or tag.
+	// Revisions adds istiod-REVISION.NAMESPACE.svc to istiod's certificate for each revision or tag.
 	Revisions []string `json:"revisions,omitempty"`
-	// DNSNames are more names for that certificate, such as a gateway's in front of istiod.
+	// DNSNames are more names for that certificate.
 	DNSNames []string `json:"dnsNames,omitempty"`
-	// SidecarCRLs publishes CRLs for sidecars too. It asserts that every CA whose workloads they talk to is this one
-	// or is declared in siblings. Default false.
+	// SidecarCRLs publishes CRLs for sidecars too, while the set is complete. Every other CA of the mesh must be in
+	// `siblings`.
 	SidecarCRLs bool `json:"sidecarCRLs,omitempty"`
 }
 

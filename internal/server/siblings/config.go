@@ -13,9 +13,9 @@ import (
 type Config struct {
 	// Name identifies the CA in messages. Required. For a downstream server it is the SPIFFE ID listed in issuers.
 	Name string `json:"name"`
-	// Server is the host:port of the CA's Chancery server, from which its CRLs are fetched.
+	// Server is the address of its Chancery server, from which CRLs are fetched.
 	Server string `json:"server,omitempty"`
-	// Files hold the CA's CRLs and the certificates from their issuers up to the root. Changes are picked up.
+	// Files hold its CRLs and the certificates from their issuers up to the root. Reloaded on change.
 	Files []string `json:"files,omitempty"`
 	// NoCRL declares a CA without CRLs, such as istiod. Proxies then get no CRLs, and a revocation only prevents renewal.
 	NoCRL bool `json:"noCRL,omitempty"`

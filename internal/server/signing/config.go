@@ -16,40 +16,40 @@ import (
 	"github.com/chancery-project/chancery/internal/server/clusters"
 )
 
-// Config says which of Kubernetes' own requests for certificates are signed.
+// Config selects which Kubernetes certificate requests are signed.
 type Config struct {
-	// Cluster names the entry of clusters whose API server has the requests; it needs kubeconfig or inCluster. Default: the only one that has.
+	// Cluster is an entry of `clusters` with API server access. Default: the only one.
 	Cluster string `json:"cluster,omitempty"`
-	// PodCertificates signs PodCertificateRequests, which kubelets make for volumes of pods. Default none.
+	// PodCertificates signs the kubelets' PodCertificateRequests. Requires a `profile.backdate` of at most 3m.
 	PodCertificates *PodsConfig `json:"podCertificates,omitempty"`
-	// CSRSigner signs CertificateSigningRequests, such as istiod's as a registration authority. Default none.
+	// CSRSigner signs CertificateSigningRequests, such as istiod's as a registration authority.
 	CSRSigner *NamedConfig `json:"csrSigner,omitempty"`
 }
 
-// PodsConfig says how PodCertificateRequests are signed.
+// PodsConfig configures the signer of PodCertificateRequests.
 type PodsConfig struct {
-	// SignerName is what requests name, DOMAIN/NAME, such as chancery.dev/workload. Required.
+	// SignerName is DOMAIN/NAME, outside kubernetes.io. Required.
 	SignerName string `json:"signerName"`
-	// Lifetime is that of the certificates, backdating included, unless the volume asks for less. From 1h, the API's minimum, to
-	// profile.maxTTL. Default 24h, or profile.maxTTL if that is shorter. Rotations wait for as long.
+	// Lifetime includes backdating: 1h to `profile.maxTTL`. A volume may request less. Default 24h, or `profile.maxTTL`
+	// if shorter. Rotations wait this long.
 	Lifetime string `json:"lifetime,omitempty"`
 }
 
-// NamedConfig says how CertificateSigningRequests are signed.
+// NamedConfig configures the signer of CertificateSigningRequests.
 type NamedConfig struct {
-	// SignerName is what requests name, DOMAIN/NAME; as Istio makes it of CERT_SIGNER_DOMAIN and the mesh's cert signer. Required.
+	// SignerName is a different DOMAIN/NAME. Required. Istio builds it from CERT_SIGNER_DOMAIN and the cert signer.
 	SignerName string `json:"signerName"`
-	// Requesters lists who may have certificates, and of which IDs. At least one. Trusted: a requester can be any workload of its IDs.
+	// Requesters lists the allowed users; other requests are marked Failed. Required.
 	Requesters []RequesterConfig `json:"requesters"`
-	// IncludeRoot appends the root to the chain, for Istio where it has no root from elsewhere. Default false.
+	// IncludeRoot appends the root to the chain, for Istio without another source of roots.
 	IncludeRoot bool `json:"includeRoot,omitempty"`
 }
 
-// RequesterConfig is one who makes CertificateSigningRequests.
+// RequesterConfig is a user who may submit CertificateSigningRequests.
 type RequesterConfig struct {
-	// User is its name as the API server knows it, such as system:serviceaccount:istio-system:istiod. Required.
+	// User is a Kubernetes user, such as system:serviceaccount:istio-system:istiod. Required.
 	User string `json:"user"`
-	// IDs lists patterns of the paths that it may have, as in profile.idPaths, which hold as well. At least one.
+	// IDs are the path patterns that it may obtain, within `profile.idPaths`. Required.
 	IDs []string `json:"ids"`
 }
 

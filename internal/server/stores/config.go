@@ -13,24 +13,24 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// Config says where the authority document lies: in exactly one of SQLite, Postgres and Kubernetes. The latter two are
-// shared: several servers, each a replica with a name of its own, work on one document.
+// Config selects the store of the authority document. PostgreSQL and Kubernetes stores are shared by several replicas.
 type Config struct {
-	// SQLite is the database file, which one server holds. Who can write it can roll it back or delete it, but not forge it.
+	// SQLite is a database file, for one server.
 	SQLite string `json:"sqlite,omitempty"`
-	// Postgres is a PostgreSQL database, for several servers. Who can write it can do as much, to all of them.
+	// Postgres is a PostgreSQL database.
 	Postgres *postgres.Config `json:"postgres,omitempty"`
-	// Kubernetes is a Secret and what lies beside it, for several servers. Who can write it can do as much, to all of them.
+	// Kubernetes is a set of Secrets and a Lease.
 	Kubernetes *kube.Config `json:"kubernetes,omitempty"`
-	// SealingKey is the file of the key that seals private keys and authenticates the state. Default: state.key in
-	// the folder of SQLite; required for a shared store, whose replicas all have the same. Who can read it and the state has
-	// the CA's keys: keep them apart.
+	// SealingKey is the file (mode 0600) of the key that seals private keys and authenticates the state. Keep it
+	// separate from the state and its backups. Required for a shared store, and the same on every server. Default:
+	// state.key next to `sqlite`.
 	SealingKey string `json:"sealingKey,omitempty"`
-	// Replica names this server among those on one shared store: a-z, 0-9, - and . between them. Default: the host's name in
-	// lower case; with SQLite server. Each server needs a name that stays and that no other has.
+	// Replica is this server's unique, stable name (a-z, 0-9, inner - and .). A new name registers itself at startup.
+	// Default: the lower-case host name, or "server" with `sqlite`.
 	Replica string `json:"replica,omitempty"`
-	// Dir is the folder of admin.sock, roots.pem and state.mark, of this server alone. Default: that of SQLite; for a shared
-	// store that of auditLog. Who can write it can answer in the server's place, and hide from it that the state was rolled back.
+	// Dir is this server's own directory for admin.sock, roots.pem and state.mark (the high-water mark). Write access
+	// allows impersonating the server to admins and hiding a rollback. Default: the directory of `sqlite`, or else of
+	// `auditLog`.
 	Dir string `json:"dir,omitempty"`
 }
 

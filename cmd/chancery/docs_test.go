@@ -5,6 +5,7 @@ import (
 	"go/parser"
 	"go/token"
 	"os"
+	"path/filepath"
 	"reflect"
 	"strconv"
 	"strings"
@@ -15,44 +16,8 @@ import (
 	"github.com/chancery-project/chancery/internal/server"
 )
 
-// configFiles are the files whose structs make up the config files.
-var configFiles = []string{
-	"../../internal/server/config.go",
-	"../../internal/server/stores/config.go",
-	"../../ca/store/kube/kube.go",
-	"../../ca/store/postgres/config.go",
-	"../../internal/server/clusters/config.go",
-	"../../internal/server/keystore.go",
-	"../../internal/server/lifetimes.go",
-	"../../internal/server/parents_config.go",
-	"../../internal/server/admin/rotating_config.go",
-	"../../internal/server/admission.go",
-	"../../internal/server/connections.go",
-	"../../internal/server/federating/config.go",
-	"../../internal/agent/config.go",
-	"../../internal/server/logs/config.go",
-	"../../internal/agent/nodeconfig.go",
-	"../../ca/profile.go",
-	"../../internal/server/naming/config.go",
-	"../../internal/server/signing/config.go",
-	"../../internal/server/publishing/config.go",
-	"../../internal/server/publishing/istio.go",
-	"../../internal/server/policies/config.go",
-	"../../internal/server/siblings/config.go",
-}
-
 // yamlField is one field of a config struct.
 type yamlField struct{ owner, name, doc string }
-
-// yamlFields returns the fields of all config files of commands.
-func yamlFields(t *testing.T) []yamlField {
-	t.Helper()
-	all := configFields(t, configFiles...)
-	if len(all) < 40 {
-		t.Fatalf("only %d fields found", len(all))
-	}
-	return all
-}
 
 // configFields returns the fields of every struct named *Config in source files.
 func configFields(t *testing.T, files ...string) []yamlField {
@@ -90,60 +55,60 @@ func configFields(t *testing.T, files ...string) []yamlField {
 	return all
 }
 
-// TestConfigFieldsAreDocumented: the comments are the reference.
-func TestConfigFieldsAreDocumented(t *testing.T) {
-	for _, f := range yamlFields(t) {
-		_, name, _ := strings.Cut(f.owner, ".go: ")
-		_, name, _ = strings.Cut(name, ".")
-		if !strings.HasPrefix(f.doc, name+" ") && !strings.HasPrefix(f.doc, name+",") {
-			t.Errorf("%s has no comment that begins with its name", f.owner)
-		}
-	}
-}
+// generatedMarker separates the introduction of a reference page from its generated part.
+const generatedMarker = "<!-- The rest is generated from the code. " +
+	"Update it with: CHANCERY_UPDATE_DOCS=1 go test ./cmd/chancery -run Reference -->\n"
 
-// TestConfigReference: docs/config.md knows every field, and no field that there is not.
-func TestConfigReference(t *testing.T) {
-	data, err := os.ReadFile("../../docs/config.md")
+// checkReferencePage fails if the generated part of a page is out of date, or rewrites it with CHANCERY_UPDATE_DOCS=1.
+func checkReferencePage(t *testing.T, page, generated string) {
+	t.Helper()
+	data, err := os.ReadFile("../../" + page)
 	if err != nil {
 		t.Fatal(err)
 	}
-	known := map[string]bool{}
-	for _, f := range yamlFields(t) {
-		known[f.name] = true
-		if !strings.Contains(string(data), "| `"+f.name+"` |") {
-			t.Errorf("docs/config.md has no row for `%s` (%s)", f.name, f.owner)
-		}
-	}
-	for line := range strings.Lines(string(data)) {
-		if name, _, ok := strings.Cut(strings.TrimPrefix(line, "| `"), "` |"); ok && strings.HasPrefix(line, "| `") && !known[name] {
-			t.Errorf("docs/config.md has a row for `%s`, which is no field", name)
+	intro, _, _ := strings.Cut(string(data), generatedMarker)
+	switch want := intro + generatedMarker + generated; {
+	case want == string(data):
+	case os.Getenv("CHANCERY_UPDATE_DOCS") != "1":
+		t.Errorf("%s is out of date; run CHANCERY_UPDATE_DOCS=1 go test ./cmd/chancery -run %s", page, t.Name())
+	case !t.Failed():
+		if err := os.WriteFile("../../"+page, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
 		}
 	}
 }
 
-// TestConfigExamples: what docs/config.md shows as YAML is read without an error.
+func TestConfigReference(t *testing.T) {
+	checkReferencePage(t, "docs/config.md", configReference(t, "Server", reflect.TypeFor[server.Config]())+
+		configReference(t, "Agent", reflect.TypeFor[agent.Config]()))
+}
+
+func TestMetricsReference(t *testing.T) {
+	checkReferencePage(t, "docs/metrics.md", metricsReference(t, "../.."))
+}
+
+// TestConfigExamples loads the examples in docs/config.md as the server and the agent would.
 func TestConfigExamples(t *testing.T) {
 	data, err := os.ReadFile("../../docs/config.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var n int
-	for i, block := range strings.Split(string(data), "```") {
-		text, ok := strings.CutPrefix(block, "yaml\n")
-		if i%2 == 0 || !ok {
-			continue
+	for name, load := range map[string]func(string) error{
+		"server": func(file string) error { _, err := server.Load(file); return err },
+		"agent":  func(file string) error { _, err := agent.Load(file); return err },
+	} {
+		_, example, found := strings.Cut(string(data), "```yaml\n# "+name+"\n")
+		if !found {
+			t.Fatalf("no %s example", name)
 		}
-		n++
-		var into any = new(server.Config)
-		if strings.HasPrefix(text, "# agent") {
-			into = new(agent.Config)
+		example, _, _ = strings.Cut(example, "```")
+		file := filepath.Join(t.TempDir(), name+".yaml")
+		if err := os.WriteFile(file, []byte(example), 0o600); err != nil {
+			t.Fatal(err)
 		}
-		if err := process.DecodeConfig([]byte(text), into); err != nil {
-			t.Errorf("example %d: %v\n%s", n, err, text)
+		if err := load(file); err != nil {
+			t.Errorf("%s example: %v", name, err)
 		}
-	}
-	if n < 4 {
-		t.Errorf("only %d examples found", n)
 	}
 }
 

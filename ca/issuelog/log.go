@@ -89,7 +89,7 @@ func Open(c Config) (_ *Log, err error) {
 	if l.lock, err = durable.OpenFile(filepath.Join(c.Dir, lockFile), os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600); err != nil {
 		return nil, err
 	}
-	if err := sys.TryLock(l.lock); err != nil {
+	if err := sys.TryLock(l.lock.File); err != nil {
 		return nil, fmt.Errorf("another process is writing to it (%w)", err)
 	}
 	here, there := bootID(), l.bootOfLock()

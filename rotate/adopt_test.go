@@ -86,7 +86,7 @@ func TestD22CRLsThatDoNotFitAreWithheld(t *testing.T) {
 		wantCRLs(t, k, 2, "")
 		_, changed := k.Current()
 		adopt(t, k, a.bundle(2, time.Hour, []*authority{other}))
-		wantCRLs(t, k, 0, "no CRL of the issuer")
+		wantCRLs(t, k, 0, "no CRL for the SVID's issuer")
 		<-changed
 		adopt(t, k, a.bundle(2, time.Hour, []*authority{a, other}))
 		wantCRLs(t, k, 2, "")
@@ -210,7 +210,7 @@ func TestD4AnswersOfAServerThatWasAsleep(t *testing.T) {
 		mu.Lock()
 		last := refused[len(refused)-1]
 		mu.Unlock()
-		if err := last; err == nil || !strings.Contains(err.Error(), "generation 3 are there already") {
+		if err := last; err == nil || !strings.Contains(err.Error(), "generation 3 is already in use") {
 			t.Errorf("the answer was not refused: %v", err)
 		}
 		sleep(false)

@@ -1,7 +1,5 @@
-// Package rotate owns what changes with time: the keeper that renews a leaf before it ends, and shows it with the roots
-// and CRLs of each moment. Staged rotation of roots and issuers, and migration of trust domains, will stand here too.
+// Package rotate renews an SVID before it expires, and serves it with the current roots and CRLs.
 //
-// It refuses to give up a working identity: a renewal that fails, or brings something that does not verify, leaves
-// the old one in place until it ends (invariant 7). It does not know how a certificate is got: its owner hands it a
-// function.
+// If a renewal fails or does not verify, the old SVID stays in use until it expires (invariant 7). The caller supplies
+// the function that requests a certificate.
 package rotate

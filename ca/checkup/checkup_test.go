@@ -191,7 +191,7 @@ func TestJudge(t *testing.T) {
 		{"root's key fails", func(s *State) { s.Keys[1].Error = "the token is gone" }, "warning key.failed"},
 		{"key takes long", func(s *State) { s.Keys[0].SignSeconds = 1.5 }, "warning key.slow"},
 		{"key takes its time", func(s *State) { s.Keys[0].SignSeconds = 0.9 }, ""},
-		{"key does not answer", func(s *State) { s.Keys[0].Waiting = ago(s, 6*time.Second) }, "warning key.slow"},
+		{"key does not respond", func(s *State) { s.Keys[0].Waiting = ago(s, 6*time.Second) }, "warning key.slow"},
 		{"key is being checked", func(s *State) { s.Keys[0].Waiting = ago(s, 2*time.Second) }, ""},
 		{"key not checked", func(s *State) { s.Keys[0].Checked = nil }, "warning key.unwatched"},
 		{"key not checked yet", func(s *State) { s.Keys[0].Checked, s.Started = nil, ago(s, time.Second) }, ""},

@@ -131,7 +131,7 @@ func TestTake(t *testing.T) {
 		}
 	}
 	if inv.RenewedBy != RenewedByImport || inv.Document.Generation != 2 {
-		t.Errorf("with a root whose key lies elsewhere: renewed by %s, generation %d", inv.RenewedBy, inv.Document.Generation)
+		t.Errorf("with a root whose key is kept elsewhere: renewed by %s, generation %d", inv.RenewedBy, inv.Document.Generation)
 	}
 }
 

@@ -1,8 +1,8 @@
-// Package checkup owns the judgment on a CA's health: what is known of one (State), what is wrong with it (Finding), and the
-// catalogue of all that can be found, with what it means and what to do.
+// Package checkup judges a CA's health. State holds the facts, Judge turns them into findings, and Catalogue explains
+// each finding.
 //
-// Judge is pure: it reads no clock, file or network, so that a server's word and what was found on disk are judged alike, and
-// its thresholds lie in one place. It refuses to count what is not known as well: that is a finding, too.
+// Judge reads no clock, file or network, so a server's report and its files are judged by the same thresholds. A check
+// that could not run is a finding too.
 package checkup
 
 import (

@@ -1,6 +1,5 @@
-// Package staged owns the effects of rotations: it starts those that a policy or plugged-in files ask for, has successors made, and moves
-// the document on as package rotate/stages decides, on the server that drives changes. It takes what admins ask for, on any server.
+// Package staged runs rotations. On the leader it starts those that a policy or plugged-in files call for, creates
+// successors, and applies the steps that package rotate/stages decides. Any replica accepts admin commands.
 //
-// It refuses to do anything that the audit log does not have first (invariant 10), and decides nothing about gates: what may pass
-// is in rotate/stages alone.
+// Every step is written to the audit log first (invariant 10).
 package staged

@@ -153,7 +153,7 @@ func TestD7PluggedInRootByItsSteps(t *testing.T) {
 			t.Errorf("%+v", r)
 		}
 		a.audited(t, `"actor":"files"`, "of the root, reason files")
-		if w := p.waits(); !strings.Contains(w, "change certificate and key of the issuer") {
+		if w := p.waits(); !strings.Contains(w, "replace the certificate and key in the plugged-in files") {
 			t.Errorf("it waits for %s", w)
 		}
 		if err := a.m.Change(t.Context(), "test", Change{What: "rollback", Rotation: "ff"}); err == nil {
@@ -196,7 +196,7 @@ func TestD7PluggedInRootByItsSteps(t *testing.T) {
 		p.change("b", p.new, p.old.Root, p.new.Root)
 		p.goOn("a", 3)
 		p.expect("the second step at both", document.PhaseReissue, p.new, 2)
-		if w := p.waits(); !strings.Contains(w, "take the old root out") {
+		if w := p.waits(); !strings.Contains(w, "remove the old root") {
 			t.Errorf("it waits for %s", w)
 		}
 		// Former files do not bring the former issuer back; who has them leaves driving to others.
@@ -230,7 +230,7 @@ func TestD7PluggedInRootByItsSteps(t *testing.T) {
 		b = p.restart("b")
 		p.goOn("b", 3)
 		p.expect("the old root in a file", "", p.new, 1)
-		if !strings.Contains(b.log.String(), "take it out of the root file") {
+		if !strings.Contains(b.log.String(), "remove it from the root file") {
 			t.Errorf("its log does not say so:\n%s", b.log)
 		}
 		p.change("b", p.new, p.new.Root)
@@ -268,7 +268,7 @@ func TestD7RootThatIsTakenBack(t *testing.T) {
 		a := p.restart("a")
 		p.goOn("a", 3)
 		p.expect("after a start", "", p.old, 1)
-		if !strings.Contains(a.log.String(), "which was aborted: take it out of the root file") {
+		if !strings.Contains(a.log.String(), "which was aborted: remove it from the root file") {
 			t.Errorf("its log does not say so:\n%s", a.log)
 		}
 		p.change("a", p.old, p.old.Root)

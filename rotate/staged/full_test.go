@@ -59,7 +59,7 @@ func TestFullStoreDoesNotFillTheAuditLog(t *testing.T) {
 		}
 		hour()
 		w.until("a", document.PhaseActivate)
-		if n := a.lines(t, "everybody has the successor"); n != 1 {
+		if n := a.lines(t, "all consumers trust the successor"); n != 1 {
 			t.Errorf("the step is in the audit log %d times", n)
 		}
 		w.until("a", "")

@@ -110,7 +110,7 @@ func TestD24MigrationNeedsAllServers(t *testing.T) {
 				t.Error("it was begun")
 			}
 		}
-		refused("replica a, b does not say that it reads documents with a migration")
+		refused("replica a, b does not support migrations")
 		w.acknowledge("a", "b")
 		n := w.notes["b"]
 		n.Format = document.Format - 1

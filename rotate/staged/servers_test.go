@@ -144,7 +144,7 @@ func TestShortLives(t *testing.T) {
 				continue
 			}
 			err := a.m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked})
-			if asked = err == nil; err != nil && !strings.Contains(err.Error(), "is under way") {
+			if asked = err == nil; err != nil && !strings.Contains(err.Error(), "is in progress") {
 				t.Fatal(err)
 			}
 		}
@@ -212,7 +212,7 @@ func TestPlan(t *testing.T) {
 			t.Errorf("with certificates that count for 40 minutes: %s to %s, %s to %s", d.Least, d.Most, r.Least, r.Most)
 		}
 		notes := strings.Join(root.Notes, "\n")
-		for _, want := range []string{"consumers that cannot enforce CRLs: 6, among them envoy 7, spiffe-helper, c, d, e:", "replica b was last heard of at", "the old root's key is deleted"} {
+		for _, want := range []string{"consumers that cannot enforce CRLs: 6, among them envoy 7, spiffe-helper, c, d, e:", "replica b last reported at", "the old root's key is deleted"} {
 			if !strings.Contains(notes, want) {
 				t.Errorf("the notes lack %q:\n%s", want, notes)
 			}
@@ -223,10 +223,10 @@ func TestPlan(t *testing.T) {
 		if err := a.m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil {
 			t.Fatal(err)
 		}
-		if p, err := a.m.Plan(Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil || !strings.Contains(p.Notes[0], "is under way") {
+		if p, err := a.m.Plan(Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil || !strings.Contains(p.Notes[0], "is in progress") {
 			t.Errorf("during another: %+v, %v", p.Notes, err)
 		}
-		want := "# HELP chancery_ca_rotation_phase 1 for the phase of the rotation that is under way; absent if none is.\n# TYPE chancery_ca_rotation_phase gauge\n" +
+		want := "# HELP chancery_ca_rotation_phase 1 for the current phase of the rotation; absent if none is in progress.\n# TYPE chancery_ca_rotation_phase gauge\n" +
 			"chancery_ca_rotation_phase{kind=\"root\",phase=\"prepare\",reason=\"asked\"} 1\n"
 		if err := testutil.GatherAndCompare(a.reg, strings.NewReader(want), "chancery_ca_rotation_phase"); err != nil {
 			t.Error(err)

@@ -39,7 +39,7 @@ func TestRootRotation(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.audited(t, `"actor":"uid 0"`, "rotate start: rotation", "of the root, reason asked")
-		if err := b.m.Start(t.Context(), "uid 0", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err == nil || !strings.Contains(err.Error(), "under way") {
+		if err := b.m.Start(t.Context(), "uid 0", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err == nil || !strings.Contains(err.Error(), "in progress") {
 			t.Errorf("a second one: %v", err)
 		}
 
@@ -103,7 +103,7 @@ func TestRootRotation(t *testing.T) {
 			t.Fatalf("in the end: %+v; %d authorities", s.Past, len(s.Authorities))
 		}
 		w.keysFit() // the old root's is deleted
-		for _, words := range [][]string{{"successor is prepared, and distributed"}, {"signs from now on"}, {"certificates of the issuer before are replaced"}, {"it leaves the bundle"}, {"of the root: done"}} {
+		for _, words := range [][]string{{"successor is prepared, and distributed"}, {"now signs"}, {"replacing the previous issuer's certificates"}, {"removing it from the bundle"}, {"of the root: done"}} {
 			a.audited(t, append(words, "server a", r.ID)...)
 		}
 		time.Sleep(time.Second)
@@ -118,7 +118,7 @@ func TestRootRotation(t *testing.T) {
 		if !strings.Contains(a.log.String(), "gate=consumers") {
 			t.Errorf("no gate is told:\n%s", a.log)
 		}
-		want := "# HELP chancery_ca_rotations_ended_total Rotations of roots and issuers that have ended since the server's start, by kind and outcome.\n" +
+		want := "# HELP chancery_ca_rotations_ended_total Root and issuer rotations that finished since the server started, by kind and outcome.\n" +
 			"# TYPE chancery_ca_rotations_ended_total counter\nchancery_ca_rotations_ended_total{kind=\"root\",outcome=\"done\"} 1\n"
 		if err := testutil.GatherAndCompare(a.reg, strings.NewReader(want), "chancery_ca_rotations_ended_total"); err != nil {
 			t.Error(err)
@@ -224,8 +224,8 @@ func TestD6Compromise(t *testing.T) {
 				w := newWorld(t, "a b", nil)
 				a := w.drives("a")
 				plan, err := a.m.Plan(Asked{Kind: kind, Reason: document.ReasonCompromised})
-				if err != nil || plan.FromRoot == "" || len(plan.Phases) != 5 || !strings.Contains(strings.Join(plan.Notes, "\n"), "tainted at once") ||
-					(kind == document.KindIssuer) != strings.Contains(strings.Join(plan.Notes, "\n"), "X509_V_FLAG_CRL_CHECK_ALL") || !strings.Contains(strings.Join(plan.Notes, "\n"), "kept apart from the old") {
+				if err != nil || plan.FromRoot == "" || len(plan.Phases) != 5 || !strings.Contains(strings.Join(plan.Notes, "\n"), "tainted immediately") ||
+					(kind == document.KindIssuer) != strings.Contains(strings.Join(plan.Notes, "\n"), "X509_V_FLAG_CRL_CHECK_ALL") || !strings.Contains(strings.Join(plan.Notes, "\n"), "gets a new key") {
 					t.Errorf("plan: %+v, %v", plan, err)
 				}
 				if err := a.m.Start(t.Context(), "test", Asked{Kind: kind, Reason: document.ReasonCompromised}); err != nil {
@@ -339,7 +339,7 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 			w.drives("a").m.look(t.Context(), time.Now())
 			time.Sleep(30 * time.Minute)
 		}
-		if w.phase() != document.PhaseDistribute || !strings.Contains(a.log.String(), "a rotation is paused") {
+		if w.phase() != document.PhaseDistribute || !strings.Contains(a.log.String(), "rotation is paused") {
 			t.Errorf("while paused it went on to %s:\n%s", w.phase(), a.log)
 		}
 		b.numb = true
@@ -352,7 +352,7 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 			w.drives("a").m.look(t.Context(), time.Now())
 			time.Sleep(40 * time.Minute)
 		}
-		if n := strings.Count(a.log.String(), "a rotation waits"); n != 1 || !strings.Contains(a.log.String(), "replica b") {
+		if n := strings.Count(a.log.String(), "rotation is waiting"); n != 1 || !strings.Contains(a.log.String(), "replica b") {
 			t.Errorf("%d warnings in two hours say who is waited for:\n%s", n, a.log)
 		}
 		for _, gate := range []string{stages.GateReplicas, stages.GateConsumers} {
@@ -525,7 +525,7 @@ func TestSuccessorThatCannotBeMade(t *testing.T) {
 		if got := a.m.Status().Trouble; !strings.Contains(got, "the token is gone") || w.phase() != document.PhasePrepare {
 			t.Errorf("trouble %q in %s", got, w.phase())
 		}
-		if n := strings.Count(a.log.String(), "a rotation does not go on"); n != 1 || tries > 12 {
+		if n := strings.Count(a.log.String(), "rotation step failed"); n != 1 || tries > 12 {
 			t.Errorf("%d lines, %d tries:\n%s", n, tries, a.log)
 		}
 		w.keys.broken = nil

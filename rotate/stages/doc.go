@@ -1,6 +1,6 @@
-// Package stages owns what a rotation of roots or issuers does next: its phases, the gate of each, and what an admin may change. All
-// of it are functions of the document, the evidence and the time.
+// Package stages is the state machine of rotations and migrations: phases, gates and admin commands, as pure functions
+// of the authority document, the evidence and the time.
 //
-// It refuses to pass a gate without evidence or an override that names it, to make a tainted authority sign again, and to start a second
-// rotation beside one. It makes no key, writes nothing and knows no clock: that is package rotate/staged.
+// A gate passes only on evidence or a named override, a tainted authority is never reactivated, and only one rotation
+// runs at a time. Package rotate/staged performs the side effects.
 package stages

@@ -19,19 +19,19 @@ import (
 //	no STEP      it must not be possible              refused ORDER: TEXT  an admin is told why not
 var histories = []struct{ name, text string }{
 	{"a root, from begin to end", `
-		start root -> prepare waits successor says the new root is not made yet;
-		drive -> distribute waits replicas, consumers says replica b works by version 10;
+		start root -> prepare waits successor says the new root has not been created yet;
+		drive -> distribute waits replicas, consumers says replica b has version 10;
 		b follows -> distribute waits consumers;
 		e syncs a; e reports a; f syncs b; f reports b; minute; c renews b; b writes -> distribute waits consumers says consumer 0000000000000005;
 		minute; c renews b; e renews a; e reports a; f renews b; f reports b; b writes; drive -> activate waits replicas;
-		b follows; drive -> reissue waits consumers, wait says replica b has not said yet who is behind;
+		b follows; drive -> reissue waits consumers, wait says replica b has not reported its consumers yet;
 		e renews a; e reports a; f renews b; f reports b; b follows; minute; c renews b; b writes -> reissue waits consumers;
 		minute; c renews b; b writes -> reissue; minute; drive -> retire waits replicas, consumers;
 		b follows; e renews a; e reports a; f renews b; f reports b; c renews b; minute; c renews b; b writes; drive -> done`},
 	{"a gate waits for a replica that is alive and silent (D4)", `
-		start root; drive; 9 minutes; drive -> distribute waits replicas, consumers says replica b works by version 10`},
+		start root; drive; 9 minutes; drive -> distribute waits replicas, consumers says replica b has version 10`},
 	{"nobody's word is no acknowledgement (D1)", `
-		start root; drive; b reads; 9 minutes; drive -> distribute waits replicas, consumers says replica b has not said yet who is behind`},
+		start root; drive; b reads; 9 minutes; drive -> distribute waits replicas, consumers says replica b has not reported its consumers yet`},
 	{"an agent that is off counts until its leaf ends, connected or not (D1)", `
 		start root; drive; b follows; minute; c renews b; f syncs a; f reports a; minute; b writes; c renews b; b writes;
 		drive -> distribute waits consumers says consumer 0000000000000001 (counts until 2026-12-01T00:02:00Z); minute; drive -> activate`},
@@ -39,7 +39,7 @@ var histories = []struct{ name, text string }{
 		start root; drive; b follows; e syncs a; e reports a; minute; f renews b; b writes; 2 minutes; b writes;
 		drive -> distribute waits consumers says consumer 0000000000000003; f renews a; f reports a; drive -> activate`},
 	{"a replica that is gone blocks until what it announced has passed (D2)", `
-		start root; drive; b dies; b declared dead -> distribute waits consumers, stragglers says certificates of it that nobody else knows may be valid;
+		start root; drive; b dies; b declared dead -> distribute waits consumers, stragglers says certificates that only it tracked may be valid;
 		3 minutes; drive -> distribute waits stragglers; minute; drive -> activate`},
 	{"a dead replica's note that vouches has said all (D2)", `
 		start root; drive; b follows; b dies; b declared dead -> distribute waits consumers; minute; drive -> distribute waits consumers;
@@ -48,7 +48,7 @@ var histories = []struct{ name, text string }{
 		start root; drive; b dies; b declared dead; 4 minutes; b restarts -> distribute waits replicas, consumers;
 		drive -> distribute; b writes -> distribute waits consumers says does not know everybody; 4 minutes; b writes; drive -> activate waits replicas`},
 	{"what a process of before signed blocks its next one (D2)", `
-		start root; drive; b dies; b restarts; b writes -> distribute waits consumers says replica b does not know everybody whom it served before it started, or had no room for more: they count until 2026-12-01T00:03:00Z;
+		start root; drive; b dies; b restarts; b writes -> distribute waits consumers says replica b has lost track of some consumers, after a restart or because there are too many; they count until 2026-12-01T00:03:00Z;
 		4 minutes; b writes; drive -> activate`},
 	{"a paused signer wakes after the end: it signs nothing any more (D4)", `
 		start root; drive; b follows; 3 minutes; b writes; b sleeps; b declared dead; drive -> activate; drive -> reissue waits stragglers, wait;
@@ -56,8 +56,8 @@ var histories = []struct{ name, text string }{
 	{"a pause holds; it goes on where it was", `
 		start root; pause -> prepare (paused); drive -> prepare (paused); refused pause: paused by admin already; resume -> prepare; refused resume: is not paused;
 		drive -> distribute`},
-	{"abort before the successor signs: it leaves the bundle", `
-		start root; drive; b follows; e syncs a; abort -> aborted; refused abort: no rotation is under way; e syncs a; minute; e renews a`},
+	{"abort before the successor signs: removing it from the bundle", `
+		start root; drive; b follows; e syncs a; abort -> aborted; refused abort: no rotation is in progress; e syncs a; minute; e renews a`},
 	{"abort is refused once the successor signs, and names rollback", `
 		start root; drive; b follows; 4 minutes; b writes; drive -> activate; refused abort: chancery rotate rollback;
 		rollback -> activate (back) waits replicas; b follows; drive -> reissue (back) waits consumers, wait; b follows -> reissue (back);
@@ -82,21 +82,21 @@ var histories = []struct{ name, text string }{
 		refused override consumers: already; override replicas; drive -> activate waits replicas; refused override consumers: has no gate;
 		override replicas; rollback -> activate (back) waits replicas`},
 	{"one at a time", `
-		start root; refused start issuer: is under way, in phase prepare; refused start migrate 0: rotation 1 of the root is under way; refused issue 100: not to another trust domain`},
+		start root; refused start issuer: is in progress, in phase prepare; refused start migrate 0: rotation 1 of the root is in progress; refused issue 100: not to another trust domain`},
 	{"a migration, from begin to end (D10)", `
-		start migrate 0 -> prepare waits successor; refused start root: migration 1 from td to new is under way, in phase prepare: wait for its end, or ${chancery trust migrate abort;
+		start migrate 0 -> prepare waits successor; refused start root: migration 1 from td to new is in progress, in phase prepare: wait for its end, or ${chancery trust migrate abort;
 		drive -> distribute waits replicas, consumers; b follows; e syncs a; e reports a; f syncs b; f reports b; minute; c renews b; b writes; minute; c renews b; e renews a; e reports a;
 		f renews b; f reports b; b writes; drive -> issue waits share says no identities yet get new: ${chancery trust migrate issue --share N;
 		drive -> issue; refused override share: has no gate; issue e -> issue waits share says identities of the namespace e get new; refused issue e: issues to identities of the namespace e already;
 		e renews a; e reports a; refused abort: ${chancery trust migrate rollback; b follows; issue 50 -> issue waits share says 50 % of all identities, and those of the namespace e get new;
 		refused issue 49: never shrinks; refused issue 101: a share of 101; refused issue a/b: the migration's namespace; issue 100; drive -> activate waits replicas;
-		refused issue f: all identities get certificates of new already; b follows; drive -> reissue waits consumers, wait; f renews b; f reports b; b follows; minute; b writes; c renews b; minute; b writes; c renews b;
+		refused issue f; all identities already get certificates of new already; b follows; drive -> reissue waits consumers, wait; f renews b; f reports b; b follows; minute; b writes; c renews b; minute; b writes; c renews b;
 		b writes -> reissue; drive -> retire; refused rollback: Start another`},
 	{"a migration is aborted before the new domain is issued", `
 		start migrate 100; drive; b follows; e syncs a; abort -> aborted; e syncs a; minute; e renews a`},
 	{"a rollback replaces what the new domain had, and cannot be taken back to a part", `
 		start migrate e; drive; b follows; 4 minutes; b writes; drive -> issue waits share; b follows; e renews a; e reports a; rollback -> activate (back) waits replicas;
-		refused rollback: was rolled back while only a part; refused issue 100: was rolled back: new is issued to nobody any more; b follows; drive -> reissue (back);
+		refused rollback: was rolled back while only a part; refused issue 100: was rolled back; new is no longer issued; b follows; drive -> reissue (back);
 		b follows -> reissue (back) waits consumers says consumer 0000000000000001; e renews a; e reports a; 3 minutes; drive -> retire (back); b follows; drive -> rolled back`},
 	{"a rollback of all can be taken back", `
 		start migrate 100; drive; b follows; 4 minutes; b writes; drive -> issue; drive -> activate; rollback -> activate (back); rollback -> activate`},
@@ -107,7 +107,7 @@ var histories = []struct{ name, text string }{
 // readerHistories are those with somebody who only reads roots.
 var readerHistories = []struct{ name, text string }{
 	{"readers of roots are given their time, from when each replica has the new ones (D3)", `
-		start root; drive; 2 minutes; r reads b; minute; drive -> distribute waits replicas, consumers, readers says from when each replica has them;
+		start root; drive; 2 minutes; r reads b; minute; drive -> distribute waits replicas, consumers, readers says from when every replica has the roots;
 		b follows; drive -> distribute waits readers says are given until; r reads b; 2 minutes; drive -> distribute waits readers; r reads b; minute; drive -> activate`},
 }
 

@@ -18,12 +18,12 @@ func TestD24MigrationsThatAreRefused(t *testing.T) {
 		want   string
 	}{
 		{"as it is", func(*document.Document, *Request) {}, ""},
-		{"to where it is", func(_ *document.Document, q *Request) { q.Migrate.Domain = td }, "present one already"},
+		{"to where it is", func(_ *document.Document, q *Request) { q.Migrate.Domain = td }, "already the current one"},
 		{"to a federated one", func(d *document.Document, _ *Request) { d.Foreign = map[string]*document.FederatedDomain{"new": {}} }, "federated"},
 		{"to another authority's", func(d *document.Document, _ *Request) { d.Domains["other"] = &document.DomainState{Domain: "new"} }, "another authority"},
-		{"to nowhere", func(_ *document.Document, q *Request) { q.Migrate.Domain = trust.Domain{} }, "none is named"},
+		{"to nowhere", func(_ *document.Document, q *Request) { q.Migrate.Domain = trust.Domain{} }, "no target trust domain"},
 		{"of an issuer", func(_ *document.Document, q *Request) { q.Kind = document.KindIssuer }, "replaces the root"},
-		{"of a compromised root", func(_ *document.Document, q *Request) { q.Reason = document.ReasonCompromised }, "rotation of its own"},
+		{"of a compromised root", func(_ *document.Document, q *Request) { q.Reason = document.ReasonCompromised }, "a separate rotation"},
 		{"of too many", func(_ *document.Document, q *Request) { q.Migrate.Share = 101 }, "share of 101"},
 		{"of too few", func(_ *document.Document, q *Request) { q.Migrate.Share = -1 }, "share of -1"},
 		{"of no namespace", func(_ *document.Document, q *Request) { q.Migrate.Namespaces = []string{"a/b"} }, "namespace"},
@@ -32,11 +32,11 @@ func TestD24MigrationsThatAreRefused(t *testing.T) {
 				q.Migrate.Namespaces = append(q.Migrate.Namespaces, fmt.Sprintf("ns-%d", i))
 			}
 		}, "300 namespaces"},
-		{"with a root that lies elsewhere", func(d *document.Document, _ *Request) {
+		{"with a root that is kept elsewhere", func(d *document.Document, _ *Request) {
 			for i := range domain(d).Authorities {
 				domain(d).Authorities[i].KeyRef = ""
 			}
-		}, "lies elsewhere"},
+		}, "is kept elsewhere"},
 	} {
 		d, q := s.doc.Clone(), Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "admin", ID: "1", Migrate: &Target{Domain: newTD, Share: All}}
 		c.change(d, &q)
@@ -105,7 +105,7 @@ func TestPresents(t *testing.T) {
 // TestShareOfAllHasNoLess says that all have the new domain, not between which numbers a share may be.
 func TestShareOfAllHasNoLess(t *testing.T) {
 	m := &document.Migration{From: "old.example", To: "new.example", Share: All}
-	if _, err := grow(m, 10, nil); err == nil || !strings.Contains(err.Error(), "all identities are given new.example already") {
+	if _, err := grow(m, 10, nil); err == nil || !strings.Contains(err.Error(), "all identities already get new.example already") {
 		t.Error(err)
 	}
 	if _, err := grow(m, All, nil); err != nil {

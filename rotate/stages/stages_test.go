@@ -143,7 +143,7 @@ func filesDoc() *document.Document {
 // root leaves once the files have left it out.
 func TestD7PluggedFilesGoInSteps(t *testing.T) {
 	d := filesDoc()
-	if err := Start(d, td, Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "admin", ID: "1"}, epoch); err == nil || !strings.Contains(err.Error(), "lies elsewhere") {
+	if err := Start(d, td, Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "admin", ID: "1"}, epoch); err == nil || !strings.Contains(err.Error(), "is kept elsewhere") {
 		t.Fatal(err)
 	}
 	if err := Start(d, td, Request{Kind: document.KindRoot, Reason: document.ReasonFiles, Actor: "files", ID: "1"}, epoch); err != nil {
@@ -265,9 +265,9 @@ func TestDriverThatIsBehindIsNamed(t *testing.T) {
 		notes []board.Note
 		says  string
 	}{
-		{[]board.Note{{Replica: "b", Acknowledged: 5}}, "the new root is not made yet: replica a should make it, and has written no note"},
-		{[]board.Note{{Replica: "a", Acknowledged: 4}}, "the new root is not made yet: replica a should make it, and works by version 4 of the document; this began with 5"},
-		{[]board.Note{{Replica: "a", Acknowledged: 5}}, "the new root is not made yet"},
+		{[]board.Note{{Replica: "b", Acknowledged: 5}}, "the new root has not been created yet: replica a, has not reported its status"},
+		{[]board.Note{{Replica: "a", Acknowledged: 4}}, "the new root has not been created yet: replica a, has document version 4; the phase began with 5"},
+		{[]board.Note{{Replica: "a", Acknowledged: 5}}, "the new root has not been created yet"},
 	} {
 		g := Gates(d, td, Evidence{Notes: c.notes}, epoch)
 		if len(g) != 1 || g[0].Passed || !slices.Equal(g[0].Waiting, []string{c.says}) {

@@ -791,7 +791,7 @@ func (w *world) check(s *state) {
 		return
 	}
 	if d.Rotation == nil && (active[document.KindRoot].Tainted != nil || active[document.KindIssuer].Tainted != nil) {
-		s.bad = "D6: a tainted authority signs, and nothing is under way against it"
+		s.bad = "D6: a tainted authority signs, and nothing is in progress against it"
 	}
 	if overridden(d) {
 		return

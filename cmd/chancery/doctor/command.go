@@ -1,9 +1,7 @@
-// Package doctor owns `chancery doctor`: everything about a server, or an agent, that can be looked at from its machine, with a
-// severity, what it means and what to do.
+// Package doctor implements `chancery doctor`, which diagnoses a server or an agent from its own machine.
 //
-// It asks a server that runs and reads the files of one that does not. It refuses to change anything: it writes to no file of
-// theirs, takes no lock that a process that starts could miss, and tries no PIN. What it cannot look at is a finding, never
-// silence.
+// It queries a running server, and reads the files of a stopped one. It writes no file, takes no lock and tries no PIN.
+// Anything that it cannot check is reported as a finding.
 package doctor
 
 import (

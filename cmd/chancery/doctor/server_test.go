@@ -141,7 +141,7 @@ func TestServerThatIsDown(t *testing.T) {
 		{name: "no folder for the audit log", change: func(p place) { p.change("logs/audit.jsonl", "gone/audit.jsonl") },
 			want: []string{"critical audit-log.unusable"}, says: "gone: no such file"},
 		{name: "audit log is a folder", change: func(p place) { p.change("logs/audit.jsonl", "logs") },
-			want: []string{"critical audit-log.unusable"}, says: "it is a folder"},
+			want: []string{"critical audit-log.unusable"}, says: "it is a directory"},
 		{name: "audit log for a log shipper", change: func(p place) { p.must(os.Chmod(p.path("logs/audit.jsonl"), 0o640)) }},
 		{name: "audit log for everybody", change: func(p place) { p.must(os.Chmod(p.path("logs/audit.jsonl"), 0o666)) },
 			want: []string{"warning file.exposed", "warning file.writable"}},
@@ -184,7 +184,7 @@ func TestServerThatIsDown(t *testing.T) {
 			p.change("passwords/passphrase", "keys/passphrase")
 		}, want: []string{"warning passphrase.beside-keys"}},
 		{name: "another passphrase", more: inFiles, change: func(p place) { p.write("passwords/passphrase", "wrong horse battery staple", 0o600) },
-			want: []string{"critical key.failed", "warning key.failed"}, says: "does not open with the passphrase"},
+			want: []string{"critical key.failed", "warning key.failed"}, says: "cannot decrypt"},
 		{name: "passphrase that others can read", more: inFiles, change: func(p place) { p.must(os.Chmod(p.path("passwords/passphrase"), 0o640)) },
 			want: []string{"critical key.failed", "critical file.exposed", "warning key.failed"}},
 		{name: "keys that are gone", more: inFiles, change: func(p place) { p.must(os.RemoveAll(p.path("keys"))) },
@@ -402,7 +402,7 @@ func TestFilesOfRoot(t *testing.T) {
 	}
 	r, got := p.look(true, time.Now())
 	if !slices.Equal(got, []string{"warning file.owner"}) || !strings.Contains(r.Findings[0].Subject, "audit.jsonl") ||
-		!strings.Contains(r.Findings[0].Problem, "belongs to root, and the state to uid-54321") {
+		!strings.Contains(r.Findings[0].Problem, "belongs to root, but the state by uid-54321") {
 		t.Errorf("found %v: %+v", got, r.Findings)
 	}
 	p.must(os.Chown(p.path("state"), somebody+1, somebody))

@@ -1,7 +1,4 @@
-// Package rotate owns `chancery rotate`: what an admin asks a running server about the rotation of its root and issuers, and how the
-// answer is said.
-//
-// It decides nothing, and refuses to make a gate look passed that was overridden, or a rotation done that was taken back.
+// Package rotate implements `chancery rotate`, and the parts of it that `chancery trust migrate` shares.
 package rotate
 
 import (

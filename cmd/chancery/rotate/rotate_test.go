@@ -59,9 +59,9 @@ to   root bb01 and issuer bb02
   later activate
   later reissue
   later retire
-TROUBLE: the store; is away
+ERROR: the store; is away
 overridden: gate stragglers of distribute, by unix:bob at 2026-11-30T11:59:59Z: gone` + "\uFFFD" + `[1m
-elapsed 1 min 0 s; it ends in 2 h 0 min at the latest, at 2026-11-30T14:00:00Z, unless somebody pauses it
+elapsed 1 min 0 s; it ends in 2 h 0 min at the latest, at 2026-11-30T14:00:00Z, unless it is paused
 Rotation 0000000000000002 of the issuer, started by policy: done at 2026-11-30T11:00:00Z, after 1 h 0 min.
 `
 	if out.String() != want {
@@ -92,15 +92,15 @@ func TestWhatElseIsSaid(t *testing.T) {
 		"paused": {func(r *chanceryv1.RotationStatus) {
 			r.Rotation.Paused, r.Rotation.PausedBy = at(-time.Hour), "unix:eve\x1b"
 		},
-			[]string{"PAUSED by unix:eve\uFFFD, 1 h 0 min ago: no gate passes until `chancery rotate resume`", "it does not end while it is paused"}, "at the latest"},
+			[]string{"PAUSED by unix:eve\uFFFD, 1 h 0 min ago: no gate passes until `chancery rotate resume`", "it cannot finish while it is paused"}, "at the latest"},
 		"rolled back": {func(r *chanceryv1.RotationStatus) { r.Rotation.Back, r.Rotation.Phase = true, "reissue" },
 			[]string{"ROLLED BACK", "  done  activate\n  now   reissue", "  later retire"}, "prepare"},
-		"unknown end":    {func(r *chanceryv1.RotationStatus) { r.Rotation.Latest = nil }, []string{"when it ends cannot be told"}, "at the latest"},
+		"unknown end":    {func(r *chanceryv1.RotationStatus) { r.Rotation.Latest = nil }, []string{"the finish time is unknown"}, "at the latest"},
 		"compromised":    {func(r *chanceryv1.RotationStatus) { r.Rotation.Reason = "compromised" }, []string{"of the root, COMPROMISED, started by unix:alice"}, "policy, 1"},
 		"files":          {func(r *chanceryv1.RotationStatus) { r.Rotation.Reason = "files" }, []string{"started by a change of plugged-in files"}, "unix:alice"},
 		"issuer":         {func(r *chanceryv1.RotationStatus) { r.Rotation.Kind = "issuer" }, []string{"  later reissue\n"}, "retire"},
-		"none under way": {func(r *chanceryv1.RotationStatus) { r.Rotation = nil }, []string{"No rotation is under way.\nRotation 0000000000000002"}, "from root"},
-		"never any":      {func(r *chanceryv1.RotationStatus) { r.Rotation, r.Past = nil, nil }, []string{"No rotation is under way.\n"}, "Rotation"},
+		"none under way": {func(r *chanceryv1.RotationStatus) { r.Rotation = nil }, []string{"No rotation is in progress.\nRotation 0000000000000002"}, "from root"},
+		"never any":      {func(r *chanceryv1.RotationStatus) { r.Rotation, r.Past = nil, nil }, []string{"No rotation is in progress.\n"}, "Rotation"},
 		"overrides": {func(r *chanceryv1.RotationStatus) {
 			r.Past[0].Outcome, r.Past[0].Overrides = "rolled back", append(r.Rotation.Overrides, r.Rotation.Overrides...)
 		}, []string{"rolled back at 2026-11-30T11:00:00Z, after 1 h 0 min. 2 gates were overridden."}, "policy: done"},
@@ -148,7 +148,7 @@ func TestAMigrationIsSaid(t *testing.T) {
 	want := `Migration 1a2b3c4d5e6f7081 from old.example to new.example, started by unix:alice, 1 min 0 s ago
 from root aa01 and issuer aa02
 to   root bb01 and issuer bb02
-new domain: given to namespaces web, shop, and to 50 of 100 identities of all others
+new domain: issued to namespaces web, shop, and to 50 of 100 other identities
   done  accept: prepare
   done  accept: distribute
   now   issue, for 12 s
@@ -162,19 +162,19 @@ still presents old.example (7 in all):
     - web-2: likewise
 still federates old.example:
     - other.example: tell them
-elapsed 1 min 0 s; when it ends cannot be told
+elapsed 1 min 0 s; the finish time is unknown
 `
 	if got := said(moving()); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 	for want, change := range map[string]func(x *chanceryv1.Rotation){
 		"given to 50 of 100 identities\n":                       func(x *chanceryv1.Rotation) { x.Namespaces = nil },
-		"given to namespaces web, shop\n":                       func(x *chanceryv1.Rotation) { x.Share = 0 },
-		"given to all\n":                                        func(x *chanceryv1.Rotation) { x.Phase = "reissue" },
-		"given to nobody before":                                func(x *chanceryv1.Rotation) { x.Phase = "distribute" },
+		"issued to namespaces web, shop\n":                       func(x *chanceryv1.Rotation) { x.Share = 0 },
+		"issued to all identities\n":                                        func(x *chanceryv1.Rotation) { x.Phase = "reissue" },
+		"not issued until":                                func(x *chanceryv1.Rotation) { x.Phase = "distribute" },
 		"gate passes until `chancery trust migrate resume`":     func(x *chanceryv1.Rotation) { x.Paused = at(0) },
 		"from new.example to old.example, started by":           func(x *chanceryv1.Rotation) { x.Back = true },
-		"ROLLED BACK: what it had brought is taken out again\n": func(x *chanceryv1.Rotation) { x.Back, x.Phase = true, "activate" },
+		"ROLLED BACK: the successor is being removed\n": func(x *chanceryv1.Rotation) { x.Back, x.Phase = true, "activate" },
 	} {
 		r := moving()
 		change(r.Rotation)
@@ -204,7 +204,7 @@ func TestCommandsForMigrations(t *testing.T) {
 		want string
 	}{
 		{"rotate", full(), ""}, {"rotate", moving(), ""}, {"trust migrate", moving(), ""}, {"trust migrate", &chanceryv1.RotationStatus{}, ""},
-		{"trust migrate", full(), "no migration is under way, but rotation 1a2b3c4d5e6f7081 of the root, in phase distribute: see `chancery rotate status`"},
+		{"trust migrate", full(), "no migration is in progress, but rotation 1a2b3c4d5e6f7081 of the root, in phase distribute; see `chancery rotate status`"},
 	} {
 		if err := NewAsker(c.name, "").isAbout(c.of.GetRotation()); (err == nil) != (c.want == "") || err != nil && err.Error() != c.want {
 			t.Errorf("%s: %v; want %q", c.name, err, c.want)
@@ -235,7 +235,7 @@ func TestPlanIsSaid(t *testing.T) {
    waits for:  consumers: all
 3. activate    signs with it
    takes:      at most 1 min 0 s
-In all: 1 s to 1 h 1 min, if nobody pauses it and nobody stays behind for longer than a certificate lives.
+In all: 1 s to 1 h 1 min, unless it is paused or a consumer lags for longer than a certificate's lifetime.
 Note: readers` + "\uFFFD" + ` cannot acknowledge
 Start it with ` + "`chancery rotate start --root --reason compromised -c server.yaml`" + `.
 `
@@ -324,10 +324,10 @@ func TestWatchOfOneThatIsOver(t *testing.T) {
 	next.Rotation, next.Past = &other, all[3].Past
 	w = &watcher{format: "text", out: t.Output(), id: "1a2b3c4d5e6f7081"}
 	if ended, err := w.show(next); !ended || err == nil || !strings.Contains(err.Error(), "was aborted") {
-		t.Errorf("the next one is under way: %t, %v", ended, err)
+		t.Errorf("the next one is in progress: %t, %v", ended, err)
 	}
 	next.Past = nil
-	if ended, err := w.show(next); !ended || err == nil || !strings.Contains(err.Error(), "does not know how") {
+	if ended, err := w.show(next); !ended || err == nil || !strings.Contains(err.Error(), "too long ago") {
 		t.Errorf("forgotten: %t, %v", ended, err)
 	}
 }

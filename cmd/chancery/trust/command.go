@@ -1,7 +1,4 @@
-// Package trust owns `chancery trust`: what an admin asks a running server about the roots that it trusts, its own and those of foreign trust
-// domains, and what he has it take over.
-//
-// It decides nothing, and refuses to guess of which trust domain a file is the bundle: no bundle says so itself.
+// Package trust implements `chancery trust`: the commands for trusted roots, federated bundles and migrations.
 package trust
 
 import (
@@ -19,13 +16,13 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// How long the server may take: an import is a write to the store; fetches are bounded, but of a hundred domains not all run at a time.
+// Timeouts. An import writes to the store, and a refresh may fetch many domains, a few at a time.
 const (
 	patience    = 30 * time.Second
 	longerStill = 3 * time.Minute
 )
 
-// asking are the flags of each subcommand.
+// asking holds the flags that all subcommands share.
 type asking struct {
 	server admin.Flags
 	format string
@@ -35,7 +32,7 @@ func (a *asking) addFormat(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&a.format, "output", "o", "text", "text or json")
 }
 
-// ask asks the server, and names the subcommand in what goes wrong.
+// ask calls the server, and prefixes errors with the subcommand.
 func (a *asking) ask(ctx context.Context, name string, time time.Duration, do func(context.Context, chanceryv1.AdminClient) error) error {
 	if a.format != "" {
 		if err := process.CheckFormat(a.format, "text", "json"); err != nil {
@@ -57,7 +54,7 @@ func (a *asking) list(ctx context.Context, name, domain string) (resp *chanceryv
 	return resp, err
 }
 
-// Command returns `chancery trust`. Dev is the admin socket of `chancery dev`, which is asked if it answers and no server is named.
+// Command returns `chancery trust`. Dev is the admin socket of `chancery dev`, the fallback if no server is named.
 func Command(dev string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "trust", Short: "Manage trusted roots, federation and migrations", Args: cli.Group, RunE: cli.Help,
@@ -151,7 +148,7 @@ func exportCommand(a *asking) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return printBundle(cmd.OutOrStdout(), form, resp.GetDomains()[0]) // our own is the first
+			return printBundle(cmd.OutOrStdout(), form, resp.GetDomains()[0]) // the local domain comes first
 		},
 	}
 	cmd.Flags().StringVar(&form, "format", "spiffe", "spiffe (JSON) or pem")
@@ -281,7 +278,7 @@ func checkForm(form string) error {
 	return fmt.Errorf("unknown --format %q; use spiffe or pem", form)
 }
 
-// parse reads what a server has of a trust domain, which may be nothing yet.
+// parse decodes the server's bundle of a trust domain, which may be absent.
 func parse(domain string, data []byte) (*spiffebundle.Bundle, error) {
 	td, err := base.ParseDomain(domain)
 	if err != nil || len(data) == 0 {

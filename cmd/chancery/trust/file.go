@@ -47,7 +47,7 @@ func readBundle(cmd *cobra.Command, name, domain, file string) (*spiffebundle.Bu
 	return b, nil
 }
 
-// diff compares what a server has with a file, or with what it had before.
+// diff compares the server's bundle with a file, or with its previous bundle.
 func (a *asking) diff(cmd *cobra.Command, args []string) error {
 	domain := args[0]
 	if err := checkDomain("diff", domain); err != nil {

@@ -13,14 +13,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns `chancery trust migrate`: what an admin asks a running server about moving all identities to another trust domain.
-//
-// It decides nothing: a migration is a rotation of the root, and package cmd/chancery/rotate says how it stands.
-
-// name is what goes before the names of subcommands.
+// name prefixes the names of subcommands in errors.
 const name = "trust migrate"
 
-// MigrateCommand returns `chancery trust migrate`. Dev is the admin socket of `chancery dev`, which is asked if it answers and no server is named.
+// MigrateCommand returns `chancery trust migrate`. Dev is as in Command.
 func MigrateCommand(dev string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "migrate", Short: "Move all identities to another trust domain", Args: cli.Group, RunE: cli.Help,
@@ -63,7 +59,7 @@ var changes = []struct{ name, short, long string }{
 			"the same phases. It is not possible in retire: migrate back after this migration instead."},
 }
 
-// movers are the flags that say who is given the new domain.
+// movers holds the flags that select the identities to move.
 type movers struct {
 	share      int
 	namespaces []string
@@ -86,7 +82,7 @@ func (m *movers) fields(cmd *cobra.Command) (share *uint32, namespaces []string,
 	return new(uint32(m.share)), m.namespaces, nil
 }
 
-// where are the flags that say where a migration leads to.
+// where holds the flags that name a migration's target.
 type where struct {
 	to string
 	movers

@@ -45,11 +45,11 @@ func TestCommandsOfTheDocs(t *testing.T) {
 // TestWhatIsAskedFor is checked before a server is asked.
 func TestWhatIsAskedFor(t *testing.T) {
 	for line, want := range map[string]string{
-		"plan":                              "trust migrate plan: where to? Use --to",
+		"plan":                              "trust migrate plan: specify the new trust domain with --to",
 		"start --to New":                    "trust migrate start: --to: ",
-		"start --to new --share 101":        "--share 101 is not between 0 and 100",
-		"issue":                             "trust migrate issue: to whom?",
-		"issue --share -1":                  "--share -1 is not between",
+		"start --to new --share 101":        "--share 101 is not between the current 0 and 100",
+		"issue":                             "trust migrate issue: specify --share",
+		"issue --share -1":                  "--share -1 is not between the current",
 		"override consumers --because":      "flag needs an argument",
 		"override consumers":                "trust migrate override: why?",
 		"status -o yaml --admin x":          "yaml",

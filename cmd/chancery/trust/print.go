@@ -45,9 +45,9 @@ type relationshipJSON struct {
 	Profile        string     `json:"profile"`
 	EndpointID     string     `json:"endpointID,omitempty"`
 	RefreshSeconds float64    `json:"refreshHintSeconds,omitempty"`
-	LastSuccess    *time.Time `json:"lastSuccess,omitempty"` // as far as this server knows
+	LastSuccess    *time.Time `json:"lastSuccess,omitempty"` // as of this server
 	LastTry        *time.Time `json:"lastTry,omitempty"`
-	NextTry        *time.Time `json:"nextTry,omitempty"` // absent: another server does
+	NextTry        *time.Time `json:"nextTry,omitempty"` // absent unless this server is the leader
 	Error          string     `json:"error,omitempty"`   // of the last try
 }
 
@@ -88,7 +88,7 @@ func rootsOf(certs []*x509.Certificate) []rootJSON {
 	return all
 }
 
-// text makes a line out of what others wrote.
+// text makes untrusted text safe to print on one line.
 func text(s string) string { return process.Printable(checkup.OneLine(s)) }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
@@ -131,7 +131,7 @@ func (x *domainJSON) next(now time.Time) string {
 	case r == nil:
 		return "never"
 	case r.NextTry == nil:
-		return "elsewhere" // the server that renews issuers does it
+		return "elsewhere" // only the leader fetches
 	default:
 		return "in " + checkup.Span(max(0, r.NextTry.Sub(now)))
 	}

@@ -75,10 +75,10 @@ func TestList(t *testing.T) {
 		t.Fatalf("%d lines:\n%s", len(lines), out.String())
 	}
 	for i, want := range []string{
-		"TRUST DOMAIN STANDING ROOTS SEQUENCE AGE NEXT REFRESH TROUBLE",
-		"new.example own 0 3 1 h 0 min - nothing of it is trusted",
+		"TRUST DOMAIN RELATION ROOTS SEQUENCE AGE NEXT REFRESH ERROR",
+		"new.example own 0 3 1 h 0 min - it is not trusted",
 		"old.example former 0 3 1 h 0 min - -",
-		"b.example federated 0 - 0 s in 1 min 30 s nothing of it is trusted",
+		"b.example federated 0 - 0 s in 1 min 30 s it is not trusted",
 		"c.example federated 0 - - elsewhere it says; \uFFFD[2Jthis",
 		"d.example federated 0 - 0 s never SPIFFE bundle of d.example: ",
 	} {

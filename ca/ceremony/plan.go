@@ -36,6 +36,7 @@ type Plan struct {
 	logID   uint32
 	steps   []*step
 	known   map[string]*authority
+	signed  bool // Sign has written the results
 }
 
 // authority is what steps name: an existing one, or one that an earlier step makes.

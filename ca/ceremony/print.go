@@ -6,8 +6,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io"
-	"maps"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -16,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/tbs"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Print says in words what every certificate and CRL will hold, byte for byte what Sign signs.
@@ -50,28 +49,28 @@ func (p *Plan) Print(w io.Writer) error {
 			p.printCertificate(&b, s)
 		}
 	}
-	text := b.String()
+	out := b.String()
 	if p.options.Log == nil {
-		text = p.withoutMadeKeys(text) + "\n" +
+		out = p.withoutMadeKeys(out) + "\n" +
 			"Dry run: nothing was signed, logged or written. Run with --sign to perform these steps.\n"
 	}
-	_, err := io.WriteString(w, text)
+	_, err := io.WriteString(w, out)
 	return err
 }
 
 var kindNames = map[string]string{kindRoot: "a root", kindIssuer: "an issuer", kindCross: "a cross-certificate", kindCRL: "a CRL"}
 
 // withoutMadeKeys replaces the IDs of keys that only this dry run has.
-func (p *Plan) withoutMadeKeys(text string) string {
+func (p *Plan) withoutMadeKeys(out string) string {
 	for _, s := range p.steps {
 		if s.made.key == nil || s.Key.File != "" {
 			continue
 		}
 		id := hex.EncodeToString(s.made.draft.Certificate().SubjectKeyId)
-		text = strings.ReplaceAll(text, id, "<ID of "+s.Name+"-key.pem>")
-		text = strings.ReplaceAll(text, id[:12], "<ID of "+s.Name+"-key.pem>") // in subjects
+		out = strings.ReplaceAll(out, id, "<ID of "+s.Name+"-key.pem>")
+		out = strings.ReplaceAll(out, id[:12], "<ID of "+s.Name+"-key.pem>") // in subjects
 	}
-	return text
+	return out
 }
 
 func (p *Plan) printCertificate(b *strings.Builder, s *step) {
@@ -85,7 +84,7 @@ func (p *Plan) printCertificate(b *strings.Builder, s *step) {
 		line(b, "", "the same subject and key as "+s.Of)
 	}
 	if p.options.Log == nil && s.NotBefore == "" {
-		line(b, "valid", fmt.Sprintf("from the time of signing minus %s to %s", ca.DefaultBackdate, stamp(c.NotAfter)))
+		line(b, "valid", fmt.Sprintf("from the time of signing minus %s to %s", ca.DefaultBackdate, text.Time(c.NotAfter)))
 	} else {
 		line(b, "valid", span(c.NotBefore, c.NotAfter))
 	}
@@ -104,14 +103,14 @@ func (p *Plan) printCertificate(b *strings.Builder, s *step) {
 		pathLen = fmt.Sprintf("path length %d", c.MaxPathLen)
 	}
 	line(b, "CA", fmt.Sprintf("%v, %s", c.IsCA, pathLen))
-	line(b, "key usage", usages(c.KeyUsage))
+	line(b, "key usage", strings.Join(usages(c.KeyUsage), ", "))
 	line(b, "key ID", pki.ID(c))
 	line(b, "issuer key", hex.EncodeToString(c.AuthorityKeyId))
-	line(b, "extensions", extensions(c))
+	line(b, "extensions", strings.Join(extensions(c), ", "))
 }
 
 // usages names all bits of a key usage (RFC 5280 section 4.2.1.3), not only those that are expected.
-func usages(u x509.KeyUsage) string {
+func usages(u x509.KeyUsage) []string {
 	var out []string
 	for bit, name := range []string{"digitalSignature", "contentCommitment", "keyEncipherment", "dataEncipherment", "keyAgreement",
 		"keyCertSign", "cRLSign", "encipherOnly", "decipherOnly"} {
@@ -119,11 +118,11 @@ func usages(u x509.KeyUsage) string {
 			out = append(out, name)
 		}
 	}
-	return strings.Join(out, ", ")
+	return out
 }
 
 // extensions names every extension, by number if it is none that should be there.
-func extensions(c *x509.Certificate) string {
+func extensions(c *x509.Certificate) []string {
 	names := map[string]string{
 		tbs.OIDKeyUsage.String(): "key usage", tbs.OIDBasic.String(): "basic constraints", tbs.OIDSKI.String(): "key ID",
 		tbs.OIDAKI.String(): "issuer key", tbs.OIDSAN.String(): "SPIFFE ID",
@@ -136,7 +135,7 @@ func extensions(c *x509.Certificate) string {
 		}
 		out = append(out, name)
 	}
-	return strings.Join(out, ", ")
+	return out
 }
 
 func (p *Plan) serialText(c *x509.Certificate) string {
@@ -161,7 +160,7 @@ func (p *Plan) printCRL(b *strings.Builder, s *step) {
 	line(b, "signature", s.made.draft.CRL().SignatureAlgorithm.String()+by(s))
 	line(b, "issuer", c.Issuer.String())
 	if p.options.Log == nil && s.ThisUpdate == "" {
-		line(b, "valid", "from the time of signing to "+stamp(c.NextUpdate))
+		line(b, "valid", "from the time of signing to "+text.Time(c.NextUpdate))
 	} else {
 		line(b, "valid", span(c.ThisUpdate, c.NextUpdate))
 	}
@@ -169,17 +168,23 @@ func (p *Plan) printCRL(b *strings.Builder, s *step) {
 	if len(c.RevokedCertificateEntries) == 0 {
 		line(b, "revoked", "none")
 	}
-	names := map[int]string{}
-	for _, name := range slices.Sorted(maps.Keys(reasons)) {
-		names[reasons[name]] = name
-	}
 	for _, e := range c.RevokedCertificateEntries {
-		text := hex.EncodeToString(e.SerialNumber.Bytes()) + " at " + stamp(e.RevocationTime)
+		entry := hex.EncodeToString(e.SerialNumber.Bytes()) + " at " + text.Time(e.RevocationTime)
 		if e.ReasonCode != 0 {
-			text += ", " + names[e.ReasonCode]
+			entry += ", " + reasonName(e.ReasonCode)
 		}
-		line(b, "revoked", text)
+		line(b, "revoked", entry)
 	}
+}
+
+// reasonName returns the name that a ceremony file uses for a CRL reason code, or "" for none.
+func reasonName(code int) string {
+	for name, c := range reasons {
+		if c == code {
+			return name
+		}
+	}
+	return ""
 }
 
 // line adds one property. Names come from files that others may have written, and go to a terminal.
@@ -201,8 +206,6 @@ func keyText(c *x509.Certificate) string {
 	return string(t)
 }
 
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
-
 func span(from, to time.Time) string {
-	return fmt.Sprintf("from %s to %s (%.0f days)", stamp(from), stamp(to), to.Sub(from).Hours()/24)
+	return fmt.Sprintf("from %s to %s (%.0f days)", text.Time(from), text.Time(to), to.Sub(from).Hours()/24)
 }

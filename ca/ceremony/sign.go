@@ -31,6 +31,7 @@ func (p *Plan) Sign(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(err, out.drop(), p.record("CEREMONY_FAILED"))
 	}
+	p.signed = true
 	return nil
 }
 

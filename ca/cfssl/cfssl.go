@@ -1,16 +1,17 @@
-// Package cfssl owns the import of cfssl's signing profiles: a config file of cfssl goes in, profiles of package ca come
-// out.
+// Package cfssl converts the signing profiles in a cfssl config file to profiles of package ca.
 //
-// It reads the JSON itself. cfssl's own config package takes unknown fields and misspelt usages in silence, which is what
-// an import must not do, and would bring Certificate Transparency's libraries into the binary.
+// Settings are decoded strictly into the types of cfssl's config package, which also resolves the usage names.
+// config.LoadConfig is not used: it ignores unknown fields and misspelt usages, logs, and reads the files and
+// environment variables that auth keys refer to.
 //
-// It refuses, by name and with the reason, every setting that would make a profile here mean something else than it
-// meant there: CA certificates, extensions out of CSRs, fixed dates, usages that are not issued, name filters, remote
-// signers, lifetimes above the limit. What it takes gives certificates that hold no more than cfssl's did.
+// A setting that would change its meaning is an error that names the field and the reason: CA certificates, extensions
+// from CSRs, fixed dates, unsupported usages, name filters, remote signers and lifetimes above the limit. An imported
+// profile never grants more than the original.
 package cfssl
 
 import (
 	"bytes"
+	"crypto/x509"
 	"encoding/json/jsontext"
 	"encoding/json/v2"
 	"errors"
@@ -19,6 +20,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/cloudflare/cfssl/config"
 
 	"github.com/chancery-project/chancery/ca"
 )
@@ -39,15 +42,9 @@ type file struct {
 		Profiles map[string]settings `json:"profiles"`
 		Default  settings            `json:"default"`
 	} `json:"signing"`
-	OCSP     jsontext.Value     `json:"ocsp"`
-	AuthKeys map[string]authKey `json:"auth_keys"`
-	Remotes  map[string]string  `json:"remotes"`
-}
-
-// authKey is not used, but checked: its key is a secret, and is never part of an error.
-type authKey struct {
-	Type string `json:"type"`
-	Key  string `json:"key"`
+	OCSP     jsontext.Value            `json:"ocsp"`
+	AuthKeys map[string]config.AuthKey `json:"auth_keys"` // only validated; never quoted in errors
+	Remotes  map[string]string         `json:"remotes"`
 }
 
 // settings are the fields of a profile, not decoded yet.
@@ -201,6 +198,8 @@ func empty(v jsontext.Value) bool {
 	return false
 }
 
+const supportedUsages = "supported usages are signing, key encipherment, server auth, client auth"
+
 // readUsages takes the usages that certificates here have: digitalSignature, serverAuth and clientAuth, always, and
 // keyEncipherment for RSA keys if the profile says so.
 func readUsages(i *importer, field string, value jsontext.Value) {
@@ -211,20 +210,24 @@ func readUsages(i *importer, field string, value jsontext.Value) {
 	}
 	has := map[string]bool{}
 	for _, u := range list {
-		switch u {
-		case "signing", "digital signature":
+		usage, extended, unknown := (&config.SigningProfile{Usage: []string{u}}).Usages()
+		switch {
+		case len(unknown) > 0:
+			i.refuse(field, "unknown usage %q, which cfssl would ignore; %s", u, supportedUsages)
+		case usage == x509.KeyUsageDigitalSignature:
 			has["digital signature"] = true
-		case "server auth", "client auth":
-			has[u] = true
-		case "key encipherment":
+		case slices.Contains(extended, x509.ExtKeyUsageServerAuth):
+			has["server auth"] = true
+		case slices.Contains(extended, x509.ExtKeyUsageClientAuth):
+			has["client auth"] = true
+		case usage == x509.KeyUsageKeyEncipherment:
 			i.Config.KeyEncipherment = true
-		case "cert sign", "crl sign":
+		case usage&(x509.KeyUsageCertSign|x509.KeyUsageCRLSign) != 0:
 			i.refuse(field, "%q is a CA usage; create CAs with `chancery authority ceremony`, not with a profile", u)
-		case "any":
+		case slices.Contains(extended, x509.ExtKeyUsageAny):
 			i.refuse(field, "%q allows every usage", u)
 		default:
-			i.refuse(field,
-				"unsupported usage %q; supported usages are signing, key encipherment, server auth, client auth", u)
+			i.refuse(field, "unsupported usage %q; %s", u, supportedUsages)
 		}
 	}
 	for _, u := range []string{"digital signature", "server auth", "client auth"} {
@@ -272,39 +275,29 @@ func readDuration(i *importer, field string, value jsontext.Value) (time.Duratio
 }
 
 func readCAConstraint(i *importer, field string, value jsontext.Value) {
-	var c struct {
-		IsCA           bool `json:"is_ca"`
-		MaxPathLen     int  `json:"max_path_len"`
-		MaxPathLenZero bool `json:"max_path_len_zero"`
-	}
+	var c config.CAConstraint
 	if err := decode(value, &c); err != nil {
 		i.refuse(field, "%w", err)
 		return
 	}
-	if c.IsCA || c.MaxPathLen != 0 || c.MaxPathLenZero {
+	if c != (config.CAConstraint{}) {
 		i.refuse(field+".is_ca", "CA profiles are not supported; create CAs with `chancery authority ceremony`")
 	}
 }
 
 func readAuthRemote(i *importer, field string, value jsontext.Value) {
-	var r struct {
-		Remote  string `json:"remote"`
-		AuthKey string `json:"auth_key"`
-	}
+	var r config.AuthRemote
 	if err := decode(value, &r); err != nil {
 		i.refuse(field, "%w", err)
 		return
 	}
-	if r.Remote != "" || r.AuthKey != "" {
+	if r != (config.AuthRemote{}) {
 		i.refuse(field, "remote signers cannot be imported; import the remote signer's own config file")
 	}
 }
 
 func readCSRWhitelist(i *importer, field string, value jsontext.Value) {
-	var w *struct {
-		Subject, PublicKeyAlgorithm, PublicKey, SignatureAlgorithm bool
-		DNSNames, IPAddresses, EmailAddresses, URIs                bool
-	}
+	var w *config.CSRWhitelist
 	if err := decode(value, &w); err != nil {
 		i.refuse(field, "%w", err)
 		return
@@ -352,7 +345,7 @@ func decode(data []byte, into any) error {
 
 func where(p jsontext.Pointer) string {
 	if p == "" {
-		return "it"
+		return "the value"
 	}
 	return string(p)
 }

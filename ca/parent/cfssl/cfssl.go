@@ -1,12 +1,13 @@
-// Package cfssl owns issuers signed by a remote cfssl: multirootca's authenticated sign, under a key shared by both sides.
+// Package cfssl has issuers signed by a remote cfssl or multirootca, through its authenticated sign endpoint.
 //
-// It refuses a key file that others can read, and key forms of cfssl that would put the key elsewhere ("env:", "file:").
+// Authentication and the response format come from cfssl's auth and api packages. Its HTTP client is not used, because
+// it takes no context, follows redirects and reads responses without a limit.
+//
+// The auth key file must be private and contain the key itself: cfssl's "env:" and "file:" forms are rejected.
 package cfssl
 
 import (
 	"context"
-	"crypto/hmac"
-	"crypto/sha256"
 	"crypto/x509"
 	"encoding/hex"
 	"encoding/json"
@@ -14,6 +15,9 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/cloudflare/cfssl/api"
+	"github.com/cloudflare/cfssl/auth"
 
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent/https"
@@ -50,57 +54,43 @@ func New(c Config) (*Parent, error) {
 	return &Parent{c, e}, nil
 }
 
-// signRequest is cfssl's signer.SignRequest, as far as we say anything.
+// signRequest is the part of cfssl's signer.SignRequest that is sent. The remote profile decides the rest.
 type signRequest struct {
 	Request string `json:"certificate_request"`
 	Profile string `json:"profile,omitempty"`
 	Label   string `json:"label,omitempty"`
 }
 
-// envelope is cfssl's auth.AuthenticatedRequest: the HMAC goes over the very bytes of the request.
-type envelope struct {
-	Token   []byte `json:"token"`
-	Request []byte `json:"request"`
-}
-
-// answer is cfssl's api.Response.
-type answer struct {
-	Success bool `json:"success"`
-	Result  *struct {
-		Certificate string `json:"certificate"`
-	} `json:"result"`
-	Errors []struct {
-		Code    int    `json:"code"`
-		Message string `json:"message"`
-	} `json:"errors"`
-}
-
-// Sign has multirootca sign.
+// Sign submits a CSR in DER and returns the issuer's certificate, followed by the configured chain.
 func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
-	key, secret, err := p.key()
+	provider, secret, err := p.provider()
 	if err != nil {
 		return nil, err
 	}
-	inner, err := json.Marshal(signRequest{
-		Request: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})), Profile: p.config.Profile, Label: p.config.Label,
-	})
+	csr := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})
+	var in auth.AuthenticatedRequest
+	in.Request, err = json.Marshal(signRequest{Request: string(csr), Profile: p.config.Profile, Label: p.config.Label})
 	if err != nil {
 		return nil, err
 	}
-	mac := hmac.New(sha256.New, key)
-	mac.Write(inner)
+	if in.Token, err = provider.Token(in.Request); err != nil {
+		return nil, err
+	}
 	const path = "api/v1/cfssl/authsign"
-	var out answer
-	err = p.endpoint.Post(ctx, https.Call{Path: path, In: envelope{mac.Sum(nil), inner}, Secrets: []string{secret}}, &out)
+	var result struct {
+		Certificate string `json:"certificate"`
+	}
+	out := api.Response{Result: &result}
+	err = p.endpoint.Post(ctx, https.Call{Path: path, In: in, Secrets: []string{secret}}, &out)
 	if status, ok := errors.AsType[*https.StatusError](err); ok && json.Unmarshal(status.Body, &out) == nil {
-		err = fmt.Errorf("%w: %s", err, out.said(secret))
-	} else if err == nil && (!out.Success || out.Result == nil) {
-		err = fmt.Errorf("request rejected: %s", out.said(secret))
+		err = fmt.Errorf("%w: %s", err, reason(out, secret))
+	} else if err == nil && (!out.Success || result.Certificate == "") {
+		err = fmt.Errorf("request rejected: %s", reason(out, secret))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("signing at %s/%s: %w", p.config.Address, path, err)
 	}
-	chain, err := trust.ParseCertificates([]byte(out.Result.Certificate))
+	chain, err := trust.ParseCertificates([]byte(result.Certificate))
 	if err != nil {
 		return nil, fmt.Errorf("invalid response: %w", err)
 	}
@@ -114,9 +104,10 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 	return append(chain, above...), nil
 }
 
-func (a *answer) said(secret string) string {
+// reason joins the error messages of a response, with the auth key redacted.
+func reason(r api.Response, secret string) string {
 	var all []string
-	for _, e := range a.Errors {
+	for _, e := range r.Errors {
 		all = append(all, e.Message)
 	}
 	if len(all) == 0 {
@@ -125,12 +116,14 @@ func (a *answer) said(secret string) string {
 	return https.Clean(strings.Join(all, "; "), secret)
 }
 
-// key reads the auth key; secret is how the file spells it.
-func (p *Parent) key() (key []byte, secret string, err error) {
+// provider reads the auth key. The secret is the key as written in the file, for redaction.
+func (p *Parent) provider() (provider auth.Provider, secret string, err error) {
 	if secret, err = keys.ReadSecret("cfssl auth key file", p.config.KeyFile); err != nil {
 		return nil, "", err
 	}
-	if key, err = hex.DecodeString(secret); err != nil { // whose own error would show a character of it
+	// Check before auth.New, which would resolve "env:" and "file:" and quote part of an invalid key in its error.
+	key, err := hex.DecodeString(secret)
+	if err != nil {
 		return nil, "", fmt.Errorf("cfssl auth key file %s must contain the key in hex", p.config.KeyFile)
 	}
 	if len(key) < minKey {
@@ -138,5 +131,6 @@ func (p *Parent) key() (key []byte, secret string, err error) {
 			"cfssl auth key in %s is too short: %d bytes (minimum %d); generate one with `openssl rand -hex 32`",
 			p.config.KeyFile, len(key), minKey)
 	}
-	return key, secret, nil
+	provider, err = auth.New(secret, nil)
+	return provider, secret, err
 }

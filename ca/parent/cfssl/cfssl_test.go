@@ -151,6 +151,21 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
+// cfssl's auth package would read the key from these places.
+func TestKeyIndirectionIsRejected(t *testing.T) {
+	dir := t.TempDir()
+	target, file := filepath.Join(dir, "target"), filepath.Join(dir, "key")
+	write(t, target, key, 0o644)
+	t.Setenv("CFSSL_TEST_KEY", key)
+	for _, content := range []string{"env:CFSSL_TEST_KEY", "file:" + target, key + ":x"} {
+		write(t, file, content, 0o600)
+		_, _, err := (&Parent{config: Config{KeyFile: file}}).provider()
+		if err == nil || !strings.Contains(err.Error(), "key in hex") || strings.Contains(err.Error(), key[:16]) {
+			t.Errorf("%.5s: %v", content, err)
+		}
+	}
+}
+
 // An answer with status 200 that is none of success is a refusal too.
 func TestSuccessThatIsNone(t *testing.T) {
 	w := parenttest.NewWorld(t)

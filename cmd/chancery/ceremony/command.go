@@ -1,7 +1,5 @@
-// Package ceremony owns `chancery authority ceremony` and `chancery authority import-profile`: making authorities by hand
-// out of one reviewed file, and taking over the signing profiles of a cfssl.
-//
-// It refuses to sign without --sign, and before everything was printed.
+// Package ceremony implements `chancery authority ceremony`, which creates authorities from one reviewed file, and
+// `chancery authority import-profile`, which converts cfssl signing profiles.
 package ceremony
 
 import (
@@ -24,7 +22,7 @@ import (
 
 // Command returns `chancery authority ceremony`.
 func Command() *cobra.Command {
-	var file string
+	var file, format string
 	var sign bool
 	cmd := &cobra.Command{
 		Use: "ceremony -c FILE [--sign]", Short: "Create roots, issuers, cross-certificates and CRLs from one reviewed file",
@@ -33,17 +31,22 @@ func Command() *cobra.Command {
 			"dry run\n" +
 			"unless --sign is given. With --sign, they are printed with their serial numbers, signed, and " +
 			"written\n" +
-			"atomically to the output directory. See docs/ceremony.md for a walkthrough.",
+			"atomically to the output directory. See docs/ceremony.md for a walkthrough.\n\n" +
+			"With --sign and -o json, one report is printed after the results have been written.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return run(cmd.Context(), file, sign, cmd.OutOrStdout())
+			if err := process.CheckFormat(format, "text", "json"); err != nil {
+				return err
+			}
+			return run(cmd.Context(), file, format, sign, cmd.OutOrStdout())
 		},
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "ceremony file (YAML)")
 	cmd.Flags().BoolVar(&sign, "sign", false, "sign and write the results after printing the plan")
+	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	return cmd
 }
 
-func run(ctx context.Context, file string, sign bool, out io.Writer) (err error) {
+func run(ctx context.Context, file, format string, sign bool, out io.Writer) (err error) {
 	data, err := process.ReadConfig(file)
 	if err != nil {
 		return err
@@ -64,6 +67,9 @@ func run(ctx context.Context, file string, sign bool, out io.Writer) (err error)
 		return fmt.Errorf("ceremony %s: %w", file, err)
 	}
 	if !sign {
+		if format == "json" {
+			return process.WriteJSON(out, plan.Report())
+		}
 		return plan.Print(out)
 	}
 	if err := process.Absolute(file, &c.AuditLog); err != nil {
@@ -76,11 +82,19 @@ func run(ctx context.Context, file string, sign bool, out io.Writer) (err error)
 	if plan, err = ceremony.NewPlan(c, o); err != nil {
 		return fmt.Errorf("ceremony %s: %w", file, err)
 	}
-	if err := plan.Print(out); err != nil {
-		return err
+	if format == "text" {
+		if err := plan.Print(out); err != nil {
+			return err
+		}
 	}
 	if err := plan.Sign(ctx); err != nil {
 		return fmt.Errorf("ceremony %s: %w", file, err)
+	}
+	if format == "json" {
+		if err := process.WriteJSON(out, plan.Report()); err != nil {
+			return fmt.Errorf("ceremony %s was signed into %s, but printing the report failed: %w", file, c.Output, err)
+		}
+		return nil
 	}
 	_, err = fmt.Fprintf(out, "\n"+
 		"Signed. The results are in %s.\n", c.Output)

@@ -16,13 +16,16 @@ import (
 
 // ImportCommand returns `chancery authority import-profile`.
 func ImportCommand() *cobra.Command {
-	var name string
+	var name, format string
 	cmd := &cobra.Command{
 		Use: "import-profile FILE", Short: "Convert cfssl signing profiles to server config profiles", Args: cli.OneArg,
 		Long: "Reads the signing profiles in a cfssl config file and prints each as a profile for a server config. " +
 			"If a setting\n" +
 			"has no equivalent in Chancery, the command names it, gives the reason and prints no profiles.",
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := process.CheckFormat(format, "text", "json"); err != nil {
+				return err
+			}
 			data, err := process.ReadConfig(args[0])
 			if err != nil {
 				return err
@@ -31,12 +34,31 @@ func ImportCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("importing %s:\n%w", args[0], err)
 			}
+			if format == "json" {
+				return process.WriteJSON(cmd.OutOrStdout(), profilesJSON(profiles))
+			}
 			return printProfiles(cmd.OutOrStdout(), args[0], profiles)
 		},
 	}
 	cmd.Flags().StringVar(&name, "profile", "",
 		"import only this profile; \"default\" is signing.default (default: all of signing.profiles)")
+	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	return cmd
+}
+
+// profileJSON is one profile in the output of -o json.
+type profileJSON struct {
+	Name    string           `json:"name"`
+	Profile ca.ProfileConfig `json:"profile"`
+	Notes   []string         `json:"notes,omitempty"`
+}
+
+func profilesJSON(profiles []cfssl.Profile) []profileJSON {
+	out := make([]profileJSON, len(profiles))
+	for i, p := range profiles {
+		out[i] = profileJSON{p.Name, p.Config, p.Notes}
+	}
+	return out
 }
 
 // printProfiles prints YAML documents, each of which holds what goes into a server's config.

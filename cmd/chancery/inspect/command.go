@@ -1,7 +1,5 @@
-// Package inspect owns `chancery inspect`: it says in words what PEM certificates, CSRs and CRLs hold, and what would stop
-// a SPIFFE validator from accepting them.
-//
-// It refuses to print private keys; where the input has one it only says so.
+// Package inspect implements `chancery inspect`, which shows the contents of certificates, CSRs and CRLs and any reason
+// for a SPIFFE validator to reject them. It never prints private keys.
 package inspect
 
 import (
@@ -27,14 +25,22 @@ func Command() *cobra.Command {
 			"identity,\n" +
 			"validity, keys, usages, and any reason for a SPIFFE validator to reject it. If the input has a root, " +
 			"the\n" +
-			"chain of each CA is checked too. Private keys in the input are listed but never printed.",
+			"chain of each CA is checked too. Private keys in the input are listed but never printed.\n\n" +
+			"With -o cfssl, prints the JSON of `cfssl certinfo` for each certificate and CSR. That format has no CRLs,\n" +
+			"no findings, and no SPIFFE IDs in its sans field.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := process.CheckFormat(format, "text", "json"); err != nil {
+			if err := process.CheckFormat(format, "text", "json", "cfssl"); err != nil {
 				return err
 			}
 			data, err := readInput(args[0], cmd.InOrStdin())
 			if err != nil {
 				return fmt.Errorf("inspect: %w", err)
+			}
+			if format == "cfssl" {
+				if err := writeCertinfo(cmd.OutOrStdout(), cmd.ErrOrStderr(), data); err != nil {
+					return fmt.Errorf("inspect: %s: %w", args[0], err)
+				}
+				return nil
 			}
 			blocks, err := decode(data)
 			if err != nil {
@@ -51,7 +57,7 @@ func Command() *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
+	cmd.Flags().StringVarP(&format, "output", "o", "text", "text, json or cfssl")
 	return cmd
 }
 

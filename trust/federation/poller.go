@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -64,11 +65,11 @@ type relation struct {
 	client *Client
 	lock   chan struct{} // has room for the one that fetches
 
-	begun    time.Time     // when the last fetch was, or the one under way
-	due      time.Time     // when it is polled next, by who polls
-	soon     time.Time     // when it is fetched because of an unknown authority; zero: no need
-	patience time.Duration // between two such
-	status   Status
+	begun  time.Time // when the last fetch was, or the one under way
+	due    time.Time // when it is polled next, by who polls
+	soon   time.Time // when it is fetched because of an unknown authority; zero: no need
+	misses int       // such fetches that brought nothing new, since the last change
+	status Status
 }
 
 // Status is how a relationship goes.
@@ -85,7 +86,7 @@ type Status struct {
 func NewPoller(c PollerConfig) *Poller {
 	p := &Poller{config: c, wake: make(chan struct{}, 1), running: make(chan struct{}, atATime)}
 	for _, one := range c.Clients {
-		p.order = append(p.order, &relation{client: one, lock: make(chan struct{}, 1), patience: unknownEvery, status: Status{Relationship: one.Relationship()}})
+		p.order = append(p.order, &relation{client: one, lock: make(chan struct{}, 1), status: Status{Relationship: one.Relationship()}})
 	}
 	return p
 }
@@ -205,9 +206,9 @@ func (p *Poller) poll(ctx context.Context, r *relation, polls, asked bool) error
 	case errors.Is(err, ErrElsewhere):
 		return err
 	case changed:
-		r.patience = unknownEvery
+		r.misses = 0
 	case asked:
-		r.patience = min(2*r.patience, unknownMost)
+		r.misses++
 	}
 	if err != nil {
 		s.Error = err.Error()
@@ -233,7 +234,8 @@ func (p *Poller) Unknown(td trust.Domain) {
 	now := time.Now()
 	p.mu.Lock()
 	at := now
-	if next := r.begun.Add(r.patience); next.After(now) {
+	spacing := backoff.Backoff{Initial: unknownEvery, Max: unknownMost}
+	if next := r.begun.Add(spacing.Delay(r.misses)); next.After(now) {
 		at = next
 	}
 	if r.soon.IsZero() || at.Before(r.soon) {

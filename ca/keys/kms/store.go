@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/backoff"
 )
 
 // patience bounds each call that makes, finds or deletes a key; signatures are bounded by go.step.sm/crypto (15 s).
@@ -187,7 +188,8 @@ func (s *Store) awaitKey(ctx context.Context, ref string, kt ca.KeyType) error {
 
 // untilFound retries f with backoff while it returns keys.ErrNotFound.
 func untilFound(ctx context.Context, f func() error) error {
-	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 2*time.Second) {
+	retry := backoff.Backoff{Initial: 100 * time.Millisecond, Max: 2 * time.Second}
+	for {
 		err := f()
 		if !errors.Is(err, keys.ErrNotFound) {
 			return err
@@ -195,7 +197,7 @@ func untilFound(ctx context.Context, f func() error) error {
 		select {
 		case <-ctx.Done():
 			return err
-		case <-time.After(wait):
+		case <-time.After(retry.Next()):
 		}
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -173,20 +174,17 @@ func Certificates(path string) ([]*x509.Certificate, error) {
 }
 
 // Clean bounds a text of the other side's, makes it one line, and takes secrets out of it.
-func Clean(text string, secrets ...string) string {
+func Clean(message string, secrets ...string) string {
 	for _, s := range secrets {
 		if s != "" {
-			text = strings.ReplaceAll(text, s, "[secret]")
+			message = strings.ReplaceAll(message, s, "[secret]")
 		}
 	}
-	text = strings.Join(strings.Fields(strings.Map(func(r rune) rune {
+	message = strings.Join(strings.Fields(strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7f {
 			return ' '
 		}
 		return r
-	}, strings.ToValidUTF8(text, "?"))), " ")
-	if len(text) > maxText {
-		text = strings.ToValidUTF8(text[:maxText], "") + "..."
-	}
-	return text
+	}, strings.ToValidUTF8(message, "?"))), " ")
+	return text.Shorten(message, maxText)
 }

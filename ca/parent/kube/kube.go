@@ -26,6 +26,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/ca/parent/https"
+	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -78,7 +79,7 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 	sum := sha256.Sum256(csr.RawSubjectPublicKeyInfo)
 	name := "chancery-issuer-" + hex.EncodeToString(sum[:10])
 	where := fmt.Sprintf("CertificateRequest %s/%s", p.config.Namespace, name)
-	poll, made := firstPoll, 0
+	poll, made := backoff.Backoff{Initial: firstPoll, Max: maxPoll}, 0
 	var last error
 	for {
 		o, err := p.client.Get(ctx, name, metav1.GetOptions{})
@@ -102,8 +103,7 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 		select {
 		case <-ctx.Done():
 			return nil, p.failed(ctx, where, "waiting for the request", ctx.Err(), last)
-		case <-time.After(poll):
-			poll = min(2*poll, maxPoll)
+		case <-time.After(poll.Next()):
 		}
 	}
 }

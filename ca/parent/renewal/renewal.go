@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"strings"
 	"sync"
 	"time"
 
@@ -20,6 +19,8 @@ import (
 
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -115,7 +116,7 @@ func (r *Renewer) Err() error {
 
 // Run renews until ctx ends.
 func (r *Renewer) Run(ctx context.Context) error {
-	backoff := firstBackoff
+	retry := backoff.Backoff{Initial: firstBackoff, Max: maxBackoff}
 	for ctx.Err() == nil {
 		if !r.config.Authority.Drives() { // another server asks, and what we heard last is old
 			r.note(nil)
@@ -132,13 +133,12 @@ func (r *Renewer) Run(ctx context.Context) error {
 		}
 		if err == nil {
 			r.config.Logger.Info("issuer signed by the parent", "parent", r.config.Name, "renew_at", r.due(time.Now()).UTC().Truncate(time.Second))
-			backoff = firstBackoff
+			retry.Reset()
 			sleep(ctx, spacing)
 			continue
 		}
-		wait := r.pause(err, backoff)
+		wait := r.pause(err, retry.Next())
 		r.logFailure(err, wait)
-		backoff = min(2*backoff, maxBackoff)
 		sleep(ctx, wait)
 	}
 	return nil
@@ -229,11 +229,7 @@ const maxReason = 1000
 
 // Shorten returns the text of an error of a parent's, bounded.
 func Shorten(err error) string {
-	text := err.Error()
-	if len(text) <= maxReason {
-		return text
-	}
-	return strings.ToValidUTF8(text[:maxReason], "") + "..."
+	return text.Shorten(err.Error(), maxReason)
 }
 
 // Renew asks the parent once. On an error everything is as before.
@@ -321,8 +317,7 @@ func (r *Renewer) worthTaking(chain []*x509.Certificate, now time.Time) error {
 	case err == nil && !end.After(in.NotAfter()):
 		return fmt.Errorf(
 			"chain expires at %s (%q) and the active issuer's chain at %s: renewal would not extend the lifetime",
-			end.Format(time.RFC3339),
-			first.Subject, in.NotAfter().UTC().Format(time.RFC3339))
+			text.Time(end), first.Subject, text.Time(in.NotAfter()))
 	case err != nil && left < r.config.MinLife:
 		return fmt.Errorf(
 			"chain expires in %s (%q); it must be valid for at least %s, the lifetime of the certificates it will "+
@@ -337,7 +332,7 @@ func (r *Renewer) worthTaking(chain []*x509.Certificate, now time.Time) error {
 
 // pause returns how long to wait after an error: the backoff, give or take a fifth, or longer if the parent says so; but while
 // the issuer's life runs out, never more than an eighth of what is left.
-func (r *Renewer) pause(err error, backoff time.Duration) time.Duration {
+func (r *Renewer) pause(err error, delay time.Duration) time.Duration {
 	most := emptyBackoff
 	if in, err := r.config.Authority.Issuer(); err == nil {
 		most = min(max(time.Until(in.NotAfter())/8, firstBackoff), maxBackoff)
@@ -347,9 +342,9 @@ func (r *Renewer) pause(err error, backoff time.Duration) time.Duration {
 		RetryAfter() time.Duration
 	}
 	if errors.As(err, &asked) {
-		backoff = max(backoff, asked.RetryAfter())
+		delay = max(delay, asked.RetryAfter())
 	}
-	return time.Duration(float64(min(backoff, most)) * (0.8 + 0.4*rand.Float64()))
+	return backoff.Jitter(min(delay, most), 0.2)
 }
 
 func (r *Renewer) logFailure(err error, wait time.Duration) {

@@ -83,7 +83,7 @@ func (s *Store) swap(ctx context.Context, old, next uint64, data []byte) error {
 			return nil
 		}
 		// A conflict may be about its labels only.
-		if !apierrors.IsConflict(err) || !pause(ctx, n, retryFirst, retryMost) {
+		if !apierrors.IsConflict(err) || !pause(ctx, n) {
 			return err
 		}
 	}

@@ -16,7 +16,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"regexp"
 	"sync"
 	"time"
@@ -30,6 +29,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/kube"
 )
 
@@ -308,12 +308,12 @@ const (
 )
 
 // pause waits before the n-th try, longer each time and never for the same time as somebody else. False: ctx ended.
-func pause(ctx context.Context, n int, first, most time.Duration) bool {
-	d := min(first<<min(n, 16), most)
+func pause(ctx context.Context, n int) bool {
+	retry := backoff.Backoff{Initial: retryFirst, Max: retryMost, Jitter: 0.5}
 	select {
 	case <-ctx.Done():
 		return false
-	case <-time.After(d/2 + rand.N(d)):
+	case <-time.After(retry.Delay(n)):
 		return true
 	}
 }

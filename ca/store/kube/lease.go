@@ -55,7 +55,7 @@ func (s *Store) Hold(ctx context.Context, holder string, life time.Duration) (he
 			by, err = s.hold(ctx, holder, life)
 			// Of a conflict the cause may be another replica that now has the lease, or who changes labels, or this very request,
 			// sent again by client-go: then the lease names us.
-			if !apierrors.IsConflict(err) || !pause(ctx, n, retryFirst, retryMost) {
+			if !apierrors.IsConflict(err) || !pause(ctx, n) {
 				return err
 			}
 		}
@@ -91,7 +91,7 @@ func (s *Store) GiveUp(ctx context.Context, holder string) error {
 	return s.do(ctx, "releasing the lease in", s.leaseObject(), func(ctx context.Context) error {
 		for n := 0; ; n++ {
 			err := s.giveUp(ctx, holder)
-			if !apierrors.IsConflict(err) || !pause(ctx, n, retryFirst, retryMost) {
+			if !apierrors.IsConflict(err) || !pause(ctx, n) {
 				return err
 			}
 		}

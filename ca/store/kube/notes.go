@@ -26,7 +26,7 @@ func (s *Store) PutNote(ctx context.Context, replica string, data []byte) error 
 		}
 		for n := 0; ; n++ {
 			err := s.putNote(ctx, replica, data)
-			if !apierrors.IsConflict(err) || !pause(ctx, n, retryFirst, retryMost) {
+			if !apierrors.IsConflict(err) || !pause(ctx, n) {
 				return err
 			}
 		}

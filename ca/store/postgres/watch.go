@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/backoff"
 )
 
 // Bounds of the time between two tries to listen.
@@ -30,14 +30,15 @@ func (s *Store) Watch(ctx context.Context, changed func()) error {
 			s.log.Info("state watch recovered", "store", s.target.name)
 		}
 	}
-	for backoff := firstBackoff; ; {
+	retry := backoff.Backoff{Initial: firstBackoff, Max: lastBackoff, Jitter: 0.5}
+	for {
 		if s.isClosed() {
 			return fmt.Errorf("watching %s: %w", s.target.name, store.ErrClosed)
 		}
 		if ctx.Err() != nil {
 			return nil
 		}
-		err := s.listen(ctx, func() { works(); backoff = firstBackoff; changed() })
+		err := s.listen(ctx, func() { works(); retry.Reset(); changed() })
 		if err != nil && ctx.Err() == nil && !s.isClosed() && !failing {
 			failing = true
 			s.log.Warn("state watch failed; changes by other replicas are delayed until it recovers",
@@ -46,9 +47,8 @@ func (s *Store) Watch(ctx context.Context, changed func()) error {
 		select {
 		case <-ctx.Done():
 		case <-s.closed:
-		case <-time.After(backoff/2 + rand.N(backoff)): // all replicas lost it at the same moment
+		case <-time.After(retry.Next()): // all replicas lost it at the same moment
 		}
-		backoff = min(2*backoff, lastBackoff)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strings"
@@ -16,7 +15,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
 
+	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
@@ -117,7 +118,7 @@ func (f *feed) run(ctx context.Context) {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(pause + rand.N(pause/4)):
+		case <-time.After(backoff.Jitter(pause+pause/8, 1.0/9)): // from pause to a quarter more
 		}
 	}
 }
@@ -179,7 +180,7 @@ func (f *feed) trouble(long time.Duration) string {
 		return ""
 	}
 	return fmt.Sprintf("%s unreadable since %s: %.300s",
-		f.name, since.UTC().Format(time.RFC3339), strings.ToValidUTF8(err.Error(), "?"))
+		f.name, text.Time(since), strings.ToValidUTF8(err.Error(), "?"))
 }
 
 // trimmed carries the part of an object that naming needs through the watch.

@@ -60,7 +60,7 @@ func (b *bundles) run(ctx context.Context) {
 			break
 		}
 		b.fail(err)
-		if !sleep(ctx, backoff(tries)) {
+		if !sleep(ctx, retry.Delay(tries)) {
 			return
 		}
 	}
@@ -80,7 +80,7 @@ func (b *bundles) run(ctx context.Context) {
 		if tries++; err == nil {
 			tries = 0
 		} else {
-			pause = backoff(tries)
+			pause = retry.Delay(tries)
 		}
 		select {
 		case <-ctx.Done():

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/trust/publish"
 )
@@ -26,15 +26,11 @@ const (
 	// maxObjects bounds the ConfigMaps that are kept in mind.
 	maxObjects = 100_000
 	// maxNamed is how many are named for people.
-	maxNamed     = 5
-	backoffFirst = time.Second
-	backoffMost  = time.Minute
+	maxNamed = 5
 )
 
-func backoff(tries int) time.Duration {
-	d := min(backoffFirst<<min(tries, 10), backoffMost)
-	return d/2 + rand.N(d)
-}
+// retry is the delay after a failed write.
+var retry = backoff.Backoff{Initial: time.Second, Max: time.Minute, Jitter: 0.5}
 
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
@@ -405,7 +401,7 @@ func (m *configMaps) settle(ctx context.Context, at place, o *object) (again boo
 
 // failed notes why a ConfigMap is not what it should be, and has it tried again. Caller holds mu.
 func (m *configMaps) failed(at place, o *object, other string, err error) {
-	pause := backoff(o.tries)
+	pause := retry.Delay(o.tries)
 	switch {
 	case apierrors.IsConflict(err):
 		o.contest.held, o.contest.until = other, time.Now().Add(healWindow)

@@ -132,7 +132,7 @@ func (s *secret) run(ctx context.Context) {
 				s.p.config.Logger.Warn("cannot update istiod's certificate; retrying", "secret", s.at.String(),
 					"reason", err.Error())
 			}
-			pause = backoff(min(failures, 3)) // the first write waits for a ConfigMap, so keep looking
+			pause = retry.Delay(min(failures, 3)) // the first write waits for a ConfigMap, so keep looking
 			failures++
 		}
 		if !sleep(ctx, pause) {

@@ -143,7 +143,7 @@ func TestLogCommands(t *testing.T) {
 	proof, certFile, old := filepath.Join(t.TempDir(), "proof.json"), filepath.Join(t.TempDir(), "cert.pem"), filepath.Join(t.TempDir(), "checkpoint")
 	writeFile(t, proof, MustRun(t, "log", "prove", strings.ToUpper(serial), "-c", server.Config, "-o", "json"), 0o600)
 	writeFile(t, certFile, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})), 0o600)
-	if out := MustRun(t, "log", "check-proof", proof, "--key", filepath.Join(dir, "log.pub"), "--cert", certFile); !strings.Contains(out, serial) || !strings.Contains(out, "The certificate is the one") {
+	if out := MustRun(t, "log", "check-proof", proof, "--key", filepath.Join(dir, "log.pub"), "--cert", certFile); !strings.Contains(out, serial) || !strings.Contains(out, "The certificate matches") {
 		t.Errorf("check-proof: %s", out)
 	}
 	if out, errs, err := Run(t, "", "log", "search", serial, "--log", dir, "--log", filepath.Join(dir, "elsewhere")); exitCode(err) != 2 || !strings.Contains(errs, "INCOMPLETE") || !strings.Contains(errs, "elsewhere") || !strings.Contains(out, serial) {

@@ -111,10 +111,10 @@ func outage(t *testing.T, s *Server, ask Ask, away, back func()) {
 	conn := s.Dial(t)
 	have := s.issuersSoFar()
 	away()
-	before := strings.Count(s.Log(), "issuer not renewed by its parent")
+	before := strings.Count(s.Log(), "issuer renewal by the parent CA failed")
 	s.WaitFor(t, 90*time.Second, "has tried to renew its issuer", func() error {
 		mustIssue(t, conn, "while the parent is away", ask)
-		if n := strings.Count(s.Log(), "issuer not renewed by its parent"); n == before {
+		if n := strings.Count(s.Log(), "issuer renewal by the parent CA failed"); n == before {
 			return errors.New("not yet")
 		}
 		return nil
@@ -172,7 +172,7 @@ func TestParentChancery(t *testing.T) {
 		}}}, above.Roots)
 	}
 	refused := below(stranger)
-	refused.WaitLog(t, 30*time.Second, "it is not listed in issuers")
+	refused.WaitLog(t, 30*time.Second, "it is not listed under issuers")
 	if _, err := httpGet(http.DefaultClient, "http://"+refused.Metrics+"/readyz"); err == nil {
 		t.Error("a server without an issuer says that it is ready")
 	}
@@ -186,7 +186,7 @@ func TestParentChancery(t *testing.T) {
 	have := server.issuersSoFar()
 	server.waitIssuers(t, have+1)
 	above.Kill()
-	server.WaitLog(t, 60*time.Second, "issuer not renewed by its parent; the old one stays in use")
+	server.WaitLog(t, 60*time.Second, "issuer renewal by the parent CA failed; the current issuer remains active")
 	before, _ := got.soFar()
 	Eventually(t, 20*time.Second, "certificates are issued while the parent is away", func() error {
 		if now, _ := got.soFar(); len(now) < len(before)+50 {
@@ -235,8 +235,8 @@ func TestParentFiles(t *testing.T) {
 
 	foreign := authority(t, "foreign root", p256(t), nil)
 	mountSecret(t, dir, tlsSecret.files(authority(t, "foreign parent", p256(t), foreign), nil, foreign))
-	server.WaitLog(t, 30*time.Second, "does not lead to a root of the trust domain")
-	server.WaitLog(t, 60*time.Second, "nothing can be issued")
+	server.WaitLog(t, 30*time.Second, "does not lead to a root")
+	server.WaitLog(t, 60*time.Second, "cannot issue certificates")
 	if _, err := httpGet(http.DefaultClient, "http://"+server.Metrics+"/readyz"); err == nil || !strings.Contains(err.Error(), "parent files") {
 		t.Errorf("without an issuer /readyz says: %v", err)
 	}
@@ -499,7 +499,7 @@ func TestParentOpenBao(t *testing.T) {
 	byAccount.WaitReady(t)
 	verifiesUnder(t, byAccount, ask, byAccount.Roots)
 	foreign := startParented(t, config("1h", map[string]any{"tokenFile": tokenFile}), authority(t, "another root", p256(t), nil))
-	foreign.WaitLog(t, 30*time.Second, "does not lead to a root of the trust domain")
+	foreign.WaitLog(t, 30*time.Second, "does not lead to a root")
 	foreign.Kill()
 
 	outage(t, server, ask, func() { bao.Kill() }, func() {

@@ -44,7 +44,7 @@ func TestDevPolicies(t *testing.T) {
 	writeFile(t, file, strings.Replace(text, "principals", "colours", 1), 0o644)
 	m.wait("the server says that it is not valid any more", func() error {
 		out, says, err := Run(t, "", "policy", "status", "-c", filepath.Join(dir, "server.yaml"))
-		if err == nil || !strings.Contains(out, "NOT VALID, counts as it last was") || !strings.Contains(out, "colours") {
+		if err == nil || !strings.Contains(out, "INVALID, last valid version in effect") || !strings.Contains(out, "colours") {
 			return fmt.Errorf("%v: %s%s", err, out, says)
 		}
 		return nil

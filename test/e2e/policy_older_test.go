@@ -91,7 +91,7 @@ func TestOlderPoliciesAreRefused(t *testing.T) {
 
 	api.to("")
 	m.wait("the stale server knows that it cannot read the cluster", func() error {
-		if out, _, _ := Run(t, "", "policy", "status", "-c", stale.Config); !strings.Contains(out, "trouble: authorizationpolicies of cluster east cannot be read") {
+		if out, _, _ := Run(t, "", "policy", "status", "-c", stale.Config); !strings.Contains(out, "error: cannot read authorizationpolicies from cluster east") {
 			return errors.New(out)
 		}
 		return nil
@@ -108,7 +108,7 @@ func TestOlderPoliciesAreRefused(t *testing.T) {
 	m.agent.Kill()
 	m.agent.Start(t)
 	m.wait("the agent that was restarted refuses it as well", func() error {
-		if n := strings.Count(readFile(t, filepath.Join(m.agent.dir, "agent.log")), "they are older than those before"); n < 2 {
+		if n := strings.Count(readFile(t, filepath.Join(m.agent.dir, "agent.log")), "older than the current ones"); n < 2 {
 			return fmt.Errorf("it is in the log %d times", n)
 		}
 		return nil
@@ -143,8 +143,8 @@ func (m *policyMesh) refused(web Pod, when string) {
 	m.t.Helper()
 	m.wait("the stale server says why it is refused "+when, func() error {
 		out, _, err := Run(m.t, "", "policy", "status", "-c", m.server.Config)
-		want := "of " + web.SPIFFEID(trustDomain) + ": it keeps what another server read of AuthorizationPolicy in cluster east up to revision "
-		if err == nil || !strings.Contains(out, want) || !strings.Contains(out, "which cannot read them now") {
+		want := "of " + web.SPIFFEID(trustDomain) + ": it keeps another server's AuthorizationPolicy from cluster east at revision "
+		if err == nil || !strings.Contains(out, want) || !strings.Contains(out, "this server cannot read them now") {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		return nil

@@ -103,7 +103,7 @@ func (m *revokeMesh) saysWhoDoesNotEnforce() {
 		m.t.Errorf("an Envoy with the context ALL refuses a revoked client, against the docs: %v", err)
 	}
 	Eventually(m.t, 30*time.Second, "`chancery revoke list` names the proxy that enforces nothing", func() error {
-		if list := MustRun(m.t, "revoke", "list", "-c", m.server.Config); !strings.Contains(list, "1 subscriptions of ALL") || !strings.Contains(list, m.api.id) {
+		if list := MustRun(m.t, "revoke", "list", "-c", m.server.Config); !strings.Contains(list, "1 subscriptions to ALL") || !strings.Contains(list, m.api.id) {
 			return errors.New(list)
 		}
 		return nil
@@ -154,7 +154,7 @@ func (m *revokeMesh) agentsAgree() {
 				m.t.Errorf("the metrics of %s have %s", c.id, wrong)
 			}
 		}
-		if log := c.agent.Log(); strings.Contains(log, "CRLs are not served") {
+		if log := c.agent.Log(); strings.Contains(log, "not serving CRLs") {
 			m.t.Errorf("CRLs were withheld on the way: %s", log)
 		}
 	}

@@ -285,7 +285,7 @@ func TestServerWithKeysInSecrets(t *testing.T) {
 		}
 	}
 	server.Kill()
-	if _, stderr, err = Run(t, "", "server", "-c", server.Config); err == nil || !strings.Contains(stderr, "there is no such key in the store") {
+	if _, stderr, err = Run(t, "", "server", "-c", server.Config); err == nil || !strings.Contains(stderr, "key not found in the store") {
 		t.Errorf("started without its keys (invariant 11): %v\n%s", err, stderr)
 	}
 }

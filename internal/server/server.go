@@ -414,15 +414,6 @@ func (s *Server) Run(told context.Context, started func()) error {
 	return g.Wait()
 }
 
-// service answers admins.
-func (s *Server) service() admin.Service {
-	return admin.Service{Desk: *s.desk, Rotations: s.rotating, Federation: s.federation, Naming: s.naming, Policies: s.policies, Authority: s.authority, Log: s.log, Report: s.report, Replicas: s.replicas, Export: s.exporter().Export, Reseal: s.reseal}
-}
-
-func (s *Server) exporter() admin.Exporter {
-	return admin.Exporter{Store: s.store, Authority: s.authority, Sealer: s.sealer, Replica: s.settings.place.Replica(), Logger: s.logger}
-}
-
 // watchReady keeps gRPC health in step with readiness and writes the address file.
 func (s *Server) watchReady(ctx context.Context, started func()) error {
 	addrs := fmt.Sprintf("%s%slisten=%s\nmetrics=%s\n", s.federation.AddrLine(), s.policies.AddrLine(), s.listener.Addr(), s.metrics.Addr())

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"path/filepath"
+	"time"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
@@ -275,3 +276,15 @@ func (c *IssuerConfig) plugged() *authority.Plugged {
 func (s *Settings) Profiles() []*ca.Profile {
 	return []*ca.Profile{s.profile, ca.ServerProfile().Requiring(s.dns, s.ips)}
 }
+
+// RootsFile is where the roots lie for agents.
+func (s *Settings) RootsFile() string { return s.rootsFile() }
+
+// MaxTTL is the longest lifetime of workload certificates.
+func (s *Settings) MaxTTL() time.Duration { return s.profile.MaxTTL() }
+
+// Domain is the trust domain.
+func (s *Settings) Domain() trust.Domain { return s.domain }
+
+// KeyPlace is where new keys are made and kept.
+func (s *Settings) KeyPlace() *KeySettings { return s.keys }

@@ -1,11 +1,19 @@
 package admin
 
 import (
+	"context"
+	"crypto/x509"
 	"maps"
 	"slices"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -28,4 +36,70 @@ func DescribeAuthority(d *authority.Document) (*chanceryv1.GetAuthoritiesRespons
 		resp.Domains = append(resp.Domains, out)
 	}
 	return resp, nil
+}
+
+// GetAuthorities returns the document's authorities without keys. Who asked goes into the audit log first.
+func (s Service) GetAuthorities(ctx context.Context, _ *chanceryv1.GetAuthoritiesRequest) (*chanceryv1.GetAuthoritiesResponse, error) {
+	actor, err := adminsocket.ActorOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "authority show"}); err != nil {
+		return nil, status.Error(codes.Unavailable, err.Error())
+	}
+	resp, err := DescribeAuthority(s.Authority.Document())
+	if err != nil {
+		return nil, status.Error(codes.Internal, err.Error())
+	}
+	return resp, nil
+}
+
+// RequestIssuer makes the next issuer's key and request. Who asked goes into the audit log.
+func (s Service) RequestIssuer(ctx context.Context, r *chanceryv1.RequestIssuerRequest) (*chanceryv1.RequestIssuerResponse, error) {
+	actor, err := adminsocket.ActorOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	der, err := s.Authority.Request(ctx, actor, r.GetFresh())
+	if err != nil {
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	}
+	return &chanceryv1.RequestIssuerResponse{Request: der}, nil
+}
+
+// ImportIssuer takes the answer to a request into use. Who asked goes into the audit log.
+func (s Service) ImportIssuer(ctx context.Context, r *chanceryv1.ImportIssuerRequest) (*chanceryv1.ImportIssuerResponse, error) {
+	actor, err := adminsocket.ActorOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if n := len(r.GetCertificates()); n > trust.MaxCertificates {
+		return nil, status.Errorf(codes.InvalidArgument, "got %d certificates; the limit is %d",
+			n, trust.MaxCertificates)
+	}
+	var chain []*x509.Certificate
+	for i, der := range r.GetCertificates() {
+		cert, err := x509.ParseCertificate(der)
+		if err != nil {
+			return nil, status.Errorf(codes.InvalidArgument, "cannot parse certificate %d: %v", i, err)
+		}
+		chain = append(chain, cert)
+	}
+	if err := s.Authority.Import(ctx, actor, chain); err != nil {
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	}
+	return &chanceryv1.ImportIssuerResponse{}, nil
+}
+
+// DescribeDocument returns the public form of an authority.
+func DescribeDocument(a *authority.Authority) (*chanceryv1.Authority, error) {
+	cert, err := a.X509()
+	if err != nil {
+		return nil, err
+	}
+	out := &chanceryv1.Authority{Id: a.ID, Kind: string(a.Kind), State: string(a.State), Generation: a.Generation, Certificate: cert.Raw}
+	if a.Tainted != nil {
+		out.Tainted = timestamppb.New(*a.Tainted)
+	}
+	return out, nil
 }

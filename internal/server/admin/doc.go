@@ -5,9 +5,3 @@ package admin
 //
 // It decides nothing about a rotation: rotate/stages does, and rotate/staged carries it out. It refuses to answer before who asks is
 // known, and calls that name what there is not: a gate of another phase, a rotation that has ended.
-
-// Compromised is the reason of a rotation that taints what it replaces.
-const Compromised = "compromised"
-
-// MaxBecause bounds the reason of an override, in bytes.
-const MaxBecause = 500

@@ -6,8 +6,6 @@ import (
 	"io"
 	"time"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/internal/process"
@@ -17,19 +15,6 @@ import (
 // This file owns what `chancery authority show` says of authorities, and how it prints them: as text, as JSON whose shape is stable, and as PEM.
 //
 // It refuses to leave out a tainted root, and says that it is: it is trusted until it has left the bundle.
-
-// DescribeDocument returns the public form of an authority.
-func DescribeDocument(a *authority.Authority) (*chanceryv1.Authority, error) {
-	cert, err := a.X509()
-	if err != nil {
-		return nil, err
-	}
-	out := &chanceryv1.Authority{Id: a.ID, Kind: string(a.Kind), State: string(a.State), Generation: a.Generation, Certificate: cert.Raw}
-	if a.Tainted != nil {
-		out.Tainted = timestamppb.New(*a.Tainted)
-	}
-	return out, nil
-}
 
 // authorityJSON is one authority in `authority show -o json`.
 type authorityJSON struct {

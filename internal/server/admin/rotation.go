@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 	"unicode"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
@@ -220,123 +218,8 @@ func checkGate(s *staged.Status, gate string) error {
 	return status.Errorf(codes.FailedPrecondition, "phase %s has no gate %.40q; it has %s, and waits for %s", s.Rotation.Phase, gate, strings.Join(known, ", "), strings.Join(open, ", "))
 }
 
-// Describe returns the rotation under way, and those that have ended.
-func (d *Rotations) Describe() *chanceryv1.RotationStatus {
-	s, now := d.config.Manager.Status(), time.Now()
-	resp := &chanceryv1.RotationStatus{Time: timestamppb.New(now), Version: s.Version, TrustDomain: s.Domain.String(), Rotation: d.current(&s, now)}
-	for _, u := range s.Former {
-		resp.Former = append(resp.Former, &chanceryv1.FormerUse{Kind: u.Kind, Who: u.Who, Detail: u.Detail, Count: u.Count})
-	}
-	for i := range s.Past {
-		p := &s.Past[i]
-		one := describe(&p.Rotation)
-		one.Ended, one.Outcome = timestamppb.New(p.Ended), p.Outcome
-		resp.Past = append(resp.Past, one)
-	}
-	return resp
-}
+// Compromised is the reason of a rotation that taints what it replaces.
+const Compromised = "compromised"
 
-// Current returns the rotation under way; nil for none.
-func (d *Rotations) Current() *chanceryv1.Rotation {
-	s := d.config.Manager.Status()
-	return d.current(&s, time.Now())
-}
-
-func (d *Rotations) current(s *staged.Status, now time.Time) *chanceryv1.Rotation {
-	if s.Rotation == nil {
-		return nil
-	}
-	out := describe(s.Rotation)
-	out.Trouble = s.Trouble
-	for _, g := range s.Gates {
-		one := &chanceryv1.Gate{Name: g.Name, Passed: g.Passed, Overridden: g.Overridden, Have: g.Have, Want: g.Want, Waiting: g.Waiting}
-		if !g.Until.IsZero() {
-			one.Until = timestamppb.New(g.Until)
-		}
-		out.Gates = append(out.Gates, one)
-	}
-	if s.Phases != nil {
-		e := estimate{s.Phases, s, now}
-		if most, ok := e.phase(s.Rotation.Phase); ok && s.Rotation.Phase != document.PhaseIssue { // it is as long as an admin wants
-			out.PhaseEstimate = durationpb.New(most)
-		}
-		if at, ok := e.latest(); ok {
-			out.Latest = timestamppb.New(at)
-		}
-	}
-	return out
-}
-
-func describe(r *document.Rotation) *chanceryv1.Rotation {
-	out := &chanceryv1.Rotation{
-		Id: r.ID, Kind: string(r.Kind), Reason: string(r.Reason), Actor: r.Actor, FromRoot: r.FromRoot, FromIssuer: r.FromIssuer, ToRoot: r.ToRoot, ToIssuer: r.ToIssuer,
-		Started: timestamppb.New(r.Started), Phase: string(r.Phase), Since: timestamppb.New(r.Since), PausedBy: r.PausedBy, Back: r.Back,
-	}
-	if m := r.Migration; m != nil {
-		out.FromDomain, out.ToDomain, out.Share, out.Namespaces = m.From, m.To, uint32(max(0, m.Share)), m.Namespaces
-	}
-	if r.Paused != nil {
-		out.Paused = timestamppb.New(*r.Paused)
-	}
-	for _, o := range r.Overrides {
-		out.Overrides = append(out.Overrides, &chanceryv1.RotationOverride{Gate: o.Gate, Phase: string(o.Phase), Because: o.Because, Actor: o.Actor, Time: timestamppb.New(o.Time)})
-	}
-	return out
-}
-
-// estimate says how long a rotation may take.
-type estimate struct {
-	plan   []staged.PlannedPhase
-	status *staged.Status
-	now    time.Time
-}
-
-// phase returns how long a phase takes at most.
-func (e *estimate) phase(p document.Phase) (most time.Duration, ok bool) {
-	i := e.index(p)
-	if i < 0 {
-		return 0, false
-	}
-	return e.plan[i].Most, true
-}
-
-func (e *estimate) index(p document.Phase) int {
-	return slices.IndexFunc(e.plan, func(x staged.PlannedPhase) bool { return x.Phase == p })
-}
-
-// latest returns when the rotation has ended at the latest: the end of its phase, and all that comes after. It cannot be told while the
-// rotation is paused, or its phase takes longer than was thought and no gate says until when.
-func (e *estimate) latest() (time.Time, bool) {
-	r := e.status.Rotation
-	i := e.index(r.Phase)
-	if i < 0 || r.Paused != nil {
-		return time.Time{}, false
-	}
-	if at := e.index(document.PhaseIssue); at >= i && r.Migration != nil && r.Migration.Share < stages.All { // an admin says when
-		return time.Time{}, false
-	}
-	end := e.now
-	for _, g := range e.status.Gates {
-		switch {
-		case g.Passed:
-		case !g.Until.IsZero():
-			end = later(end, g.Until)
-		default:
-			end = later(end, r.Since.Add(e.plan[i].Most))
-			if !e.now.Before(r.Since.Add(e.plan[i].Most)) {
-				return time.Time{}, false
-			}
-		}
-	}
-	for _, p := range e.plan[i+1:] {
-		end = end.Add(p.Most)
-	}
-	return end, true
-}
-
-func later(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
-}
+// MaxBecause bounds the reason of an override, in bytes.
+const MaxBecause = 500

@@ -6,20 +6,14 @@ package admin
 
 import (
 	"context"
-	"crypto/x509"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/federating"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // Service answers admin calls.
@@ -36,22 +30,6 @@ type Service struct {
 	Replicas          *Replicas
 	Export            func(context.Context) ([]byte, error) // see Exporter
 	Reseal            func(context.Context) (remaining []string, err error)
-}
-
-// GetAuthorities returns the document's authorities without keys. Who asked goes into the audit log first.
-func (s Service) GetAuthorities(ctx context.Context, _ *chanceryv1.GetAuthoritiesRequest) (*chanceryv1.GetAuthoritiesResponse, error) {
-	actor, err := adminsocket.ActorOf(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if err := s.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "authority show"}); err != nil {
-		return nil, status.Error(codes.Unavailable, err.Error())
-	}
-	resp, err := DescribeAuthority(s.Authority.Document())
-	if err != nil {
-		return nil, status.Error(codes.Internal, err.Error())
-	}
-	return resp, nil
 }
 
 // ListReplicas returns the servers on the store.
@@ -112,82 +90,4 @@ func (s Service) ImportTrust(ctx context.Context, q *chanceryv1.ImportTrustReque
 // RefreshTrust fetches it.
 func (s Service) RefreshTrust(ctx context.Context, q *chanceryv1.RefreshTrustRequest) (*chanceryv1.RefreshTrustResponse, error) {
 	return s.Federation.RefreshTrust(ctx, q)
-}
-
-// ExportState returns an export of the document. Who asked goes into the audit log first.
-func (s Service) ExportState(ctx context.Context, _ *chanceryv1.ExportStateRequest) (*chanceryv1.ExportStateResponse, error) {
-	actor, err := adminsocket.ActorOf(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if err := s.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "state export"}); err != nil {
-		return nil, status.Error(codes.Unavailable, err.Error())
-	}
-	data, err := s.Export(ctx)
-	if err != nil {
-		return nil, status.Error(codes.Unavailable, err.Error())
-	}
-	return &chanceryv1.ExportStateResponse{Export: data}, nil
-}
-
-// GetStatus returns what the server knows of its health.
-func (s Service) GetStatus(ctx context.Context, _ *chanceryv1.GetStatusRequest) (*chanceryv1.GetStatusResponse, error) {
-	actor, err := adminsocket.ActorOf(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return s.Report.Status(actor)
-}
-
-// RequestIssuer makes the next issuer's key and request. Who asked goes into the audit log.
-func (s Service) RequestIssuer(ctx context.Context, r *chanceryv1.RequestIssuerRequest) (*chanceryv1.RequestIssuerResponse, error) {
-	actor, err := adminsocket.ActorOf(ctx)
-	if err != nil {
-		return nil, err
-	}
-	der, err := s.Authority.Request(ctx, actor, r.GetFresh())
-	if err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
-	}
-	return &chanceryv1.RequestIssuerResponse{Request: der}, nil
-}
-
-// ImportIssuer takes the answer to a request into use. Who asked goes into the audit log.
-func (s Service) ImportIssuer(ctx context.Context, r *chanceryv1.ImportIssuerRequest) (*chanceryv1.ImportIssuerResponse, error) {
-	actor, err := adminsocket.ActorOf(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if n := len(r.GetCertificates()); n > trust.MaxCertificates {
-		return nil, status.Errorf(codes.InvalidArgument, "got %d certificates; the limit is %d",
-			n, trust.MaxCertificates)
-	}
-	var chain []*x509.Certificate
-	for i, der := range r.GetCertificates() {
-		cert, err := x509.ParseCertificate(der)
-		if err != nil {
-			return nil, status.Errorf(codes.InvalidArgument, "cannot parse certificate %d: %v", i, err)
-		}
-		chain = append(chain, cert)
-	}
-	if err := s.Authority.Import(ctx, actor, chain); err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
-	}
-	return &chanceryv1.ImportIssuerResponse{}, nil
-}
-
-// ResealState implements chancery.v1.Sealing.
-func (s Service) ResealState(ctx context.Context, _ *chanceryv1.ResealStateRequest) (*chanceryv1.ResealStateResponse, error) {
-	actor, err := adminsocket.ActorOf(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if err := s.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "state reseal"}); err != nil {
-		return nil, status.Error(codes.Unavailable, err.Error())
-	}
-	remaining, err := s.Reseal(ctx)
-	if err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
-	}
-	return &chanceryv1.ResealStateResponse{RemainingKeys: remaining}, nil
 }

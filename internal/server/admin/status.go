@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"crypto/x509"
 	"fmt"
 	"maps"
@@ -210,4 +211,13 @@ func stampOf(t time.Time) *timestamppb.Timestamp {
 		return nil
 	}
 	return timestamppb.New(t)
+}
+
+// GetStatus returns what the server knows of its health.
+func (s Service) GetStatus(ctx context.Context, _ *chanceryv1.GetStatusRequest) (*chanceryv1.GetStatusResponse, error) {
+	actor, err := adminsocket.ActorOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return s.Report.Status(actor)
 }

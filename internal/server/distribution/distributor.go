@@ -9,10 +9,8 @@ import (
 	"bytes"
 	"context"
 	"crypto/x509"
-	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,9 +18,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/time/rate"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
@@ -264,229 +259,12 @@ func (d *Desk) announce(ctx context.Context) error {
 	return d.manager.Acknowledged(ctx, version)
 }
 
-// maxWait bounds how long an answer waits for agents.
-const maxWait = 30 * time.Second
-
-// Revoke implements chancery.v1.Admin.
-func (d Desk) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
-	actor, err := d.config.ActorOf(ctx)
-	if err != nil {
-		return nil, err
-	}
-	r := authority.Revocation{Time: time.Now(), Actor: actor}
-	if r.Predicate, err = d.predicate(q.GetPredicate()); err != nil {
-		return nil, status.Error(codes.InvalidArgument, err.Error())
-	}
-	var known bool
-	if r.Reason, known = reasons[q.GetReason()]; !known {
-		return nil, status.Errorf(codes.InvalidArgument, "unknown reason %.60q; use one of %s",
-			q.GetReason(), strings.Join(Reasons(), ", "))
-	}
-	if r.Serial != "" && r.Serial == d.config.Own() {
-		return nil, status.Errorf(codes.FailedPrecondition,
-			"serial %s is the server's own certificate, which agents need to connect: restart the server to "+
-				"replace it, then revoke it", r.Serial)
-	}
-	if q.GetDryRun() {
-		if err := d.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "revoke --dry-run " + r.Predicate.String()}); err != nil {
-			return nil, status.Error(codes.Unavailable, err.Error())
-		}
-	}
-	// Who asked may go away; what was begun is done.
-	result, err := d.manager.Revoke(context.WithoutCancel(ctx), r, q.GetDryRun())
-	if err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
-	}
-	resp := &chanceryv1.RevokeResponse{Count: result.Count, Revocation: result.Revocation, Warnings: d.warnings()}
-	for _, c := range result.Certificates {
-		node := c.Node
-		if node != "" {
-			node = c.Cluster + "/" + node
-		}
-		resp.Certificates = append(resp.Certificates, &chanceryv1.RevokedCertificate{
-			Serial: c.Serial, SpiffeId: c.SPIFFEID, Node: node, NotAfter: timestamppb.New(c.NotAfter),
-		})
-	}
-	if result.Delayed != nil {
-		resp.Delayed = result.Delayed.Error()
-	} else if missing := d.selection().Missing; len(missing) > 0 && !q.GetDryRun() {
-		resp.Delayed = strings.Join(missing, "; ")
-	} else if wait := min(q.GetWait().AsDuration(), maxWait); wait > 0 && !q.GetDryRun() {
-		ctx, cancel := context.WithTimeout(ctx, wait)
-		defer cancel()
-		d.hub.Wait(ctx)
-	}
-	all, have := d.hub.Counts()
-	resp.Agents, resp.Acknowledged = uint32(all), uint32(have)
-	resp.MissingLogs, resp.NotEnforcing = slices.Concat(d.manager.State().MissingLogs, result.Unseen), d.notEnforcing()
-	return resp, nil
-}
-
-// notEnforcing says who does not enforce CRLs (decision D23).
-func (d Desk) notEnforcing() []string {
-	s, crls := d.manager.State(), d.selection()
-	return slices.Concat(s.Off, withheld(crls.Disabled, crls.Missing), s.Stale, crls.Stale,
-		d.hub.NotEnforcing(time.Now()))
-}
-
-// Status says how revocations and agents are, without waiting for anything. Nil before the first look.
-func (d Desk) Status() *chanceryv1.GetStatusResponse_Crls {
-	select {
-	case <-d.manager.Looked():
-	default:
+// CRLBundle returns the bundle for which CRLs were last published, or nil before the first time.
+func (d Desk) CRLBundle() *trust.Bundle {
+	d.told.mu.Lock()
+	defer d.told.mu.Unlock()
+	if d.told.lists == nil {
 		return nil
 	}
-	s := d.manager.State()
-	all, have := d.hub.Counts()
-	out := &chanceryv1.GetStatusResponse_Crls{
-		Off: s.Off, Stale: s.Stale, Revocations: uint64(len(s.Revocations)), Agents: uint32(all), Acknowledged: uint32(have),
-	}
-	for _, n := range s.Counts {
-		out.Certificates += n
-	}
-	if len(s.Revocations) > 0 {
-		out.Stale = slices.Concat(s.Stale, s.MissingLogs)
-	}
-	crls := d.selection()
-	out.Off, out.Stale = slices.Concat(out.Off, withheld(crls.Missing)), slices.Concat(out.Stale, crls.Stale)
-	if crls.Revoking { // until then the declaration costs nothing
-		out.Off = append(out.Off, withheld(crls.Disabled)...)
-	}
-	if s.Err != nil {
-		out.Error = s.Err.Error()
-	}
-	for _, t := range []struct {
-		at time.Time
-		to **timestamppb.Timestamp
-	}{{s.Failing, &out.Failing}, {s.Ends, &out.Ends}, {d.hub.Published(), &out.Published}} {
-		if !t.at.IsZero() {
-			*t.to = timestamppb.New(t.at)
-		}
-	}
-	return out
-}
-
-// predicate reads a predicate.
-func (d Desk) predicate(p *chanceryv1.Predicate) (out authority.Predicate, err error) {
-	out = authority.Predicate{Serial: p.GetSerial(), SPIFFEID: p.GetSpiffeId()}
-	if t := p.GetIssuedBefore(); t != nil {
-		if err := t.CheckValid(); err != nil {
-			return out, fmt.Errorf("issued_before: %w", err)
-		}
-		at := t.AsTime()
-		out.IssuedBefore = &at
-	}
-	node := p.GetNode()
-	if node == "" {
-		return out, nil
-	}
-	cluster, name, ok := strings.Cut(node, "/")
-	switch {
-	case !ok && len(d.config.Clusters) == 1:
-		cluster, name = d.config.Clusters[0], node
-	case !ok:
-		return out, fmt.Errorf("node %.80q: several clusters are configured; use CLUSTER/NODE", node)
-	}
-	if !slices.Contains(d.config.Clusters, cluster) {
-		return out, fmt.Errorf("node %.80q: cluster %.80q is not configured; configured clusters: %v",
-			node, cluster, d.config.Clusters)
-	}
-	out.Cluster, out.Node = cluster, name
-	return out, nil
-}
-
-// reasons of RFC 5280 section 5.3.1 that a leaf can have; certificateHold is not offered, since nothing lifts it.
-var reasons = map[string]int{
-	"": 0, "keyCompromise": 1, "affiliationChanged": 3, "superseded": 4, "cessationOfOperation": 5, "privilegeWithdrawn": 9,
-}
-
-// Reasons returns the names of the reasons, by number.
-func Reasons() []string {
-	return []string{"keyCompromise", "affiliationChanged", "superseded", "cessationOfOperation", "privilegeWithdrawn"}
-}
-
-func reasonName(n int) string {
-	for name, x := range reasons {
-		if x == n {
-			return name
-		}
-	}
-	return fmt.Sprint(n)
-}
-
-// Restore implements chancery.v1.Admin.
-func (d Desk) Restore(ctx context.Context, q *chanceryv1.RestoreRequest) (*chanceryv1.RestoreResponse, error) {
-	actor, err := d.config.ActorOf(ctx)
-	if err != nil {
-		return nil, err
-	}
-	id, err := trust.ParseID(q.GetSpiffeId())
-	if err != nil {
-		return nil, status.Error(codes.InvalidArgument, err.Error())
-	}
-	if err := d.manager.Restore(context.WithoutCancel(ctx), actor, id); err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
-	}
-	return &chanceryv1.RestoreResponse{}, nil
-}
-
-// ListRevocations implements chancery.v1.Admin.
-func (d Desk) ListRevocations(ctx context.Context, _ *chanceryv1.ListRevocationsRequest) (*chanceryv1.ListRevocationsResponse, error) {
-	if err := d.reading(ctx, "revoke list"); err != nil {
-		return nil, err
-	}
-	select {
-	case <-d.manager.Looked():
-	case <-ctx.Done():
-		return nil, status.FromContextError(ctx.Err()).Err()
-	case <-time.After(maxWait): // a long log, or a key that does not answer: then what is known has to do
-	}
-	s := d.manager.State()
-	all, have := d.hub.Counts()
-	resp := &chanceryv1.ListRevocationsResponse{
-		Agents: uint32(all), Acknowledged: uint32(have), MissingLogs: s.MissingLogs, NotEnforcing: d.notEnforcing(),
-	}
-	if s.Err != nil {
-		resp.Delayed = s.Err.Error()
-	} else if crls := d.selection(); crls.Revoking {
-		resp.Delayed = strings.Join(crls.Missing, "; ")
-	}
-	for i, r := range s.Revocations {
-		one := &chanceryv1.Revocation{
-			Id: r.ID, Reason: reasonName(r.Reason), Time: timestamppb.New(r.Time), Actor: r.Actor, Count: s.Counts[i],
-			Predicate: &chanceryv1.Predicate{Serial: r.Serial, SpiffeId: r.SPIFFEID},
-		}
-		if r.IssuedBefore != nil {
-			one.Predicate.IssuedBefore = timestamppb.New(*r.IssuedBefore)
-		}
-		if r.Node != "" {
-			one.Predicate.Node = r.Cluster + "/" + r.Node
-		}
-		if r.Restored != nil {
-			one.Restored = timestamppb.New(*r.Restored)
-		}
-		resp.Revocations = append(resp.Revocations, one)
-	}
-	return resp, nil
-}
-
-// ListServed implements chancery.v1.Admin.
-func (d Desk) ListServed(ctx context.Context, _ *chanceryv1.ListServedRequest) (*chanceryv1.ListServedResponse, error) {
-	if err := d.reading(ctx, "log audit --against agents"); err != nil {
-		return nil, err
-	}
-	all, omitted := d.hub.Served()
-	return &chanceryv1.ListServedResponse{Agents: all, Omitted: omitted}, nil
-}
-
-// reading notes who looked at something.
-func (d Desk) reading(ctx context.Context, what string) error {
-	actor, err := d.config.ActorOf(ctx)
-	if err != nil {
-		return err
-	}
-	if err := d.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: what}); err != nil {
-		return status.Error(codes.Unavailable, err.Error())
-	}
-	return nil
+	return d.told.lists.Bundle
 }

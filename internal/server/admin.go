@@ -1,11 +1,17 @@
 package server
 
 import (
-	"time"
-
 	"github.com/chancery-project/chancery/internal/server/admin"
-	"github.com/chancery-project/chancery/trust"
 )
+
+// service answers admins.
+func (s *Server) service() admin.Service {
+	return admin.Service{Desk: *s.desk, Rotations: s.rotating, Federation: s.federation, Naming: s.naming, Policies: s.policies, Authority: s.authority, Log: s.log, Report: s.report, Replicas: s.replicas, Export: s.exporter().Export, Reseal: s.reseal}
+}
+
+func (s *Server) exporter() admin.Exporter {
+	return admin.Exporter{Store: s.store, Authority: s.authority, Sealer: s.sealer, Replica: s.settings.place.Replica(), Logger: s.logger}
+}
 
 // newReport joins the parts of a server to what it says of its health.
 func (s *Server) newReport() *admin.Reporter {
@@ -21,15 +27,3 @@ func (s *Server) newReport() *admin.Reporter {
 	r.Logs = s.logs.Report
 	return admin.NewReporter(r)
 }
-
-// RootsFile is where the roots lie for agents.
-func (s *Settings) RootsFile() string { return s.rootsFile() }
-
-// MaxTTL is the longest lifetime of workload certificates.
-func (s *Settings) MaxTTL() time.Duration { return s.profile.MaxTTL() }
-
-// Domain is the trust domain.
-func (s *Settings) Domain() trust.Domain { return s.domain }
-
-// KeyPlace is where new keys are made and kept.
-func (s *Settings) KeyPlace() *KeySettings { return s.keys }

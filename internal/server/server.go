@@ -36,6 +36,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
 	"github.com/chancery-project/chancery/internal/server/signing"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
@@ -55,11 +56,11 @@ type Server struct {
 	authority  *authority.Keeper
 	board      *board.Board // where it tells others on the store how it is
 	replicas   *admin.Replicas
-	desk       *distribution.Desk
+	desk       *distribution.Distributor
 	rotation   *staged.Manager
 	rotating   *admin.Rotations
-	federation *federating.Desk
-	naming     *naming.Desk         // nil without
+	federation *federating.Controller
+	naming     *naming.Controller   // nil without
 	policies   *policies.Controller // nil without
 	notes      *adminsocket.Notes
 	parent     *Renewer // nil without one
@@ -317,7 +318,7 @@ func (s *Server) ready() error {
 		return errors.New("the server has no certificate yet")
 	}
 	if end := own.NotAfter(); time.Now().After(end) {
-		return fmt.Errorf("the server's own certificate expired at %s", end.UTC().Format(time.RFC3339))
+		return fmt.Errorf("the server's own certificate expired at %s", text.Time(end))
 	}
 	for _, err := range []error{s.health.Err(s.authority.KeyName()), s.authority.Whole(), s.health.Err(s.authority.SecondKey()), s.authority.Err(), s.board.Err()} {
 		if err != nil {

@@ -45,10 +45,10 @@ type Settings struct {
 	dns         []string // with ips, what the server's certificate names
 	ips         []netip.Addr
 	clusters    *clusters.Clusters
-	naming      *naming.Place      // nil without
+	naming      *naming.Settings   // nil without
 	policies    *policies.Settings // nil without
-	place       *stores.Place      // where the state lies
-	federation  *federating.Place
+	place       *stores.Settings   // where the state lies
+	federation  *federating.Settings
 	signing     *signing.Plan
 	publishing  *publishing.Plan
 }
@@ -111,7 +111,7 @@ func (s *Settings) PolicyKeys() string { return s.place.Beside("policy-keys.json
 func (s *Settings) AdminSocket() string { return s.place.AdminSocket() }
 
 // Place is where the state lies.
-func (s *Settings) Place() *stores.Place { return s.place }
+func (s *Settings) Place() *stores.Settings { return s.place }
 
 func (s *Settings) parse() (err error) {
 	if s.domain, err = trust.ParseDomain(s.TrustDomain); err != nil {

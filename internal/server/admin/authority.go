@@ -11,9 +11,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -40,12 +40,8 @@ func DescribeAuthority(d *authority.Document) (*chanceryv1.GetAuthoritiesRespons
 
 // GetAuthorities returns the document's authorities without keys. Who asked goes into the audit log first.
 func (s Service) GetAuthorities(ctx context.Context, _ *chanceryv1.GetAuthoritiesRequest) (*chanceryv1.GetAuthoritiesResponse, error) {
-	actor, err := adminsocket.ActorOf(ctx)
-	if err != nil {
+	if err := access.Audited(ctx, adminsocket.ActorOf, s.Log, "authority show"); err != nil {
 		return nil, err
-	}
-	if err := s.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "authority show"}); err != nil {
-		return nil, status.Error(codes.Unavailable, err.Error())
 	}
 	resp, err := DescribeAuthority(s.Authority.Document())
 	if err != nil {

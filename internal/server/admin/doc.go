@@ -1,7 +1,9 @@
-package admin
-
-// This file owns what a server does about rotation towards its config and towards admins: the group `rotation`, and the admin
-// calls that plan, start, show and change a rotation.
+// Package admin implements the admin API of a running server. Service is the only implementation that the server
+// registers.
 //
-// It decides nothing about a rotation: rotate/stages does, and rotate/staged carries it out. It refuses to answer before who asks is
-// known, and calls that name what there is not: a gate of another phase, a rotation that has ended.
+// Every handler identifies its caller before it returns data or acts, and records the caller in the audit log through
+// package access. Changes and occasional reads fail if that record cannot be written. Reads that monitoring repeats,
+// such as the status, are recorded once an hour and never wait for the log.
+//
+// The package makes no decisions about rotations: rotate/stages makes them and rotate/staged carries them out.
+package admin

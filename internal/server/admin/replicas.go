@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/stores"
 )
 
@@ -27,12 +28,12 @@ import (
 
 // ReplicasConfig is what a Desk is made of.
 type ReplicasConfig struct {
-	Place     *stores.Place
+	Place     *stores.Settings
 	Authority *authority.Keeper
 	Board     *board.Board
 	Log       *audit.Log
-	ActorOf   func(context.Context) (string, error) // who calls, or a refusal
-	Metrics   prometheus.Registerer                 // nil: none
+	ActorOf   access.ActorFunc
+	Metrics   prometheus.Registerer // nil: none
 }
 
 // Replicas answers.
@@ -81,12 +82,8 @@ func (d *Replicas) note(version uint64) time.Time {
 
 // List implements chancery.v1.Admin. Who asked goes into the audit log first.
 func (d *Replicas) List(ctx context.Context, _ *chanceryv1.ListReplicasRequest) (*chanceryv1.ListReplicasResponse, error) {
-	actor, err := d.config.ActorOf(ctx)
-	if err != nil {
+	if err := access.Audited(ctx, d.config.ActorOf, d.config.Log, "replica list"); err != nil {
 		return nil, err
-	}
-	if err := d.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "replica list"}); err != nil {
-		return nil, status.Error(codes.Unavailable, err.Error())
 	}
 	return &chanceryv1.ListReplicasResponse{Replicas: d.list(), Version: d.config.Authority.Document().Version}, nil
 }

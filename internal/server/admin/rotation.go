@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
@@ -29,8 +30,8 @@ type RotationManager interface {
 // RotationsConfig is what a Desk is made of.
 type RotationsConfig struct {
 	Manager RotationManager
-	ActorOf func(context.Context) (string, error) // who calls, or a refusal
-	Note    func(actor, detail string)            // notes in the audit log who has read what; not for each call
+	ActorOf access.ActorFunc
+	Note    access.NoteFunc
 }
 
 // Rotations answers.
@@ -56,7 +57,7 @@ func (d *Rotations) PlanRotation(ctx context.Context, q *chanceryv1.StartRotatio
 	d.config.Note(actor, note)
 	plan, err := d.config.Manager.Plan(what)
 	if err != nil {
-		return nil, refusal(err)
+		return nil, access.ChangeError(err, "chancery rotate status")
 	}
 	resp := &chanceryv1.PlanRotationResponse{FromRoot: plan.FromRoot, FromIssuer: plan.FromIssuer, Notes: plan.Notes}
 	for _, p := range plan.Phases {
@@ -78,18 +79,16 @@ func (d *Rotations) StartRotation(ctx context.Context, q *chanceryv1.StartRotati
 		return nil, err
 	}
 	if err := d.config.Manager.Start(ctx, actor, what); err != nil {
-		return nil, refusal(err)
+		return nil, access.ChangeError(err, "chancery rotate status")
 	}
 	return d.Describe(), nil
 }
 
 // GetRotation implements chancery.v1.Admin.
 func (d *Rotations) GetRotation(ctx context.Context, _ *chanceryv1.GetRotationRequest) (*chanceryv1.RotationStatus, error) {
-	actor, err := d.config.ActorOf(ctx)
-	if err != nil {
+	if err := access.Noted(ctx, d.config.ActorOf, d.config.Note, "rotate status"); err != nil {
 		return nil, err
 	}
-	d.config.Note(actor, "rotate status")
 	return d.Describe(), nil
 }
 
@@ -107,7 +106,7 @@ func (d *Rotations) ChangeRotation(ctx context.Context, q *chanceryv1.ChangeRota
 		c.Share = new(int(min(q.GetShare(), stages.All+1))) // what is too much is refused with the rest
 	}
 	if err := d.config.Manager.Change(ctx, actor, c); err != nil {
-		return nil, refusal(err)
+		return nil, access.ChangeError(err, "chancery rotate status")
 	}
 	return d.Describe(), nil
 }
@@ -130,18 +129,6 @@ func asked(q *chanceryv1.StartRotationRequest) (what staged.Asked, err error) {
 	}
 	what.Migrate, err = target(q)
 	return what, err
-}
-
-// refusal passes on why something was not done.
-func refusal(err error) error {
-	switch {
-	case errors.Is(err, context.DeadlineExceeded):
-		return status.Error(codes.Unavailable,
-			"the request timed out and may still take effect; check with `chancery rotate status`: "+err.Error())
-	case errors.Is(err, context.Canceled):
-		return status.FromContextError(err).Err()
-	}
-	return status.Error(codes.FailedPrecondition, err.Error())
 }
 
 // RotationChanges are what ChangeRotation knows.

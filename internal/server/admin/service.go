@@ -1,7 +1,3 @@
-// Package admin owns the answers of a running server to admins: it joins the desks of its parts, and answers itself what is
-// about the authority document as a whole.
-//
-// It refuses to answer before who asks is known (decision D14), and, but for the status, before that is in the audit log.
 package admin
 
 import (
@@ -16,21 +12,31 @@ import (
 	"github.com/chancery-project/chancery/internal/server/policies"
 )
 
-// Service answers admin calls.
+// Service implements chancery.v1.Admin and chancery.v1.Sealing. It handles the RPCs about the authority document
+// itself, and delegates the others to the component that has the data.
 type Service struct {
 	chanceryv1.UnimplementedSealingServer
-	distribution.Desk // answers what is about revocation and agents
-	Rotations         *Rotations
-	Naming            *naming.Desk         // nil without
-	Policies          *policies.Controller // nil without
-	Federation        *federating.Desk
-	Authority         *authority.Keeper
-	Log               *audit.Log
-	Report            *Reporter
-	Replicas          *Replicas
-	Export            func(context.Context) ([]byte, error) // see Exporter
-	Reseal            func(context.Context) (remaining []string, err error)
+	Desk // Revoke, Restore, ListRevocations and ListServed
+
+	Rotations  *Rotations
+	Naming     *naming.Controller   // nil if not configured
+	Policies   *policies.Controller // nil if not configured
+	Federation *federating.Controller
+	Authority  *authority.Keeper
+	Log        *audit.Log
+	Report     *Reporter
+	Replicas   *Replicas
+	Export     func(context.Context) ([]byte, error) // see Exporter
+	Reseal     func(context.Context) (remaining []string, err error)
 }
+
+// Desk gives the distributor embedded in Service the field name that released programs use.
+type Desk = distribution.Distributor
+
+var (
+	_ chanceryv1.AdminServer   = Service{}
+	_ chanceryv1.SealingServer = Service{}
+)
 
 // ListReplicas returns the servers on the store.
 func (s Service) ListReplicas(ctx context.Context, q *chanceryv1.ListReplicasRequest) (*chanceryv1.ListReplicasResponse, error) {

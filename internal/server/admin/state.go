@@ -9,12 +9,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 )
 
 // exportPatience is how long an export waits for the store: the server knows the document, too.
@@ -54,12 +54,8 @@ func (e Exporter) Export(ctx context.Context) ([]byte, error) {
 
 // ExportState returns an export of the document. Who asked goes into the audit log first.
 func (s Service) ExportState(ctx context.Context, _ *chanceryv1.ExportStateRequest) (*chanceryv1.ExportStateResponse, error) {
-	actor, err := adminsocket.ActorOf(ctx)
-	if err != nil {
+	if err := access.Audited(ctx, adminsocket.ActorOf, s.Log, "state export"); err != nil {
 		return nil, err
-	}
-	if err := s.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "state export"}); err != nil {
-		return nil, status.Error(codes.Unavailable, err.Error())
 	}
 	data, err := s.Export(ctx)
 	if err != nil {
@@ -70,12 +66,8 @@ func (s Service) ExportState(ctx context.Context, _ *chanceryv1.ExportStateReque
 
 // ResealState implements chancery.v1.Sealing.
 func (s Service) ResealState(ctx context.Context, _ *chanceryv1.ResealStateRequest) (*chanceryv1.ResealStateResponse, error) {
-	actor, err := adminsocket.ActorOf(ctx)
-	if err != nil {
+	if err := access.Audited(ctx, adminsocket.ActorOf, s.Log, "state reseal"); err != nil {
 		return nil, err
-	}
-	if err := s.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "state reseal"}); err != nil {
-		return nil, status.Error(codes.Unavailable, err.Error())
 	}
 	remaining, err := s.Reseal(ctx)
 	if err != nil {

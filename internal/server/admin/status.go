@@ -84,7 +84,7 @@ func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 	r.config.Notes.Note(actor, "status")
 	c, now := r.config, time.Now()
 	resp := &chanceryv1.GetStatusResponse{
-		Time: timestamppb.New(now), Started: timestamppb.New(r.started), TrustDomain: c.Authority.Present().String(), NotReady: text(c.Ready()), WasReady: c.WasReady(),
+		Time: timestamppb.New(now), Started: timestamppb.New(r.started), TrustDomain: c.Authority.Present().String(), NotReady: errorText(c.Ready()), WasReady: c.WasReady(),
 		MaxTtl: durationpb.New(c.MaxTTL),
 	}
 	stores, err := r.authorities(resp, now)
@@ -92,7 +92,7 @@ func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
 	for _, v := range c.Health.Verdicts() {
-		k := &chanceryv1.GetStatusResponse_Key{Name: v.Name, Store: stores[v.Name], Error: text(v.Err), Checked: stampOf(v.Checked), Waiting: stampOf(v.Waiting)}
+		k := &chanceryv1.GetStatusResponse_Key{Name: v.Name, Store: stores[v.Name], Error: errorText(v.Err), Checked: stampOf(v.Checked), Waiting: stampOf(v.Waiting)}
 		if !v.Checked.IsZero() {
 			k.Took = durationpb.New(v.Took)
 		}
@@ -114,7 +114,7 @@ func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 		resp.Rotation = c.Rotation()
 	}
 	resp.SigningError, resp.PublishingError = c.Signing(), c.Publishing()
-	resp.IssuerFilesError = text(c.Authority.FilesError())
+	resp.IssuerFilesError = errorText(c.Authority.FilesError())
 	resp.NamingError, resp.NamingUnread = c.Naming()
 	if c.Policies != nil {
 		resp.Policies = c.Policies()
@@ -123,7 +123,7 @@ func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 		resp.Federation, resp.BundleEndpoint = c.Federation()
 	}
 	for _, k := range c.Clusters {
-		resp.Clusters = append(resp.Clusters, &chanceryv1.GetStatusResponse_Cluster{Name: k.Name, NotReady: text(k.Ready()), WasReady: k.WasReady()})
+		resp.Clusters = append(resp.Clusters, &chanceryv1.GetStatusResponse_Cluster{Name: k.Name, NotReady: errorText(k.Ready()), WasReady: k.WasReady()})
 	}
 	return resp, nil
 }
@@ -151,7 +151,7 @@ func (r *Reporter) authorities(resp *chanceryv1.GetStatusResponse, now time.Time
 	}
 	if c.BundleKey != nil {
 		key, err := c.BundleKey()
-		d.BundleKey, d.BundleKeyError = key, text(err)
+		d.BundleKey, d.BundleKeyError = key, errorText(err)
 	}
 	resp.Document, resp.IssuerRenewedBy = d, inv.RenewedBy
 	if own := c.Own(); own != nil {
@@ -184,7 +184,7 @@ func (r *Reporter) logs(resp *chanceryv1.GetStatusResponse) {
 	if c.Logs != nil {
 		c.Logs(resp)
 	}
-	resp.AuditLog = &chanceryv1.GetStatusResponse_AuditLog{Path: c.AuditLog, Error: text(c.Log.Err()), Moved: c.Log.Moved()}
+	resp.AuditLog = &chanceryv1.GetStatusResponse_AuditLog{Path: c.AuditLog, Error: errorText(c.Log.Err()), Moved: c.Log.Moved()}
 	if info, err := os.Stat(c.AuditLog); err == nil {
 		resp.AuditLog.Size = info.Size()
 	}
@@ -194,11 +194,11 @@ func (r *Reporter) logs(resp *chanceryv1.GetStatusResponse) {
 	p := c.Issuance.Progress()
 	resp.IssuanceLog = &chanceryv1.GetStatusResponse_IssuanceLog{
 		Dir: c.IssuanceLog, Size: p.Size, CheckpointSize: p.Covered, Checkpoint: stampOf(p.Checkpoint), Sequenced: stampOf(p.Sequenced),
-		Error: text(p.Err), CheckpointError: text(p.Failed),
+		Error: errorText(p.Err), CheckpointError: errorText(p.Failed),
 	}
 }
 
-func text(err error) string {
+func errorText(err error) string {
 	if err == nil {
 		return ""
 	}

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -21,7 +21,7 @@ import (
 const maxWait = 30 * time.Second
 
 // Revoke implements chancery.v1.Admin.
-func (d Desk) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
+func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -41,8 +41,8 @@ func (d Desk) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*chancer
 				"replace it, then revoke it", r.Serial)
 	}
 	if q.GetDryRun() {
-		if err := d.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "revoke --dry-run " + r.Predicate.String()}); err != nil {
-			return nil, status.Error(codes.Unavailable, err.Error())
+		if err := access.Record(d.config.Log, actor, "revoke --dry-run "+r.Predicate.String()); err != nil {
+			return nil, err
 		}
 	}
 	// Who asked may go away; what was begun is done.
@@ -76,14 +76,14 @@ func (d Desk) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*chancer
 }
 
 // notEnforcing says who does not enforce CRLs (decision D23).
-func (d Desk) notEnforcing() []string {
+func (d Distributor) notEnforcing() []string {
 	s, crls := d.manager.State(), d.selection()
 	return slices.Concat(s.Off, withheld(crls.Disabled, crls.Missing), s.Stale, crls.Stale,
 		d.hub.NotEnforcing(time.Now()))
 }
 
 // Status says how revocations and agents are, without waiting for anything. Nil before the first look.
-func (d Desk) Status() *chanceryv1.GetStatusResponse_Crls {
+func (d Distributor) Status() *chanceryv1.GetStatusResponse_Crls {
 	select {
 	case <-d.manager.Looked():
 	default:
@@ -120,7 +120,7 @@ func (d Desk) Status() *chanceryv1.GetStatusResponse_Crls {
 }
 
 // predicate reads a predicate.
-func (d Desk) predicate(p *chanceryv1.Predicate) (out authority.Predicate, err error) {
+func (d Distributor) predicate(p *chanceryv1.Predicate) (out authority.Predicate, err error) {
 	out = authority.Predicate{Serial: p.GetSerial(), SPIFFEID: p.GetSpiffeId()}
 	if t := p.GetIssuedBefore(); t != nil {
 		if err := t.CheckValid(); err != nil {
@@ -168,7 +168,7 @@ func reasonName(n int) string {
 }
 
 // Restore implements chancery.v1.Admin.
-func (d Desk) Restore(ctx context.Context, q *chanceryv1.RestoreRequest) (*chanceryv1.RestoreResponse, error) {
+func (d Distributor) Restore(ctx context.Context, q *chanceryv1.RestoreRequest) (*chanceryv1.RestoreResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -184,8 +184,8 @@ func (d Desk) Restore(ctx context.Context, q *chanceryv1.RestoreRequest) (*chanc
 }
 
 // ListRevocations implements chancery.v1.Admin.
-func (d Desk) ListRevocations(ctx context.Context, _ *chanceryv1.ListRevocationsRequest) (*chanceryv1.ListRevocationsResponse, error) {
-	if err := d.reading(ctx, "revoke list"); err != nil {
+func (d Distributor) ListRevocations(ctx context.Context, _ *chanceryv1.ListRevocationsRequest) (*chanceryv1.ListRevocationsResponse, error) {
+	if err := access.Audited(ctx, d.config.ActorOf, d.config.Log, "revoke list"); err != nil {
 		return nil, err
 	}
 	select {
@@ -224,22 +224,10 @@ func (d Desk) ListRevocations(ctx context.Context, _ *chanceryv1.ListRevocations
 }
 
 // ListServed implements chancery.v1.Admin.
-func (d Desk) ListServed(ctx context.Context, _ *chanceryv1.ListServedRequest) (*chanceryv1.ListServedResponse, error) {
-	if err := d.reading(ctx, "log audit --against agents"); err != nil {
+func (d Distributor) ListServed(ctx context.Context, _ *chanceryv1.ListServedRequest) (*chanceryv1.ListServedResponse, error) {
+	if err := access.Audited(ctx, d.config.ActorOf, d.config.Log, "log audit --against agents"); err != nil {
 		return nil, err
 	}
 	all, omitted := d.hub.Served()
 	return &chanceryv1.ListServedResponse{Agents: all, Omitted: omitted}, nil
-}
-
-// reading notes who looked at something.
-func (d Desk) reading(ctx context.Context, what string) error {
-	actor, err := d.config.ActorOf(ctx)
-	if err != nil {
-		return err
-	}
-	if err := d.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: what}); err != nil {
-		return status.Error(codes.Unavailable, err.Error())
-	}
-	return nil
 }

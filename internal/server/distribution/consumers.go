@@ -20,10 +20,10 @@ import (
 const defaultReissueRate = 600
 
 // Consumers returns what is known of those who have certificates of this server.
-func (d Desk) Consumers() *evidence.Ledger { return d.ledger }
+func (d Distributor) Consumers() *evidence.Ledger { return d.ledger }
 
 // consumers says what the ledger is made of.
-func (d *Desk) consumers() evidence.Config {
+func (d *Distributor) consumers() evidence.Config {
 	c := evidence.Config{
 		Board: d.config.Board, Life: ca.DefaultTTL, MaxLife: ca.DefaultMaxTTL, Logger: d.config.Logger,
 		Served: !d.config.Authority.First(), Line: d.config.Authority.Domain(), File: d.config.ConsumersFile, Sealer: d.config.Sealer,
@@ -48,7 +48,7 @@ func (d *Desk) consumers() evidence.Config {
 }
 
 // acknowledge says in the own note that this replica works by a document, and what it knows of its consumers for what that document asks.
-func (d *Desk) acknowledge(ctx context.Context, doc *authority.Document) error {
+func (d *Distributor) acknowledge(ctx context.Context, doc *authority.Document) error {
 	d.awaitSiblings(ctx)
 	state, since := doc.Domains[d.config.Domain.String()], uint64(0)
 	if state.Rotation != nil {
@@ -58,7 +58,7 @@ func (d *Desk) acknowledge(ctx context.Context, doc *authority.Document) error {
 }
 
 // reissue has agents replace what they have of some issuers, spread over a time.
-func (d *Desk) reissue(leave []string) *chanceryv1.Reissue {
+func (d *Distributor) reissue(leave []string) *chanceryv1.Reissue {
 	var ids [][]byte
 	for _, id := range leave {
 		if raw, err := hex.DecodeString(id); err == nil {

@@ -30,11 +30,12 @@ import (
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Config is what a Desk is made of.
+// Config is what a Distributor is made of.
 type Config struct {
 	Domain        trust.Domain
 	Authority     *authority.Keeper
@@ -42,13 +43,13 @@ type Config struct {
 	Issuance      *issuelog.Log // nil without one
 	Board         *board.Board  // where replicas tell each other
 	Log           *audit.Log
-	ReissueRate   int                                   // SVIDs per second; 0 for the default
-	ConsumersFile string                                // keeps the consumers across a clean restart; optional
-	Clusters      []string                              // names of those that are configured
-	Own           func() string                         // serial of the server's own certificate, hex; empty if it has none
-	Leaf          func() *x509.Certificate              // the server's own certificate; nil if it has none. May be nil
-	Profile       *ca.Profile                           // of what is issued; nil: one with the default lives
-	ActorOf       func(context.Context) (string, error) // who calls, or a refusal
+	ReissueRate   int                      // SVIDs per second; 0 for the default
+	ConsumersFile string                   // keeps the consumers across a clean restart; optional
+	Clusters      []string                 // names of those that are configured
+	Own           func() string            // serial of the server's own certificate, hex; empty if it has none
+	Leaf          func() *x509.Certificate // the server's own certificate; nil if it has none. May be nil
+	Profile       *ca.Profile              // of what is issued; nil: one with the default lives
+	ActorOf       access.ActorFunc
 	// Naming says who may serve a service, for agents; nil: they are told nothing. See agents.Config.
 	Naming func(service string) (ids []string, known bool)
 	// Policies has the policies of a workload followed, for agents; nil: they are told nothing, likewise.
@@ -60,8 +61,8 @@ type Config struct {
 	Metrics     prometheus.Registerer
 }
 
-// Desk answers.
-type Desk struct {
+// Distributor answers.
+type Distributor struct {
 	chanceryv1.UnimplementedAdminServer
 	config   Config
 	manager  *revocation.Manager
@@ -95,8 +96,8 @@ const (
 )
 
 // Open makes a desk. What the document says is refused from here on.
-func Open(c Config) *Desk {
-	d := &Desk{config: c, strange: &rate.Sometimes{Interval: time.Minute}, told: new(told)}
+func Open(c Config) *Distributor {
+	d := &Distributor{config: c, strange: &rate.Sometimes{Interval: time.Minute}, told: new(told)}
 	d.source = NewBundleSource(BundlesConfig{Domain: c.Domain, Authority: c.Authority, Sealer: c.Sealer, Log: c.Log, Logger: c.Logger})
 	d.service = new(siblings.Service)
 	d.siblings = siblings.Open(c.Siblings, siblings.Env{Dir: c.SiblingsDir, Bundle: d.source.Bundle, Logger: c.Logger})
@@ -112,7 +113,7 @@ func Open(c Config) *Desk {
 }
 
 // Revoked returns what is revoked now.
-func (d Desk) Revoked() *revocation.Set {
+func (d Distributor) Revoked() *revocation.Set {
 	if len(d.config.Siblings) == 0 {
 		return d.manager.Set()
 	}
@@ -120,20 +121,20 @@ func (d Desk) Revoked() *revocation.Set {
 }
 
 // Bundles returns the roots as the bundle key signs them.
-func (d Desk) Bundles() *answers.Bundles { return d.bundles }
+func (d Distributor) Bundles() *answers.Bundles { return d.bundles }
 
 // BundleKey returns the public key that agents pin, and why it signs nothing.
-func (d Desk) BundleKey() ([]byte, error) { return d.source.Key() }
+func (d Distributor) BundleKey() ([]byte, error) { return d.source.Key() }
 
 // Tainted reports whether a certificate's key is that of an authority that is tainted.
-func (d Desk) Tainted(cert *x509.Certificate) bool { return d.source.Tainted(cert) }
+func (d Distributor) Tainted(cert *x509.Certificate) bool { return d.source.Tainted(cert) }
 
 // Agents returns who serves Sync.
-func (d Desk) Agents() *agents.Hub { return d.hub }
+func (d Distributor) Agents() *agents.Hub { return d.hub }
 
 // Checkpoints returns the last checkpoint of each log that is known here: the own one first, as of this moment, then those that other
 // replicas told. None if there is no own one.
-func (d Desk) Checkpoints() []string {
+func (d Distributor) Checkpoints() []string {
 	if d.config.Issuance == nil {
 		return nil
 	}
@@ -149,13 +150,13 @@ func (d Desk) Checkpoints() []string {
 }
 
 // mark is what agents are told of the document, to bring back to any server (decision D9).
-func (d *Desk) mark() *chanceryv1.DocumentMark {
+func (d *Distributor) mark() *chanceryv1.DocumentMark {
 	version, tainted, mac := d.config.Authority.Mark()
 	return &chanceryv1.DocumentMark{Version: version, Tainted: tainted, Mac: mac}
 }
 
 // seen takes what an agent brought back.
-func (d *Desk) seen(_ context.Context, m *chanceryv1.DocumentMark) {
+func (d *Distributor) seen(_ context.Context, m *chanceryv1.DocumentMark) {
 	if err := d.config.Authority.CheckMark(m.GetVersion(), m.GetTainted(), m.GetMac()); err != nil {
 		d.strange.Do(func() { // an agent can make up as many as it likes
 			d.config.Logger.Warn("agent sent an invalid high-water mark", "reason", err.Error())
@@ -164,7 +165,7 @@ func (d *Desk) seen(_ context.Context, m *chanceryv1.DocumentMark) {
 }
 
 // Run keeps CRLs and agents up to date until ctx ends.
-func (d Desk) Run(ctx context.Context) error {
+func (d Distributor) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return d.siblings.Run(ctx) })
 	g.Go(func() error {
@@ -196,7 +197,7 @@ func eachSecond(ctx context.Context, do func()) error {
 }
 
 // publish sends a new state to the agents.
-func (d *Desk) publish(l *revocation.Lists) {
+func (d *Distributor) publish(l *revocation.Lists) {
 	d.told.mu.Lock()
 	defer d.told.mu.Unlock()
 	if last := d.told.lists; last != nil && slices.ContainsFunc(l.Issuers, func(der []byte) bool {
@@ -213,7 +214,7 @@ func (d *Desk) publish(l *revocation.Lists) {
 
 // signAnew sends what agents have again, once it can be signed that was not before, or is signed by another key; or there is something else
 // to say of foreign trust domains, or the CRLs of siblings changed.
-func (d Desk) signAnew() {
+func (d Distributor) signAnew() {
 	d.told.mu.Lock()
 	defer d.told.mu.Unlock()
 	if d.told.lists == nil {
@@ -227,7 +228,7 @@ func (d Desk) signAnew() {
 }
 
 // tell sends the lists to the agents. Caller holds told's lock.
-func (d Desk) tell(signed *chanceryv1.SignedBundle) {
+func (d Distributor) tell(signed *chanceryv1.SignedBundle) {
 	l, crls := d.told.lists, d.selection()
 	d.told.signature, d.told.foreign = signed.GetSignature(), d.federation()
 	m := &chanceryv1.SyncUpdate{Bundle: answers.Roots(l.Bundle), SignedBundle: signed}
@@ -245,7 +246,7 @@ func inOrder(all [][]byte) [][]byte { return slices.SortedFunc(slices.Values(all
 // announce returns once the agents that are connected have the CRL of an issuer that waits to sign: without it they would refuse its
 // leaves. Of agents elsewhere their replicas know: each of those that live has to say that it has published that CRL, and that it can
 // sign with the issuer's key (decision D4); else the error names it.
-func (d *Desk) announce(ctx context.Context) error {
+func (d *Distributor) announce(ctx context.Context) error {
 	if err := d.manager.Refresh(ctx); err != nil {
 		return err
 	}
@@ -260,7 +261,7 @@ func (d *Desk) announce(ctx context.Context) error {
 }
 
 // CRLBundle returns the bundle for which CRLs were last published, or nil before the first time.
-func (d Desk) CRLBundle() *trust.Bundle {
+func (d Distributor) CRLBundle() *trust.Bundle {
 	d.told.mu.Lock()
 	defer d.told.mu.Unlock()
 	if d.told.lists == nil {

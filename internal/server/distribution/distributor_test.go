@@ -32,7 +32,7 @@ var td = must(trust.ParseDomain("cluster.local"))
 
 // server is what a desk stands on, of one replica.
 type server struct {
-	*Desk
+	*Distributor
 	keeper *authority.Keeper
 	log    *issuelog.Log
 	stop   func()
@@ -57,13 +57,13 @@ func start(t *testing.T, dir string, st *store.SQLite, sealer *keys.Sealer, name
 	}
 	s := &server{keeper: must(authority.Open(t.Context(), c)), log: issuance}
 	b := board.Open(board.Config{Store: st, Sealer: sealer, Domain: td, Replica: name, Logger: logger})
-	s.Desk = Open(Config{
+	s.Distributor = Open(Config{
 		Domain: td, Authority: s.keeper, Sealer: sealer, Issuance: issuance, Board: b, Log: log, Logger: logger, Own: func() string { return "" }, Clusters: []string{"east"},
 		ActorOf: func(context.Context) (string, error) { return "unix:test", nil },
 	})
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
-	for _, f := range []func(context.Context) error{s.keeper.Run, b.Run, s.Desk.Run, func(ctx context.Context) error {
+	for _, f := range []func(context.Context) error{s.keeper.Run, b.Run, s.Distributor.Run, func(ctx context.Context) error {
 		return st.Watch(ctx, func() { s.keeper.Wake(); b.Wake() })
 	}} {
 		wg.Go(func() {

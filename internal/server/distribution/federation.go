@@ -25,7 +25,7 @@ type federation struct {
 
 // federation returns what there is to say of foreign trust domains; nil as long as nothing signs it. What cannot be said anew stays as it
 // was said. Caller holds told's lock.
-func (d Desk) federation() *chanceryv1.SignedFederation {
+func (d Distributor) federation() *chanceryv1.SignedFederation {
 	f := &d.told.federation
 	m, err := d.sayForeign(f)
 	if err == nil {
@@ -40,7 +40,7 @@ func (d Desk) federation() *chanceryv1.SignedFederation {
 	return f.last
 }
 
-func (d Desk) sayForeign(f *federation) (*chanceryv1.SignedFederation, error) {
+func (d Distributor) sayForeign(f *federation) (*chanceryv1.SignedFederation, error) {
 	by, err := d.source.Signer()
 	if err != nil {
 		return f.last, nil // the source says why

@@ -21,11 +21,11 @@ type selected struct {
 }
 
 // SiblingService returns the gRPC service from which sibling CAs fetch this CA's CRLs.
-func (d Desk) SiblingService() *grpc.ServiceDesc { return d.service.Desc() }
+func (d Distributor) SiblingService() *grpc.ServiceDesc { return d.service.Desc() }
 
 // ProxyCRLs returns the CRLs that are safe to give to proxies. They are empty if proxies must have none. Before the
 // first CRLs are signed, known is false, and a publisher should leave in place what it published before.
-func (d Desk) ProxyCRLs() (_ siblings.Lists, known bool) {
+func (d Distributor) ProxyCRLs() (_ siblings.Lists, known bool) {
 	if s := d.told.selection.Load(); s != nil {
 		return s.Lists, true
 	}
@@ -33,7 +33,7 @@ func (d Desk) ProxyCRLs() (_ siblings.Lists, known bool) {
 }
 
 // topology reads from the document which other CAs there are or may be.
-func (d Desk) topology(now time.Time) (t siblings.Topology) {
+func (d Distributor) topology(now time.Time) (t siblings.Topology) {
 	state := d.config.Authority.Document().Domains[d.config.Domain.String()]
 	for i := range state.Authorities {
 		a := &state.Authorities[i]
@@ -49,7 +49,7 @@ func (d Desk) topology(now time.Time) (t siblings.Topology) {
 
 // reselect updates the selection if it may be outdated, and reports whether the CRLs for proxies changed. The caller
 // holds told's lock.
-func (d Desk) reselect() bool {
+func (d Distributor) reselect() bool {
 	now, last := time.Now(), d.told.selected
 	next := selected{d.siblings.Revision(), d.config.Authority.Document().Version, now}
 	if next.revision == last.revision && next.version == last.version && now.Sub(last.at) < reselectEvery {
@@ -70,7 +70,7 @@ const undeclared = "the root's key is external and no siblings are declared. Whi
 	"such as another cluster's CA or istiod, declare it under siblings in the server's config"
 
 // selection never returns nil.
-func (d Desk) selection() *siblings.Selection {
+func (d Distributor) selection() *siblings.Selection {
 	if s := d.told.selection.Load(); s != nil {
 		return s
 	}
@@ -86,7 +86,7 @@ func withheld(reasons ...[]string) (out []string) {
 }
 
 // warnings says what a revocation may do to other CAs' workloads.
-func (d Desk) warnings() []string {
+func (d Distributor) warnings() []string {
 	if s := d.selection(); s.Undeclared && len(s.Disabled) == 0 && len(d.manager.State().Off) == 0 {
 		return []string{undeclared}
 	}
@@ -94,7 +94,7 @@ func (d Desk) warnings() []string {
 }
 
 // awaitSiblings returns once siblings have had time to fetch the CRL of this CA's newest issuer.
-func (d Desk) awaitSiblings(ctx context.Context) {
+func (d Distributor) awaitSiblings(ctx context.Context) {
 	d.told.mu.Lock()
 	wait := time.Until(d.told.newIssuer.Add(siblings.Lead))
 	d.told.mu.Unlock()

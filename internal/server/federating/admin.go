@@ -2,7 +2,6 @@ package federating
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,9 +14,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/federation"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -32,7 +31,7 @@ const (
 )
 
 // ListTrust implements chancery.v1.Admin.
-func (d *Desk) ListTrust(ctx context.Context, q *chanceryv1.ListTrustRequest) (*chanceryv1.ListTrustResponse, error) {
+func (d *Controller) ListTrust(ctx context.Context, q *chanceryv1.ListTrustRequest) (*chanceryv1.ListTrustResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -50,7 +49,7 @@ func (d *Desk) ListTrust(ctx context.Context, q *chanceryv1.ListTrustRequest) (*
 }
 
 // RefreshTrust implements chancery.v1.Admin. How it went is in what it returns of each domain.
-func (d *Desk) RefreshTrust(ctx context.Context, q *chanceryv1.RefreshTrustRequest) (*chanceryv1.RefreshTrustResponse, error) {
+func (d *Controller) RefreshTrust(ctx context.Context, q *chanceryv1.RefreshTrustRequest) (*chanceryv1.RefreshTrustResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -67,8 +66,8 @@ func (d *Desk) RefreshTrust(ctx context.Context, q *chanceryv1.RefreshTrustReque
 			"trust domain %s is not in `federation` in the config, so it has no bundle endpoint; use `chancery "+
 				"trust import` to load its bundle from a file", td)
 	}
-	if err := d.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: strings.TrimSpace("trust refresh " + td.String())}); err != nil {
-		return nil, status.Error(codes.Unavailable, err.Error())
+	if err := access.Record(d.config.Log, actor, strings.TrimSpace("trust refresh "+td.String())); err != nil {
+		return nil, err
 	}
 	_ = d.poller.Refresh(ctx, td) // what failed is said with each
 	if err := ctx.Err(); err != nil {
@@ -83,7 +82,7 @@ func (d *Desk) RefreshTrust(ctx context.Context, q *chanceryv1.RefreshTrustReque
 }
 
 // ImportTrust implements chancery.v1.Admin. Who asked goes into the audit log first.
-func (d *Desk) ImportTrust(ctx context.Context, q *chanceryv1.ImportTrustRequest) (*chanceryv1.ImportTrustResponse, error) {
+func (d *Controller) ImportTrust(ctx context.Context, q *chanceryv1.ImportTrustRequest) (*chanceryv1.ImportTrustResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -110,8 +109,8 @@ func (d *Desk) ImportTrust(ctx context.Context, q *chanceryv1.ImportTrustRequest
 	if q.GetOlder() {
 		detail += ", though it may be older than the one before"
 	}
-	if err := d.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: detail}); err != nil {
-		return nil, status.Error(codes.Unavailable, err.Error())
+	if err := access.Record(d.config.Log, actor, detail); err != nil {
+		return nil, err
 	}
 	resp := new(chanceryv1.ImportTrustResponse)
 	err = a.Change(ctx, func(next *document.Document) (err error) {
@@ -124,12 +123,12 @@ func (d *Desk) ImportTrust(ctx context.Context, q *chanceryv1.ImportTrustRequest
 		return err
 	})
 	if err != nil {
-		return nil, refusal(err)
+		return nil, access.ChangeError(err, "chancery trust list")
 	}
 	return resp, nil
 }
 
-func (d *Desk) forgetFor(ctx context.Context, actor string, td trust.Domain, q *chanceryv1.ImportTrustRequest) (*chanceryv1.ImportTrustResponse, error) {
+func (d *Controller) forgetFor(ctx context.Context, actor string, td trust.Domain, q *chanceryv1.ImportTrustRequest) (*chanceryv1.ImportTrustResponse, error) {
 	r := d.relation[td]
 	switch {
 	case len(q.GetBundle()) > 0 || q.GetOlder():
@@ -145,21 +144,9 @@ func (d *Desk) forgetFor(ctx context.Context, actor string, td trust.Domain, q *
 	}
 	err := d.forget(ctx, td, actor, "trust forget "+td.String(), d.config.Authority.Change, func(*document.FederatedDomain) bool { return true })
 	if err != nil {
-		return nil, refusal(err)
+		return nil, access.ChangeError(err, "chancery trust list")
 	}
 	return &chanceryv1.ImportTrustResponse{Changed: true}, nil
-}
-
-// refusal passes on why something was not done.
-func refusal(err error) error {
-	switch {
-	case errors.Is(err, context.DeadlineExceeded):
-		return status.Error(codes.Unavailable,
-			"the request timed out and may still take effect; check with `chancery trust list`: "+err.Error())
-	case errors.Is(err, context.Canceled):
-		return status.FromContextError(err).Err()
-	}
-	return status.Error(codes.FailedPrecondition, err.Error())
 }
 
 func domainOf(name string, maybe bool) (trust.Domain, error) {
@@ -175,7 +162,7 @@ func domainOf(name string, maybe bool) (trust.Domain, error) {
 
 // domains describes the trust domains that there are roots of, or shall be: our own first, then its kin, then foreign ones by name. One that
 // is asked for must be among them.
-func (d *Desk) domains(only trust.Domain) ([]*chanceryv1.TrustedDomain, error) {
+func (d *Controller) domains(only trust.Domain) ([]*chanceryv1.TrustedDomain, error) {
 	k := d.known()
 	if k.ownErr != nil {
 		return nil, status.Error(codes.Internal, k.ownErr.Error())
@@ -222,7 +209,7 @@ func (d *Desk) domains(only trust.Domain) ([]*chanceryv1.TrustedDomain, error) {
 }
 
 // ours describes the trust domains of this authority.
-func (d *Desk) ours(k *known) (all []*chanceryv1.TrustedDomain, err error) {
+func (d *Controller) ours(k *known) (all []*chanceryv1.TrustedDomain, err error) {
 	var since time.Time // the newest root's: when this set of them began, or later
 	for _, s := range k.document.Domains {
 		for _, a := range s.Authorities {
@@ -247,7 +234,7 @@ func (d *Desk) ours(k *known) (all []*chanceryv1.TrustedDomain, err error) {
 	return all, nil
 }
 
-func (d *Desk) relationship(s federation.Status) *chanceryv1.Relationship {
+func (d *Controller) relationship(s federation.Status) *chanceryv1.Relationship {
 	r := &chanceryv1.Relationship{
 		Url: s.Relationship.URL, Profile: string(s.Relationship.Profile), EndpointSpiffeId: s.Relationship.EndpointID.String(),
 		LastSuccess: stamp(s.LastSuccess), LastTry: stamp(s.LastTry), NextTry: stamp(s.Next), Error: s.Error,
@@ -267,7 +254,7 @@ func stamp(t time.Time) *timestamppb.Timestamp {
 }
 
 // Report is what the server's status says of federation.
-func (d *Desk) Report() (all []*chanceryv1.GetStatusResponse_Federated, e *chanceryv1.GetStatusResponse_BundleEndpoint) {
+func (d *Controller) Report() (all []*chanceryv1.GetStatusResponse_Federated, e *chanceryv1.GetStatusResponse_BundleEndpoint) {
 	domains, err := d.domains(trust.Domain{})
 	if err != nil {
 		return nil, nil // the status says so itself

@@ -24,7 +24,7 @@ type federated struct {
 }
 
 // known returns what the newest document says. Bundles that did not change since the one before are not read again.
-func (d *Desk) known() *known {
+func (d *Controller) known() *known {
 	doc := d.config.Authority.Document()
 	was := d.last.Load()
 	if was != nil && was.document == doc {
@@ -57,14 +57,14 @@ func (d *Desk) known() *known {
 }
 
 // bundle returns the own bundle, with its kin.
-func (d *Desk) bundle() (*trust.Bundle, error) {
+func (d *Controller) bundle() (*trust.Bundle, error) {
 	k := d.known()
 	return k.own, k.ownErr
 }
 
 // verifier returns the bundle by which the endpoint of a relationship is verified, of its endpoint's trust domain: our own, or one that is
 // federated. The bootstrap file counts until there is any.
-func (d *Desk) verifier(r *relation, of trust.Domain) (*trust.Bundle, error) {
+func (d *Controller) verifier(r *relation, of trust.Domain) (*trust.Bundle, error) {
 	k := d.known()
 	if b := k.own.Of(of); b != nil {
 		return b, nil
@@ -91,7 +91,7 @@ func (d *Desk) verifier(r *relation, of trust.Domain) (*trust.Bundle, error) {
 
 // refuseOurs refuses a trust domain that is no foreign one (decision D24): one of our own, now, before or at the other end of a migration, as
 // a document has it; or an alias, by the config.
-func (d *Desk) refuseOurs(doc *document.Document, td trust.Domain) error {
+func (d *Controller) refuseOurs(doc *document.Document, td trust.Domain) error {
 	switch key, ok := doc.Line(td); {
 	case ok && td == doc.Present(key):
 		return fmt.Errorf("trust domain %s is the local trust domain and cannot be federated", td)

@@ -61,8 +61,8 @@ const (
 	periods = 5
 )
 
-// Place is a config that was checked: with whom a server federates, and how it shows its own roots.
-type Place struct {
+// Settings is a config that was checked: with whom a server federates, and how it shows its own roots.
+type Settings struct {
 	relations []relation
 	endpoint  *EndpointConfig // nil: there is none
 	hint      time.Duration
@@ -74,11 +74,11 @@ type relation struct {
 }
 
 // Parse checks a config, for a server whose own domain and aliases of it are given: what is ours cannot be federated (decision D24).
-func Parse(all []RelationshipConfig, e *EndpointConfig, own trust.Domain, aliases []trust.Domain) (*Place, error) {
+func Parse(all []RelationshipConfig, e *EndpointConfig, own trust.Domain, aliases []trust.Domain) (*Settings, error) {
 	if len(all) > federation.MaxRelationships {
 		return nil, fmt.Errorf("federation has %d entries; at most %d are allowed", len(all), federation.MaxRelationships)
 	}
-	p := &Place{endpoint: e}
+	p := &Settings{endpoint: e}
 	seen := map[trust.Domain]int{}
 	for i := range all {
 		field := fmt.Sprintf("federation[%d]", i)
@@ -133,7 +133,7 @@ func parseRelation(c *RelationshipConfig) (r relation, err error) {
 	return r, nil
 }
 
-func (p *Place) parseEndpoint() (err error) {
+func (p *Settings) parseEndpoint() (err error) {
 	c := p.endpoint
 	if c == nil {
 		return nil
@@ -173,7 +173,7 @@ func (p *Place) parseEndpoint() (err error) {
 }
 
 // Domains returns those that are federated.
-func (p *Place) Domains() (all []trust.Domain) {
+func (p *Settings) Domains() (all []trust.Domain) {
 	for i := range p.relations {
 		all = append(all, p.relations[i].Domain)
 	}
@@ -181,7 +181,7 @@ func (p *Place) Domains() (all []trust.Domain) {
 }
 
 // Readers is how long those who federate need to get a new root (decision D3): 0 if nobody can, for want of an endpoint.
-func (p *Place) Readers() time.Duration {
+func (p *Settings) Readers() time.Duration {
 	if p.endpoint == nil {
 		return 0
 	}
@@ -189,7 +189,7 @@ func (p *Place) Readers() time.Duration {
 }
 
 // Files are those that the config names, for a check that each has one use.
-func (p *Place) Files() (all []process.File) {
+func (p *Settings) Files() (all []process.File) {
 	for i, r := range p.relations {
 		all = append(all, process.File{Field: fmt.Sprintf("federation[%d].roots", i), Path: r.roots}, process.File{Field: fmt.Sprintf("federation[%d].bootstrap", i), Path: r.bootstrap})
 	}

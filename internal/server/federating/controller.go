@@ -25,29 +25,30 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/federation"
 	"github.com/chancery-project/chancery/trust/federation/endpoint"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// Config is what a Desk is made of.
+// Config is what a Controller is made of.
 type Config struct {
-	Place     *Place
+	Place     *Settings
 	Domain    trust.Domain   // the server's
 	Aliases   []trust.Domain // trustDomainAliases
 	Authority *authority.Keeper
 	Log       *audit.Log
-	Own       func() *trust.Identity                // the server's own certificate; nil if it has none
-	ActorOf   func(context.Context) (string, error) // who calls, or a refusal
-	Note      func(actor, detail string)            // notes in the audit log who has read what; not for each call
-	Notes     func() []board.Note                   // of all replicas: the first foreign bundle waits until each reads such documents; nil: it does not
+	Own       func() *trust.Identity // the server's own certificate; nil if it has none
+	ActorOf   access.ActorFunc
+	Note      access.NoteFunc
+	Notes     func() []board.Note // of all replicas: the first foreign bundle waits until each reads such documents; nil: it does not
 	Logger    *slog.Logger
 	Metrics   prometheus.Registerer // nil: none
 }
 
-// Desk answers.
-type Desk struct {
+// Controller answers.
+type Controller struct {
 	config   Config
 	poller   *federation.Poller
 	relation map[trust.Domain]*relation
@@ -66,8 +67,8 @@ const (
 )
 
 // Open makes a desk. What is wrong with files that must be there is an error.
-func Open(c Config) (*Desk, error) {
-	d := &Desk{config: c, relation: map[trust.Domain]*relation{}}
+func Open(c Config) (*Controller, error) {
+	d := &Controller{config: c, relation: map[trust.Domain]*relation{}}
 	var clients []*federation.Client
 	for i := range c.Place.relations {
 		r := &c.Place.relations[i]
@@ -123,7 +124,7 @@ func (r *relation) pool() (*x509.CertPool, error) {
 }
 
 // Listen opens the address of the bundle endpoint, if there is one, so that one in use is an error before anything runs.
-func (d *Desk) Listen() (err error) {
+func (d *Controller) Listen() (err error) {
 	if e := d.config.Place.endpoint; e != nil {
 		d.listener, err = process.Listen("bundleEndpoint.listen", e.Listen)
 	}
@@ -131,7 +132,7 @@ func (d *Desk) Listen() (err error) {
 }
 
 // AddrLine is what the server's address file has of the bundle endpoint.
-func (d *Desk) AddrLine() string {
+func (d *Controller) AddrLine() string {
 	if d.listener == nil {
 		return ""
 	}
@@ -139,14 +140,14 @@ func (d *Desk) AddrLine() string {
 }
 
 // Close ends what Listen opened. It works on a desk that was never made.
-func (d *Desk) Close() {
+func (d *Controller) Close() {
 	if d != nil && d.listener != nil {
 		d.listener.Close()
 	}
 }
 
 // Run polls, and serves the bundle endpoint, until ctx ends.
-func (d *Desk) Run(ctx context.Context) error {
+func (d *Controller) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return d.poller.Run(ctx) })
 	g.Go(func() error { return d.dropLeft(ctx) })
@@ -161,7 +162,7 @@ func (d *Desk) Run(ctx context.Context) error {
 }
 
 // tls shows the certificate of the moment, and asks for none: anybody may read roots.
-func (d *Desk) tls() *tls.Config {
+func (d *Controller) tls() *tls.Config {
 	return &tls.Config{
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			if d.pair != nil {
@@ -177,10 +178,10 @@ func (d *Desk) tls() *tls.Config {
 
 // Unknown is told of a trust domain of which a peer showed a certificate that no known root vouches for. Its bundle is fetched soon, if we
 // federate with it, and as often as that may be. It does not wait.
-func (d *Desk) Unknown(td trust.Domain) { d.poller.Unknown(td) }
+func (d *Controller) Unknown(td trust.Domain) { d.poller.Unknown(td) }
 
 // hint returns the refresh hint of the stored bundle of a trust domain.
-func (d *Desk) hint(td trust.Domain) (time.Duration, bool) {
+func (d *Controller) hint(td trust.Domain) (time.Duration, bool) {
 	f := d.known().foreign[td]
 	if f == nil || f.bundle == nil {
 		return 0, false
@@ -189,7 +190,7 @@ func (d *Desk) hint(td trust.Domain) (time.Duration, bool) {
 }
 
 // take stores a bundle that was fetched. The audit log has it before the document does.
-func (d *Desk) take(ctx context.Context, r federation.Relationship, b *spiffebundle.Bundle, polled bool) (bool, error) {
+func (d *Controller) take(ctx context.Context, r federation.Relationship, b *spiffebundle.Bundle, polled bool) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
 	a := d.config.Authority
@@ -237,7 +238,7 @@ func (d *Desk) take(ctx context.Context, r federation.Relationship, b *spiffebun
 }
 
 // say tells the log what came, and what is odd about it.
-func (d *Desk) say(b *spiffebundle.Bundle, v document.FederationVerdict) {
+func (d *Controller) say(b *spiffebundle.Bundle, v document.FederationVerdict) {
 	td := b.Domain.String()
 	d.config.Logger.Info("federated bundle updated", "trust_domain", td, "sequence", b.Sequence, "roots", len(b.Roots))
 	if v.Unordered {
@@ -265,7 +266,7 @@ func describe(b *spiffebundle.Bundle) string {
 
 // dropLeft drops bundles that came from an endpoint and whose relationship the config names no more. What an admin imported stays until an
 // admin forgets it.
-func (d *Desk) dropLeft(ctx context.Context) error {
+func (d *Controller) dropLeft(ctx context.Context) error {
 	ticker := time.NewTicker(leaveEvery)
 	defer ticker.Stop()
 	var driving time.Time
@@ -286,7 +287,7 @@ func (d *Desk) dropLeft(ctx context.Context) error {
 	}
 }
 
-func (d *Desk) drop(ctx context.Context) {
+func (d *Controller) drop(ctx context.Context) {
 	for td, f := range d.known().foreign {
 		if d.relation[td] != nil || !f.stored.Fetched() {
 			continue
@@ -304,7 +305,7 @@ func (d *Desk) drop(ctx context.Context) {
 }
 
 // forget drops a trust domain that is as it is wanted to be.
-func (d *Desk) forget(ctx context.Context, td trust.Domain, actor, detail string, change func(context.Context, func(*document.Document) error) error, wanted func(*document.FederatedDomain) bool) error {
+func (d *Controller) forget(ctx context.Context, td trust.Domain, actor, detail string, change func(context.Context, func(*document.Document) error) error, wanted func(*document.FederatedDomain) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
 	if err := d.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: detail}); err != nil {

@@ -129,7 +129,7 @@ func (w *world) config(name string) authority.Config {
 
 // server is one of them.
 type server struct {
-	*Desk
+	*Controller
 	k     *authority.Keeper
 	log   *audit.Log
 	audit string
@@ -190,7 +190,7 @@ func (w *world) server(name string, all []RelationshipConfig, aliases ...trust.D
 	c.Log = s.log
 	w.t.Cleanup(func() { s.log.Close() })
 	s.k = must(authority.Open(w.t.Context(), c))
-	s.Desk, s.err = Open(Config{
+	s.Controller, s.err = Open(Config{
 		Place: must(Parse(all, nil, own, nil)), Domain: own, Aliases: aliases, Authority: s.k, Log: c.Log, Own: func() *trust.Identity { return nil },
 		ActorOf: func(context.Context) (string, error) { return "unix:test", nil }, Note: func(string, string) {}, Logger: slog.New(slog.DiscardHandler), Metrics: s.reg,
 	})
@@ -616,7 +616,7 @@ func TestEndpointOfAServer(t *testing.T) {
 	}))
 	must(0, d.Listen())
 	t.Cleanup(d.Close)
-	(&server{Desk: d}).run(t)
+	(&server{Controller: d}).run(t)
 	pool := x509.NewCertPool()
 	pool.AddCert(webCA)
 	c := must(federation.NewClient(federation.ClientConfig{
@@ -638,7 +638,7 @@ func TestEndpointOfAServer(t *testing.T) {
 	}))
 	must(0, svid.Listen())
 	t.Cleanup(svid.Close)
-	(&server{Desk: svid}).run(t)
+	(&server{Controller: svid}).run(t)
 	_, err = (&http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}).Get("https://" + svid.listener.Addr().String())
 	if err == nil {
 		t.Error("a server without a certificate shows one")

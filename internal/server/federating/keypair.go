@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -44,7 +45,7 @@ func (k *keyPair) read() error {
 	}
 	// At the start one that has ended is shown, and reported: that nothing can be issued would be worse than that nobody federates.
 	if end := pair.Leaf.NotAfter; time.Now().After(end) && k.current.Load() != nil {
-		return fmt.Errorf("certificate %s expired at %s", k.certificate, end.UTC().Format(time.RFC3339))
+		return fmt.Errorf("certificate %s expired at %s", k.certificate, text.Time(end))
 	}
 	k.seen = data
 	k.current.Store(&pair)
@@ -73,7 +74,7 @@ func (k *keyPair) run(ctx context.Context) {
 		}
 		if now := k.current.Load(); now != was {
 			k.logger.Info("bundle endpoint certificate reloaded",
-				"not_after", now.Leaf.NotAfter.UTC().Format(time.RFC3339))
+				"not_after", text.Time(now.Leaf.NotAfter))
 			was = now
 		}
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 // metrics says in numbers how old bundles are, and how getting them goes.
-type metrics struct{ desk *Desk }
+type metrics struct{ desk *Controller }
 
 var (
 	rootsDesc = prometheus.NewDesc("chancery_trust_bundle_roots",

@@ -19,7 +19,7 @@ const (
 
 // allRead returns why there can be no foreign bundle in the document yet: a server of the version before would be shut out by it, in the
 // middle of an update of all of them.
-func (d *Desk) allRead(ctx context.Context) error {
+func (d *Controller) allRead(ctx context.Context) error {
 	if d.config.Notes == nil {
 		return nil
 	}
@@ -46,7 +46,7 @@ func mayNotRead(less []string) error {
 }
 
 // lagging returns the other replicas that live and would be shut out by what is new in a document's format.
-func (d *Desk) lagging(doc *document.Document) []string {
+func (d *Controller) lagging(doc *document.Document) []string {
 	if d.config.Notes == nil || doc.Needs() >= document.Format { // who cannot read that is shut out already
 		return nil
 	}
@@ -60,7 +60,7 @@ func (d *Desk) lagging(doc *document.Document) []string {
 }
 
 // refuses is refuseOurs for a document that is about to be stored: a replica may have come since allRead.
-func (d *Desk) refuses(next *document.Document, td trust.Domain) error {
+func (d *Controller) refuses(next *document.Document, td trust.Domain) error {
 	if less := d.lagging(next); len(less) > 0 {
 		return mayNotRead(less)
 	}

@@ -17,7 +17,7 @@ import (
 const maxShown = 1000
 
 // ShowNaming implements chancery.v1.Admin.
-func (d *Desk) ShowNaming(ctx context.Context, q *chanceryv1.ShowNamingRequest) (*chanceryv1.ShowNamingResponse, error) {
+func (d *Controller) ShowNaming(ctx context.Context, q *chanceryv1.ShowNamingRequest) (*chanceryv1.ShowNamingResponse, error) {
 	if d == nil {
 		return nil, status.Error(codes.FailedPrecondition,
 			"secure naming is not enabled: the server's config has no `naming`")

@@ -46,8 +46,8 @@ type RuleConfig struct {
 	Identities []string `json:"identities"`
 }
 
-// Place is a Config that was checked.
-type Place struct {
+// Settings is a Config that was checked.
+type Settings struct {
 	clusters            []cluster
 	rules               []naming.RuleConfig
 	root, clusterDomain string
@@ -63,14 +63,14 @@ type cluster struct {
 const maxRules = 10_000
 
 // Parse checks a config. It returns nil where the server has nothing to do with naming.
-func Parse(c *Config, own trust.Domain, known []clusters.Config) (*Place, error) {
+func Parse(c *Config, own trust.Domain, known []clusters.Config) (*Settings, error) {
 	if c == nil {
 		return nil, nil
 	}
 	if len(c.Clusters)+len(c.Rules) == 0 {
 		return nil, errors.New("naming: clusters and rules are both empty; set one, or remove naming")
 	}
-	p := &Place{root: c.RootNamespace, clusterDomain: c.ClusterDomain}
+	p := &Settings{root: c.RootNamespace, clusterDomain: c.ClusterDomain}
 	process.SetDefault(&p.root, "istio-system")
 	process.SetDefault(&p.clusterDomain, "cluster.local")
 	if err := naming.CheckName(p.root + "/x"); err != nil {
@@ -116,7 +116,7 @@ func parseCluster(c ClusterConfig, own trust.Domain, known []clusters.Config) (o
 	return out, fmt.Errorf("name: %.80q is not in the server's `clusters`", c.Name)
 }
 
-func (p *Place) parseRules(rules []RuleConfig) error {
+func (p *Settings) parseRules(rules []RuleConfig) error {
 	if len(rules) > maxRules {
 		return fmt.Errorf("naming.rules: %d rules; the limit is %d", len(rules), maxRules)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	api "github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
@@ -22,19 +23,19 @@ import (
 	"github.com/chancery-project/chancery/trust/naming/kube"
 )
 
-// Env is what a Desk needs of its server.
+// Env is what a Controller needs of its server.
 type Env struct {
 	Document func() *document.Document // the newest one
 	Domain   trust.Domain
 	Aliases  []trust.Domain // trust domains that count as ours, by the config
-	ActorOf  func(context.Context) (string, error)
-	Note     func(actor, detail string)
+	ActorOf  access.ActorFunc
+	Note     access.NoteFunc
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer
 }
 
-// Desk keeps naming up to date and answers who may serve what. Nil where the config has no naming.
-type Desk struct {
+// Controller keeps naming up to date and answers who may serve what. Nil where the config has no naming.
+type Controller struct {
 	env     Env
 	engine  *naming.Engine
 	readers []reader
@@ -50,11 +51,11 @@ type reader struct {
 }
 
 // Open makes a desk. It asks no API server anything before Run.
-func (p *Place) Open(env Env) (*Desk, error) {
+func (p *Settings) Open(env Env) (*Controller, error) {
 	if p == nil {
 		return nil, nil
 	}
-	d := &Desk{env: env, changed: func(...string) {}, counted: prometheus.NewCounter(prometheus.CounterOpts{
+	d := &Controller{env: env, changed: func(...string) {}, counted: prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "chancery_naming_changes_total", Help: "Changes to the identities that may serve a service.",
 	})}
 	d.bring()
@@ -88,14 +89,14 @@ func (p *Place) Open(env Env) (*Desk, error) {
 }
 
 // OnChange is told which services' lists have changed; without names, that all is known from now on. It is set before Run.
-func (d *Desk) OnChange(f func(services ...string)) {
+func (d *Controller) OnChange(f func(services ...string)) {
 	if d != nil {
 		d.changed = f
 	}
 }
 
 // Source says who may serve a service, for agents; nil where the config has no naming.
-func (d *Desk) Source() func(service string) (ids []string, known bool) {
+func (d *Controller) Source() func(service string) (ids []string, known bool) {
 	if d == nil {
 		return nil
 	}
@@ -110,7 +111,7 @@ func (d *Desk) Source() func(service string) (ids []string, known bool) {
 }
 
 // Run keeps naming up to date until ctx ends.
-func (d *Desk) Run(ctx context.Context) error {
+func (d *Controller) Run(ctx context.Context) error {
 	if d == nil {
 		return nil
 	}
@@ -130,7 +131,7 @@ func (d *Desk) Run(ctx context.Context) error {
 const lookEvery = time.Second
 
 // follow looks for what changes aliases and revocations: a new version of the document.
-func (d *Desk) follow(ctx context.Context) error {
+func (d *Controller) follow(ctx context.Context) error {
 	ticker := time.NewTicker(lookEvery)
 	defer ticker.Stop()
 	var seen uint64
@@ -159,7 +160,7 @@ type word struct {
 
 // bring takes a new version of the document: which trust domains count as ours (its own, with its kin, and those of the config), and who has no
 // grace. It reports whether that is something else than before.
-func (d *Desk) bring() (news bool) {
+func (d *Controller) bring() (news bool) {
 	doc := d.env.Document()
 	others := slices.Clone(d.env.Aliases)
 	if b, err := doc.Bundle(d.env.Domain); err == nil {
@@ -211,11 +212,11 @@ func (w *word) take(r *document.Revocation) {
 	}
 }
 
-func (d *Desk) aliases(id trust.ID) []trust.ID { return d.word.Load().aliases.Equivalent(id) }
+func (d *Controller) aliases(id trust.ID) []trust.ID { return d.word.Load().aliases.Equivalent(id) }
 
 // revoked reports whether an identity has no grace (decision D25): an authority of ours is tainted, so that anybody might be it; or it, or all that
 // was issued before some time, is revoked.
-func (d *Desk) revoked(id trust.ID) bool {
+func (d *Controller) revoked(id trust.ID) bool {
 	w := d.word.Load()
 	return w.aliases.Has(id.Domain()) && (w.tainted || w.revoked[id] || time.Now().Before(w.before))
 }
@@ -224,7 +225,7 @@ func (d *Desk) revoked(id trust.ID) bool {
 const maxFormer = 20
 
 // Former returns who names identities of a trust domain in so many words, for a migration that leaves it. Accounts follow by themselves.
-func (d *Desk) Former(from trust.Domain) (uses []staged.Use) {
+func (d *Controller) Former(from trust.Domain) (uses []staged.Use) {
 	if d == nil {
 		return nil
 	}
@@ -243,7 +244,7 @@ func (d *Desk) Former(from trust.Domain) (uses []staged.Use) {
 const maxPods = 20_000
 
 // Pods returns the pods that were read, the first of them where there are many, with their labels.
-func (d *Desk) Pods() (all []policy.Workload) {
+func (d *Controller) Pods() (all []policy.Workload) {
 	if d == nil {
 		return nil
 	}
@@ -264,7 +265,7 @@ func (d *Desk) Pods() (all []policy.Workload) {
 const troubling = time.Minute
 
 // Trouble says what cannot be read for long, for people, and whether nothing is said of any service for that; empty if nothing is wrong.
-func (d *Desk) Trouble() (trouble string, unread bool) {
+func (d *Controller) Trouble() (trouble string, unread bool) {
 	if d == nil {
 		return "", false
 	}
@@ -276,7 +277,7 @@ func (d *Desk) Trouble() (trouble string, unread bool) {
 }
 
 // trouble says what cannot be read now, and could not for so long, and what has not been read yet.
-func (d *Desk) trouble(long time.Duration) (all []string) {
+func (d *Controller) trouble(long time.Duration) (all []string) {
 	for _, r := range d.readers {
 		trouble := r.Trouble(long)
 		for _, t := range trouble {
@@ -289,7 +290,7 @@ func (d *Desk) trouble(long time.Duration) (all []string) {
 	return all
 }
 
-func (d *Desk) register() {
+func (d *Controller) register() {
 	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
 		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, value))
 	}

@@ -74,7 +74,7 @@ func TestParse(t *testing.T) {
 }
 
 // desk opens one of rules, over a document that the test changes.
-func desk(t *testing.T, doc *atomic.Pointer[document.Document], aliases ...string) *Desk {
+func desk(t *testing.T, doc *atomic.Pointer[document.Document], aliases ...string) *Controller {
 	t.Helper()
 	p, err := Parse(&Config{Rules: []RuleConfig{{"shop/web", []string{"spiffe://td/ns/shop/sa/web", "spiffe://foreign/x"}}}}, domain(t, "td"), nil)
 	if err != nil {
@@ -216,7 +216,7 @@ func TestShowNaming(t *testing.T) {
 	if _, err := d.ShowNaming(admin, &chanceryv1.ShowNamingRequest{Service: "web"}); status.Code(err) != codes.InvalidArgument {
 		t.Error(err)
 	}
-	if _, err := (*Desk)(nil).ShowNaming(admin, &chanceryv1.ShowNamingRequest{}); status.Code(err) != codes.FailedPrecondition {
+	if _, err := (*Controller)(nil).ShowNaming(admin, &chanceryv1.ShowNamingRequest{}); status.Code(err) != codes.FailedPrecondition {
 		t.Error(err)
 	}
 	for _, service := range []string{"shop/web", "shop/none"} {
@@ -232,7 +232,7 @@ func TestShowNaming(t *testing.T) {
 	if resp, err := d.ShowNaming(admin, &chanceryv1.ShowNamingRequest{}); err != nil || len(resp.GetServices()) != 1 || len(resp.GetTrouble()) > 0 {
 		t.Errorf("%v, %v", resp, err)
 	}
-	for _, one := range []*Desk{d, nil} {
+	for _, one := range []*Controller{d, nil} {
 		if trouble, unread := one.Trouble(); trouble != "" || unread {
 			t.Errorf("%q, unread %t", trouble, unread)
 		}
@@ -322,7 +322,7 @@ func TestFormer(t *testing.T) {
 	if uses := d.Former(domain(t, "other")); len(uses) > 0 {
 		t.Errorf("%+v", uses)
 	}
-	if uses := (*Desk)(nil).Former(domain(t, "td")); len(uses) > 0 {
+	if uses := (*Controller)(nil).Former(domain(t, "td")); len(uses) > 0 {
 		t.Errorf("%+v", uses)
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -26,11 +28,7 @@ func (d *Controller) known(ctx context.Context, what string) error {
 	if d == nil {
 		return status.Error(codes.FailedPrecondition, "policies are not enabled: the server's config has no `policy`")
 	}
-	actor, err := d.env.ActorOf(ctx)
-	if err == nil {
-		d.env.Note(actor, what)
-	}
-	return err
+	return access.Noted(ctx, d.env.ActorOf, d.env.Note, what)
 }
 
 // ListPolicies implements chancery.v1.Admin.
@@ -116,7 +114,7 @@ func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
 	if d == nil {
 		return nil
 	}
-	out := &chanceryv1.GetStatusResponse_Policies{Unread: d.unread(), WriteError: Clip(d.unwritten(troubling), maxWords)}
+	out := &chanceryv1.GetStatusResponse_Policies{Unread: d.unread(), WriteError: text.Shorten(d.unwritten(troubling), maxWords)}
 	long := troubling
 	if out.Unread {
 		long = 0
@@ -125,12 +123,12 @@ func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
 		if out.Error != "" {
 			out.Error += "; "
 		}
-		out.Error = Clip(out.Error+t, 10*maxWords)
+		out.Error = text.Shorten(out.Error+t, 10*maxWords)
 	}
 	n, invalid := d.intake.Counted()
 	out.Objects, out.Invalid = uint32(n), uint32(len(invalid))
 	for _, r := range invalid[:min(len(invalid), maxNamed)] {
-		out.InvalidNames = append(out.InvalidNames, Clip(fmt.Sprintf("%s at %s: %s", r.Ref, r.Source, r.Errors[0]), maxWords))
+		out.InvalidNames = append(out.InvalidNames, text.Shorten(fmt.Sprintf("%s at %s: %s", r.Ref, r.Source, r.Errors[0]), maxWords))
 	}
 	said := d.reports()
 	out.Rejected, out.Rejections = Rejected(said)

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio/kube"
 )
@@ -182,7 +183,7 @@ func (d *Controller) outcomes(source string) (all []kube.Outcome) {
 		if r := reached[s.Ref]; r != nil {
 			o.Took, o.Of = int(r.Acknowledged), int(r.Agents)
 			for _, j := range r.Rejections {
-				o.Rejections = append(o.Rejections, Clip(j.GetResource()+": "+j.GetWhy(), maxWords))
+				o.Rejections = append(o.Rejections, text.Shorten(j.GetResource()+": "+j.GetWhy(), maxWords))
 			}
 		}
 		all = append(all, o)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -21,14 +22,14 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Env is what a Desk needs of its server.
+// Env is what a Controller needs of its server.
 type Env struct {
 	Document func() *document.Document // the newest one
 	Domain   trust.Domain
 	Aliases  []trust.Domain // trust domains that count as ours, by the config
 	Foreign  []trust.Domain // that are federated, by the config
-	ActorOf  func(context.Context) (string, error)
-	Note     func(actor, detail string)
+	ActorOf  access.ActorFunc
+	Note     access.NoteFunc
 	Pods     func() []policy.Workload // that are known, besides those that agents ask for
 	KeysFile string                   // where fetched keys are kept over restarts,
 	GoodFile string                   // and the last good states of objects

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -123,7 +123,7 @@ func reportsNamed(reports []agents.PolicyReport, say func(*agents.PolicyReport) 
 		}
 		n++
 		who := r.Workload.String() + " of " + r.Agent
-		words[who] = Clip(who+": "+what, reportsMaxWords)
+		words[who] = text.Shorten(who+": "+what, reportsMaxWords)
 	}
 	for _, who := range slices.Sorted(maps.Keys(words)) {
 		if len(some) < reportsMaxNamed {
@@ -131,12 +131,4 @@ func reportsNamed(reports []agents.PolicyReport, say func(*agents.PolicyReport) 
 		}
 	}
 	return n, some
-}
-
-// Clip bounds a text for people.
-func Clip(s string, most int) string {
-	if len(s) > most {
-		return strings.ToValidUTF8(s[:most], "") + "..."
-	}
-	return s
 }

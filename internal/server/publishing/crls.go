@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/server/siblings"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish/kube"
 )
@@ -100,7 +101,7 @@ func (s *crlSource) checkSidecars(b *trust.Bundle, lists siblings.Lists, now tim
 			return err == nil && !l.NextUpdate.Before(c.NotAfter) && l.CheckSignatureFrom(c) == nil
 		}
 		if !now.Add(s.margin).Before(l.NextUpdate) && !slices.ContainsFunc(lists.Issuers, expiresWithIssuer) {
-			return fmt.Errorf("the CRL of %q expires at %s", l.Issuer, l.NextUpdate.UTC().Format(time.RFC3339))
+			return fmt.Errorf("the CRL of %q expires at %s", l.Issuer, text.Time(l.NextUpdate))
 		}
 	}
 	return nil

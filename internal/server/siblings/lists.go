@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -133,9 +134,9 @@ func (l *Lists) current(b *trust.Bundle, skipUntrusted bool, now time.Time) ([]*
 		})
 		switch {
 		case crl.ThisUpdate.After(now):
-			return nil, fmt.Errorf("the CRL of %q is not valid before %s", crl.Issuer, stamp(crl.ThisUpdate))
+			return nil, fmt.Errorf("the CRL of %q is not valid before %s", crl.Issuer, text.Time(crl.ThisUpdate))
 		case !expiresWithIssuer && !now.Add(expiryMargin).Before(crl.NextUpdate):
-			return nil, fmt.Errorf("the CRL of %q is due for its next update at %s", crl.Issuer, stamp(crl.NextUpdate))
+			return nil, fmt.Errorf("the CRL of %q is due for its next update at %s", crl.Issuer, text.Time(crl.NextUpdate))
 		}
 		live = live || now.Before(crl.NextUpdate)
 	}
@@ -144,5 +145,3 @@ func (l *Lists) current(b *trust.Bundle, skipUntrusted bool, now time.Time) ([]*
 	}
 	return crls, nil
 }
-
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }

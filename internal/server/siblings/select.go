@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -99,7 +100,7 @@ func (s *Selection) add(src *source, st *state, b *trust.Bundle, now time.Time) 
 	}
 	why := "they have not been loaded yet"
 	if st.err != nil {
-		why = fmt.Sprintf("updates have failed since %s: %v", stamp(st.since), st.err)
+		why = fmt.Sprintf("updates have failed since %s: %v", text.Time(st.since), st.err)
 	}
 	if st.good != nil {
 		if verified, err := st.good.verify(b, true, now); err == nil { // what it lists stays revoked, even if expired

@@ -18,25 +18,25 @@ import (
 	"github.com/chancery-project/chancery/ca/store/postgres"
 )
 
-// Place is a Config that was checked.
-type Place struct{ config Config }
+// Settings is a Config that was checked.
+type Settings struct{ config Config }
 
 // Parse checks a config without opening anything. Its defaults should be set, its paths absolute.
-func Parse(c Config) (*Place, error) {
+func Parse(c Config) (*Settings, error) {
 	if err := c.check(); err != nil {
 		return nil, err
 	}
-	return &Place{c}, nil
+	return &Settings{c}, nil
 }
 
 // Shared reports whether several servers may work on the store.
-func (p *Place) Shared() bool { return p.config.shared() }
+func (p *Settings) Shared() bool { return p.config.shared() }
 
 // Replica is this server's name among them.
-func (p *Place) Replica() string { return p.config.Replica }
+func (p *Settings) Replica() string { return p.config.Replica }
 
 // Kind says which kind of store it is: sqlite, postgres or kubernetes, as in the config.
-func (p *Place) Kind() string {
+func (p *Settings) Kind() string {
 	switch {
 	case p.config.Postgres != nil:
 		return "postgres"
@@ -47,7 +47,7 @@ func (p *Place) Kind() string {
 }
 
 // String says where the state lies, for messages.
-func (p *Place) String() string {
+func (p *Settings) String() string {
 	switch c := p.config; {
 	case c.Postgres != nil:
 		return fmt.Sprintf("schema %s of %s", c.Postgres.Schema, withoutPassword(c.Postgres.URL))
@@ -58,7 +58,7 @@ func (p *Place) String() string {
 }
 
 // Another says how to name another store in the config.
-func (p *Place) Another() string {
+func (p *Settings) Another() string {
 	return map[string]string{
 		"sqlite": "set another file in state.sqlite", "postgres": "set another schema in state.postgres",
 		"kubernetes": "set another state.kubernetes.name",
@@ -66,25 +66,25 @@ func (p *Place) Another() string {
 }
 
 // Beside is a file in the folder that belongs to this server alone.
-func (p *Place) Beside(name string) string { return filepath.Join(p.config.Dir, name) }
+func (p *Settings) Beside(name string) string { return filepath.Join(p.config.Dir, name) }
 
 // Mark is the file with the highest version of the document that this server has seen (decision D9).
-func (p *Place) Mark() string { return p.Beside("state.mark") }
+func (p *Settings) Mark() string { return p.Beside("state.mark") }
 
 // AdminSocket is where the server answers admins (decision D14).
-func (p *Place) AdminSocket() string { return p.Beside("admin.sock") }
+func (p *Settings) AdminSocket() string { return p.Beside("admin.sock") }
 
 // Open opens the store; store.ErrMissing if there is none, store.ErrLocked if another process holds it alone.
-func (p *Place) Open(ctx context.Context, logger *slog.Logger) (store.Store, error) {
+func (p *Settings) Open(ctx context.Context, logger *slog.Logger) (store.Store, error) {
 	return p.open(ctx, logger, false)
 }
 
 // Create opens the store, and makes it if it does not exist. A document it does not make.
-func (p *Place) Create(ctx context.Context, logger *slog.Logger) (store.Store, error) {
+func (p *Settings) Create(ctx context.Context, logger *slog.Logger) (store.Store, error) {
 	return p.open(ctx, logger, true)
 }
 
-func (p *Place) open(ctx context.Context, logger *slog.Logger, create bool) (store.Store, error) {
+func (p *Settings) open(ctx context.Context, logger *slog.Logger, create bool) (store.Store, error) {
 	if err := p.checkDir(); err != nil {
 		return nil, err
 	}
@@ -114,7 +114,7 @@ type errDir struct{ error }
 
 // checkDir sees to it that there is a folder for what is this server's own, before a store is made or written. That of the
 // embedded store is the store's to look for.
-func (p *Place) checkDir() error {
+func (p *Settings) checkDir() error {
 	dir := p.config.Dir
 	if !p.Shared() && dir == filepath.Dir(p.config.SQLite) {
 		return nil
@@ -150,7 +150,7 @@ func withoutPassword(s string) string {
 }
 
 // Read returns the document for who only looks: without its lock or a right to write, where the store is a file.
-func (p *Place) Read(ctx context.Context) (data []byte, version uint64, err error) {
+func (p *Settings) Read(ctx context.Context) (data []byte, version uint64, err error) {
 	if !p.Shared() {
 		return store.Read(ctx, p.config.SQLite)
 	}
@@ -163,7 +163,7 @@ func (p *Place) Read(ctx context.Context) (data []byte, version uint64, err erro
 }
 
 // Explain says what to do about a state that cannot be opened; file is the config.
-func (p *Place) Explain(err error, file string) error {
+func (p *Settings) Explain(err error, file string) error {
 	_, dir := errors.AsType[errDir](err)
 	switch {
 	case dir:

@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 
 var quiet = slog.New(slog.DiscardHandler)
 
-func parsed(t *testing.T, c Config) *Place {
+func parsed(t *testing.T, c Config) *Settings {
 	t.Helper()
 	if err := c.SetDefaults("/var/log/audit.jsonl"); err != nil {
 		t.Fatal(err)
@@ -91,9 +91,9 @@ func TestErrors(t *testing.T) {
 
 // TestInvariant11NoStoreIsMadeByOpening, and what is made holds no document yet.
 func TestInvariant11NoStoreIsMadeByOpening(t *testing.T) {
-	places := map[string]func(t *testing.T) *Place{
-		"sqlite": func(t *testing.T) *Place { return parsed(t, Config{SQLite: filepath.Join(t.TempDir(), "state.db")}) },
-		"postgres": func(t *testing.T) *Place {
+	places := map[string]func(t *testing.T) *Settings{
+		"sqlite": func(t *testing.T) *Settings { return parsed(t, Config{SQLite: filepath.Join(t.TempDir(), "state.db")}) },
+		"postgres": func(t *testing.T) *Settings {
 			c := pgtest.Shared(t)
 			return parsed(t, Config{Postgres: &postgres.Config{URL: c.URL(c.Database(t), pgtest.Admin)}, SealingKey: "/k"})
 		},

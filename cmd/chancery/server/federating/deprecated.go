@@ -27,7 +27,7 @@ type RelationshipConfig = federating.RelationshipConfig
 type EndpointConfig = federating.EndpointConfig
 
 // Deprecated: Place is not supported API.
-type Place = federating.Place
+type Place = federating.Settings
 
 // Deprecated: Parse is not supported API.
 func Parse(all []RelationshipConfig, e *EndpointConfig, own trust.Domain, aliases []trust.Domain) (*Place, error) {
@@ -38,7 +38,7 @@ func Parse(all []RelationshipConfig, e *EndpointConfig, own trust.Domain, aliase
 type Config = federating.Config
 
 // Deprecated: Desk is not supported API.
-type Desk = federating.Desk
+type Desk = federating.Controller
 
 // Deprecated: Open is not supported API.
 func Open(c Config) (*Desk, error) {

@@ -19,7 +19,7 @@ type ClusterConfig = naming.ClusterConfig
 type RuleConfig = naming.RuleConfig
 
 // Deprecated: Place is not supported API.
-type Place = naming.Place
+type Place = naming.Settings
 
 // Deprecated: Parse is not supported API.
 func Parse(c *Config, own trust.Domain, known []clusters.Config) (*Place, error) {
@@ -30,4 +30,4 @@ func Parse(c *Config, own trust.Domain, known []clusters.Config) (*Place, error)
 type Env = naming.Env
 
 // Deprecated: Desk is not supported API.
-type Desk = naming.Desk
+type Desk = naming.Controller

@@ -11,7 +11,7 @@ import (
 type Config = distribution.Config
 
 // Deprecated: Desk is not supported API.
-type Desk = distribution.Desk
+type Desk = distribution.Distributor
 
 // Deprecated: Open is not supported API.
 func Open(c Config) *Desk {

@@ -11,7 +11,7 @@ import (
 type Config = stores.Config
 
 // Deprecated: Place is not supported API.
-type Place = stores.Place
+type Place = stores.Settings
 
 // Deprecated: Parse is not supported API.
 func Parse(c Config) (*Place, error) {

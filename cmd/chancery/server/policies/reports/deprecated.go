@@ -6,6 +6,7 @@ package reports
 import (
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/internal/server/policies"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -29,5 +30,5 @@ func Older(value []agents.PolicyReport) (n uint32, some []string) {
 
 // Deprecated: Clip is not supported API.
 func Clip(s string, most int) string {
-	return policies.Clip(s, most)
+	return text.Shorten(s, most)
 }

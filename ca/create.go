@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/tbs"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -204,16 +205,14 @@ func (r *CARequest) within(i *Issuer, notBefore time.Time) (time.Time, time.Time
 	switch {
 	case notBefore.Before(i.notBefore):
 		return notBefore, r.NotAfter, fmt.Errorf("certificate would be valid from %s, before its issuer is (%s)",
-			stamp(notBefore), stamp(i.notBefore))
+			text.Time(notBefore), text.Time(i.notBefore))
 	case r.NotAfter.After(i.notAfter):
 		return notBefore, r.NotAfter, fmt.Errorf(
 			"certificate would expire at %s, after its issuer's chain expires at %s",
-			stamp(r.NotAfter), stamp(i.notAfter))
+			text.Time(r.NotAfter), text.Time(i.notAfter))
 	}
 	return notBefore, r.NotAfter, nil
 }
-
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // crossable says why an existing authority cannot be certified by another one.
 func (r *CARequest) crossable() error {

@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/lint"
 	"github.com/chancery-project/chancery/ca/tbs"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -343,7 +344,7 @@ func (i *Issuer) validity(p *Profile, r *Request, now time.Time) (notBefore, not
 		}
 	}
 	if notAfter.Sub(now) < time.Second {
-		err = fmt.Errorf("%w: the issuer's chain expires at %s", ErrNotReady, i.notAfter.UTC().Format(time.RFC3339))
+		err = fmt.Errorf("%w: the issuer's chain expires at %s", ErrNotReady, text.Time(i.notAfter))
 	}
 	return notBefore, notAfter, err
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -69,7 +70,7 @@ func CheckMigratable(d *document.Document, td, to trust.Domain, plugged string, 
 	}
 	var names []string
 	for _, x := range document.DownstreamUnder(d.State(td).Below, root.ID, now) {
-		names = append(names, fmt.Sprintf("%s until %s", x.To, x.Until.UTC().Format(time.RFC3339)))
+		names = append(names, fmt.Sprintf("%s until %s", x.To, text.Time(x.Until)))
 	}
 	if len(names) > 0 {
 		return fmt.Errorf(

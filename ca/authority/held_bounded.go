@@ -6,6 +6,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // This file bounds what is signed by a server that may not know how a rotation stands (decision D4).
@@ -47,7 +48,7 @@ func (h *Issuers) Bounded(i *ca.Issuer, state *document.DomainState, confirmed, 
 		return nil, fmt.Errorf(
 			"%w: the store has not confirmed this server's authority document since %s, and its signing root %s "+
 				"may be removed from the bundle as early as %s",
-			ca.ErrNotReady, confirmed.UTC().Format(time.RFC3339), root, end.UTC().Format(time.RFC3339))
+			ca.ErrNotReady, text.Time(confirmed), root, text.Time(end))
 	}
 	if have := last.Load(); have != nil && have.of == i && have.until.Equal(end) {
 		return have.as, nil

@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -226,7 +227,7 @@ func (a *Keeper) usable(i *ca.Issuer, err error) (*ca.Issuer, error) {
 		return nil, errors.New("no issuer yet")
 	}
 	if end := i.NotAfter(); time.Now().After(end) {
-		return nil, fmt.Errorf("the issuer's chain expired at %s", end.UTC().Format(time.RFC3339))
+		return nil, fmt.Errorf("the issuer's chain expired at %s", text.Time(end))
 	}
 	return a.bounded(i, time.Now())
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // This file is for a root that is kept elsewhere: the roots come with Init, the issuer by Request and Import.
@@ -162,7 +163,7 @@ func (a *Keeper) prepareImport(ctx context.Context, change changer, actor string
 	}
 	cert := chain[0]
 	a.warnWeak(append(between, cert)...)
-	detail := fmt.Sprintf("authority import: issuer %x until %s", pki.KeyID(cert), cert.NotAfter.UTC().Format(time.RFC3339))
+	detail := fmt.Sprintf("authority import: issuer %x until %s", pki.KeyID(cert), text.Time(cert.NotAfter))
 	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: detail}); err != nil {
 		return "", err
 	}

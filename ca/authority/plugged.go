@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -214,7 +215,7 @@ func (a *Keeper) syncFiles(doc *Document, set *files.Set, now time.Time) error {
 func (a *Keeper) storeFiles(ctx context.Context, set *files.Set, now time.Time) error {
 	detail := "updating roots and chains from the issuer files, which have"
 	for _, r := range set.Roots {
-		detail += fmt.Sprintf(" root %s until %s", pki.ID(r), r.NotAfter.UTC().Format(time.RFC3339))
+		detail += fmt.Sprintf(" root %s until %s", pki.ID(r), text.Time(r.NotAfter))
 	}
 	if err := a.config.Log.Append(audit.Record{Event: audit.Admin, Actor: "files", Detail: detail}); err != nil {
 		return err

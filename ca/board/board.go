@@ -18,6 +18,8 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -215,7 +217,7 @@ func (b *Board) Err() error {
 	}
 	return fmt.Errorf(
 		"another process is writing to the store as replica %s, last seen at %s: each replica needs its own "+
-			"name (`state.replica`) and its own log directory", b.config.Replica, b.twin.UTC().Format(time.RFC3339))
+			"name (`state.replica`) and its own log directory", b.config.Replica, text.Time(b.twin))
 }
 
 // Fresh returns when the notes were read last (zero: never), and why they could not be written or read at the last try.
@@ -533,6 +535,7 @@ func (b *Board) result(ctx context.Context, which int, err error) {
 func (b *Board) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+	retry := backoff.Backoff{Initial: writeEvery, Max: maxBackoff}
 	wait := time.Duration(0) // after a failure
 	var tried time.Time
 	for {
@@ -567,11 +570,12 @@ func (b *Board) Run(ctx context.Context) error {
 			failed = errors.Join(failed, b.write(ctx, true))
 		}
 		if tried = now; failed != nil {
-			wait = min(max(2*wait, writeEvery), maxBackoff)
-			timer.Reset(wait/2 + mrand.N(wait))
+			wait = retry.Next()
+			timer.Reset(backoff.Jitter(wait, 0.5))
 			continue
 		}
 		wait = 0
+		retry.Reset()
 		write, read = b.due(now)
 		next := write
 		if read.Before(next) {

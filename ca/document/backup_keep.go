@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -24,7 +25,7 @@ func KeepExport(restored, replaced *Document) (kept []string) {
 			if since := tainted[string(a.Kind)+a.ID]; since != nil && a.Tainted == nil {
 				a.Tainted, state.TaintedAt = since, restored.Version
 				kept = append(kept, fmt.Sprintf("the taint of %s %s, set at %s: rotate it",
-					a.Kind, a.ID, since.UTC().Format(time.RFC3339)))
+					a.Kind, a.ID, text.Time(*since)))
 			}
 		}
 		if state.BundleKey == nil && old.BundleKey != nil {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -104,7 +105,7 @@ func (p *Predicate) Check(line []trust.Domain, now time.Time) error {
 		}
 	case p.IssuedBefore != nil && p.IssuedBefore.After(now):
 		return fmt.Errorf("%s is in the future; only certificates that are already issued can be revoked by time",
-			p.IssuedBefore.UTC().Format(time.RFC3339))
+			text.Time(*p.IssuedBefore))
 	case p.Node != "" && (len(p.Node) > 253 || p.Cluster == "" || len(p.Cluster) > 253):
 		return errors.New("a node needs a cluster and a name, each of at most 253 bytes")
 	}

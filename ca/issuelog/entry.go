@@ -6,9 +6,9 @@ import (
 	"encoding/json/v2"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Entry is one leaf of the tree: a record of the audit log, and the certificate where it reports one.
@@ -42,7 +42,7 @@ func appendEntry(b []byte, r audit.Record) (_ []byte, ok bool, err error) {
 		&r.Requester.ServiceAccount, &r.Requester.Pod, &r.Requester.PodUID, &r.Requester.Node, &r.Requester.CredentialID, &r.Detail,
 	} {
 		if len(*s) > maxField {
-			*s = strings.ToValidUTF8((*s)[:maxField], "")
+			*s = text.Clip(*s, maxField)
 		}
 	}
 	start := len(b)

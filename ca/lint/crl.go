@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/tbs"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // CRL is a CRL, and what it is held against.
@@ -39,14 +40,14 @@ func (l *CRL) Run() error {
 	case c.Number.Cmp(l.Number) != 0 || len(c.RevokedCertificateEntries) != l.Entries:
 		return fail("crl_what_was_asked", "matches the request", "number or entries differ from the request")
 	case c.ThisUpdate.After(l.Now):
-		return fail("crl_validity", "RFC 5280 5.1.2.4", "thisUpdate %s is in the future", stamp(c.ThisUpdate))
+		return fail("crl_validity", "RFC 5280 5.1.2.4", "thisUpdate %s is in the future", text.Time(c.ThisUpdate))
 	case !c.NextUpdate.After(c.ThisUpdate) || !c.NextUpdate.After(l.Now):
 		return fail("crl_validity", "RFC 5280 5.1.2.5", "nextUpdate %s must be after thisUpdate %s and in the future",
-			stamp(c.NextUpdate), stamp(c.ThisUpdate))
+			text.Time(c.NextUpdate), text.Time(c.ThisUpdate))
 	case c.NextUpdate.After(l.IssuerNotAfter):
 		return fail("crl_validity", "within the issuer's validity",
 			"nextUpdate %s is after its issuer's chain expires at %s",
-			stamp(c.NextUpdate), stamp(l.IssuerNotAfter))
+			text.Time(c.NextUpdate), text.Time(l.IssuerNotAfter))
 	}
 	if err := l.distributionPoint(); err != nil {
 		return fail("crl_idp", "RFC 5280 5.2.5", "%w", err)
@@ -61,7 +62,7 @@ func (l *CRL) Run() error {
 		case seen[serial]:
 			return fail("crl_serial", "RFC 5280 5.1.2.6", "entry %d: serial %s is listed twice", n, serial)
 		case e.RevocationTime.After(l.Now): // thisUpdate itself may be backdated
-			return fail("crl_entry", "RFC 5280 5.3", "entry %d: revoked at %s, in the future", n, stamp(e.RevocationTime))
+			return fail("crl_entry", "RFC 5280 5.3", "entry %d: revoked at %s, in the future", n, text.Time(e.RevocationTime))
 		case e.ReasonCode < 0 || e.ReasonCode > 10 || e.ReasonCode == 7 || e.ReasonCode == 8:
 			return fail("crl_entry", "RFC 5280 5.3.1", "entry %d: reason %d is invalid in a full CRL", n, e.ReasonCode)
 		}
@@ -88,5 +89,3 @@ func (l *CRL) distributionPoint() error {
 	}
 	return nil
 }
-
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // This file is about a process that did not run for a while: it was stopped, or its machine was. It cannot know what has come meanwhile,
@@ -58,5 +60,5 @@ func (h *Hold) awake(now time.Time) error {
 	if last == 0 || h.woke.Load() == 0 && now.UnixNano()-last <= int64(doze) {
 		return nil
 	}
-	return fmt.Errorf("%w; it last ran at about %s", ErrWoken, time.Unix(0, last).UTC().Format(time.RFC3339))
+	return fmt.Errorf("%w; it last ran at about %s", ErrWoken, text.Time(time.Unix(0, last)))
 }

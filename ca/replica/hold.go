@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -247,7 +248,7 @@ func (h *Hold) release() { <-h.lock }
 
 // change is Change for who holds the lock or is alone.
 func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Document) error) error {
-	pause := firstPause
+	retry := backoff.Backoff{Initial: firstPause / 2, Max: maxPause / 2, Jitter: 1} // uniform between 0 and the pause
 	for n := 1; ; n++ {
 		before := h.snapshot.Load()
 		next, err := before.Next(h.data)
@@ -275,9 +276,8 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 		select {
 		case <-ctx.Done():
 			return errors.Join(err, ctx.Err())
-		case <-time.After(time.Duration(rand.Int64N(int64(pause)) + 1)):
+		case <-time.After(retry.Next()):
 		}
-		pause = min(2*pause, maxPause)
 	}
 }
 

@@ -3,11 +3,11 @@ package replica
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/backoff"
 )
 
 // This file follows the store, and keeps the lease. The lease keeps two replicas from doing the same work. What keeps a holder
@@ -50,7 +50,7 @@ func (h *Hold) Run(ctx context.Context) error {
 }
 
 // about returns a duration near d, so that replicas do not do the same in step.
-func about(d time.Duration) time.Duration { return d*9/10 + rand.N(d/5) }
+func about(d time.Duration) time.Duration { return backoff.Jitter(d, 0.1) }
 
 // Wake has Run look at the store soon.
 func (h *Hold) Wake() { signal(h.wake) }

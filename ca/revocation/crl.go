@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 const (
@@ -138,7 +139,7 @@ func (m *Manager) one(ctx context.Context, r *round, s *authority.CRLSigner) err
 			r.off = append(r.off, fmt.Sprintf(
 				"issuer %s cannot sign CRLs: %v. Until its certificates have expired, by %s at the latest, no CRL is "+
 					"published, because verifiers would reject all of them; revoked certificates cannot be renewed",
-				s.ID, s.Why, s.NotAfter.UTC().Format(time.RFC3339)))
+				s.ID, s.Why, text.Time(s.NotAfter)))
 			return nil
 		}
 	}
@@ -160,7 +161,7 @@ func (m *Manager) one(ctx context.Context, r *round, s *authority.CRLSigner) err
 	}
 	use(have)
 	r.failed = append(r.failed, fmt.Errorf("%w; its last CRL stays in effect until %s",
-		err, have.ends.UTC().Format(time.RFC3339)))
+		err, text.Time(have.ends)))
 	return nil
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -189,7 +190,7 @@ const (
 func (m *Manager) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	failing, wait := false, tick
+	failing, retry := false, backoff.Backoff{Initial: 2 * tick, Max: maxTick}
 	for {
 		select {
 		case <-ctx.Done():
@@ -207,10 +208,11 @@ func (m *Manager) Run(ctx context.Context) error {
 		case err == nil && failing:
 			m.config.Logger.Info("revocations are up to date again")
 		}
+		wait := tick
 		if failing = err != nil; failing { // each try to sign takes a number, and lines of both logs
-			wait = min(2*wait, maxTick)
+			wait = retry.Next()
 		} else {
-			wait = tick
+			retry.Reset()
 		}
 		if m.isWaiting() {
 			timer.Reset(gather / 10)

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // This file is about several replicas: each finds what is revoked in its own log and tells the others, and each signs, by itself,
@@ -352,7 +353,7 @@ func (m *Manager) mayTake(ctx context.Context, doc *authority.Document, last doc
 			return fmt.Errorf(
 				"CRL number %d lists certificates known only to replica %s, which has no status record; waiting for "+
 					"it until %s", last.Number, nameOf(l),
-				m.started.Add(patience).UTC().Format(time.RFC3339))
+				text.Time(m.started.Add(patience)))
 		}
 	}
 	return nil
@@ -414,7 +415,7 @@ func (m *Manager) missingLogs(doc *authority.Document) (out []string) {
 				l.Key, nameOf(l), why)
 		case n.Resolved < need:
 			add("log %s of replica %s, last seen at %s, was not searched for the newest revocations%s",
-				l.Key, nameOf(l), n.Seen.UTC().Format(time.RFC3339), why)
+				l.Key, nameOf(l), text.Time(n.Seen), why)
 		}
 		if n != nil && n.Omitted > 0 {
 			add("replica %s has %d more revoked certificates than fit in its status record; they are not on any CRL",
@@ -530,7 +531,7 @@ func (m *Manager) unacknowledged(version uint64) (out []string) {
 			out = append(out, fmt.Sprintf("replica %s, which has never been seen", nameOf(l)))
 		default:
 			out = append(out, fmt.Sprintf("replica %s, which has version %d and was last seen at %s",
-				nameOf(l), n.Acknowledged, n.Seen.UTC().Format(time.RFC3339)))
+				nameOf(l), n.Acknowledged, text.Time(n.Seen)))
 		}
 	}
 	if len(out) > 0 && len(m.others(doc)) > 0 {

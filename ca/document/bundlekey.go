@@ -1,53 +1,65 @@
 package document
 
 import (
+	"bytes"
+	"crypto/ed25519"
+	"crypto/rand"
+	"encoding/hex"
+	"fmt"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file is about what protects agents from who has a stolen key of an authority: the key that signs bundles (decision D6; package
-// bundlekey makes and opens it), and the note of when an authority was last tainted (D4).
+// This file owns the key that signs a trust domain's bundles (decision D6) as it lies in the authority document: sealed, whatever
+// key store the keys of authorities lie in. Who gets into that should not be able to tell agents of other roots.
+//
+// It refuses to make a second one, which agents that have pinned the first would refuse.
 
-// PublicBundleKey returns the key that agents pin; nil if there is none yet.
-func (s *DomainState) PublicBundleKey() []byte {
-	if s.BundleKey == nil {
-		return nil
+// MakeBundleKey makes the key, if a document has none yet, and reports whether it did.
+func MakeBundleKey(d *Document, td trust.Domain, s *keys.Sealer) (bool, error) {
+	state := d.State(td)
+	if state.BundleKey != nil {
+		return false, nil
 	}
-	return s.BundleKey.Public
+	public, key, err := ed25519.GenerateKey(rand.Reader)
+	if err != nil {
+		return false, fmt.Errorf("generating the bundle key: %w", err)
+	}
+	pem, err := trust.EncodeKey(key)
+	if err != nil {
+		return false, err
+	}
+	state.BundleKey = &BundleKey{Public: public, Key: s.Seal(pem, bundlekeyContext(td, public)), Created: time.Now().UTC().Truncate(time.Second)}
+	return true, nil
 }
 
-// NoteTaints notes in a document that is about to be stored whether an authority is tainted in it that was not in the one before. It
-// is done for every change, so that none can forget it.
-func (d *Document) NoteTaints(before *Document) {
-	for name, state := range d.Domains {
-		var was map[string]*time.Time
-		if old := before.Domains[name]; old != nil {
-			was = old.Tainted()
-		}
-		for i := range state.Authorities {
-			if a := &state.Authorities[i]; a.Tainted != nil && was[string(a.Kind)+a.ID] == nil {
-				state.TaintedAt = d.Version
-			}
-		}
-	}
+// bundlekeyContext is what the sealed key is bound to.
+func bundlekeyContext(td trust.Domain, public []byte) string {
+	return fmt.Sprintf("bundle key %s of %s", hex.EncodeToString(public), td)
 }
 
-// Tainted returns since when authorities are tainted, by kind and ID.
-func (s *DomainState) Tainted() map[string]*time.Time {
-	all := map[string]*time.Time{}
-	for i := range s.Authorities {
-		if a := &s.Authorities[i]; a.Tainted != nil {
-			all[string(a.Kind)+a.ID] = a.Tainted
-		}
+// OpenBundleKey returns what signs bundles with the key.
+func OpenBundleKey(b *BundleKey, td trust.Domain, s *keys.Sealer) (*trust.BundleSigner, error) {
+	pem, err := s.Open(b.Key, bundlekeyContext(td, b.Public))
+	if err != nil {
+		return nil, err
 	}
-	return all
+	signer, err := trust.ParseKey(pem)
+	if err != nil {
+		return nil, err
+	}
+	key, ok := signer.(ed25519.PrivateKey)
+	if !ok || !bytes.Equal(key.Public().(ed25519.PublicKey), b.Public) {
+		return nil, fmt.Errorf("the bundle key of %s does not match its public key %s",
+			td, trust.KeyFingerprint(b.Public))
+	}
+	return trust.NewBundleSigner(key), nil
 }
 
-// TaintedAt returns the version that last tainted an authority of a trust domain; 0 if none did.
-func (d *Document) TaintedAt(td trust.Domain) uint64 {
-	if state := d.Of(td); state != nil {
-		return state.TaintedAt
-	}
-	return 0
+// ResealedBundleKey returns a copy of the key that is sealed with the primary sealing key.
+func ResealedBundleKey(b BundleKey, td trust.Domain, s *keys.Sealer) (_ *BundleKey, err error) {
+	b.Key, err = s.Reseal(b.Key, bundlekeyContext(td, b.Public))
+	return &b, err
 }

@@ -25,7 +25,7 @@ func (a *Keeper) due(next *Authority, using *x509.Certificate, now time.Time) bo
 // announced returns why an issuer waits whose CRL should be out before it signs, if there is time for another try.
 func (a *Keeper) announced(ctx context.Context, next *Authority, using *x509.Certificate, now time.Time) error {
 	if why := a.announce(ctx); why != nil && using.NotAfter.Sub(now) >= a.lead(using) {
-		return &waitsError{next.ID, why}
+		return &pendingError{next.ID, why}
 	}
 	return nil
 }
@@ -38,7 +38,7 @@ func (a *Keeper) lead(cert *x509.Certificate) time.Duration {
 // prepare makes the next issuer under the active root. Roots being all that verifiers know, nobody needs to learn of it
 // but by its CRL: each leaf is sent with its issuer.
 func (a *Keeper) prepare(ctx context.Context) error {
-	err := a.succeed(ctx, func(next *Document, key Key, cert *x509.Certificate) (*Authority, error) {
+	err := a.createSuccessor(ctx, func(next *Document, key Key, cert *x509.Certificate) (*Authority, error) {
 		err := next.Prepare(a.config.Domain, key, a.config.Sealer, cert)
 		return next.Prepared(a.config.Domain), err
 	})

@@ -22,7 +22,7 @@ func TestD22IssuerIsPreparedBeforeItSigns(t *testing.T) {
 	const day = 24 * time.Hour
 	at := func(since time.Duration, want document.AuthorityState, signers int) {
 		t.Helper()
-		k.mindIssuer(t.Context(), begin.Add(since))
+		k.reconcileIssuer(t.Context(), begin.Add(since))
 		next := k.Document().Prepared(c.Domain)
 		switch {
 		case want == "" && next != nil, want == StatePrepared && next == nil:
@@ -61,7 +61,7 @@ func TestD22IssuerIsPreparedBeforeItSigns(t *testing.T) {
 	k.running = time.Time{}
 	announced, trouble := "", errors.New("the issuance log cannot be read")
 	k.Announce(func(context.Context) error { announced = k.issuer.Load().SKI(); return trouble })
-	k.mindIssuer(t.Context(), time.Now().Add(25*time.Hour))
+	k.reconcileIssuer(t.Context(), time.Now().Add(25*time.Hour))
 	if k.issuer.Load() != first {
 		t.Error("it signs, though its CRL is not out")
 	}

@@ -211,7 +211,7 @@ func TestIssuerThatFailsItsCheckIsNotStored(t *testing.T) {
 		t.Fatal(err)
 	}
 	k.config.Profiles = []*ca.Profile{bad} // too long in this domain
-	k.held = k.nothing()
+	k.held = k.newIssuers()
 	if err := k.renew(t.Context()); err == nil || !strings.Contains(err.Error(), "is not used") {
 		t.Errorf("got %v", err)
 	}
@@ -288,7 +288,7 @@ func TestD7PluggedInIssuer(t *testing.T) {
 	if err := k.TakeFiles(t.Context(), set); err != nil {
 		t.Fatal(err)
 	}
-	k.mindIssuer(t.Context(), time.Now())
+	k.reconcileIssuer(t.Context(), time.Now())
 	if k.issuer.Load().SKI() == first.SKI() || k.Document().Version != 4 {
 		t.Error("the new issuer under the same root is not in use")
 	}
@@ -322,7 +322,7 @@ func TestD7PluggedInIssuer(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	k.mindIssuer(t.Context(), time.Now())
+	k.reconcileIssuer(t.Context(), time.Now())
 	if k.issuer.Load().SKI() == first.SKI() || k.Document().Version != 4 {
 		t.Error("a refused change changed something")
 	}
@@ -331,7 +331,7 @@ func TestD7PluggedInIssuer(t *testing.T) {
 	if err := k.TakeFiles(t.Context(), read(made.Root, stranger.Root)); err != nil {
 		t.Fatal(err)
 	}
-	k.mindIssuer(t.Context(), time.Now())
+	k.reconcileIssuer(t.Context(), time.Now())
 	set, step, err := k.Swap(time.Now())
 	if err != nil || step.Kind != SwapAdd || !step.Root.Equal(stranger.Root) || len(set.Roots) != 2 || k.Document().Version != 4 {
 		t.Errorf("a root was added: %+v, %v; version %d", step, err, k.Document().Version)

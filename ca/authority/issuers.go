@@ -49,7 +49,7 @@ type Issuers struct {
 	config IssuersConfig
 	held   sync.Map // ID -> Issuer
 	// See Bounded; of a migration's two issuers each has its own.
-	cut, cutSecond atomic.Pointer[cut]
+	capped, cappedSecond atomic.Pointer[cappedIssuer]
 }
 
 // NewIssuers returns a place for issuers, and nothing in it.

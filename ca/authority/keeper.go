@@ -70,7 +70,7 @@ type Keeper struct {
 	issuer        atomic.Pointer[ca.Issuer]
 	inUse         atomic.Pointer[KeyedIssuer] // the same issuer, with its key
 	pair          atomic.Pointer[Pair]        // the same issuer, with that of a migration's other trust domain
-	without       atomic.Pointer[error]       // why there is no issuer
+	noIssuer      atomic.Pointer[error]       // why there is no issuer
 	failed        atomic.Pointer[error]       // of the last try to look after the issuer; nil if it did not fail
 	newest        atomic.Pointer[files.Set]   // plugged-in files that passed all checks
 	filesErr      atomic.Pointer[error]       // why the plugged-in files were last rejected
@@ -81,7 +81,7 @@ type Keeper struct {
 	taken    uint64 // version that take saw last; guarded by the lock of changes
 	held     *Issuers
 	announce func(context.Context) error // see Announce
-	mind     chan struct{}               // wakes who minds the issuer
+	wake     chan struct{}               // wakes who minds the issuer
 	used     func()                      // see OnUse
 	seen     atomic.Pointer[SwapHistory] // what became of plugged-in files
 	staged   bool                        // see Staged
@@ -168,7 +168,7 @@ func Open(ctx context.Context, c Config) (*Keeper, error) {
 	case err != nil && issuer.Ended(time.Now()) && a.offline():
 		return nil, fmt.Errorf("%w: %w", err, ErrOffline)
 	case err != nil && issuer.Ended(time.Now()):
-		a.without.Store(&err) // the server was off for longer than its issuer lived; its root may still stand
+		a.noIssuer.Store(&err) // the server was off for longer than its issuer lived; its root may still stand
 		return a, nil
 	case err != nil:
 		return nil, err
@@ -179,7 +179,7 @@ func Open(ctx context.Context, c Config) (*Keeper, error) {
 
 // load gets hold of the document.
 func load(ctx context.Context, c Config) (*Keeper, error) {
-	a := &Keeper{config: c, announce: func(context.Context) error { return nil }, mind: make(chan struct{}, 1), used: func() {}}
+	a := &Keeper{config: c, announce: func(context.Context) error { return nil }, wake: make(chan struct{}, 1), used: func() {}}
 	var err error
 	a.Hold, err = replica.Open(ctx, replica.Config{
 		Name: c.name(), Domain: c.Domain, Store: c.Store, Sealer: c.Sealer, Logger: c.Logger, Log: c.Log, Mark: c.Mark, Issuance: c.IssuanceLog,
@@ -188,15 +188,15 @@ func load(ctx context.Context, c Config) (*Keeper, error) {
 		return nil, err
 	}
 	a.config.Domain = a.Hold.Domain()
-	a.held = a.nothing()
+	a.held = a.newIssuers()
 	a.OnTake(a.take)
 	a.OnWrite(a.dropKeys)
-	a.OnDrive(a.unfit)
+	a.OnDrive(a.checkCanLead)
 	return a, nil
 }
 
 // nothing returns a place for issuers that are opened.
-func (a *Keeper) nothing() *Issuers {
+func (a *Keeper) newIssuers() *Issuers {
 	c := a.config
 	return NewIssuers(IssuersConfig{
 		Domain: c.Domain, Sealer: c.Sealer, Keys: c.Keys, Log: c.Log, Profiles: c.Profiles, LogID: func() uint32 { return a.LogID() }, May: func() error { return a.MaySign() },
@@ -218,7 +218,7 @@ func (a *Keeper) usable(i *ca.Issuer, err error) (*ca.Issuer, error) {
 	if why := a.MaySign(); why != nil {
 		return nil, why
 	}
-	switch why := a.without.Load(); {
+	switch why := a.noIssuer.Load(); {
 	case err != nil:
 		return nil, err
 	case i == nil && why != nil:
@@ -241,7 +241,7 @@ func (a *Keeper) swap(ctx context.Context, use KeyedIssuer) {
 	a.held.Keep(use)
 	a.inUse.Store(&use)
 	a.issuer.Store(i)
-	a.pairUp(ctx)
+	a.updatePair(ctx)
 	a.config.Logger.Info("issuer in use", "issuer", i.SKI(), "not_after", i.NotAfter().UTC(), "generation", i.Bundle().Generation())
 	a.used()
 }
@@ -254,19 +254,19 @@ func (a *Keeper) OnUse(f func()) { a.used = f }
 // is issued: another issuer is not for this server to choose.
 func (a *Keeper) take(ctx context.Context, doc *Document) {
 	if a.taken != doc.Version {
-		defer a.wakeMind()
-		a.letGo(doc)
+		defer a.wakeReconcile()
+		a.evictIssuers(doc)
 	}
 	a.taken = doc.Version
 	use, err := a.activeOf(ctx, doc)
 	was := a.inUse.Load()
 	switch {
 	case err == nil && was != nil && was.Issuer == use.Issuer:
-		a.pairUp(ctx)
+		a.updatePair(ctx)
 	case err == nil:
 		a.swap(ctx, use)
 	default:
-		why := a.without.Swap(&err)
+		why := a.noIssuer.Swap(&err)
 		a.inUse.Store(nil)
 		a.pair.Store(nil)
 		if had := a.issuer.Swap(nil) != nil; had || why == nil || (*why).Error() != err.Error() {
@@ -277,7 +277,7 @@ func (a *Keeper) take(ctx context.Context, doc *Document) {
 }
 
 // letGo forgets the issuers, and with them the keys, that a document has no more and that plugged-in files do not bring next.
-func (a *Keeper) letGo(doc *Document) {
+func (a *Keeper) evictIssuers(doc *Document) {
 	keep := map[string]bool{}
 	for _, state := range doc.Domains {
 		for i := range state.Authorities {
@@ -314,7 +314,7 @@ func (a *Keeper) activeOf(ctx context.Context, doc *Document) (KeyedIssuer, erro
 func (a *Keeper) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { a.mindAll(ctx) })
+	wg.Go(func() { a.reconcileLoop(ctx) })
 	if set := a.newest.Load(); set != nil {
 		w := files.Watcher{
 			Dir: a.config.Plugged.Dir, Layout: a.config.Plugged.Layout, Last: set, Logger: a.config.Logger,
@@ -327,13 +327,13 @@ func (a *Keeper) Run(ctx context.Context) error {
 }
 
 // mindEvery is how often the driver looks whether there is something to do; sooner where issuers live for minutes.
-const mindEvery = time.Minute
+const reconcileEvery = time.Minute
 
-func (a *Keeper) mindAll(ctx context.Context) {
+func (a *Keeper) reconcileLoop(ctx context.Context) {
 	a.running = time.Now()
 	for {
 		a.Mind(ctx)
-		wait := mindEvery
+		wait := reconcileEvery
 		if i := a.issuer.Load(); i != nil {
 			cert := i.Certificate()
 			wait = min(wait, max(cert.NotAfter.Sub(cert.NotBefore)/20, time.Second))
@@ -344,7 +344,7 @@ func (a *Keeper) mindAll(ctx context.Context) {
 			timer.Stop()
 			return
 		case <-a.Driving():
-		case <-a.mind:
+		case <-a.wake:
 		case <-timer.C:
 		}
 		timer.Stop()
@@ -355,14 +355,14 @@ func (a *Keeper) mindAll(ctx context.Context) {
 func (a *Keeper) Mind(ctx context.Context) {
 	if a.Drives() {
 		a.DropDead(ctx, time.Now())
-		a.mindIssuer(ctx, time.Now())
-		a.mindSecond(ctx, time.Now())
+		a.reconcileIssuer(ctx, time.Now())
+		a.reconcileSecond(ctx, time.Now())
 	}
 }
 
-func (a *Keeper) wakeMind() {
+func (a *Keeper) wakeReconcile() {
 	select {
-	case a.mind <- struct{}{}:
+	case a.wake <- struct{}{}:
 	default:
 	}
 }
@@ -372,14 +372,14 @@ const warnEvery = time.Hour
 
 // mindIssuer sees to it that an issuer that is past half of its life gets a successor, or, where the root's key lies
 // elsewhere, says that somebody should. It is for the driver.
-func (a *Keeper) mindIssuer(ctx context.Context, now time.Time) {
+func (a *Keeper) reconcileIssuer(ctx context.Context, now time.Time) {
 	i, doc := a.issuer.Load(), a.Document()
 	next, over := doc.Prepared(a.config.Domain), IssuerExpired(doc, a.config.Domain, now)
 	a.failed.Store(nil) // a try may take longer than it takes to ask whether this server is fit
 	var err error
 	switch {
 	case a.config.Plugged != nil:
-		err = a.mindPlugged(ctx, doc, now)
+		err = a.reconcilePlugged(ctx, doc, now)
 	case next != nil && a.isStray(doc, next):
 		err = a.dropStray(ctx)
 	case next != nil && over: // nothing is issued without it, and nobody can be shut out
@@ -394,17 +394,17 @@ func (a *Keeper) mindIssuer(ctx context.Context, now time.Time) {
 		return
 	case over:
 		err = a.renew(ctx)
-	case !IssuerHalfExpired(doc, a.config.Domain, now) || a.leaves(doc) && i.NotAfter().Sub(now) >= a.lead(i.Certificate())/2: // else its rotation does not get on
+	case !IssuerHalfExpired(doc, a.config.Domain, now) || a.leftToRotation(doc) && i.NotAfter().Sub(now) >= a.lead(i.Certificate())/2: // else its rotation does not get on
 		return
 	default:
 		err = a.prepare(ctx)
 	}
-	a.tell(err, i, now)
+	a.logResult(err, i, now)
 }
 
 // tell logs what became of minding.
-func (a *Keeper) tell(err error, i *ca.Issuer, now time.Time) {
-	waits, isWaiting := errors.AsType[*waitsError](err)
+func (a *Keeper) logResult(err error, i *ca.Issuer, now time.Time) {
+	waits, isWaiting := errors.AsType[*pendingError](err)
 	switch {
 	case err == nil || errors.Is(err, replica.ErrNotDriver): // another one does it
 	case isWaiting && now.Sub(a.warned) < warnEvery:
@@ -423,7 +423,7 @@ func (a *Keeper) tell(err error, i *ca.Issuer, now time.Time) {
 
 // unfit returns why this server could not look after the issuer if it drove: it cannot open the active one, or the last try failed, as
 // where the root's key cannot be opened here. Plugged-in files may lack the active issuer's key, and bring the next one.
-func (a *Keeper) unfit() error {
+func (a *Keeper) checkCanLead() error {
 	if a.config.Plugged == nil && a.issuer.Load() == nil && !IssuerExpired(a.Document(), a.config.Domain, time.Now()) {
 		_, err := a.Issuer()
 		return err
@@ -443,7 +443,7 @@ func (a *Keeper) unfit() error {
 
 // renew makes a new issuer under the active root and has it used at once, where there is no other that works: see prepare.
 func (a *Keeper) renew(ctx context.Context) error {
-	return a.succeed(ctx, func(next *Document, key Key, cert *x509.Certificate) (*Authority, error) {
+	return a.createSuccessor(ctx, func(next *Document, key Key, cert *x509.Certificate) (*Authority, error) {
 		old, err := next.Active(a.config.Domain, KindIssuer)
 		if err != nil {
 			return nil, err
@@ -462,7 +462,7 @@ func (a *Keeper) renew(ctx context.Context) error {
 
 // succeed makes an issuer to follow the active one, and has put bring it into the document. It passes the checks before: one that
 // does not must not be what the next start finds.
-func (a *Keeper) succeed(ctx context.Context, put func(next *Document, key Key, cert *x509.Certificate) (*Authority, error)) error {
+func (a *Keeper) createSuccessor(ctx context.Context, put func(next *Document, key Key, cert *x509.Certificate) (*Authority, error)) error {
 	c, doc := a.config, a.Document()
 	before, err := doc.Active(c.Domain, KindIssuer)
 	if err != nil {
@@ -475,7 +475,7 @@ func (a *Keeper) succeed(ctx context.Context, put func(next *Document, key Key, 
 	tried := false
 	err = a.Drive(ctx, func(next *Document) error {
 		now, err := next.Active(c.Domain, KindIssuer)
-		if err != nil || now.ID != before.ID || next.Prepared(c.Domain) != nil || a.isOther(next, cert) {
+		if err != nil || now.ID != before.ID || next.Prepared(c.Domain) != nil || a.underOtherRoot(next, cert) {
 			return cmp.Or(err, replica.ErrUnchanged) // another one was made meanwhile
 		}
 		x, err := put(next, key, cert)
@@ -486,7 +486,7 @@ func (a *Keeper) succeed(ctx context.Context, put func(next *Document, key Key, 
 		return err
 	})
 	if !tried { // no document can name it
-		a.dropMade(ctx, key)
+		a.deleteUnusedKeys(ctx, key)
 	}
 	return err
 }

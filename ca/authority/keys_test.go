@@ -435,13 +435,13 @@ func TestOfflineIssuerPastHalfOfItsLifeIsLogged(t *testing.T) {
 	c.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	k := driving(t, c)
 	log.Reset()
-	k.mindIssuer(t.Context(), time.Now())
+	k.reconcileIssuer(t.Context(), time.Now())
 	if log.Len() > 0 {
 		t.Errorf("a new issuer is logged: %s", log.String())
 	}
 	start := time.Now().Add(4 * time.Hour)
 	for i := range 90 { // minutes
-		k.mindIssuer(t.Context(), start.Add(time.Duration(i)*time.Minute))
+		k.reconcileIssuer(t.Context(), start.Add(time.Duration(i)*time.Minute))
 	}
 	if n := strings.Count(log.String(), "issuer is past half of its life"); n != 2 || !strings.Contains(log.String(), "authority csr") || strings.Contains(log.String(), "ERROR") {
 		t.Errorf("logged %d times in 90 minutes: %s", n, log.String())

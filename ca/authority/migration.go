@@ -13,7 +13,7 @@ import (
 // This file is about a line that migrates from one trust domain to another: two issuers sign then, each for its share of the identities.
 
 // pairUp joins the issuer of the moment and that of the other trust domain, by the document in use.
-func (a *Keeper) pairUp(ctx context.Context) {
+func (a *Keeper) updatePair(ctx context.Context) {
 	was := a.pair.Load()
 	next := a.held.Pair(ctx, a.Document(), *a.inUse.Load(), was)
 	a.pair.Store(next)
@@ -82,13 +82,13 @@ func (a *Keeper) Migratable(to trust.Domain) error {
 }
 
 // mindSecond sees to it that the issuer which signs beside the active one gets a successor in time. It is for the driver.
-func (a *Keeper) mindSecond(ctx context.Context, now time.Time) {
+func (a *Keeper) reconcileSecond(ctx context.Context, now time.Time) {
 	c, doc := a.config, a.Document()
 	if a.stateOf(doc).Second() == nil {
 		return
 	}
 	err := ReconcileSecond(ctx, SecondConfig{
-		Domain: c.Domain, Sealer: c.Sealer, TTL: c.IssuerTTL, Held: a.held, Drive: a.Drive, Drop: a.dropMade,
+		Domain: c.Domain, Sealer: c.Sealer, TTL: c.IssuerTTL, Held: a.held, Drive: a.Drive, Drop: a.deleteUnusedKeys,
 		Ready: func(next *Authority, using *x509.Certificate) (bool, error) {
 			if !next.Wanted && !a.due(next, using, now) {
 				return false, nil
@@ -100,5 +100,5 @@ func (a *Keeper) mindSecond(ctx context.Context, now time.Time) {
 	if err != nil {
 		err = fmt.Errorf("issuer of the migration's other trust domain: %w", err)
 	}
-	a.tell(err, a.issuer.Load(), now)
+	a.logResult(err, a.issuer.Load(), now)
 }

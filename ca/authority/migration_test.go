@@ -188,7 +188,7 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 	if i, err := k.Issuer(); err != nil || i.Domain() != to || i.Bundle().Domain() != from || k.Present() != from || k.SecondKey() != "" {
 		t.Errorf("%v, %v", i, err)
 	}
-	k.mindIssuer(t.Context(), k.issuer.Load().Certificate().NotBefore.Add(4*24*time.Hour)) // as without a migration
+	k.reconcileIssuer(t.Context(), k.issuer.Load().Certificate().NotBefore.Add(4*24*time.Hour)) // as without a migration
 	if next := k.Document().Prepared(from); next == nil || next.Domain != "new.example" {
 		t.Errorf("the new issuer is followed by %+v", next)
 	}
@@ -234,27 +234,27 @@ func TestSecondIssuerIsRenewed(t *testing.T) {
 	begin := time.Now()
 	second := func() string { return k.pair.Load().Second.SKI() }
 	was := second()
-	k.mindSecond(t.Context(), begin.Add(3*day))
+	k.reconcileSecond(t.Context(), begin.Add(3*day))
 	if s := k.stateOf(k.Document()); s.NextSecond() != nil {
 		t.Fatal("it is followed before half of its life")
 	}
-	k.mindSecond(t.Context(), begin.Add(4*day))
-	k.mindSecond(t.Context(), begin.Add(4*day))
+	k.reconcileSecond(t.Context(), begin.Add(4*day))
+	k.reconcileSecond(t.Context(), begin.Add(4*day))
 	s := k.stateOf(k.Document())
 	next := s.NextSecond()
 	if next == nil || next.Domain != "new.example" || len(s.Authorities) != 5 || second() != was {
 		t.Fatalf("past half of its life it is followed by %+v, of %d authorities", next, len(s.Authorities))
 	}
-	k.mindIssuer(t.Context(), begin.Add(4*day))
+	k.reconcileIssuer(t.Context(), begin.Add(4*day))
 	if first := k.Document().Prepared(c.Domain); first == nil || first.Domain != "" || k.stateOf(k.Document()).NextSecond() == nil {
 		t.Fatalf("the first one is followed by %+v", first)
 	}
-	k.mindSecond(t.Context(), begin.Add(5*day+time.Hour))
+	k.reconcileSecond(t.Context(), begin.Add(5*day+time.Hour))
 	if announced == 0 || second() != was {
 		t.Fatalf("it signs before its CRL is out, after %d looks", announced)
 	}
 	trouble = nil
-	k.mindSecond(t.Context(), begin.Add(5*day+time.Hour))
+	k.reconcileSecond(t.Context(), begin.Add(5*day+time.Hour))
 	if second() != next.ID || k.stateOf(k.Document()).Get(KindIssuer, was).State != StateRetiring {
 		t.Fatalf("%s signs, want %s", second(), next.ID)
 	}

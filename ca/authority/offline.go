@@ -117,7 +117,7 @@ func (a *Keeper) Import(ctx context.Context, actor string, chain []*x509.Certifi
 // error: it is prepared, and used in time.
 func (a *Keeper) ImportByDriver(ctx context.Context, actor string, chain []*x509.Certificate) error {
 	err := a.importBy(ctx, a.Drive, actor, chain)
-	if waits, ok := errors.AsType[*waitsError](err); ok {
+	if waits, ok := errors.AsType[*pendingError](err); ok {
 		a.config.Logger.Info("issuer imported", "reason", waits.Error())
 		return nil
 	}
@@ -125,20 +125,20 @@ func (a *Keeper) ImportByDriver(ctx context.Context, actor string, chain []*x509
 }
 
 // waitsError: an issuer was imported, and others do not have it yet.
-type waitsError struct {
+type pendingError struct {
 	id  string
 	why error
 }
 
 // Error implements error.
-func (e *waitsError) Error() string {
+func (e *pendingError) Error() string {
 	return fmt.Sprintf(
 		"issuer %s is prepared; it starts signing once every server and its agents have its CRL, or when the "+
 			"active issuer is about to expire: %v", e.id, e.why)
 }
 
 // Unwrap returns what it waits for.
-func (e *waitsError) Unwrap() error { return e.why }
+func (e *pendingError) Unwrap() error { return e.why }
 
 func (a *Keeper) importBy(ctx context.Context, change changer, actor string, chain []*x509.Certificate) error {
 	id, err := a.prepareImport(ctx, change, actor, chain)
@@ -148,7 +148,7 @@ func (a *Keeper) importBy(ctx context.Context, change changer, actor string, cha
 	why := a.announce(ctx)
 	i := a.issuer.Load()
 	if others := len(a.Document().Live()) > 1; why != nil && others && i != nil && time.Until(i.NotAfter()) >= a.lead(i.Certificate()) {
-		return &waitsError{id, why}
+		return &pendingError{id, why}
 	}
 	a.warnUnannounced(why)
 	return a.activate(ctx, change, id)

@@ -31,12 +31,12 @@ func (a *Keeper) openPlugged(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := a.holdSet(set); err != nil {
+	if err := a.acceptFiles(set); err != nil {
 		return err
 	}
 	use, err := a.activeOf(ctx, a.Document())
 	if err != nil {
-		a.without.Store(&err)
+		a.noIssuer.Store(&err)
 		return nil
 	}
 	a.swap(ctx, use)
@@ -45,17 +45,17 @@ func (a *Keeper) openPlugged(ctx context.Context) error {
 
 // TakeFiles takes plugged-in files that changed, or says why they are not used. Run calls it, with what it finds in the folder.
 func (a *Keeper) TakeFiles(ctx context.Context, set *files.Set) error {
-	if err := a.holdSet(set); err != nil {
+	if err := a.acceptFiles(set); err != nil {
 		return err
 	}
 	a.Follow(ctx) // they may have what the document waits for
-	a.wakeMind()
+	a.wakeReconcile()
 	return nil
 }
 
 // holdSet checks a set of files, and holds its issuer ready. What would change the roots in more than one step, or too early, is refused; the
 // rest of the steps is for who rotates (see Swap).
-func (a *Keeper) holdSet(set *files.Set) error {
+func (a *Keeper) acceptFiles(set *files.Set) error {
 	c := a.config
 	have, err := a.Document().Bundle(c.Domain)
 	if err != nil {
@@ -122,7 +122,7 @@ func (a *Keeper) lacksKey(x *Authority) error {
 
 // mindPlugged is mindIssuer for plugged-in files: another issuer than the active one is prepared, and used once each replica holds
 // it and its CRL is out. Where there is one server only, that is its admin's wish, and it is used whatever comes.
-func (a *Keeper) mindPlugged(ctx context.Context, doc *Document, now time.Time) error {
+func (a *Keeper) reconcilePlugged(ctx context.Context, doc *Document, now time.Time) error {
 	c, set := a.config, a.newest.Load()
 	if a.syncFiles(doc.Clone(), set, now) == nil {
 		if err := a.storeFiles(ctx, set, now); err != nil {

@@ -360,12 +360,12 @@ func TestDriverThatLostItsKeysLeavesThemToOthers(t *testing.T) {
 	other.Keys = shared
 	b := open(t, other)
 	a.Follow(t.Context())
-	if a.mindIssuer(t.Context(), time.Now()); !a.TakeLease(t.Context()) {
+	if a.reconcileIssuer(t.Context(), time.Now()); !a.TakeLease(t.Context()) {
 		t.Fatal("one that is well gives the lease up")
 	}
 	locked.shut.Store(true)
 	later := a.InUse().Certificate().NotAfter.Add(-time.Second)
-	a.mindIssuer(t.Context(), later)
+	a.reconcileIssuer(t.Context(), later)
 	if a.Document().Prepared(c.Domain) != nil {
 		t.Fatal("there is an issuer without the root's key")
 	}
@@ -373,7 +373,7 @@ func TestDriverThatLostItsKeysLeavesThemToOthers(t *testing.T) {
 		t.Error("it keeps the lease")
 	}
 	drive(t, b)
-	if b.mindIssuer(t.Context(), later); b.Document().Prepared(c.Domain) == nil {
+	if b.reconcileIssuer(t.Context(), later); b.Document().Prepared(c.Domain) == nil {
 		t.Error("the other one prepares nothing")
 	}
 }
@@ -445,7 +445,7 @@ func TestStoreDownAndBack(t *testing.T) {
 		// Half of its week passes, and more: weeks of polls would take long, so the clock is what jumps.
 		time.Sleep(20 * time.Minute)
 		for _, k := range []*Keeper{a, b} {
-			k.mindIssuer(t.Context(), time.Now().Add(4*24*time.Hour))
+			k.reconcileIssuer(t.Context(), time.Now().Add(4*24*time.Hour))
 			issue(t, k)
 			at, why := k.Fresh()
 			if !errors.Is(why, errDown) || at.After(began) || k.Err() != nil || k.Drives() {
@@ -467,7 +467,7 @@ func TestStoreDownAndBack(t *testing.T) {
 			if _, why := k.Fresh(); why != nil {
 				t.Error(why)
 			}
-			k.mindIssuer(t.Context(), time.Now().Add(4*24*time.Hour))
+			k.reconcileIssuer(t.Context(), time.Now().Add(4*24*time.Hour))
 		}
 		time.Sleep(30 * time.Second)
 		if a.Document().Prepared(c.Domain) == nil || b.Document().Version != a.Document().Version {
@@ -656,12 +656,12 @@ func TestD4ImportWaitsForReplicas(t *testing.T) {
 			}
 			next := a.Document().Prepared(c.Domain).ID
 			now := time.Now()
-			a.mindIssuer(t.Context(), now.Add(25*time.Hour))
+			a.reconcileIssuer(t.Context(), now.Add(25*time.Hour))
 			if a.issuer.Load().SKI() != first {
 				t.Error("it is used, though a replica lacks it")
 			}
 			why = nil
-			a.mindIssuer(t.Context(), now.Add(25*time.Hour))
+			a.reconcileIssuer(t.Context(), now.Add(25*time.Hour))
 			if a.issuer.Load().SKI() != next {
 				t.Error("it is not used, though all have it")
 			}
@@ -676,7 +676,7 @@ func TestD4ImportWaitsForReplicas(t *testing.T) {
 				t.Fatal(err)
 			}
 			next = a.Document().Prepared(c.Domain).ID
-			a.mindIssuer(t.Context(), a.issuer.Load().NotAfter().Add(-time.Hour))
+			a.reconcileIssuer(t.Context(), a.issuer.Load().NotAfter().Add(-time.Hour))
 			if a.issuer.Load().SKI() != next {
 				t.Error("the one in use is about to end, and the next one waits")
 			}
@@ -874,7 +874,7 @@ func interleave(t *testing.T, rng *rand.Rand) {
 				ks[name] = open(t, configs[name])
 			case 6: // half of an issuer's life is over, or all of it nearly
 				clock = time.Now().Add(time.Duration(rng.IntN(7*24)) * time.Hour)
-				k.mindIssuer(t.Context(), clock)
+				k.reconcileIssuer(t.Context(), clock)
 			case 7:
 				if next := k.Document().Prepared(c.Domain); next != nil {
 					err := k.activate(t.Context(), k.Drive, next.ID)

@@ -88,7 +88,7 @@ func FilesRootID(set *files.Set) string {
 }
 
 // judge is one set held against one document.
-type judge struct {
+type swapCheck struct {
 	state          *document.DomainState
 	r              *document.Rotation // that follows files; nil: none does
 	set            *files.Set
@@ -104,7 +104,7 @@ func CheckSwap(doc *document.Document, td trust.Domain, set *files.Set, seen Swa
 	if err != nil {
 		return SwapStep{}, err
 	}
-	j := &judge{state: doc.Of(td), set: set, seen: seen, dir: dir}
+	j := &swapCheck{state: doc.Of(td), set: set, seen: seen, dir: dir}
 	if j.r = j.state.Rotation; j.r != nil && j.r.Reason != document.ReasonFiles {
 		j.r = nil
 	}
@@ -123,7 +123,7 @@ func CheckSwap(doc *document.Document, td trust.Domain, set *files.Set, seen Swa
 			j.missing = append(j.missing, r)
 		}
 	}
-	hints := j.dropOver()
+	hints := j.ignoreRemoved()
 	if set.RootsImplied && len(have.Roots()) > len(set.Roots) { // it may be in the middle of being written
 		return SwapStep{}, fmt.Errorf("the root file in %s is missing or empty; it must list the roots to keep", dir)
 	}
@@ -144,9 +144,9 @@ func CheckSwap(doc *document.Document, td trust.Domain, set *files.Set, seen Swa
 
 // dropOver takes those roots for not there that a rotation has taken out of the bundle: files that keep them for a while do no harm, and
 // must not bring them back.
-func (j *judge) dropOver() (hint string) {
+func (j *swapCheck) ignoreRemoved() (hint string) {
 	j.added = slices.DeleteFunc(j.added, func(r *x509.Certificate) bool {
-		over := j.over(CertificateID(r))
+		over := j.removedReason(CertificateID(r))
 		if over != "" {
 			hint = fmt.Sprintf("root %s in %s %s: remove it from the root file", CertificateID(r), j.dir, over)
 		}
@@ -157,7 +157,7 @@ func (j *judge) dropOver() (hint string) {
 
 // over says why a root in the files is not trusted, and will not be. One that was taken back, or whose rotation was aborted, may be added
 // anew once it was out of the files.
-func (j *judge) over(id string) string {
+func (j *swapCheck) removedReason(id string) string {
 	if j.r != nil && j.r.Phase == document.PhaseRetire && id == j.r.FromRoot {
 		return "was removed from the bundle"
 	}
@@ -176,7 +176,7 @@ func (j *judge) over(id string) string {
 }
 
 // add is for files with a root that is not in the bundle.
-func (j *judge) add(have *trust.Bundle, now time.Time) (SwapStep, error) {
+func (j *swapCheck) add(have *trust.Bundle, now time.Time) (SwapStep, error) {
 	root := j.added[0]
 	switch {
 	case j.state.Rotation != nil:
@@ -197,7 +197,7 @@ func (j *judge) add(have *trust.Bundle, now time.Time) (SwapStep, error) {
 }
 
 // refuse is the error for what cannot be done safely.
-func (j *judge) refuse() error {
+func (j *swapCheck) refuse() error {
 	names := func(certs []*x509.Certificate) string {
 		var all []string
 		for _, c := range certs {
@@ -216,7 +216,7 @@ func (j *judge) refuse() error {
 }
 
 // remove is for files without a root that is in the bundle.
-func (j *judge) remove() (SwapStep, error) {
+func (j *swapCheck) remove() (SwapStep, error) {
 	if j.r == nil || len(j.missing) > 1 {
 		return SwapStep{}, j.refuse()
 	}
@@ -242,7 +242,7 @@ func (j *judge) remove() (SwapStep, error) {
 }
 
 // same is for files with the roots of the bundle.
-func (j *judge) same() (SwapStep, error) {
+func (j *swapCheck) same() (SwapStep, error) {
 	if j.r == nil {
 		return SwapStep{}, nil
 	}
@@ -267,7 +267,7 @@ func hasCA(certs []*x509.Certificate, c *x509.Certificate) bool {
 }
 
 // needs reports whether a root is part of the rotation or is above the active issuer. Others may be removed freely.
-func (j *judge) needs(root *x509.Certificate) bool {
+func (j *swapCheck) needs(root *x509.Certificate) bool {
 	id := CertificateID(root)
 	if r := j.state.Rotation; r != nil && (id == r.FromRoot || id == r.ToRoot) {
 		return true

@@ -28,7 +28,7 @@ func (a *Keeper) stateOf(doc *Document) *document.DomainState {
 
 // leaves reports whether the next issuer is not for mindIssuer to prepare. While a root rotates there can be no rotation of an issuer, and
 // the one in use may not live until its end: then it is renewed as ever.
-func (a *Keeper) leaves(doc *Document) bool {
+func (a *Keeper) leftToRotation(doc *Document) bool {
 	r := a.stateOf(doc).Rotation
 	return a.staged && (r == nil || r.Kind != KindRoot)
 }
@@ -65,7 +65,7 @@ func (a *Keeper) MakeSuccessors(ctx context.Context, rotation string) error {
 	if err == nil {
 		err = a.addSuccessors(ctx, r, root, issuer)
 	} else {
-		a.dropMade(ctx, made...)
+		a.deleteUnusedKeys(ctx, made...)
 	}
 	if err != nil && !errors.Is(err, replica.ErrNotDriver) && ctx.Err() == nil {
 		a.making.Store(&err) // another server may be able to
@@ -89,7 +89,7 @@ func (a *Keeper) addSuccessors(ctx context.Context, was *document.Rotation, root
 		if r == nil || r.ToRoot != was.ToRoot || r.ToIssuer != was.ToIssuer || !state.LacksSuccessor(was.ID, time.Now()) {
 			return replica.ErrUnchanged // it was ended, or another one was faster
 		}
-		if r.Kind == KindIssuer && a.isOther(next, issuer.Certificate) {
+		if r.Kind == KindIssuer && a.underOtherRoot(next, issuer.Certificate) {
 			return errors.New("the active root was changed concurrently")
 		}
 		state.DropIssuer(r.ToIssuer)
@@ -101,21 +101,21 @@ func (a *Keeper) addSuccessors(ctx context.Context, was *document.Rotation, root
 		return a.held.Try(ctx, next, state.Get(KindIssuer, r.ToIssuer))
 	})
 	if now := a.stateOf(a.Document()).Get(KindIssuer, fmt.Sprintf("%x", issuer.Certificate.SubjectKeyId)); now == nil && (!tried || err == nil) {
-		a.dropMade(ctx, issuer.Key)
+		a.deleteUnusedKeys(ctx, issuer.Key)
 		if root != nil {
-			a.dropMade(ctx, root.Key)
+			a.deleteUnusedKeys(ctx, root.Key)
 		}
 	}
 	return err
 }
 
-func (a *Keeper) isOther(doc *Document, issuer *x509.Certificate) bool {
+func (a *Keeper) underOtherRoot(doc *Document, issuer *x509.Certificate) bool {
 	root, err := doc.Active(a.config.Domain, KindRoot)
 	return err != nil || document.RootOf([]*x509.Certificate{issuer}) != root.ID
 }
 
 // dropMade deletes keys from the key store that were made for nothing.
-func (a *Keeper) dropMade(ctx context.Context, made ...Key) {
+func (a *Keeper) deleteUnusedKeys(ctx context.Context, made ...Key) {
 	DropKeys(ctx, a.config.Keys, a.config.Logger, made...)
 }
 

@@ -255,7 +255,7 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	k.Staged()
 	begin := k.issuer.Load().Certificate().NotBefore
 	const day = 24 * time.Hour
-	k.mindIssuer(t.Context(), begin.Add(4*day))
+	k.reconcileIssuer(t.Context(), begin.Add(4*day))
 	if k.Document().Prepared(c.Domain) != nil {
 		t.Error("whoever stages rotations prepares issuers; this one did")
 	}
@@ -264,7 +264,7 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := k.Document().Domains["cluster.local"].Rotation
-	k.mindIssuer(t.Context(), begin.Add(4*day))
+	k.reconcileIssuer(t.Context(), begin.Add(4*day))
 	next := k.Document().Prepared(c.Domain)
 	if next == nil || next.ID == r.ToIssuer || next.RootID() != r.FromRoot {
 		t.Fatalf("past half of its life the issuer has the successor %+v", next)
@@ -275,7 +275,7 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	if all, err := k.CRLSigners(t.Context()); err != nil || len(all) != 3 {
 		t.Errorf("%d issuers sign CRLs, %v", len(all), err)
 	}
-	k.mindIssuer(t.Context(), begin.Add(6*day+12*time.Hour))
+	k.reconcileIssuer(t.Context(), begin.Add(6*day+12*time.Hour))
 	state := k.Document().Domains["cluster.local"]
 	if now := k.issuer.Load().SKI(); now != next.ID || state.Rotation.FromIssuer != next.ID || state.Rotation.ToIssuer != r.ToIssuer {
 		t.Errorf("%s signs; the rotation goes from %s to %s", now, state.Rotation.FromIssuer, state.Rotation.ToIssuer)
@@ -289,7 +289,7 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	issue(t, k)
 
 	// One that was prepared so, and whose root is not the active one any more, never signs.
-	k.mindIssuer(t.Context(), k.issuer.Load().Certificate().NotBefore.Add(4*day))
+	k.reconcileIssuer(t.Context(), k.issuer.Load().Certificate().NotBefore.Add(4*day))
 	if k.Document().Prepared(c.Domain) == nil {
 		t.Fatal("nothing is prepared")
 	}
@@ -307,7 +307,7 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	k.mindIssuer(t.Context(), k.issuer.Load().Certificate().NotAfter.Add(-time.Minute))
+	k.reconcileIssuer(t.Context(), k.issuer.Load().Certificate().NotAfter.Add(-time.Minute))
 	if now := k.issuer.Load().SKI(); now != r.ToIssuer || k.Document().Prepared(c.Domain) != nil {
 		t.Errorf("%s signs, %+v waits", now, k.Document().Prepared(c.Domain))
 	}

@@ -105,7 +105,7 @@ func TestRemovedRootStaysWhileItsLeavesAreValid(t *testing.T) {
 	e.follows(second, spare, root)
 	e.follows(second, spare)
 	e.expect(second, spare, root)
-	if err := e.mindPlugged(t.Context(), e.Document(), time.Now().Add(ca.DefaultMaxTTL+time.Minute)); err != nil {
+	if err := e.reconcilePlugged(t.Context(), e.Document(), time.Now().Add(ca.DefaultMaxTTL+time.Minute)); err != nil {
 		t.Fatal(err)
 	}
 	e.expect(second, spare)

@@ -19,7 +19,7 @@ const maxStale = 30 * time.Second
 const maxWindow = time.Hour
 
 // cut is an issuer that signs nothing beyond a time.
-type cut struct {
+type cappedIssuer struct {
 	of    *ca.Issuer
 	until time.Time
 	as    *ca.Issuer
@@ -36,15 +36,15 @@ func (h *Issuers) Bounded(i *ca.Issuer, state *document.DomainState, confirmed, 
 	if x == nil || x.RootID() != r.FromRoot && (r.Phase != document.PhaseIssue || x.RootID() != r.ToRoot) { // in issue a rollback has the new root leave
 		return i, nil
 	}
-	root, last := x.RootID(), &h.cut
+	root, last := x.RootID(), &h.capped
 	if root != r.FromRoot {
-		last = &h.cutSecond
+		last = &h.cappedSecond
 	}
 	end := r.NotBefore
 	if end.IsZero() { // it was started, and nobody has driven it since: whoever does sets a time that is later
 		end = r.Since.Add(h.window())
 	}
-	if left := end.Sub(now); left < h.least() {
+	if left := end.Sub(now); left < h.minLifetime() {
 		return nil, fmt.Errorf(
 			"%w: the store has not confirmed this server's authority document since %s, and its signing root %s "+
 				"may be removed from the bundle as early as %s",
@@ -53,7 +53,7 @@ func (h *Issuers) Bounded(i *ca.Issuer, state *document.DomainState, confirmed, 
 	if have := last.Load(); have != nil && have.of == i && have.until.Equal(end) {
 		return have.as, nil
 	}
-	next := &cut{i, end, i.Until(end)}
+	next := &cappedIssuer{i, end, i.Until(end)}
 	last.Store(next)
 	return next.as, nil
 }
@@ -68,7 +68,7 @@ func (h *Issuers) window() time.Duration {
 }
 
 // least is the life that a leaf should have at least: with less it would have ended before its successor is there.
-func (h *Issuers) least() time.Duration {
+func (h *Issuers) minLifetime() time.Duration {
 	least := time.Minute
 	for _, p := range h.config.Profiles {
 		least = min(least, p.DefaultTTL()/10)

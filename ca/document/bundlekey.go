@@ -31,18 +31,18 @@ func MakeBundleKey(d *Document, td trust.Domain, s *keys.Sealer) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	state.BundleKey = &BundleKey{Public: public, Key: s.Seal(pem, bundlekeyContext(td, public)), Created: time.Now().UTC().Truncate(time.Second)}
+	state.BundleKey = &BundleKey{Public: public, Key: s.Seal(pem, bundleKeyContext(td, public)), Created: time.Now().UTC().Truncate(time.Second)}
 	return true, nil
 }
 
 // bundlekeyContext is what the sealed key is bound to.
-func bundlekeyContext(td trust.Domain, public []byte) string {
+func bundleKeyContext(td trust.Domain, public []byte) string {
 	return fmt.Sprintf("bundle key %s of %s", hex.EncodeToString(public), td)
 }
 
 // OpenBundleKey returns what signs bundles with the key.
 func OpenBundleKey(b *BundleKey, td trust.Domain, s *keys.Sealer) (*trust.BundleSigner, error) {
-	pem, err := s.Open(b.Key, bundlekeyContext(td, b.Public))
+	pem, err := s.Open(b.Key, bundleKeyContext(td, b.Public))
 	if err != nil {
 		return nil, err
 	}
@@ -60,6 +60,6 @@ func OpenBundleKey(b *BundleKey, td trust.Domain, s *keys.Sealer) (*trust.Bundle
 
 // ResealedBundleKey returns a copy of the key that is sealed with the primary sealing key.
 func ResealedBundleKey(b BundleKey, td trust.Domain, s *keys.Sealer) (_ *BundleKey, err error) {
-	b.Key, err = s.Reseal(b.Key, bundlekeyContext(td, b.Public))
+	b.Key, err = s.Reseal(b.Key, bundleKeyContext(td, b.Public))
 	return &b, err
 }

@@ -70,7 +70,7 @@ type BundleKey struct {
 
 // New returns a first document with a log ID, for who opens it, and no authority.
 func New() *Document {
-	return &Document{Format: formatBefore, Version: 1, Domains: map[string]*DomainState{}, Logs: []LogState{{ID: NewLogID()}}}
+	return &Document{Format: legacyFormat, Version: 1, Domains: map[string]*DomainState{}, Logs: []LogState{{ID: NewLogID()}}}
 }
 
 // Add puts an authority into the document: its certificate, followed by those between it and its root, if any. Adding a
@@ -122,7 +122,7 @@ func (d *Document) State(td trust.Domain) *DomainState {
 }
 
 // lacks is the error where a trust domain was never set up in this document.
-func (d *Document) lacks(td trust.Domain) error {
+func (d *Document) errNoDomain(td trust.Domain) error {
 	return fmt.Errorf("the authority document has no entry for trust domain %s; it has %v", td, d.domainNames())
 }
 
@@ -130,7 +130,7 @@ func (d *Document) lacks(td trust.Domain) error {
 func (d *Document) Active(td trust.Domain, kind AuthorityKind) (*Authority, error) {
 	state := d.Of(td)
 	if state == nil {
-		return nil, d.lacks(td)
+		return nil, d.errNoDomain(td)
 	}
 	if kind == KindRoot {
 		if issuer, err := d.Active(td, KindIssuer); err == nil {
@@ -178,7 +178,7 @@ type envelope struct {
 
 // Encode returns the document's bytes for a store.
 func (d *Document) Encode(s *keys.Sealer) ([]byte, error) {
-	if err := d.checkLines(); err != nil {
+	if err := d.checkLineages(); err != nil {
 		return nil, fmt.Errorf("encoding authority document: %w", err)
 	}
 	if need := d.Needs(); d.Format < need { // a server that knows less must not read it as if it had said all
@@ -236,7 +236,7 @@ func Decode(data []byte, version uint64, s *keys.Sealer) (*Document, error) {
 			return nil, fmt.Errorf("authority document has null for federated trust domain %.80q", name)
 		}
 	}
-	if err := d.checkLines(); err != nil {
+	if err := d.checkLineages(); err != nil {
 		return nil, fmt.Errorf("authority document: %w", err)
 	}
 	return d, nil

@@ -54,7 +54,7 @@ const (
 	ExportFromServer ExportSource = "server" // its memory: the store did not answer, or has an older one
 )
 
-const kind = "chancery state export"
+const exportKind = "chancery state export"
 
 // notIncluded is what a CA needs besides, for whoever finds the file.
 var notIncluded = []string{
@@ -65,16 +65,16 @@ var notIncluded = []string{
 	"changes after this time, revocations among them: the audit logs have them",
 }
 
-type file struct {
+type exportFile struct {
 	Export json.RawMessage `json:"export"`
 	MAC    []byte          `json:"mac"`
 }
 
 // bound is what is authenticated: no document, note or mark begins like this.
-func bound(raw []byte) []byte { return append([]byte(kind+"\x00"), raw...) }
+func exportMACInput(raw []byte) []byte { return append([]byte(exportKind+"\x00"), raw...) }
 
 // keyID tells sealing keys apart, and says nothing of them.
-func keyID(s *keys.Sealer) string {
+func sealingKeyID(s *keys.Sealer) string {
 	return hex.EncodeToString(s.MAC([]byte("chancery sealing key ID"))[:8])
 }
 
@@ -85,14 +85,14 @@ func MakeExport(data []byte, version uint64, s *keys.Sealer, replica string, sou
 		return nil, nil, err
 	}
 	e := &Export{
-		Kind: kind, Format: ExportFormat, TrustDomains: slices.Sorted(maps.Keys(doc.Domains)), Version: version, Time: now.UTC().Truncate(time.Second), Replica: replica,
-		Source: source, SealingKey: keyID(s), KeyRefs: slices.Sorted(maps.Keys(doc.KeyRefs())), NotIncluded: notIncluded, Document: data,
+		Kind: exportKind, Format: ExportFormat, TrustDomains: slices.Sorted(maps.Keys(doc.Domains)), Version: version, Time: now.UTC().Truncate(time.Second), Replica: replica,
+		Source: source, SealingKey: sealingKeyID(s), KeyRefs: slices.Sorted(maps.Keys(doc.KeyRefs())), NotIncluded: notIncluded, Document: data,
 	}
 	raw, err := json.Marshal(e)
 	if err != nil {
 		return nil, nil, fmt.Errorf("encoding the export: %w", err)
 	}
-	out, err := json.MarshalIndent(file{raw, s.MAC(bound(raw))}, "", "  ")
+	out, err := json.MarshalIndent(exportFile{raw, s.MAC(exportMACInput(raw))}, "", "  ")
 	if err != nil {
 		return nil, nil, fmt.Errorf("encoding the export: %w", err)
 	}
@@ -104,7 +104,7 @@ func OpenExport(data []byte, s *keys.Sealer) (*Export, *Document, error) {
 	if len(data) > MaxExportSize {
 		return nil, nil, fmt.Errorf("it is larger than %d bytes, the limit for an export", MaxExportSize)
 	}
-	var f file
+	var f exportFile
 	if err := strictjson.Unmarshal(data, &f); err != nil {
 		return nil, nil, fmt.Errorf("not a state export: %w", err)
 	}
@@ -118,11 +118,11 @@ func OpenExport(data []byte, s *keys.Sealer) (*Export, *Document, error) {
 		Format     int
 		SealingKey string
 	}
-	if err := json.Unmarshal(raw, &head); err != nil || head.Kind != kind {
-		return nil, nil, fmt.Errorf("not a state export: its kind is %.60q, not %q", head.Kind, kind)
+	if err := json.Unmarshal(raw, &head); err != nil || head.Kind != exportKind {
+		return nil, nil, fmt.Errorf("not a state export: its kind is %.60q, not %q", head.Kind, exportKind)
 	}
-	if !s.CheckMAC(bound(raw), f.MAC) {
-		if id := keyID(s); head.SealingKey != id {
+	if !s.CheckMAC(exportMACInput(raw), f.MAC) {
+		if id := sealingKeyID(s); head.SealingKey != id {
 			return nil, nil, fmt.Errorf(
 				"it was created with sealing key ID %.16q, but the key in use has ID %s: set state.sealingKey to the "+
 					"right key", head.SealingKey, id)

@@ -71,7 +71,7 @@ func TestD9ExportIsAuthenticated(t *testing.T) {
 		return bytes.Replace(text, []byte(old), []byte(new), 1)
 	}
 	enclose := func(raw string) []byte {
-		return must(json.Marshal(file{json.RawMessage(raw), s.MAC(bound([]byte(raw)))}))
+		return must(json.Marshal(exportFile{json.RawMessage(raw), s.MAC(exportMACInput([]byte(raw)))}))
 	}
 	for name, c := range map[string]struct {
 		data []byte
@@ -124,7 +124,7 @@ func FuzzExport(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	var whole file
+	var whole exportFile
 	if err := json.Unmarshal(text, &whole); err != nil {
 		f.Fatal(err)
 	}
@@ -134,12 +134,12 @@ func FuzzExport(f *testing.F) {
 		if _, _, err := OpenExport(raw, s); err == nil {
 			t.Fatalf("%q was accepted without an authentication code of ours", raw)
 		}
-		data, err := json.Marshal(file{raw, s.MAC(bound(compact(raw)))})
+		data, err := json.Marshal(exportFile{raw, s.MAC(exportMACInput(compact(raw)))})
 		if err != nil {
 			return // not JSON
 		}
 		e, doc, err := OpenExport(data, s)
-		if err == nil && (doc == nil || e.Version != doc.Version || e.Kind != kind) {
+		if err == nil && (doc == nil || e.Version != doc.Version || e.Kind != exportKind) {
 			t.Errorf("%q gives %+v", raw, e)
 		}
 	})

@@ -78,13 +78,13 @@ func CheckFederated(all FederatedDomains, b *spiffebundle.Bundle) (FederationVer
 		return v, fmt.Errorf(
 			"bundle of %s: %w from %d to %s; it is an old copy, or that trust domain was recreated or restored: "+
 				"in that case, accept it with `chancery trust import --older`",
-			b.Domain, ErrOlderBundle, before.Sequence, number(b))
+			b.Domain, ErrOlderBundle, before.Sequence, sequenceText(b))
 	}
 	v.Unordered = b.Sequence == before.Sequence && !b.Same(before)
 	return v, nil
 }
 
-func number(b *spiffebundle.Bundle) string {
+func sequenceText(b *spiffebundle.Bundle) string {
 	if !b.HasSequence {
 		return "none"
 	}

@@ -20,7 +20,7 @@ import (
 const MaxForeign = 128
 
 // formatBefore is the format of documents without lines and foreign trust domains, which versions before this one read, too.
-const formatBefore = 3
+const legacyFormat = 3
 
 // Needs returns the lowest format in which a document can be written: a server of the version before goes on with one that says nothing
 // new. For a migration, or a federation, all servers must read Format: see board.Lagging.
@@ -38,7 +38,7 @@ func (d *Document) Needs() int {
 			return Format
 		}
 	}
-	return formatBefore
+	return legacyFormat
 }
 
 // Line returns the key of the line that a trust domain is of: by its name, by what it is now, was before, or is about to be.
@@ -203,7 +203,7 @@ func (s *DomainState) Become(key, to trust.Domain) {
 func (d *Document) CheckMigration(td, to trust.Domain) error {
 	key, ok := d.Line(td)
 	if !ok {
-		return d.lacks(td)
+		return d.errNoDomain(td)
 	}
 	s := d.Domains[key.String()]
 	switch {
@@ -222,14 +222,14 @@ func (d *Document) CheckMigration(td, to trust.Domain) error {
 
 // checkLines says what is wrong with lines and foreign trust domains. It is done before a document is stored, too: no server could start
 // with one that fails.
-func (d *Document) checkLines() error {
+func (d *Document) checkLineages() error {
 	taken := map[string]string{}
 	for _, key := range slices.Sorted(maps.Keys(d.Domains)) {
 		s := d.Domains[key]
 		if s == nil {
 			continue
 		}
-		if err := s.checkLine(); err != nil {
+		if err := s.checkLineage(); err != nil {
 			return fmt.Errorf("trust domain %.80q: %w", key, err)
 		}
 		for _, name := range s.names(key) {
@@ -256,7 +256,7 @@ func (d *Document) checkLines() error {
 	return nil
 }
 
-func (s *DomainState) checkLine() error {
+func (s *DomainState) checkLineage() error {
 	is := LineageParts{Present: s.Domain, Former: s.Former}
 	for i := range s.Past {
 		is.Past = append(is.Past, s.Past[i].Migration)
@@ -281,7 +281,7 @@ func (s *DomainState) checkLine() error {
 func (d *Document) Bundle(td trust.Domain) (*trust.Bundle, error) {
 	key, ok := d.Line(td)
 	if !ok {
-		return nil, d.lacks(td)
+		return nil, d.errNoDomain(td)
 	}
 	state := d.Domains[key.String()]
 	present := state.Present(key)

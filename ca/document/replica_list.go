@@ -147,12 +147,12 @@ func ForgetReplica(logs []LogState, name string, now time.Time) (bool, error) {
 		}
 	}
 	if !known {
-		return false, fmt.Errorf("there is no replica %.80q; known replicas: %s", name, strings.Join(names(logs), ", "))
+		return false, fmt.Errorf("there is no replica %.80q; known replicas: %s", name, strings.Join(replicaNames(logs), ", "))
 	}
 	return false, nil
 }
 
-func names(logs []LogState) []string {
+func replicaNames(logs []LogState) []string {
 	var names []string
 	for _, l := range logs {
 		names = append(names, l.Replica)

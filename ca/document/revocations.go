@@ -35,7 +35,7 @@ func (s *DomainState) NextCRL(c CRL) CRL {
 
 // endedStays is how long the revocation of a certificate that has ended stays, so that clocks which are behind find it on
 // a CRL.
-const endedStays = time.Hour
+const expiryGrace = time.Hour
 
 // NeedsResolved returns the version of the document from which on a log must have been searched to have all that is revoked.
 func (s *DomainState) NeedsResolved() uint64 {
@@ -55,10 +55,10 @@ func (d *Document) Revocations(td trust.Domain) []Revocation {
 }
 
 // dropOver forgets revocations of certificates that have all ended.
-func (s *DomainState) dropOver(now time.Time) {
+func (s *DomainState) dropExpired(now time.Time) {
 	kept := s.Revocations[:0]
 	for _, r := range s.Revocations {
-		if r.Until == nil || now.Before(r.Until.Add(endedStays)) {
+		if r.Until == nil || now.Before(r.Until.Add(expiryGrace)) {
 			kept = append(kept, r)
 		}
 	}
@@ -68,7 +68,7 @@ func (s *DomainState) dropOver(now time.Time) {
 // Revoke adds a revocation and gives it an ID. One that stands already is returned as it is.
 func (d *Document) Revoke(td trust.Domain, r Revocation) (Revocation, error) {
 	state := d.State(td)
-	state.dropOver(r.Time)
+	state.dropExpired(r.Time)
 	for _, have := range state.Revocations {
 		// A node alone is bound to the moment: it means more now than then.
 		if have.Predicate.Equal(&r.Predicate) && have.Restored == nil && (r.Node == "" || r.IssuedBefore != nil) {

@@ -40,7 +40,7 @@ func (d *Document) AddSuccessors(td trust.Domain, s *keys.Sealer, root, issuer *
 		if err := d.add(td, KindRoot, StatePrepared, root.Key, s, root.Certificate); err != nil {
 			return err
 		}
-		r.ToRoot = state.entered(r)
+		r.ToRoot = state.assignDomain(r)
 	} else {
 		state.Generation++
 	}
@@ -50,12 +50,12 @@ func (d *Document) AddSuccessors(td trust.Domain, s *keys.Sealer, root, issuer *
 	if err := d.add(td, KindIssuer, StatePrepared, issuer.Key, s, issuer.Certificate, issuer.Chain...); err != nil {
 		return err
 	}
-	r.ToIssuer = state.entered(r)
+	r.ToIssuer = state.assignDomain(r)
 	return nil
 }
 
 // entered notes of the authority that entered the document last which trust domain it vouches for, and returns its ID.
-func (s *DomainState) entered(r *Rotation) string {
+func (s *DomainState) assignDomain(r *Rotation) string {
 	a := &s.Authorities[len(s.Authorities)-1]
 	if r.Migration != nil {
 		a.Domain = r.Migration.To

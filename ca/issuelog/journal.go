@@ -71,7 +71,7 @@ func ReadJournal(f io.ReadSeeker, each func(index int64, entry []byte) error) er
 		case err == io.EOF:
 			return nil
 		case errors.Is(err, ErrTorn):
-			return judgeTail(f, offset)
+			return classifyTail(f, offset)
 		case err != nil:
 			return err
 		}
@@ -122,7 +122,7 @@ func readFrame(r *bufio.Reader, spare []byte) (first int64, count uint32, payloa
 }
 
 // judgeTail tells a tail that a crash cut off from damage in the middle: after the former no whole frame follows.
-func judgeTail(f io.ReadSeeker, offset int64) error {
+func classifyTail(f io.ReadSeeker, offset int64) error {
 	if _, err := f.Seek(offset, io.SeekStart); err != nil {
 		return err
 	}

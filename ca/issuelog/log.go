@@ -101,7 +101,7 @@ func Open(c Config) (_ *Log, err error) {
 	if info, err := os.Stat(l.disk.path(CheckpointFile)); err == nil {
 		l.progress.Checkpoint = info.ModTime() // it may be one of before the start
 	}
-	return l, l.noteBoot(here, there)
+	return l, l.recordBoot(here, there)
 }
 
 // bootID names the time from one start of the machine to its end; "" where that is not known. Tests set it.
@@ -122,7 +122,7 @@ func (l *Log) bootOfLock() string {
 
 // noteBoot writes durably on which boot entries are written from now on. Journals are not synced, so that a hole in one is
 // explained by a restart of the machine, and by nothing else.
-func (l *Log) noteBoot(here, there string) error {
+func (l *Log) recordBoot(here, there string) error {
 	if here == "" || here == there {
 		return nil
 	}
@@ -143,7 +143,7 @@ func publicOf(seed []byte) ed25519.PublicKey {
 // PublicKey returns the key that verifies the log's checkpoints; its name is the log's origin.
 func (l *Log) PublicKey() string { return l.public }
 
-func (l *Log) noteCheckpoint(signed []byte) {
+func (l *Log) setCheckpoint(signed []byte) {
 	text := string(signed)
 	l.last.Store(&text)
 }
@@ -165,11 +165,11 @@ func (l *Log) Size() int64 {
 func (l *Log) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.refuses()
+	return l.writeError()
 }
 
 // refuses returns why Write would refuse. Caller holds mu.
-func (l *Log) refuses() error {
+func (l *Log) writeError() error {
 	switch {
 	case l.closed:
 		return errors.New("the issuance log is closed")
@@ -203,7 +203,7 @@ func (l *Log) Write(records []audit.Record) error {
 	if f.count == 0 {
 		return nil
 	}
-	if err := l.refuses(); err != nil {
+	if err := l.writeError(); err != nil {
 		return err
 	}
 	if len(f.data) > maxFrame {
@@ -347,7 +347,7 @@ func (l *Log) load() (*TileTree, error) {
 			"its last tiles do not match the root hash of its checkpoint (size %d); run `chancery log verify %s`",
 			c.Size, l.disk.dir)
 	}
-	l.noteCheckpoint(data)
+	l.setCheckpoint(data)
 	return t, nil
 }
 
@@ -432,7 +432,7 @@ func (l *Log) drain(journal *durable.File) error {
 		if err != nil {
 			return err
 		}
-		l.noteCheckpoint(signed)
+		l.setCheckpoint(signed)
 		old := l.tree.Size
 		l.tree = t
 		l.prune(old)

@@ -25,6 +25,6 @@ func (l *Log) Progress() Progress {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.progress
-	p.Size, p.Err, p.Failed = l.next, l.refuses(), l.sequenceFail
+	p.Size, p.Err, p.Failed = l.next, l.writeError(), l.sequenceFail
 	return p
 }

@@ -105,7 +105,7 @@ func (t *TileTree) Clone() *TileTree {
 }
 
 // number writes the number of a tile as a path: 1234067 is x001/x234/067.
-func number(n int64) string {
+func numberPath(n int64) string {
 	s := fmt.Sprintf("%03d", n%1000)
 	for n /= 1000; n > 0; n /= 1000 {
 		s = fmt.Sprintf("x%03d/%s", n%1000, s)
@@ -123,11 +123,11 @@ func partial(width int) string {
 
 // TilePath returns the path of a tile with a number of hashes.
 func TilePath(level int, n int64, width int) string {
-	return fmt.Sprintf("tile/%d/%s%s", level, number(n), partial(width))
+	return fmt.Sprintf("tile/%d/%s%s", level, numberPath(n), partial(width))
 }
 
 // BundlePath returns the path of a bundle with a number of entries.
-func BundlePath(n int64, width int) string { return "tile/entries/" + number(n) + partial(width) }
+func BundlePath(n int64, width int) string { return "tile/entries/" + numberPath(n) + partial(width) }
 
 // EncodeHashes returns the bytes of a tile.
 func EncodeHashes(hashes []tlog.Hash) []byte {

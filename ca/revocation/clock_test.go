@@ -23,7 +23,7 @@ func TestClockThatIsAhead(t *testing.T) {
 	ahead := func() {
 		a.keeper.Follow(t.Context())
 		doc, at := a.keeper.Document(), time.Now().Add(365*24*time.Hour).UTC().Truncate(time.Second)
-		c := document.CRL{Time: at, Until: at.Add(crlLife), Content: (&Manager{}).emptyAt(at)}
+		c := document.CRL{Time: at, Until: at.Add(crlLifetime), Content: (&Manager{}).emptyAt(at)}
 		if err := a.keeper.TakeCRL(t.Context(), doc, c); err != nil {
 			t.Fatal(err)
 		}

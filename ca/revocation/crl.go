@@ -20,17 +20,17 @@ import (
 
 const (
 	// crlLife is how long a CRL stands: beyond the longest outage of the server that anybody should bear.
-	crlLife = 7 * 24 * time.Hour
+	crlLifetime = 7 * 24 * time.Hour
 	// crlBackdate is for verifiers whose clocks are behind: they would refuse a CRL of the future, and with it every leaf.
 	crlBackdate = time.Hour
 	// MaxEntries bounds the entries of all CRLs, so that an update fits into a gRPC message.
 	MaxEntries = 50_000
 	// endedStays is how long a certificate that has ended stays on CRLs at least: a verifier whose clock is behind would
 	// accept it.
-	endedStays = crlBackdate
+	expiryGrace = crlBackdate
 	// patience is how long an issuer may fail to have any CRL before there are none of all others either. Meanwhile agents
 	// keep those that they have: a key store that is away for a moment must not take them back.
-	patience = 15 * time.Minute
+	missingCRLTimeout = 15 * time.Minute
 )
 
 // signed is the last CRL of an issuer.
@@ -56,7 +56,7 @@ type round struct {
 func keyOf(s *authority.CRLSigner) string { return s.ID + " " + string(s.Chain[0].RawSubject) }
 
 // over reports whether an issuer's certificate has ended, and with it each of its leaves.
-func over(s *authority.CRLSigner, now time.Time) bool {
+func signerExpired(s *authority.CRLSigner, now time.Time) bool {
 	return s.Issuer != nil && now.After(s.Issuer.NotAfter())
 }
 
@@ -76,8 +76,8 @@ func (l *listing) of(issuer string) []entry {
 func (m *Manager) crls(ctx context.Context, signers []authority.CRLSigner, now time.Time) (lists [][]byte, off []string, late, err error) {
 	r := &round{now: now, last: map[string]signed{}, keep: map[string][]byte{}}
 	for i := range signers {
-		if s := &signers[i]; !over(s, now) {
-			if err := m.one(ctx, r, s); err != nil {
+		if s := &signers[i]; !signerExpired(s, now) {
+			if err := m.addCRL(ctx, r, s); err != nil {
 				return nil, nil, nil, err
 			}
 		}
@@ -98,7 +98,7 @@ func (m *Manager) crls(ctx context.Context, signers []authority.CRLSigner, now t
 			m.without = now
 		}
 		why := errors.Join(r.missing...)
-		if now.Sub(m.without) < patience { // agents keep what they have
+		if now.Sub(m.without) < missingCRLTimeout { // agents keep what they have
 			return nil, nil, nil, why
 		}
 		r.off = append(r.off, fmt.Sprintf(
@@ -113,7 +113,7 @@ func (m *Manager) crls(ctx context.Context, signers []authority.CRLSigner, now t
 }
 
 // one adds the CRL of one issuer to a round. An error ends the round.
-func (m *Manager) one(ctx context.Context, r *round, s *authority.CRLSigner) error {
+func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) error {
 	key := keyOf(s)
 	have, ok := m.last[key]
 	use := func(x signed) { r.last[key], r.lists = x, append(r.lists, x.der) }

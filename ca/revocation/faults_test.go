@@ -47,9 +47,9 @@ func TestD22KeyThatDoesNotOpenTakesNoCRLBack(t *testing.T) {
 	if err := w.manager.Refresh(t.Context()); err == nil || w.keeper.Document().Version != version {
 		t.Errorf("another try with nothing new to sign: %v, document %d -> %d", err, version, w.keeper.Document().Version)
 	}
-	w.manager.without = time.Now().Add(-patience)
+	w.manager.without = time.Now().Add(-missingCRLTimeout)
 	if err := w.manager.Refresh(t.Context()); err == nil || len(w.last().CRLs) > 0 {
-		t.Errorf("after %s: %v, %d CRLs", patience, err, len(w.last().CRLs))
+		t.Errorf("after %s: %v, %d CRLs", missingCRLTimeout, err, len(w.last().CRLs))
 	}
 	if off := strings.Join(w.manager.State().Off, "; "); !strings.Contains(off, first) || !strings.Contains(off, "no CRL is published") {
 		t.Errorf("it is not said: %q", off)
@@ -107,17 +107,17 @@ func TestEndedCertificatesStayOnTheCRL(t *testing.T) {
 		}
 		return out
 	}
-	for _, ago := range []time.Duration{-time.Minute, time.Second, endedStays - time.Second, endedStays} {
+	for _, ago := range []time.Duration{-time.Minute, time.Second, expiryGrace - time.Second, expiryGrace} {
 		if !since(ago)[serial(bad)] {
 			t.Errorf("%s after its end it left the CRL before clocks that are behind can know that it has ended", ago)
 		}
 	}
-	if since(endedStays + time.Second)[serial(bad)] {
+	if since(expiryGrace + time.Second)[serial(bad)] {
 		t.Error("it stays for ever")
 	}
 	// Time alone makes no new CRL.
 	n, version := len(w.published), w.keeper.Document().Version
-	w.manager.at.Time = bad.NotAfter.Add(2 * endedStays)
+	w.manager.at.Time = bad.NotAfter.Add(2 * expiryGrace)
 	w.manager.prune(w.manager.at.Time)
 	if len(w.manager.found) != 0 {
 		t.Error("it is kept for ever")
@@ -140,7 +140,7 @@ func TestForgottenEntriesComeBack(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	bad := w.issue(web, "n1")
 	w.revoke(authority.Predicate{SPIFFEID: web})
-	w.manager.prune(bad.NotAfter.Add(2 * endedStays))
+	w.manager.prune(bad.NotAfter.Add(2 * expiryGrace))
 	if len(w.manager.found) != 0 {
 		t.Fatal("it was not forgotten")
 	}
@@ -162,7 +162,7 @@ func TestJustEndedIsFoundAfterARestart(t *testing.T) {
 		for _, x := range []struct {
 			at   time.Time
 			gone bool
-		}{{c.NotAfter.Add(endedStays - time.Second), false}, {c.NotAfter.Add(endedStays + time.Second), true}} {
+		}{{c.NotAfter.Add(expiryGrace - time.Second), false}, {c.NotAfter.Add(expiryGrace + time.Second), true}} {
 			if c.gone(x.at) != x.gone {
 				t.Errorf("gone at %s: %v", x.at, !x.gone)
 			}
@@ -179,7 +179,7 @@ func TestFoundAsAnotherEnds(t *testing.T) {
 	first := w.issue(web, "n1")
 	w.revoke(authority.Predicate{SPIFFEID: web})
 	c := w.manager.found[serial(first)]
-	c.NotAfter = time.Now().Add(-2 * endedStays)
+	c.NotAfter = time.Now().Add(-2 * expiryGrace)
 	w.manager.found[serial(first)], w.manager.all = c, nil
 	second := w.issue(web, "n1") // its request passed the check before
 	if err := w.issuance.Sequence(); err != nil {
@@ -197,7 +197,7 @@ func TestD16UnresolvedPredicateIsNoLicence(t *testing.T) {
 	w.refresh()
 	must(w.keeper.Revoke(t.Context(), authority.Revocation{Predicate: authority.Predicate{Cluster: "east", Node: "n1"}, Time: time.Now(), Actor: "unix:test"}))
 	w.manager.mu.Lock()
-	w.manager.look(w.keeper.Document())
+	w.manager.loadDocument(w.keeper.Document())
 	w.manager.mu.Unlock()
 	if revoked, sure := w.manager.Set().Serial(bad.SerialNumber); revoked || sure {
 		t.Errorf("revoked %v, sure %v; want neither while the log is not read", revoked, sure)
@@ -266,7 +266,7 @@ func TestCRLEntriesAreBounded(t *testing.T) {
 	if _, err := w.manager.store(t.Context(), r, p); err == nil || len(w.keeper.Document().Revocations(td)) > 0 {
 		t.Errorf("two at once: %v", err)
 	}
-	fill(time.Now().Add(-2 * endedStays))
+	fill(time.Now().Add(-2 * expiryGrace))
 	if got, err := w.manager.Revoke(t.Context(), r, true); err != nil || got.Count != 1 {
 		t.Errorf("when all others have ended: %+v, %v", got, err)
 	}

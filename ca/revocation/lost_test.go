@@ -42,12 +42,12 @@ func TestD2WhatANoteSaidIsWaitedFor(t *testing.T) {
 	if in, _ := a.manager.Set().Serial(a1.SerialNumber); !in || !a.manager.Set().Identity(db) {
 		t.Error("it may renew itself meanwhile")
 	}
-	a.manager.started = time.Now().Add(-patience)
+	a.manager.started = time.Now().Add(-missingCRLTimeout)
 	if err := a.manager.Refresh(t.Context()); err != nil {
 		t.Error(err)
 	}
 	if have, _ := a.listed(); !slices.Equal(have, serials(a1)) {
-		t.Errorf("after %s it lists %v", patience, have)
+		t.Errorf("after %s it lists %v", missingCRLTimeout, have)
 	}
 	if missing := strings.Join(a.manager.State().MissingLogs, "; "); !strings.Contains(missing, "replica b cannot be reached from here, and the replica has left no note") {
 		t.Errorf("it says %q", missing)
@@ -129,7 +129,7 @@ func TestD13AllAtOnce(t *testing.T) {
 	began = f.shop.writes.Load()
 	if err := f.replicas["a"].keeper.Change(t.Context(), func(d *authority.Document) error {
 		c := *d.State(td).CRL
-		c.Time, c.Until = c.Time.Add(-crlLife/2), c.Until.Add(-crlLife/2)
+		c.Time, c.Until = c.Time.Add(-crlLifetime/2), c.Until.Add(-crlLifetime/2)
 		d.State(td).NextCRL(c)
 		return nil
 	}); err != nil {

@@ -72,21 +72,21 @@ type Manager struct {
 	off, stale []string // see State
 
 	// Of several replicas; see replicas.go.
-	started      time.Time
-	gather       time.Duration          // see the constant
-	changed      <-chan struct{}        // of the board, when notes were taken over
-	notes        []board.Note           // of others
-	tells        []board.Revoked        // what the own note says; nil: to be made anew from found
-	omitted      int                    // how much of found does not fit into it
-	all          map[string]Certificate // see union; nil: to be made anew
-	listed       uint64                 // version of the document whose replicas the board knows
-	differs      time.Time              // since when the CRLs do not list what they should; zero: they do
-	waiting      bool                   // for others to tell
-	corrected    time.Time              // when a number was taken since the last one was of the future
-	took         time.Time              // when this replica last took a CRL number
-	acknowledged uint64                 // version of the document
-	blocked      error                  // why it cannot be acknowledged,
-	blockedTold  bool                   // and whether the log says so
+	started       time.Time
+	gather        time.Duration          // see the constant
+	changed       <-chan struct{}        // of the board, when notes were taken over
+	notes         []board.Note           // of others
+	shared        []board.Revoked        // what the own note says; nil: to be made anew from found
+	omitted       int                    // how much of found does not fit into it
+	all           map[string]Certificate // see union; nil: to be made anew
+	listed        uint64                 // version of the document whose replicas the board knows
+	differs       time.Time              // since when the CRLs do not list what they should; zero: they do
+	waiting       bool                   // for others to tell
+	corrected     time.Time              // when a number was taken since the last one was of the future
+	took          time.Time              // when this replica last took a CRL number
+	acknowledged  uint64                 // version of the document
+	blocked       error                  // why it cannot be acknowledged,
+	blockedLogged bool                   // and whether the log says so
 }
 
 // State is what can be said of the revocations at a moment.
@@ -107,7 +107,7 @@ func New(c Config) *Manager {
 	m := &Manager{config: c, looked: make(chan struct{}), found: map[string]Certificate{}, last: map[string]signed{}, started: time.Now(), gather: gather}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.look(c.Authority.Document())
+	m.loadDocument(c.Authority.Document())
 	m.describe(errors.New("the server has just started"))
 	if c.Metrics != nil {
 		m.register(c.Metrics)
@@ -125,7 +125,7 @@ func (m *Manager) State() *State { return m.state.Load() }
 func (m *Manager) Looked() <-chan struct{} { return m.looked }
 
 // look takes the document's revocations over. Caller holds mu.
-func (m *Manager) look(doc *authority.Document) {
+func (m *Manager) loadDocument(doc *authority.Document) {
 	if m.version == doc.Version {
 		return
 	}
@@ -148,7 +148,7 @@ func (m *Manager) look(doc *authority.Document) {
 
 // forget has the log read again. Caller holds mu.
 func (m *Manager) forget() {
-	m.found, m.tells, m.all, m.resolved, m.upTo, m.pruned = map[string]Certificate{}, nil, nil, false, 0, time.Time{}
+	m.found, m.shared, m.all, m.resolved, m.upTo, m.pruned = map[string]Certificate{}, nil, nil, false, 0, time.Time{}
 }
 
 // storeSet makes a new Set. Caller holds mu.
@@ -183,7 +183,7 @@ const (
 	// maxTick is how seldom it is tried again what fails.
 	maxTick = 30 * time.Second
 	// lookEvery is how often CRLs are looked at though nothing changed: entries and issuers end, and CRLs are signed early.
-	lookEvery = time.Minute
+	reviewEvery = time.Minute
 )
 
 // Run keeps all up to date until ctx ends.
@@ -261,12 +261,12 @@ func (m *Manager) Refresh(ctx context.Context) error {
 
 func (m *Manager) refresh(ctx context.Context) error {
 	doc := m.config.Authority.Document()
-	m.look(doc)
-	m.takeNotes()
+	m.loadDocument(doc)
+	m.loadStatus()
 	if err := m.resolve(ctx); err != nil {
 		return err
 	}
-	m.post(doc)
+	m.publishStatus(doc)
 	now := time.Now()
 	if !m.dirty && now.Before(m.due) {
 		return nil // as it was
@@ -275,11 +275,11 @@ func (m *Manager) refresh(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	life := crlLife
+	life := crlLifetime
 	for _, s := range signers {
 		life = max(life, 2*s.MaxTTL) // so that what is left at half outlives every leaf
 	}
-	late := m.reach(ctx, now, life)
+	late := m.syncListing(ctx, now, life)
 	if m.at == nil {
 		return late
 	}
@@ -293,7 +293,7 @@ func (m *Manager) refresh(ctx context.Context) error {
 	}
 	m.publish(&Lists{Version: doc.Version, Bundle: bundle, CRLs: crls, Leave: doc.Domains[m.config.Domain.String()].Hurried()}, signers, off)
 	late = errors.Join(late, failed)
-	if m.dirty, m.due = false, now.Add(lookEvery); late != nil || m.waiting {
+	if m.dirty, m.due = false, now.Add(reviewEvery); late != nil || m.waiting {
 		m.due = now
 	}
 	if late == nil {
@@ -354,7 +354,7 @@ func (m *Manager) resolve(ctx context.Context) error {
 		return err
 	}
 	if !m.resolved || len(m.found) != known {
-		m.dirty, m.tells, m.all = true, nil, nil
+		m.dirty, m.shared, m.all = true, nil, nil
 		m.storeSet(true)
 	}
 	m.resolved, m.upTo = true, end
@@ -548,7 +548,7 @@ func (m *Manager) preview(ctx context.Context, r authority.Revocation) (*preview
 func (m *Manager) room(ctx context.Context, now time.Time) (int, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.look(m.config.Authority.Document())
+	m.loadDocument(m.config.Authority.Document())
 	if err := m.resolve(ctx); err != nil {
 		return 0, err
 	}
@@ -593,7 +593,7 @@ func (m *Manager) adopt(stored authority.Revocation, p *preview) {
 	if doc.State(m.config.Domain).LastCRL().Time.Before(pruned) { // see look
 		return
 	}
-	m.look(doc)
+	m.loadDocument(doc)
 	for _, c := range slices.Concat(p.all, p.ended) {
 		c.Revocation = last
 		if _, known := found[c.Serial]; !known {

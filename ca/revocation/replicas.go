@@ -30,9 +30,9 @@ const (
 	// gather is how long a number waits for other replicas to search their logs, so that one number does for all of them.
 	gather = 2 * time.Second
 	// heard is how recently another must have been heard of to be waited for.
-	heard = 5 * board.Beat / 2
+	liveWindow = 5 * board.Beat / 2
 	// maxTurns bounds how often a number is tried to be taken in one go, while others change the document.
-	maxTurns = 10
+	maxAttempts = 10
 	// maxSkew is how far clocks of replicas may differ: up to that, times of numbers do not go back.
 	maxSkew = 10 * time.Minute
 	// correctEvery is how often at most a number is taken since the last one is of a time that is ahead by more than that.
@@ -61,7 +61,7 @@ type entry struct {
 }
 
 // takeNotes takes over what other replicas say. Caller holds mu.
-func (m *Manager) takeNotes() {
+func (m *Manager) loadStatus() {
 	b := m.config.Board
 	if b == nil {
 		return
@@ -83,7 +83,7 @@ func (m *Manager) takeNotes() {
 }
 
 // noteOf returns what a replica said last. Its log says who it is, since names change; nil if it has said nothing.
-func (m *Manager) noteOf(l *authority.LogState) *board.Note {
+func (m *Manager) statusOf(l *authority.LogState) *board.Note {
 	var best *board.Note
 	for i := range m.notes {
 		if n := &m.notes[i]; n.LogID == l.ID && (best == nil || n.Replica == l.Replica || best.Replica != l.Replica && n.Resolved > best.Resolved) {
@@ -106,9 +106,9 @@ func (m *Manager) others(doc *authority.Document) []*authority.LogState {
 }
 
 // told returns what was found, as the own note has it; there is a board. Caller holds mu.
-func (m *Manager) told() []board.Revoked {
-	if m.tells != nil {
-		return m.tells
+func (m *Manager) sharedRevoked() []board.Revoked {
+	if m.shared != nil {
+		return m.shared
 	}
 	all := make([]board.Revoked, 0, len(m.found))
 	add := func(gone func(*Certificate) bool) {
@@ -123,17 +123,17 @@ func (m *Manager) told() []board.Revoked {
 		all = all[:0]
 		add(func(c *Certificate) bool { return c.gone(now) })
 	}
-	m.tells, m.omitted = m.config.Board.Fit(all)
-	return m.tells
+	m.shared, m.omitted = m.config.Board.Fit(all)
+	return m.shared
 }
 
 // post says in the own note what was found. Caller holds mu.
-func (m *Manager) post(doc *authority.Document) {
+func (m *Manager) publishStatus(doc *authority.Document) {
 	b := m.config.Board
 	if b == nil {
 		return
 	}
-	told := m.told()
+	told := m.sharedRevoked()
 	b.Own(func(n *board.Note) {
 		n.LogID, n.Revoked, n.Omitted = m.config.Authority.LogID(), told, uint64(m.omitted)
 		if m.resolved {
@@ -177,10 +177,10 @@ func (m *Manager) union(doc *authority.Document) map[string]Certificate {
 			add(c)
 		}
 	} else {
-		told(m.told())
+		told(m.sharedRevoked())
 		for _, l := range m.others(doc) {
 			for i := range m.notes {
-				if n := &m.notes[i]; n.LogID == l.ID && n == m.noteOf(l) {
+				if n := &m.notes[i]; n.LogID == l.ID && n == m.statusOf(l) {
 					told(n.Revoked)
 				}
 			}
@@ -238,16 +238,16 @@ func (m *Manager) listingOf(doc *authority.Document, c document.CRL) *listing {
 
 // reach brings m.at to what the document says the CRLs are, or has the document say what they should be. An error says why that cannot be
 // now; what was reached before stands. Caller holds mu.
-func (m *Manager) reach(ctx context.Context, now time.Time, life time.Duration) error {
+func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Duration) error {
 	m.waiting = false
-	for range maxTurns {
+	for range maxAttempts {
 		doc := m.config.Authority.Document()
-		m.look(doc)
+		m.loadDocument(doc)
 		if err := m.resolve(ctx); err != nil {
 			return err
 		}
-		m.post(doc)
-		m.takeNotes()
+		m.publishStatus(doc)
+		m.loadStatus()
 		last := doc.Domains[m.config.Domain.String()].LastCRL()
 		ahead := last.Content != "" && last.Time.After(now.Add(maxSkew))
 		if ahead && now.Sub(m.corrected) < correctEvery {
@@ -257,13 +257,13 @@ func (m *Manager) reach(ctx context.Context, now time.Time, life time.Duration) 
 				last.Time.Format(time.RFC3339))
 		}
 		current := func() bool {
-			return !ahead && m.isReached(doc, last) && !due(last, now, life) &&
+			return !ahead && m.adoptListing(doc, last) && !due(last, now, life) &&
 				(!m.at.legacy || now.Sub(m.took) < upgradeEvery)
 		}
 		if current() {
 			return nil
 		}
-		if err := m.mayTake(ctx, doc, last, now); err != nil || m.waiting {
+		if err := m.prepareAllocation(ctx, doc, last, now); err != nil || m.waiting {
 			return err
 		}
 		if current() { // by what was read meanwhile
@@ -290,7 +290,7 @@ func (m *Manager) reach(ctx context.Context, now time.Time, life time.Duration) 
 }
 
 // isReached reports whether we have all that the last CRLs list, and takes it over.
-func (m *Manager) isReached(doc *authority.Document, last document.CRL) bool {
+func (m *Manager) adoptListing(doc *authority.Document, last document.CRL) bool {
 	if last.Content == "" {
 		return false
 	}
@@ -311,7 +311,7 @@ func (m *Manager) prune(at time.Time) {
 	for serial, c := range m.found {
 		if _, named := m.predicates.Serials[serial]; !named && c.gone(at) {
 			delete(m.found, serial)
-			m.tells = nil
+			m.shared = nil
 		}
 	}
 	m.pruned = at
@@ -326,7 +326,7 @@ func due(last document.CRL, now time.Time, life time.Duration) bool {
 
 // mayTake gets ready to take a number: others are given time to tell, what we know is told, and what they told is read. It sets waiting if
 // it is too early. Caller holds mu.
-func (m *Manager) mayTake(ctx context.Context, doc *authority.Document, last document.CRL, now time.Time) error {
+func (m *Manager) prepareAllocation(ctx context.Context, doc *authority.Document, last document.CRL, now time.Time) error {
 	b := m.config.Board
 	if b == nil {
 		return nil
@@ -344,16 +344,16 @@ func (m *Manager) mayTake(ctx context.Context, doc *authority.Document, last doc
 	if err := b.Read(ctx); err != nil {
 		return fmt.Errorf("reading the revoked certificates of other replicas: %w", err)
 	}
-	m.takeNotes()
-	if m.at != nil || last.Content == "" || now.Sub(m.started) >= patience {
+	m.loadStatus()
+	if m.at != nil || last.Content == "" || now.Sub(m.started) >= missingCRLTimeout {
 		return nil
 	}
 	for _, l := range m.others(doc) { // we have just started: what we do not know would leave the CRLs
-		if l.Key != "" && m.noteOf(l) == nil && m.listingOf(doc, last).sum != last.Content {
+		if l.Key != "" && m.statusOf(l) == nil && m.listingOf(doc, last).sum != last.Content {
 			return fmt.Errorf(
 				"CRL number %d lists certificates known only to replica %s, which has no status record; waiting for "+
 					"it until %s", last.Number, nameOf(l),
-				text.Time(m.started.Add(patience)))
+				text.Time(m.started.Add(missingCRLTimeout)))
 		}
 	}
 	return nil
@@ -363,7 +363,7 @@ func (m *Manager) mayTake(ctx context.Context, doc *authority.Document, last doc
 func (m *Manager) gathering(doc *authority.Document, now time.Time) bool {
 	need := doc.Domains[m.config.Domain.String()].NeedsResolved()
 	for _, l := range m.others(doc) {
-		if n := m.noteOf(l); n != nil && l.DeclaredDead == nil && n.Resolved < need && now.Sub(n.Seen) < heard {
+		if n := m.statusOf(l); n != nil && l.DeclaredDead == nil && n.Resolved < need && now.Sub(n.Seen) < liveWindow {
 			return true
 		}
 	}
@@ -379,7 +379,7 @@ func (m *Manager) behind() map[uint32]bool {
 		return out
 	}
 	for _, l := range m.others(doc) {
-		if n := m.noteOf(l); n == nil || n.Resolved < state.NeedsResolved() || n.Omitted > 0 {
+		if n := m.statusOf(l); n == nil || n.Resolved < state.NeedsResolved() || n.Omitted > 0 {
 			out[l.ID] = true
 		}
 	}
@@ -402,7 +402,7 @@ func (m *Manager) missingLogs(doc *authority.Document) (out []string) {
 		trouble = m.config.Board.Trouble()
 	}
 	for _, l := range m.others(doc) {
-		n := m.noteOf(l)
+		n := m.statusOf(l)
 		why := ""
 		if t := trouble[l.Replica]; t != "" {
 			why = ": its status record was rejected because " + t
@@ -452,7 +452,7 @@ func (m *Manager) acknowledge(ctx context.Context, doc *authority.Document) {
 	}
 	now, before := time.Now(), m.blocked
 	if m.blocked = m.config.Authority.HoldsPrepared(ctx); m.blocked == nil {
-		m.blocked = m.inStep(doc)
+		m.blocked = m.checkIssuerCurrent(doc)
 	}
 	if m.blocked == nil && m.config.Acknowledge != nil {
 		m.blocked = m.config.Acknowledge(ctx, doc)
@@ -460,9 +460,9 @@ func (m *Manager) acknowledge(ctx context.Context, doc *authority.Document) {
 	if m.blocked != nil {
 		m.due = now.Add(2 * gather)
 		if before == nil { // an issuer comes into use a moment after its document
-			m.due, m.blockedTold = now.Add(gather/4), false
-		} else if !m.blockedTold {
-			m.blockedTold = true
+			m.due, m.blockedLogged = now.Add(gather/4), false
+		} else if !m.blockedLogged {
+			m.blockedLogged = true
 			m.config.Logger.Warn(
 				"this replica cannot acknowledge the authority document; other replicas wait until it does or is "+
 					"forgotten", "version", doc.Version, "reason", m.blocked.Error())
@@ -476,7 +476,7 @@ func (m *Manager) acknowledge(ctx context.Context, doc *authority.Document) {
 }
 
 // inStep returns why what is signed here is not what a document says: nil if nothing is signed.
-func (m *Manager) inStep(doc *authority.Document) error {
+func (m *Manager) checkIssuerCurrent(doc *authority.Document) error {
 	i := m.config.Authority.InUse()
 	if i == nil {
 		return nil
@@ -515,7 +515,7 @@ func (m *Manager) Acknowledged(ctx context.Context, version uint64) error {
 func (m *Manager) unacknowledged(version uint64) (out []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.takeNotes()
+	m.loadStatus()
 	doc := m.config.Authority.Document()
 	if m.acknowledged < version {
 		why := m.state.Load().Err
@@ -525,7 +525,7 @@ func (m *Manager) unacknowledged(version uint64) (out []string) {
 		out = append(out, fmt.Sprintf("this replica (%v)", why))
 	}
 	for _, l := range m.others(doc) {
-		switch n := m.noteOf(l); {
+		switch n := m.statusOf(l); {
 		case l.DeclaredDead != nil || n != nil && n.Acknowledged >= version:
 		case n == nil:
 			out = append(out, fmt.Sprintf("replica %s, which has never been seen", nameOf(l)))

@@ -22,7 +22,7 @@ type Certificate struct {
 }
 
 // gone reports whether a certificate has ended by all clocks.
-func (c *Certificate) gone(now time.Time) bool { return now.After(c.NotAfter.Add(endedStays)) }
+func (c *Certificate) gone(now time.Time) bool { return now.After(c.NotAfter.Add(expiryGrace)) }
 
 // errNoLog: the predicate cannot be resolved.
 var errNoLog = errors.New(
@@ -47,7 +47,7 @@ func (m *Manager) scan(ctx context.Context, p *Predicates, from int64, since tim
 			return 0, fmt.Errorf("finding revoked certificates: %w", err)
 		}
 	}
-	alive := since.Add(-endedStays)
+	alive := since.Add(-expiryGrace)
 	q := verify.Query{From: from, Keep: func(raw []byte) bool { return p.MayMatch(raw, alive) }}
 	err = r.Search(ctx, q, func(f verify.Found) error {
 		e := f.Entry

@@ -277,7 +277,7 @@ func TestKilledBetweenDocumentAndCRL(t *testing.T) {
 		t.Errorf("CRL number %v follows %v", next, number)
 	}
 	// A number that was taken and not used, as by a crash while signing, is not used again.
-	if err := w.keeper.TakeCRL(t.Context(), w.keeper.Document(), document.CRL{Time: time.Now(), Until: time.Now().Add(crlLife), Content: "never signed"}); err != nil {
+	if err := w.keeper.TakeCRL(t.Context(), w.keeper.Document(), document.CRL{Time: time.Now(), Until: time.Now().Add(crlLifetime), Content: "never signed"}); err != nil {
 		t.Fatal(err)
 	}
 	taken := w.keeper.Document().State(td).CRL.Number
@@ -445,7 +445,7 @@ func TestCRLsAreSignedEarly(t *testing.T) {
 	}
 	w = w.change(func(d *authority.Document) error {
 		c := d.State(td).CRL
-		c.Time, c.Until = c.Time.Add(-crlLife/2), c.Until.Add(-crlLife/2)
+		c.Time, c.Until = c.Time.Add(-crlLifetime/2), c.Until.Add(-crlLifetime/2)
 		return nil
 	})
 	w.refresh()
@@ -453,7 +453,7 @@ func TestCRLsAreSignedEarly(t *testing.T) {
 		t.Errorf("past half of its life CRL %v was not signed anew: %v, until %s", before.Number, after.Number, after.NextUpdate)
 	}
 	last := w.keeper.Document().State(td).LastCRL()
-	if due(last, time.Now(), crlLife) || !due(last, time.Now(), crlLife+time.Second) {
+	if due(last, time.Now(), crlLifetime) || !due(last, time.Now(), crlLifetime+time.Second) {
 		t.Error("a CRL that is too short for today's leaves should be signed anew, and no other")
 	}
 }

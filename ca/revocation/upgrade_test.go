@@ -21,7 +21,7 @@ func TestCRLFormAcrossUpgrade(t *testing.T) {
 		olderReplicaTakes := func() {
 			now := time.Now().UTC().Truncate(time.Second)
 			content := fmt.Sprintf("%x", sha256.Sum256([]byte("chancery CRL content 1\n")))
-			next := document.CRL{Time: now, Until: now.Add(crlLife), Content: content}
+			next := document.CRL{Time: now, Until: now.Add(crlLifetime), Content: content}
 			if err := w.keeper.TakeCRL(t.Context(), w.keeper.Document(), next); err != nil {
 				t.Fatal(err)
 			}

@@ -9,20 +9,23 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 )
 
-// This file puts a new issuer into use in two steps. A verifier that has CRLs refuses every leaf of an issuer whose CRL it lacks (decision D22): so the CRL of a new issuer is out before its first leaf.
+// A new issuer is activated in two steps. A verifier that checks CRLs rejects every leaf of an issuer whose CRL it
+// lacks, so the CRL must be distributed before the first leaf. An issuer that an admin or a parent CA supplied is
+// Wanted: it is activated as soon as every server and its agents have the CRL. One that the server created waits until
+// it is due.
 
-// reconnect is how long after a start agents may need to be back: they try again after a minute and a half at most. The
-// server may have ended before the CRL of the issuer that it prepared was out.
+// reconnect is how long agents may need to reconnect after a start; they retry within 90 seconds. The server may have
+// stopped before the CRL of a prepared issuer was distributed.
 const reconnect = 2 * time.Minute
 
-// due reports whether a prepared issuer should sign: once nobody can have a valid leaf who was last seen before it was
-// prepared, and so may lack its CRL; sooner if the one in use has not that long.
+// due reports whether a prepared issuer should be activated. That is once every consumer last seen before it was
+// prepared, which may lack its CRL, has only expired leaves; or sooner if the active issuer is about to expire.
 func (a *Keeper) due(next *Authority, using *x509.Certificate, now time.Time) bool {
 	lead := a.lead(using)
 	return now.Sub(next.Created) >= lead && now.Sub(a.running) >= reconnect || using.NotAfter.Sub(now) < lead
 }
 
-// announced returns why an issuer waits whose CRL should be out before it signs, if there is time for another try.
+// announced returns an error if the next issuer's CRL is not distributed yet and there is still time to wait.
 func (a *Keeper) announced(ctx context.Context, next *Authority, using *x509.Certificate, now time.Time) error {
 	if why := a.announce(ctx); why != nil && using.NotAfter.Sub(now) >= a.lead(using) {
 		return &pendingError{next.ID, why}
@@ -35,8 +38,8 @@ func (a *Keeper) lead(cert *x509.Certificate) time.Duration {
 	return min(MaxTTL(a.config.Profiles), cert.NotAfter.Sub(cert.NotBefore)/6)
 }
 
-// prepare makes the next issuer under the active root. Roots being all that verifiers know, nobody needs to learn of it
-// but by its CRL: each leaf is sent with its issuer.
+// prepare creates the next issuer under the active root. Verifiers need only its CRL in advance, because each leaf is
+// sent with its issuer.
 func (a *Keeper) prepare(ctx context.Context) error {
 	err := a.createSuccessor(ctx, func(next *Document, key Key, cert *x509.Certificate) (*Authority, error) {
 		err := next.Prepare(a.config.Domain, key, a.config.Sealer, cert)
@@ -48,10 +51,11 @@ func (a *Keeper) prepare(ctx context.Context) error {
 	return err
 }
 
-// changer is one of the ways to change the document: Change, or Drive.
+// changer changes the document. It is Change or Drive.
 type changer func(ctx context.Context, f func(next *Document) error) error
 
-// activate puts a prepared issuer to use. A crash before the store leaves it prepared; after, the next start uses it.
+// activate makes a prepared issuer the active one. After a crash it is either still prepared or active at the next
+// start.
 func (a *Keeper) activate(ctx context.Context, change changer, id string) error {
 	return change(ctx, func(next *Document) error {
 		was := ""
@@ -72,11 +76,11 @@ func (a *Keeper) activate(ctx context.Context, change changer, id string) error 
 	})
 }
 
-// Announce sets what is called while an issuer waits to be used: it should return once the CRLs of all CRLSigners are out, or
-// with the reason why they cannot be had now. It is called before Run.
+// Announce sets the function that is called before an issuer is activated. It should return nil once the CRLs of all
+// CRLSigners are distributed, or the reason why they are not. Call it before Run.
 func (a *Keeper) Announce(f func(context.Context) error) { a.announce = f }
 
-// warnUnannounced is for an issuer that is to be used, whatever comes.
+// warnUnannounced logs that an issuer is activated although its CRL is not distributed.
 func (a *Keeper) warnUnannounced(why error) {
 	if why != nil {
 		a.config.Logger.Error(
@@ -85,7 +89,7 @@ func (a *Keeper) warnUnannounced(why error) {
 	}
 }
 
-// HoldsPrepared returns why an issuer that waits to sign could not sign here; nil if each could, or if none waits.
+// HoldsPrepared returns an error if this server cannot open a prepared issuer.
 func (a *Keeper) HoldsPrepared(ctx context.Context) error {
 	doc := a.Document()
 	state := a.stateOf(doc)

@@ -4,7 +4,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// What package document owns, under the names by which those know it who deal with a Keeper.
+// Aliases of types in package document, for users of a Keeper.
 type (
 	// Document is the authority document.
 	Document = document.Document
@@ -12,11 +12,11 @@ type (
 	Authority = document.Authority
 	// LogState names one replica's log in it.
 	LogState = document.LogState
-	// Key is an authority's key as it enters the document.
+	// Key is an authority's key as it is added to the document.
 	Key = document.Key
-	// Revocation is a predicate that was revoked.
+	// Revocation is a stored revocation.
 	Revocation = document.Revocation
-	// Predicate says which certificates are revoked.
+	// Predicate selects the certificates to revoke.
 	Predicate = document.Predicate
 )
 
@@ -30,7 +30,7 @@ const (
 	StateRetiring = document.StateRetiring
 )
 
-// NewLogID returns a log ID at random.
+// NewLogID returns a random log ID.
 func NewLogID() uint32 { return document.NewLogID() }
 
 // DecodeDocument reads and authenticates a document; see document.Decode.

@@ -17,11 +17,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns what the first document of an authority has: a root and an issuer that are made, or what is kept elsewhere and adopted.
-//
-// It refuses roots that have ended or may not sign. It makes a root for `authority init` alone (decision D11).
-
-// InitConfig says what it is made of; see authority.Config.
+// InitConfig configures the first root and issuer of an authority document. See Config for the fields.
 type InitConfig struct {
 	Domain             trust.Domain
 	Sealer             *keys.Sealer
@@ -31,7 +27,7 @@ type InitConfig struct {
 	RootTTL, IssuerTTL time.Duration
 }
 
-// Create makes a root and an issuer under it.
+// Create generates a root and an issuer under it.
 func (c InitConfig) Create(ctx context.Context, doc *document.Document, actor string) error {
 	root, err := GenerateAuthorities(ctx, c.Keys, c.KeyType)
 	if err != nil {
@@ -74,7 +70,8 @@ func (c InitConfig) Adopt(doc *document.Document, dir string, layout files.Layou
 	return doc.Add(c.Domain, document.KindIssuer, document.Key{}, c.Sealer, set.Chain[0], set.Chain[1:]...)
 }
 
-// AdoptRoots writes the roots of a CA that is kept elsewhere into the document. They enter as one generation.
+// AdoptRoots adds the roots of an external CA to the document. It skips expired roots if a usable one is given, and
+// rejects roots that cannot sign.
 func (c InitConfig) AdoptRoots(doc *document.Document, roots []*x509.Certificate) error {
 	now := time.Now()
 	usable := slices.ContainsFunc(roots, func(r *x509.Certificate) bool { return parent.CheckRoot(r, now) == nil })
@@ -94,7 +91,7 @@ func (c InitConfig) AdoptRoots(doc *document.Document, roots []*x509.Certificate
 	return err
 }
 
-// IssuerOf checks a set as a whole and returns its issuer.
+// IssuerOf validates a set of plugged-in files and returns its issuer.
 func (c InitConfig) IssuerOf(set *files.Set, generation uint64, logID uint32) (*ca.Issuer, error) {
 	bundle, err := trust.NewBundle(c.Domain, generation, set.Roots)
 	if err != nil {

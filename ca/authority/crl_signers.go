@@ -13,17 +13,15 @@ import (
 	"github.com/chancery-project/chancery/internal/pki"
 )
 
-// This file opens issuers for their CRLs.
-
-// CRLSigner is an issuer that may have live leaves, or will have.
+// CRLSigner is an issuer that has or will have unexpired leaves.
 type CRLSigner struct {
 	ID       string
-	Chain    []*x509.Certificate // its own, and those between it and the root
-	Issuer   *ca.Issuer          // nil if it cannot sign a CRL; Why says why
+	Chain    []*x509.Certificate // its certificate and intermediates
+	Issuer   *ca.Issuer          // nil if it cannot sign a CRL; see Why
 	Why      error
-	Retry    bool   // its key is somewhere, and may open another time
-	CRL      []byte // its last one, where one is kept
-	KeepCRL  bool   // its key lies outside: the last CRL should be kept
+	Retry    bool   // its key exists and may open on a later attempt
+	CRL      []byte // its last CRL, if one is stored
+	KeepCRL  bool   // its key is external, so its last CRL should be stored
 	MaxTTL   time.Duration
 	NotAfter time.Time // of its certificate
 }
@@ -52,8 +50,8 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 			if err != nil {
 				return nil, err
 			}
-			live := ca.LeafTTLLimit // whatever the profile was
-			if !x.HasKey() {        // no longer than needed: one that cannot sign ends the CRLs of all
+			live := ca.LeafTTLLimit // covers every past profile
+			if !x.HasKey() {        // as short as possible: one issuer that cannot sign disables all CRLs
 				live = maxTTL + time.Minute
 			}
 			if now.After(chain[0].NotAfter) || now.After(state.LastSigned(x).Add(live)) || signsAlready(out, chain[0]) {
@@ -76,7 +74,7 @@ func signsAlready(all []CRLSigner, cert *x509.Certificate) bool {
 	return false
 }
 
-// crlIssuer opens an issuer once. After an error, retry says whether it may work another time.
+// crlIssuer opens and caches an issuer. After an error, retry reports whether a later attempt may succeed.
 func (h *Issuers) crlIssuer(ctx context.Context, doc *document.Document, x *document.Authority, cert *x509.Certificate) (_ *ca.Issuer, retry bool, _ error) {
 	if !pki.Allows(cert, x509.KeyUsageCRLSign) {
 		return nil, false, errors.New("its certificate's key usage lacks cRLSign, so verifiers would reject its CRLs")
@@ -86,7 +84,7 @@ func (h *Issuers) crlIssuer(ctx context.Context, doc *document.Document, x *docu
 	}
 	if !x.HasKey() {
 		if h.config.Plugged && x.State != document.StateRetiring {
-			return nil, true, h.config.Lacks(x) // the files may get it
+			return nil, true, h.config.Lacks(x) // the files may get the key later
 		}
 		return nil, false, errors.New("its key is no longer available")
 	}

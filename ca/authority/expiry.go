@@ -7,13 +7,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// IssuerExpired reports whether no replica can sign with what a document calls active.
+// IssuerExpired reports whether the document's active issuer is missing or has expired.
 func IssuerExpired(doc *document.Document, td trust.Domain, now time.Time) bool {
 	x, err := doc.Active(td, document.KindIssuer)
 	return err != nil || x.Ended(now)
 }
 
-// IssuerHalfExpired reports whether half of the active issuer's life is over.
+// IssuerHalfExpired reports whether the active issuer is past half of its lifetime.
 func IssuerHalfExpired(doc *document.Document, td trust.Domain, now time.Time) bool {
 	x, err := doc.Active(td, document.KindIssuer)
 	if err != nil {

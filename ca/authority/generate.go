@@ -16,9 +16,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file makes keys, and issuers with them.
-
-// GenerateAuthorities makes a key in a key store; without one, in memory, to be sealed into the document.
+// GenerateAuthorities generates a key in the key store or, if store is nil, in memory, to be sealed into the document.
 func GenerateAuthorities(ctx context.Context, store keys.Store, kt ca.KeyType) (document.Key, error) {
 	if kt == "" {
 		kt = ca.P256
@@ -38,7 +36,8 @@ func GenerateAuthorities(ctx context.Context, store keys.Store, kt ca.KeyType) (
 	return document.Key{Signer: signer, Ref: ref}, err
 }
 
-// Root returns a root of a document as one that signs, and its key; the active one if there is no id. ErrOffline if the key lies elsewhere.
+// Root opens a root for signing and returns it with its key. An empty id selects the active root. It returns ErrOffline
+// if the key is external.
 func (h *Issuers) Root(ctx context.Context, d *document.Document, id string) (*ca.Issuer, crypto.Signer, error) {
 	c := h.config
 	root, err := d.Active(c.Domain, document.KindRoot)
@@ -74,8 +73,8 @@ func (h *Issuers) Root(ctx context.Context, d *document.Document, id string) (*c
 	return signer, key, err
 }
 
-// NewIssuer makes a new issuer under a root of a document; the active one if there is no root. It changes nothing: see
-// document.ReplaceIssuer. The key's type is the root's.
+// NewIssuer creates an issuer under the given root, or under the active one if root is empty. The key type follows the
+// root's. It does not change the document; see Document.ReplaceIssuer.
 func (h *Issuers) NewIssuer(ctx context.Context, d *document.Document, root string, ttl time.Duration) (*x509.Certificate, document.Key, error) {
 	signer, rootKey, err := h.Root(ctx, d, root)
 	if err != nil {
@@ -93,14 +92,14 @@ func (h *Issuers) NewIssuer(ctx context.Context, d *document.Document, root stri
 	return issuer, key, err
 }
 
-// Lifetimes are what new authorities are like; zero means ca's defaults.
+// Lifetimes holds the key type and lifetimes of new authorities. Zero values select the defaults of package ca.
 type Lifetimes struct {
 	KeyType      ca.KeyType
 	Root, Issuer time.Duration
 }
 
-// Successors makes what a rotation leads to: a root and an issuer under it, or an issuer under the root that is there. After an error, made are
-// the keys that nobody needs.
+// Successors creates the target of a rotation: a root and an issuer under it, or only an issuer under an existing root.
+// After an error, the caller should delete the keys in made.
 func (h *Issuers) Successors(ctx context.Context, d *document.Document, r *document.Rotation, as Lifetimes) (root, issuer *document.Made, made []document.Key, err error) {
 	c := h.config
 	defer func() {
@@ -141,7 +140,7 @@ func (h *Issuers) Successors(ctx context.Context, d *document.Document, r *docum
 	return &document.Made{Key: made[0], Certificate: pair.Root}, &document.Made{Key: made[1], Certificate: pair.Issuer}, made, nil
 }
 
-// DropKeys deletes keys from a key store that were made for nothing.
+// DropKeys deletes unused keys from the key store.
 func DropKeys(ctx context.Context, store keys.Store, logger *slog.Logger, made ...document.Key) {
 	for _, key := range made {
 		if key.Ref == "" {

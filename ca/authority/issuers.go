@@ -18,22 +18,17 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns the issuers of an authority document that a server has opened: each with its key, and with the roots of the
-// document that it was opened for. It makes keys, and certificates of new authorities with them.
-//
-// It refuses an issuer whose leaves would fail a profile's lints. It changes no document, and decides nothing about which issuer is
-// used: that is package authority.
-
-// IssuersConfig says what issuers are made of.
+// IssuersConfig configures Issuers.
 type IssuersConfig struct {
 	Domain   trust.Domain
 	Sealer   *keys.Sealer
-	Keys     keys.Store // nil: none; keys are sealed into the document
+	Keys     keys.Store // nil if keys are sealed into the document
 	Log      *audit.Log
 	Profiles []*ca.Profile // each issuer is checked against them before use
 	LogID    func() uint32
-	May      func() error // why nothing may be signed now; nil: nothing is ever in the way
-	// Lacks says why an issuer cannot be opened whose key lies neither in the document nor in a key store; Plugged, that files may bring it.
+	May      func() error // returns an error while signing is blocked; optional
+	// Lacks returns the error for an issuer whose key is neither in the document nor in a key store. Plugged is set if
+	// plugged-in files may supply that key.
 	Lacks   func(x *document.Authority) error
 	Plugged bool
 }
@@ -44,21 +39,22 @@ type KeyedIssuer struct {
 	Key crypto.Signer
 }
 
-// Issuers are those that were opened, by ID; of plugged-in files they are nowhere else. All methods are safe for concurrent use.
+// Issuers opens the issuers of an authority document and caches them by ID. Keys from plugged-in files exist only in
+// this cache. It never changes the document or chooses the active issuer. All methods are safe for concurrent use.
 type Issuers struct {
 	config IssuersConfig
-	held   sync.Map // ID -> Issuer
-	// See Bounded; of a migration's two issuers each has its own.
+	held   sync.Map // ID -> KeyedIssuer
+	// Cached results of Bounded, one for each of a migration's two issuers.
 	capped, cappedSecond atomic.Pointer[cappedIssuer]
 }
 
-// NewIssuers returns a place for issuers, and nothing in it.
+// NewIssuers returns an empty cache.
 func NewIssuers(c IssuersConfig) *Issuers { return &Issuers{config: c} }
 
-// Keep has an issuer at hand from now on.
+// Keep adds an issuer to the cache.
 func (h *Issuers) Keep(i KeyedIssuer) { h.held.Store(i.SKI(), i) }
 
-// Get returns an issuer that is at hand.
+// Get returns a cached issuer.
 func (h *Issuers) Get(id string) (KeyedIssuer, bool) {
 	v, ok := h.held.Load(id)
 	if !ok {
@@ -67,7 +63,7 @@ func (h *Issuers) Get(id string) (KeyedIssuer, bool) {
 	return v.(KeyedIssuer), true
 }
 
-// LetGo forgets the issuers, and with them the keys, that keep does not name.
+// LetGo evicts the issuers, with their keys, for which keep returns false.
 func (h *Issuers) LetGo(keep func(id string) bool) {
 	h.held.Range(func(id, _ any) bool {
 		if !keep(id.(string)) {
@@ -77,14 +73,14 @@ func (h *Issuers) LetGo(keep func(id string) bool) {
 	})
 }
 
-// Len returns how many are at hand.
+// Len returns the number of cached issuers.
 func (h *Issuers) Len() int {
 	n := 0
 	h.held.Range(func(any, any) bool { n++; return true })
 	return n
 }
 
-// Is reports whether an issuer is what a document has as x, with the same roots.
+// Is reports whether i matches the document's entry x and has the document's roots.
 func (h *Issuers) Is(i *ca.Issuer, doc *document.Document, x *document.Authority) bool {
 	chain, err := x.Certificates()
 	if err != nil || !i.Certificate().Equal(chain[0]) {
@@ -98,7 +94,8 @@ func (h *Issuers) Is(i *ca.Issuer, doc *document.Document, x *document.Authority
 	return err == nil && x.DomainOf(bundle.Domain()) == i.Domain() && bundle.SameRoots(i.Bundle()) && bundle.Generation() == i.Bundle().Generation()
 }
 
-// Check is done before a document names an issuer: one that fails it must not be what the next start finds.
+// Check lints sample certificates of an issuer under each profile. It runs before the issuer is stored, so that the
+// next start never finds an unusable one.
 func (h *Issuers) Check(i *ca.Issuer) error {
 	if err := i.SelfCheck(h.config.Profiles...); err != nil {
 		return fmt.Errorf("issuer %s rejected: %w", i.SKI(), err)
@@ -106,8 +103,8 @@ func (h *Issuers) Check(i *ca.Issuer) error {
 	return nil
 }
 
-// Open returns an issuer of a document, whatever its state. One that was opened before is not opened again; of plugged-in
-// files there is no other way.
+// Open returns an issuer of the document, in any state. It reuses a cached issuer, which is the only source of keys
+// from plugged-in files.
 func (h *Issuers) Open(ctx context.Context, d *document.Document, x *document.Authority) (KeyedIssuer, error) {
 	c := h.config
 	chain, err := x.Certificates()
@@ -119,7 +116,7 @@ func (h *Issuers) Open(ctx context.Context, d *document.Document, x *document.Au
 		if h.Is(have.Issuer, d, x) {
 			return have, nil
 		}
-		if !x.HasKey() && trust.SameKey(chain[0].PublicKey, have.Key.Public()) { // the roots have changed, or the certificate of the key
+		if !x.HasKey() && trust.SameKey(chain[0].PublicKey, have.Key.Public()) { // the roots or the key's certificate changed
 			key = have.Key
 			if len(chain) == 1 { // older versions stored no chain
 				chain = append(chain, have.Chain()...)
@@ -142,8 +139,8 @@ func (h *Issuers) Open(ctx context.Context, d *document.Document, x *document.Au
 	return KeyedIssuer{issuer, key}, err
 }
 
-// Try opens and checks an issuer of a document that is to be stored. It is then at hand when the document comes into use. A
-// crash in between leaves an issuer that has signed nothing.
+// Try opens, checks and caches an issuer of a document that is about to be stored. A crash in between leaves an issuer
+// that has signed nothing.
 func (h *Issuers) Try(ctx context.Context, next *document.Document, x *document.Authority) error {
 	use, err := h.Open(ctx, next, x)
 	if err != nil {
@@ -156,7 +153,7 @@ func (h *Issuers) Try(ctx context.Context, next *document.Document, x *document.
 	return nil
 }
 
-// TryOut makes the issuer as a server would, lints what it would sign under each profile, and has its key sign.
+// TryOut builds the issuer as a server would, lints sample certificates under each profile, and tests its key.
 func (h *Issuers) TryOut(key crypto.Signer, b *trust.Bundle, chain []*x509.Certificate) error {
 	c := h.config
 	issuer, err := ca.NewIssuer(ca.IssuerConfig{Domain: b.Domain(), Key: key, Chain: chain, Bundle: b, LogID: c.LogID(), Log: c.Log})
@@ -169,7 +166,7 @@ func (h *Issuers) TryOut(key crypto.Signer, b *trust.Bundle, chain []*x509.Certi
 	return keys.Check(key)
 }
 
-// MaxTTL is the longest life of a leaf under some profiles.
+// MaxTTL returns the longest leaf lifetime of the profiles, and at least ca.DefaultMaxTTL.
 func MaxTTL(profiles []*ca.Profile) time.Duration {
 	longest := ca.DefaultMaxTTL
 	for _, p := range profiles {
@@ -178,7 +175,7 @@ func MaxTTL(profiles []*ca.Profile) time.Duration {
 	return longest
 }
 
-// ErrOffline: issuers cannot be signed here.
+// ErrOffline means that the root key is external, so this server cannot sign issuers.
 var ErrOffline = errors.New(
 	"the root key is held externally, so this server cannot renew its issuer: use `chancery authority " +
 		"csr` and `authority import`, or set `parent` in the config")

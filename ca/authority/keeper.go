@@ -1,8 +1,11 @@
-// Package authority owns a server's hold on its authority document: making the first one, loading it, keeping the
-// issuer of the moment, renewing the issuer under its root, and taking plugged-in issuer files into use.
+// Package authority manages a server's roots and issuers. It creates and loads the authority document, keeps the active
+// issuer ready to sign, renews it, and adopts issuers from plugged-in files, imports and parent CAs.
 //
-// It refuses to make a root on its own (invariant 11): Init is called by an explicit command, and MakeSuccessors for a rotation that was
-// asked for. It refuses a change of the roots in plugged-in files by more than one step (decision D7).
+// A server signs only with the issuer that its document marks active. If that key cannot be opened, it signs nothing.
+// The issuer and the document are atomics, so issuing never calls the store.
+//
+// A root is never created implicitly: Init runs on an explicit command, and MakeSuccessors only for a rotation. The
+// roots in plugged-in files may change by only one step at a time.
 package authority
 
 import (
@@ -28,7 +31,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Config says where an authority has its parts.
+// Config configures a Keeper.
 type Config struct {
 	Domain   trust.Domain
 	Store    store.Store
@@ -36,60 +39,62 @@ type Config struct {
 	Log      *audit.Log
 	Logger   *slog.Logger
 	Replica  string        // name of this server among those that share the store; "server" if empty
-	Mark     string        // file that notes which document this server has seen (decision D9); empty for none
+	Mark     string        // high-water mark file, which detects rollbacks; empty for none
 	Profiles []*ca.Profile // each issuer is checked against them before use
-	Plugged  *Plugged      // issuer from files; nil = issuer and root lie in the document
+	Plugged  *Plugged      // issuer from files; nil if the document holds the issuer and root
 	// IssuanceLog is the issuance log that Log is mirrored to; zero for none. The document must list the same for this server.
 	IssuanceLog LogState
 	Keys        keys.Store // where new keys are made; nil = in memory, to be sealed into the document
 	KeyType     ca.KeyType // of new keys; default p256. See ca.IssuerType for issuers
-	// RootTTL and IssuerTTL are the lifetimes of what is made here; zero means ca's defaults.
+	// RootTTL and IssuerTTL are the lifetimes of new authorities. Zero selects the defaults of package ca.
 	RootTTL, IssuerTTL time.Duration
-	// Roots are those of a CA kept elsewhere: Init takes them and makes no key. The issuer comes by Request and Import.
+	// Roots are the roots of an external CA. Init adopts them and generates no key; the issuer comes from Request and
+	// Import.
 	Roots []*x509.Certificate
-	// Parented is set where a parent CA renews the issuer (package parent/renewal): Open does without one, and Run renews none.
+	// Parented is set if a parent CA renews the issuer (package parent/renewal). Open then needs no issuer, and Run
+	// renews none.
 	Parented bool
 }
 
-// Plugged names the folder of a plugged-in issuer.
+// Plugged names the directory of a plugged-in issuer.
 type Plugged struct {
 	Dir    string
 	Layout files.Layout
 }
 
-// name is that of this replica.
+// name returns this replica's name.
 func (c Config) name() string { return cmp.Or(c.Replica, "server") }
 
 // Own returns the entry of this server in a document; nil if it is not registered there.
 func (c Config) Own(d *Document) *LogState { return d.Own(c.name(), c.IssuanceLog.Key) }
 
-// Keeper holds the issuer of the moment: the one that the newest document calls active, and no other.
+// Keeper manages the CA. It holds the issuer that the newest authority document marks active.
 type Keeper struct {
-	*replica.Hold // of the document
+	*replica.Hold // the replica's copy of the document
 	config        Config
 	issuer        atomic.Pointer[ca.Issuer]
 	inUse         atomic.Pointer[KeyedIssuer] // the same issuer, with its key
-	pair          atomic.Pointer[Pair]        // the same issuer, with that of a migration's other trust domain
+	pair          atomic.Pointer[Pair]        // the same issuer, with a migration's second issuer
 	noIssuer      atomic.Pointer[error]       // why there is no issuer
-	failed        atomic.Pointer[error]       // of the last try to look after the issuer; nil if it did not fail
+	failed        atomic.Pointer[error]       // error of the last reconcile, if any
 	newest        atomic.Pointer[files.Set]   // plugged-in files that passed all checks
 	filesErr      atomic.Pointer[error]       // why the plugged-in files were last rejected
 
-	warned  time.Time // when mindIssuer warned last; of Run's goroutine
-	running time.Time // since when Run looks; likewise
+	warned  time.Time // time of the last warning; owned by reconcileLoop
+	running time.Time // when reconcileLoop started; owned by it
 
-	taken    uint64 // version that take saw last; guarded by the lock of changes
+	taken    uint64 // last version that take saw; guarded by the change lock
 	held     *Issuers
 	announce func(context.Context) error // see Announce
-	wake     chan struct{}               // wakes who minds the issuer
+	wake     chan struct{}               // wakes reconcileLoop
 	used     func()                      // see OnUse
-	seen     atomic.Pointer[SwapHistory] // what became of plugged-in files
+	seen     atomic.Pointer[SwapHistory] // history of the plugged-in roots
 	staged   bool                        // see Staged
-	making   atomic.Pointer[error]       // of the last try to make a rotation's successor; nil if it did not fail
+	making   atomic.Pointer[error]       // error of the last MakeSuccessors, if any
 }
 
-// Init makes the first document: with a new root and issuer, or adopting plugged-in files. store.ErrConflict if
-// there is a document already. A crash on the way leaves the store without a document, and Init can be called again.
+// Init creates the first document, with a new root and issuer or from existing ones. It returns store.ErrConflict if a
+// document exists. A crash leaves the store without a document, so Init can be called again.
 func Init(ctx context.Context, c Config, actor string) (*Document, error) {
 	if _, _, err := c.Store.Load(ctx); err == nil {
 		return nil, fmt.Errorf(
@@ -140,8 +145,8 @@ func Init(ctx context.Context, c Config, actor string) (*Document, error) {
 	return doc, c.Store.Create(ctx, doc.Version, data)
 }
 
-// Open loads the document, registers this server in it, and makes the active issuer ready. A missing document is an error that
-// names the command to run. One whose issuer has ended is left to Run.
+// Open loads the document, registers this server in it, and opens the active issuer. If the document is missing, the
+// error names the command to run. An expired issuer is left for Run to renew.
 func Open(ctx context.Context, c Config) (*Keeper, error) {
 	a, err := load(ctx, c)
 	if err != nil {
@@ -168,7 +173,7 @@ func Open(ctx context.Context, c Config) (*Keeper, error) {
 	case err != nil && issuer.Ended(time.Now()) && a.offline():
 		return nil, fmt.Errorf("%w: %w", err, ErrOffline)
 	case err != nil && issuer.Ended(time.Now()):
-		a.noIssuer.Store(&err) // the server was off for longer than its issuer lived; its root may still stand
+		a.noIssuer.Store(&err) // the issuer expired while the server was down; its root may still be valid
 		return a, nil
 	case err != nil:
 		return nil, err
@@ -177,7 +182,7 @@ func Open(ctx context.Context, c Config) (*Keeper, error) {
 	return a, nil
 }
 
-// load gets hold of the document.
+// load opens the document without opening an issuer.
 func load(ctx context.Context, c Config) (*Keeper, error) {
 	a := &Keeper{config: c, announce: func(context.Context) error { return nil }, wake: make(chan struct{}, 1), used: func() {}}
 	var err error
@@ -195,7 +200,7 @@ func load(ctx context.Context, c Config) (*Keeper, error) {
 	return a, nil
 }
 
-// nothing returns a place for issuers that are opened.
+// newIssuers returns an empty issuer cache.
 func (a *Keeper) newIssuers() *Issuers {
 	c := a.config
 	return NewIssuers(IssuersConfig{
@@ -204,16 +209,16 @@ func (a *Keeper) newIssuers() *Issuers {
 	})
 }
 
-// offline reports whether the root's key lies elsewhere.
+// offline reports whether the root key is external.
 func (a *Keeper) offline() bool {
 	root, err := a.Document().Active(a.config.Domain, KindRoot)
 	return err == nil && !root.HasKey()
 }
 
-// Issuer returns the issuer of the moment, or why nothing can be issued.
+// Issuer returns the active issuer, or the reason why nothing can be issued.
 func (a *Keeper) Issuer() (*ca.Issuer, error) { return a.usable(a.issuer.Load(), nil) }
 
-// usable returns an issuer as it may be used now; err is why there is none.
+// usable checks that an issuer may sign now, and caps it if necessary. A non-nil err explains why i is nil.
 func (a *Keeper) usable(i *ca.Issuer, err error) (*ca.Issuer, error) {
 	if why := a.MaySign(); why != nil {
 		return nil, why
@@ -232,10 +237,10 @@ func (a *Keeper) usable(i *ca.Issuer, err error) (*ca.Issuer, error) {
 	return a.bounded(i, time.Now())
 }
 
-// InUse returns the issuer of the moment, also one that has ended, for who looks after it. Nil if there is none yet.
+// InUse returns the active issuer, even if it has expired, or nil if there is none. It is not for signing.
 func (a *Keeper) InUse() *ca.Issuer { return a.issuer.Load() }
 
-// swap puts an issuer to use. Caller has the lock of changes or is alone.
+// swap starts using an issuer. The caller holds the change lock or has exclusive access.
 func (a *Keeper) swap(ctx context.Context, use KeyedIssuer) {
 	i := use.Issuer
 	a.held.Keep(use)
@@ -246,12 +251,11 @@ func (a *Keeper) swap(ctx context.Context, use KeyedIssuer) {
 	a.used()
 }
 
-// OnUse sets what is called each time that another issuer, or one with other roots, comes into use; it must not block. It is called
-// before Run.
+// OnUse sets a function that is called whenever the issuer or its roots change. It must not block. Call it before Run.
 func (a *Keeper) OnUse(f func()) { a.used = f }
 
-// take puts the active issuer of a document to use that came into use, whoever wrote it. Where it cannot be opened here, nothing
-// is issued: another issuer is not for this server to choose.
+// take switches to the active issuer of a newly adopted document. If that issuer cannot be opened, issuing stops: a
+// server never falls back to another issuer.
 func (a *Keeper) take(ctx context.Context, doc *Document) {
 	if a.taken != doc.Version {
 		defer a.wakeReconcile()
@@ -276,7 +280,7 @@ func (a *Keeper) take(ctx context.Context, doc *Document) {
 	}
 }
 
-// letGo forgets the issuers, and with them the keys, that a document has no more and that plugged-in files do not bring next.
+// evictIssuers forgets the issuers, with their keys, that are neither in the document nor in the plugged-in files.
 func (a *Keeper) evictIssuers(doc *Document) {
 	keep := map[string]bool{}
 	for _, state := range doc.Domains {
@@ -290,7 +294,7 @@ func (a *Keeper) evictIssuers(doc *Document) {
 	a.held.LetGo(func(id string) bool { return keep[id] })
 }
 
-// activeOf returns the active issuer of a document, checked: the one in use, if it is that.
+// activeOf opens and checks the document's active issuer, reusing the current one if it matches.
 func (a *Keeper) activeOf(ctx context.Context, doc *Document) (KeyedIssuer, error) {
 	x, err := doc.Active(a.config.Domain, KindIssuer)
 	if err == nil {
@@ -309,8 +313,8 @@ func (a *Keeper) activeOf(ctx context.Context, doc *Document) (KeyedIssuer, erro
 	return use, a.held.Check(use.Issuer)
 }
 
-// Run follows the document, and, while this server is the one that drives changes, renews the issuer at half of its life or takes
-// plugged-in files into use, until ctx ends.
+// Run watches the document and the plugged-in files until ctx is canceled. While this server is the leader, it renews
+// the issuer at half of its lifetime and activates new issuers from the files.
 func (a *Keeper) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -326,7 +330,7 @@ func (a *Keeper) Run(ctx context.Context) error {
 	return a.Hold.Run(ctx)
 }
 
-// mindEvery is how often the driver looks whether there is something to do; sooner where issuers live for minutes.
+// reconcileEvery is the longest time between reconciles. It is shortened for short-lived issuers.
 const reconcileEvery = time.Minute
 
 func (a *Keeper) reconcileLoop(ctx context.Context) {
@@ -351,7 +355,7 @@ func (a *Keeper) reconcileLoop(ctx context.Context) {
 	}
 }
 
-// Mind does once what is the driver's to do; nothing, if another one drives. Run calls it again and again.
+// Mind runs one pass of the leader's work. It does nothing on other replicas. Run calls it periodically.
 func (a *Keeper) Mind(ctx context.Context) {
 	if a.Drives() {
 		a.DropDead(ctx, time.Now())
@@ -367,24 +371,24 @@ func (a *Keeper) wakeReconcile() {
 	}
 }
 
-// warnEvery is how often an issuer that only an admin can renew is called to mind.
+// warnEvery is the interval between warnings about an issuer that only an admin can renew.
 const warnEvery = time.Hour
 
-// mindIssuer sees to it that an issuer that is past half of its life gets a successor, or, where the root's key lies
-// elsewhere, says that somebody should. It is for the driver.
+// reconcileIssuer replaces an issuer that is past half of its lifetime, or warns if the root key is external. Only the
+// leader calls it.
 func (a *Keeper) reconcileIssuer(ctx context.Context, now time.Time) {
 	i, doc := a.issuer.Load(), a.Document()
 	next, over := doc.Prepared(a.config.Domain), IssuerExpired(doc, a.config.Domain, now)
-	a.failed.Store(nil) // a try may take longer than it takes to ask whether this server is fit
+	a.failed.Store(nil) // an attempt may outlast the next checkCanLead
 	var err error
 	switch {
 	case a.config.Plugged != nil:
 		err = a.reconcilePlugged(ctx, doc, now)
 	case next != nil && a.isStray(doc, next):
 		err = a.dropStray(ctx)
-	case next != nil && over: // nothing is issued without it, and nobody can be shut out
+	case next != nil && over: // no leaf is valid any more, so there is no CRL to wait for
 		err = a.activate(ctx, a.Drive, next.ID)
-	case i == nil && !over: // other replicas may sign with it; why this one cannot was logged
+	case i == nil && !over: // other replicas may sign with it; the local failure was logged
 		return
 	case next != nil && (next.Wanted || a.due(next, i.Certificate(), now)):
 		if err = a.announced(ctx, next, i.Certificate(), now); err == nil {
@@ -394,7 +398,7 @@ func (a *Keeper) reconcileIssuer(ctx context.Context, now time.Time) {
 		return
 	case over:
 		err = a.renew(ctx)
-	case !IssuerHalfExpired(doc, a.config.Domain, now) || a.leftToRotation(doc) && i.NotAfter().Sub(now) >= a.lead(i.Certificate())/2: // else its rotation does not get on
+	case !IssuerHalfExpired(doc, a.config.Domain, now) || a.leftToRotation(doc) && i.NotAfter().Sub(now) >= a.lead(i.Certificate())/2: // otherwise its rotation is stuck
 		return
 	default:
 		err = a.prepare(ctx)
@@ -402,11 +406,11 @@ func (a *Keeper) reconcileIssuer(ctx context.Context, now time.Time) {
 	a.logResult(err, i, now)
 }
 
-// tell logs what became of minding.
+// logResult logs the outcome of a reconcile.
 func (a *Keeper) logResult(err error, i *ca.Issuer, now time.Time) {
 	waits, isWaiting := errors.AsType[*pendingError](err)
 	switch {
-	case err == nil || errors.Is(err, replica.ErrNotDriver): // another one does it
+	case err == nil || errors.Is(err, replica.ErrNotDriver): // the new leader takes over
 	case isWaiting && now.Sub(a.warned) < warnEvery:
 	case isWaiting:
 		a.warned = now
@@ -421,8 +425,9 @@ func (a *Keeper) logResult(err error, i *ca.Issuer, now time.Time) {
 	}
 }
 
-// unfit returns why this server could not look after the issuer if it drove: it cannot open the active one, or the last try failed, as
-// where the root's key cannot be opened here. Plugged-in files may lack the active issuer's key, and bring the next one.
+// checkCanLead returns an error if this server could not manage the issuer as leader: it cannot open the active issuer,
+// or the last attempt failed, for example because the root key does not open. Plugged-in files may lack the active
+// issuer's key and still supply the next one.
 func (a *Keeper) checkCanLead() error {
 	if a.config.Plugged == nil && a.issuer.Load() == nil && !IssuerExpired(a.Document(), a.config.Domain, time.Now()) {
 		_, err := a.Issuer()
@@ -441,7 +446,8 @@ func (a *Keeper) checkCanLead() error {
 	return nil
 }
 
-// renew makes a new issuer under the active root and has it used at once, where there is no other that works: see prepare.
+// renew creates an issuer under the active root and activates it at once. It is for when no issuer works; otherwise see
+// prepare.
 func (a *Keeper) renew(ctx context.Context) error {
 	return a.createSuccessor(ctx, func(next *Document, key Key, cert *x509.Certificate) (*Authority, error) {
 		old, err := next.Active(a.config.Domain, KindIssuer)
@@ -460,8 +466,8 @@ func (a *Keeper) renew(ctx context.Context) error {
 	})
 }
 
-// succeed makes an issuer to follow the active one, and has put bring it into the document. It passes the checks before: one that
-// does not must not be what the next start finds.
+// createSuccessor creates the next issuer and calls put to add it to the document. The issuer is checked before the
+// document is stored, so that the next start never finds an unusable one.
 func (a *Keeper) createSuccessor(ctx context.Context, put func(next *Document, key Key, cert *x509.Certificate) (*Authority, error)) error {
 	c, doc := a.config, a.Document()
 	before, err := doc.Active(c.Domain, KindIssuer)
@@ -476,7 +482,7 @@ func (a *Keeper) createSuccessor(ctx context.Context, put func(next *Document, k
 	err = a.Drive(ctx, func(next *Document) error {
 		now, err := next.Active(c.Domain, KindIssuer)
 		if err != nil || now.ID != before.ID || next.Prepared(c.Domain) != nil || a.underOtherRoot(next, cert) {
-			return cmp.Or(err, replica.ErrUnchanged) // another one was made meanwhile
+			return cmp.Or(err, replica.ErrUnchanged) // another one was created concurrently
 		}
 		x, err := put(next, key, cert)
 		if err != nil {
@@ -485,11 +491,11 @@ func (a *Keeper) createSuccessor(ctx context.Context, put func(next *Document, k
 		tried, err = true, a.held.Try(ctx, next, x)
 		return err
 	})
-	if !tried { // no document can name it
+	if !tried { // no document can refer to the key
 		a.deleteUnusedKeys(ctx, key)
 	}
 	return err
 }
 
-// Expiries returns the end of each certificate that the authority's work depends on, by a name for metrics.
+// Expiries returns the expiry of each certificate that the CA depends on, by its name in metrics.
 func (a *Keeper) Expiries() map[string]time.Time { return a.pair.Load().Expiries() }

@@ -7,17 +7,15 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 )
 
-// This file is about the keys of authorities, in the key store.
-
-// dropKeys deletes the keys that were before and are not needed any more, after a change of ours.
+// dropKeys deletes the keys that a change by this replica made unnecessary.
 func (a *Keeper) dropKeys(ctx context.Context, before, after *Document) {
 	if a.config.Keys != nil {
 		keys.DropUnneeded(ctx, a.config.Keys, before.KeyRefs(), after.KeyRefs(), a.config.Logger)
 	}
 }
 
-// Keys returns the keys to be checked: those of the issuers that sign, which the server cannot work without, and of the roots above them,
-// where they lie here.
+// Keys returns the keys to health-check: those of the signing issuers, which the server needs, and those of their roots
+// unless they are external.
 func (a *Keeper) Keys() []keys.Watched {
 	out := []keys.Watched{}
 	if in := a.inUse.Load(); in != nil {
@@ -55,7 +53,7 @@ func (a *Keeper) KeyName() string {
 	return ""
 }
 
-// KeyPlace says in words where new keys lie.
+// KeyPlace describes where new keys are stored.
 func (a *Keeper) KeyPlace() string {
 	if a.config.Keys == nil {
 		return "sealed individually in the authority document"

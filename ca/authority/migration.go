@@ -10,9 +10,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file is about a line that migrates from one trust domain to another: two issuers sign then, each for its share of the identities.
+// During a trust domain migration two issuers sign, each for its share of the identities.
 
-// pairUp joins the issuer of the moment and that of the other trust domain, by the document in use.
+// updatePair pairs the active issuer with the migration's second issuer, according to the current document.
 func (a *Keeper) updatePair(ctx context.Context) {
 	was := a.pair.Load()
 	next := a.held.Pair(ctx, a.Document(), *a.inUse.Load(), was)
@@ -27,8 +27,8 @@ func (a *Keeper) updatePair(ctx context.Context) {
 	}
 }
 
-// Issuers returns what signs at the moment: one issuer, or one for each trust domain of a migration, both by one document; or why nothing can be
-// issued.
+// Issuers returns the signing issuers: one, or one for each trust domain of a migration, both from the same document
+// version. The error explains why nothing can be issued.
 func (a *Keeper) Issuers() (*Pair, error) {
 	p := a.pair.Load()
 	if p == nil {
@@ -42,14 +42,14 @@ func (a *Keeper) Issuers() (*Pair, error) {
 	second := p.Second.Issuer
 	if second != nil {
 		if second, err = a.usable(second, nil); err != nil {
-			return p.With(first, nil, err), nil // who is of the first domain is not held up
+			return p.With(first, nil, err), nil // identities of the first domain are unaffected
 		}
 	}
 	return p.With(first, second, p.Lacks), nil
 }
 
-// IssuerFor returns the issuer that signs for an identity of any trust domain of the line, and the identity in the one in which it gets its
-// certificates now (decision D17); or why nothing can be issued for it.
+// IssuerFor maps an identity in any of the CA's trust domains to the domain in which it now gets certificates, and
+// returns the issuer for it.
 func (a *Keeper) IssuerFor(id trust.ID) (*ca.Issuer, trust.ID, error) {
 	p, err := a.Issuers()
 	if err != nil {
@@ -58,13 +58,13 @@ func (a *Keeper) IssuerFor(id trust.ID) (*ca.Issuer, trust.ID, error) {
 	return p.For(id)
 }
 
-// Names returns the trust domains of the line, the present one first.
+// Names returns the CA's trust domains, the current one first.
 func (a *Keeper) Names() []trust.Domain { return a.Document().Names(a.config.Domain) }
 
-// Present returns the trust domain that the line is now.
+// Present returns the CA's current trust domain.
 func (a *Keeper) Present() trust.Domain { return a.Document().Present(a.config.Domain) }
 
-// Whole returns why something cannot be issued though there is an issuer: that of a migration's other trust domain.
+// Whole returns an error if a migration's second issuer is unusable.
 func (a *Keeper) Whole() error {
 	if p := a.pair.Load(); p != nil {
 		return p.Lacks
@@ -72,7 +72,7 @@ func (a *Keeper) Whole() error {
 	return nil
 }
 
-// Migratable returns why this server cannot migrate its line to a trust domain, and what to do instead; nil if it can.
+// Migratable returns an error, with the alternative, if this server cannot migrate to the trust domain.
 func (a *Keeper) Migratable(to trust.Domain) error {
 	dir := ""
 	if a.config.Plugged != nil {
@@ -81,7 +81,7 @@ func (a *Keeper) Migratable(to trust.Domain) error {
 	return CheckMigratable(a.Document(), a.config.Domain, to, dir, a.config.Parented, time.Now())
 }
 
-// mindSecond sees to it that the issuer which signs beside the active one gets a successor in time. It is for the driver.
+// reconcileSecond renews a migration's second issuer in time. Only the leader calls it.
 func (a *Keeper) reconcileSecond(ctx context.Context, now time.Time) {
 	c, doc := a.config, a.Document()
 	if a.stateOf(doc).Second() == nil {

@@ -16,11 +16,12 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// This file is for a root that is kept elsewhere: the roots come with Init, the issuer by Request and Import.
+// With an external root, Init fixes the roots, and issuers arrive through Request and Import. Parent CAs and `authority
+// import` share this path. Import accepts only the requested key under the known roots, so it never changes trust.
 
-// Request returns a certificate signing request in DER for the next issuer, whose key is made where keys are kept. A
-// request that is open is returned again, unless fresh is set: then its key is dropped. No server may hold the store; a
-// server uses the Keeper's method.
+// Request returns a DER certificate signing request for the next issuer, whose key it generates. A pending request is
+// returned again unless fresh is set, which discards its key. No server may have the store open; a running server uses
+// Keeper.Request.
 func Request(ctx context.Context, c Config, actor string, fresh bool) ([]byte, error) {
 	a, err := load(ctx, c)
 	if err != nil {
@@ -34,7 +35,7 @@ func (a *Keeper) Request(ctx context.Context, actor string, fresh bool) ([]byte,
 	return a.request(ctx, a.Change, actor, fresh)
 }
 
-// RequestByDriver is Request for a parent that is asked by the driver alone.
+// RequestByDriver is like Request, but only the leader may call it. It is for parent CAs.
 func (a *Keeper) RequestByDriver(ctx context.Context, actor string) ([]byte, error) {
 	return a.request(ctx, a.Drive, actor, false)
 }
@@ -71,7 +72,7 @@ func (a *Keeper) offlineOnly() error {
 	return nil
 }
 
-// newRequest makes the key and stores the request in place of the one that is open, if any.
+// newRequest generates the key and stores the request, replacing any pending one.
 func (a *Keeper) newRequest(ctx context.Context, change changer, actor string, open *document.RequestedIssuer) (Key, error) {
 	c := a.config
 	key, err := GenerateAuthorities(ctx, c.Keys, ca.IssuerType(c.KeyType))
@@ -97,8 +98,8 @@ func sameRequest(a, b *document.RequestedIssuer) bool {
 	return (a == nil) == (b == nil) && (a == nil || a.ID == b.ID)
 }
 
-// Import takes the chain that a parent signed for the open request, the issuing certificate first, and makes it the active
-// issuer. A chain that fails a check changes nothing. No server may hold the store; a server uses the Keeper's method.
+// Import activates the chain that a parent signed for the pending request, issuing certificate first. A chain that
+// fails a check changes nothing. No server may have the store open; a running server uses Keeper.Import.
 func Import(ctx context.Context, c Config, actor string, chain []*x509.Certificate) error {
 	a, err := load(ctx, c)
 	if err != nil {
@@ -107,14 +108,14 @@ func Import(ctx context.Context, c Config, actor string, chain []*x509.Certifica
 	return a.Import(ctx, actor, chain)
 }
 
-// Import is the function Import in a running server, which signs with the new issuer from then on: at once, or, while another one
-// signs, after its CRL is out. Where there are several servers and not all of them have it, an error says that it waits.
+// Import is the function Import in a running server. The new issuer signs at once if there is no other, and otherwise
+// after its CRL is distributed. If other replicas do not have it yet, the error reports that it is waiting.
 func (a *Keeper) Import(ctx context.Context, actor string, chain []*x509.Certificate) error {
 	return a.importBy(ctx, a.Change, actor, chain)
 }
 
-// ImportByDriver is Import for what a parent gave that is asked by the driver alone. An issuer that waits for other servers is no
-// error: it is prepared, and used in time.
+// ImportByDriver is like Import, but only the leader may call it. It is for parent CAs. An issuer that waits for other
+// replicas is not an error: it stays prepared and is activated later.
 func (a *Keeper) ImportByDriver(ctx context.Context, actor string, chain []*x509.Certificate) error {
 	err := a.importBy(ctx, a.Drive, actor, chain)
 	if waits, ok := errors.AsType[*pendingError](err); ok {
@@ -124,7 +125,7 @@ func (a *Keeper) ImportByDriver(ctx context.Context, actor string, chain []*x509
 	return err
 }
 
-// waitsError: an issuer was imported, and others do not have it yet.
+// pendingError means that an issuer is prepared, but its CRL is not distributed yet.
 type pendingError struct {
 	id  string
 	why error
@@ -137,7 +138,7 @@ func (e *pendingError) Error() string {
 			"active issuer is about to expire: %v", e.id, e.why)
 }
 
-// Unwrap returns what it waits for.
+// Unwrap returns the reason for waiting.
 func (e *pendingError) Unwrap() error { return e.why }
 
 func (a *Keeper) importBy(ctx context.Context, change changer, actor string, chain []*x509.Certificate) error {
@@ -154,7 +155,7 @@ func (a *Keeper) importBy(ctx context.Context, change changer, actor string, cha
 	return a.activate(ctx, change, id)
 }
 
-// prepareImport does all of Import but the last step, where there is one: then it returns the ID of the prepared issuer.
+// prepareImport stores the imported issuer. It returns the issuer's ID if it still has to be activated.
 func (a *Keeper) prepareImport(ctx context.Context, change changer, actor string, chain []*x509.Certificate) (id string, _ error) {
 	c := a.config
 	requested, between, err := a.checkImport(ctx, chain)
@@ -197,13 +198,13 @@ func (a *Keeper) prepareImport(ctx context.Context, change changer, actor string
 	})
 }
 
-// requested is an open request, with its key.
+// requested is a pending request with its key.
 type requested struct {
 	open *document.RequestedIssuer
 	key  Key
 }
 
-// checkImport checks a chain against the open request, and returns that and the certificates between the issuer and its root.
+// checkImport checks a chain against the pending request, and returns the request and the intermediates.
 func (a *Keeper) checkImport(ctx context.Context, chain []*x509.Certificate) (requested, []*x509.Certificate, error) {
 	c, doc := a.config, a.Document().Clone()
 	if err := a.offlineOnly(); err != nil {

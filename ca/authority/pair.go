@@ -12,18 +12,19 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Pair is what a server signs with by one document: the active issuer and, while a migration has two trust domains sign, that of the other
-// one. It is immutable.
+// Pair holds the signing issuers of one document version: the active issuer and, while both trust domains of a
+// migration sign, the second one. It is immutable.
 type Pair struct {
 	First  KeyedIssuer
 	Second KeyedIssuer // its Issuer is nil if there is none
-	Lacks  error       // why there is no second one, if there should be
+	Lacks  error       // why a required second issuer is missing
 
 	line  trust.Domain
 	state *document.DomainState
 }
 
-// Pair opens what signs beside the active issuer of a document. Who has a pair already gives it along: then its issuers are not checked again.
+// Pair opens the second issuer of a document, if any. If was, the previous pair, has the same one, it is not checked
+// again.
 func (h *Issuers) Pair(ctx context.Context, d *document.Document, first KeyedIssuer, was *Pair) *Pair {
 	line, _ := d.Line(h.config.Domain)
 	p := &Pair{First: first, line: line, state: d.State(line)}
@@ -50,12 +51,12 @@ func (h *Issuers) Pair(ctx context.Context, d *document.Document, first KeyedIss
 	return p
 }
 
-// SinglePair returns a pair that is one issuer.
+// SinglePair returns a pair with only one issuer.
 func SinglePair(i *ca.Issuer) *Pair {
 	return &Pair{First: KeyedIssuer{Issuer: i}, line: i.Domain(), state: new(document.DomainState)}
 }
 
-// With returns a pair of the same document with issuers as they may be used now; itself, if they are its own.
+// With returns a copy of p with other issuers, or p itself if they are unchanged.
 func (p *Pair) With(first, second *ca.Issuer, lacks error) *Pair {
 	if p.First.Issuer == first && p.Second.Issuer == second {
 		return p
@@ -65,13 +66,13 @@ func (p *Pair) With(first, second *ca.Issuer, lacks error) *Pair {
 	return &next
 }
 
-// Has reports whether a trust domain is one of the line's.
+// Has reports whether a trust domain belongs to this CA.
 func (p *Pair) Has(td trust.Domain) bool {
 	return td == p.First.Domain() || p.First.Bundle().Of(td) != nil
 }
 
-// For returns the issuer that signs for an identity, and that identity in the trust domain in which it gets its certificates now: the asked
-// one may be of any of the line's (decision D17).
+// For maps an identity in any of the CA's trust domains to the domain in which it now gets certificates, and returns
+// the issuer for it.
 func (p *Pair) For(id trust.ID) (*ca.Issuer, trust.ID, error) {
 	as := id
 	if of := p.state.DomainFor(p.line, id); of != id.Domain() {
@@ -81,15 +82,16 @@ func (p *Pair) For(id trust.ID) (*ca.Issuer, trust.ID, error) {
 	return i, as, err
 }
 
-// Allows returns why an identity is not issued as it is asked for; nil if it is: for who gets exactly what it asks, or nothing (decision D17). An
-// identity may have the trust domain that it is migrating from until nobody gets certificates of that, and the other one from when it is issued.
+// Allows returns an error if an identity cannot be issued exactly as named. It is for callers that must get the
+// requested name or nothing. During a migration the source domain is allowed until it stops issuing, and the target
+// domain once it starts.
 func (p *Pair) Allows(id trust.ID) error {
 	now := p.state.DomainFor(p.line, id)
 	r := p.state.Rotation
 	switch {
 	case id.Domain() == now:
 		return nil
-	case p.state.Second() != nil && (id.Domain().String() == r.Migration.From || id.Domain().String() == r.Migration.To): // if one cannot be signed now, As says so
+	case p.state.Second() != nil && (id.Domain().String() == r.Migration.From || id.Domain().String() == r.Migration.To): // As reports an unusable issuer
 		return nil
 	case r != nil && r.Migration != nil:
 		return fmt.Errorf("%s is not issued in phase %s of the migration from trust domain %s to %s; request %s",
@@ -98,7 +100,7 @@ func (p *Pair) Allows(id trust.ID) error {
 	return fmt.Errorf("%s is no longer issued, or not yet; request %s", id, id.WithDomain(now))
 }
 
-// As returns the issuer that signs for an identity exactly as it is, whichever share it is in.
+// As returns the issuer for an identity's own trust domain, regardless of the migration's share.
 func (p *Pair) As(id trust.ID) (*ca.Issuer, error) {
 	switch of := id.Domain(); {
 	case of == p.First.Domain():
@@ -112,7 +114,7 @@ func (p *Pair) As(id trust.ID) (*ca.Issuer, error) {
 	}
 }
 
-// Expiries returns the end of each certificate that a server's work depends on, by a name for metrics.
+// Expiries returns the expiry of each certificate that the CA depends on, by its name in metrics.
 func (p *Pair) Expiries() map[string]time.Time {
 	out := map[string]time.Time{}
 	if p == nil {

@@ -11,11 +11,8 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 )
 
-// This file is for issuers between servers: one that a parent renews (package parent/renewal), and those that we sign for
-// servers below us.
-
-// openParented makes the active issuer ready. One that is missing, was plugged in, or whose chain has ended, is left to the
-// parent, which is asked once the server runs.
+// openParented opens the active issuer. If it is missing, plugged in or expired, the parent CA is asked for a new one
+// once the server runs.
 func (a *Keeper) openParented(ctx context.Context) error {
 	c := a.config
 	if !a.offline() {
@@ -38,7 +35,7 @@ func (a *Keeper) openParented(ctx context.Context) error {
 	return nil
 }
 
-// SignsIssuers returns why this server cannot sign issuers for servers below it; nil if it can.
+// SignsIssuers returns an error if this server cannot sign issuers for downstream CAs.
 func (a *Keeper) SignsIssuers() error {
 	root, err := a.Document().Active(a.config.Domain, KindRoot)
 	if err != nil {
@@ -50,8 +47,8 @@ func (a *Keeper) SignsIssuers() error {
 	return nil
 }
 
-// SignIssuer signs an issuer of another server of the trust domain, with the root, and returns its chain without the root.
-// It changes nothing here, and holds no lock while the root's key signs.
+// SignIssuer signs a downstream CA's issuer with the root, and returns its chain without the root. It does not change
+// the document, and holds no lock while signing.
 func (a *Keeper) SignIssuer(ctx context.Context, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester) ([]*x509.Certificate, error) {
 	root, _, err := a.held.Root(ctx, a.Document(), "")
 	if err != nil {

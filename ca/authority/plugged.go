@@ -18,13 +18,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file is about an issuer that is plugged in from files (decision D7). Each replica has files of its own, which may change at
-// other times than those of the others: it holds what it finds ready. The driver alone changes the document, by its own files; an
-// issuer signs once each replica holds its key, and a replica that lacks the active one's is not ready.
+// With a plugged-in issuer, each replica has its own files, which may change at different times. Every replica caches
+// the issuer that it finds, but only the leader changes the document, based on its own files. An issuer signs once
+// every replica has its key. A replica that lacks the active issuer's key is not ready.
 
 var errPlugged = errors.New("the active issuer was plugged in from files; set `issuer` in the config to their directory")
 
-// openPlugged reads the files. Where they have another issuer than the document, Run says what becomes of it.
+// openPlugged reads the files. If their issuer differs from the document's, Run handles it.
 func (a *Keeper) openPlugged(ctx context.Context) error {
 	c := a.config.Plugged
 	set, err := files.Read(c.Dir, c.Layout)
@@ -43,18 +43,19 @@ func (a *Keeper) openPlugged(ctx context.Context) error {
 	return nil
 }
 
-// TakeFiles takes plugged-in files that changed, or says why they are not used. Run calls it, with what it finds in the folder.
+// TakeFiles accepts changed plugged-in files, or returns why they are rejected. Run calls it when the directory
+// changes.
 func (a *Keeper) TakeFiles(ctx context.Context, set *files.Set) error {
 	if err := a.acceptFiles(set); err != nil {
 		return err
 	}
-	a.Follow(ctx) // they may have what the document waits for
+	a.Follow(ctx) // the files may have the key that the document needs
 	a.wakeReconcile()
 	return nil
 }
 
-// holdSet checks a set of files, and holds its issuer ready. What would change the roots in more than one step, or too early, is refused; the
-// rest of the steps is for who rotates (see Swap).
+// acceptFiles validates a set of files and caches its issuer. It rejects root changes that skip a step or come too
+// early. The rotation controller performs the valid steps; see Swap.
 func (a *Keeper) acceptFiles(set *files.Set) error {
 	c := a.config
 	have, err := a.Document().Bundle(c.Domain)
@@ -81,13 +82,13 @@ func (a *Keeper) acceptFiles(set *files.Set) error {
 	}
 	a.warnWeak(slices.Concat(set.Chain, set.Roots)...)
 	a.seen.Store(&seen)
-	a.newest.Store(set) // before, so that it is not let go
+	a.newest.Store(set) // first, so that the issuer is not evicted
 	a.held.Keep(KeyedIssuer{Issuer: issuer, Key: set.Key})
 	return nil
 }
 
-// signsWith reports whether a set has the active issuer. Then a start must not fail because one of the roots beside it came or went too
-// early: there is no set before it to go on with.
+// signsWith reports whether a set has the active issuer. If so, a root that was added or removed too early must not
+// fail a start, because there is no earlier set to fall back on.
 func (a *Keeper) signsWith(set *files.Set) bool {
 	x, err := a.Document().Active(a.config.Domain, KindIssuer)
 	if err != nil {
@@ -97,7 +98,8 @@ func (a *Keeper) signsWith(set *files.Set) bool {
 	return x.ID == CertificateID(set.Chain[0]) && root != nil
 }
 
-// Swap says what the plugged-in files ask for that passed all checks, of the document that there is now. No set: there are none.
+// Swap returns the last accepted plugged-in files and the root change that they request. The set is nil if there are
+// none.
 func (a *Keeper) Swap(now time.Time) (*files.Set, SwapStep, error) {
 	set, seen := a.newest.Load(), a.seen.Load()
 	if set == nil || seen == nil {
@@ -107,7 +109,7 @@ func (a *Keeper) Swap(now time.Time) (*files.Set, SwapStep, error) {
 	return set, step, err
 }
 
-// lacksKey says that a document names a plugged-in issuer which this server's files do not have.
+// lacksKey returns the error for a plugged-in issuer that is missing from this server's files.
 func (a *Keeper) lacksKey(x *Authority) error {
 	if a.config.Plugged == nil {
 		return errPlugged
@@ -120,8 +122,9 @@ func (a *Keeper) lacksKey(x *Authority) error {
 	return err
 }
 
-// mindPlugged is mindIssuer for plugged-in files: another issuer than the active one is prepared, and used once each replica holds
-// it and its CRL is out. Where there is one server only, that is its admin's wish, and it is used whatever comes.
+// reconcilePlugged is reconcileIssuer for plugged-in files. A new issuer is prepared, and activated once every replica
+// has its key and its CRL is distributed. A single server activates it regardless, because that is what its admin asked
+// for.
 func (a *Keeper) reconcilePlugged(ctx context.Context, doc *Document, now time.Time) error {
 	c, set := a.config, a.newest.Load()
 	if a.syncFiles(doc.Clone(), set, now) == nil {
@@ -167,13 +170,13 @@ func (a *Keeper) reconcilePlugged(ctx context.Context, doc *Document, now time.T
 	return a.activate(ctx, a.Drive, id)
 }
 
-// rotates reports whether the issuer of files is the one that a rotation leads to, and signs when that says so.
+// rotates reports whether the files' issuer is the target of a rotation, which decides when it signs.
 func (a *Keeper) rotates(doc *Document, set *files.Set) bool {
 	r := a.stateOf(doc).Rotation
 	return r != nil && r.ToRoot != "" && (r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute) && FilesRootID(set) == r.ToRoot
 }
 
-// preparePlugged has the document prepare the issuer of files, if it does not yet.
+// preparePlugged adds the files' issuer to the document as prepared, unless it already is.
 func (a *Keeper) preparePlugged(ctx context.Context, set *files.Set) error {
 	c, cert := a.config, set.Chain[0]
 	return a.Drive(ctx, func(next *Document) error {

@@ -12,10 +12,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file says what cannot be made here, and what to do instead.
-
-// CheckRotatable returns why no other root can be made here or, under the one that there is, no other issuer, and what to do instead; nil if it can. Plugged
-// is the folder of plugged-in files, if there is one.
+// CheckRotatable returns an error, with the alternative, if this server cannot create a new root or issuer. plugged is
+// the directory of plugged-in files, if any.
 func CheckRotatable(d *document.Document, td trust.Domain, kind document.AuthorityKind, plugged string, parented bool) error {
 	root, err := d.Active(td, document.KindRoot)
 	switch {
@@ -44,8 +42,8 @@ func CheckRotatable(d *document.Document, td trust.Domain, kind document.Authori
 	return ErrOffline
 }
 
-// CheckMigratable returns why a line cannot be migrated to a trust domain here, and what to do instead; nil if it can. Both domains need a
-// root whose key lies here (decision D10), and servers below pin the one root of one domain.
+// CheckMigratable returns an error, with the alternative, if this server cannot migrate to a trust domain. Each domain
+// needs its own root with a local key, and downstream CAs pin one root of one domain.
 func CheckMigratable(d *document.Document, td, to trust.Domain, plugged string, parented bool, now time.Time) error {
 	root, err := d.Active(td, document.KindRoot)
 	switch {

@@ -12,11 +12,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file is about revocations in the document. They are stored as predicates (decision D13); package revocation finds
-// what they mean.
-
-// Revoke stores a revocation, and returns it. One that stands already is returned as it is. The actor goes into the audit
-// log first.
+// Revoke writes the actor to the audit log, then stores a revocation and returns it. If an equal one is in effect, it
+// returns that. Package revocation finds the matching certificates.
 func (a *Keeper) Revoke(ctx context.Context, r Revocation) (Revocation, error) {
 	c := a.config
 	r.Time = r.Time.UTC()
@@ -37,7 +34,7 @@ func (a *Keeper) Revoke(ctx context.Context, r Revocation) (Revocation, error) {
 	return have, err
 }
 
-// Restore lets an identity have certificates again. What was revoked stays revoked.
+// Restore lets an identity get certificates again. Revoked certificates stay revoked.
 func (a *Keeper) Restore(ctx context.Context, actor string, id trust.ID, now time.Time) error {
 	c := a.config
 	now = now.UTC()
@@ -47,11 +44,11 @@ func (a *Keeper) Restore(ctx context.Context, actor string, id trust.ID, now tim
 	return a.Change(ctx, func(next *Document) error { return next.Restore(c.Domain, id, now) })
 }
 
-// ErrMoved: the document is another than the one that a change was worked out for.
+// ErrMoved means that the document changed after a change to it was computed.
 var ErrMoved = errors.New("the authority document was changed concurrently")
 
-// TakeCRL takes the next number for CRLs that are otherwise as c says, if seen is the newest document there is; else ErrMoved, and
-// Document returns a newer one. The document has the number before anything is signed with it.
+// TakeCRL allocates the next CRL number for the content c, and stores it before anything is signed with it. If seen is
+// not the newest document, it returns ErrMoved, and Document then returns a newer one.
 func (a *Keeper) TakeCRL(ctx context.Context, seen *Document, c document.CRL) error {
 	return a.ChangeQuietly(ctx, func(next *Document) error {
 		if next.Version != seen.Version+1 {
@@ -62,7 +59,8 @@ func (a *Keeper) TakeCRL(ctx context.Context, seen *Document, c document.CRL) er
 	})
 }
 
-// KeepCRLs stores the last CRL of issuers whose key may not be at hand later, by ID, unless another replica stored it already.
+// KeepCRLs stores, by issuer ID, the last CRL of issuers whose key may become unavailable, unless another replica
+// already has.
 func (a *Keeper) KeepCRLs(ctx context.Context, crls map[string][]byte) error {
 	if len(crls) == 0 {
 		return nil

@@ -16,44 +16,42 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns what a change of plugged-in files is (decision D7): which of the steps by which a root is replaced, and whether it is
-// time for it.
-//
-// It refuses what would cut off those who do not know the new roots yet: roots and issuing key changed at once, a root that is
-// left out while it is needed. It changes nothing: the document follows by a rotation, whose driver asks here.
+// A plugged-in root is replaced in steps; see SwapSteps. This file classifies a change of the files as one of those
+// steps. It rejects changes that would cut off verifiers: replacing the roots and the issuing key at once, or removing
+// a root that is still needed. The document itself is changed by a rotation.
 
-// SwapSteps are those by which a plugged-in root is replaced.
+// SwapSteps describes how to replace a plugged-in root.
 const SwapSteps = "(1) add the new root to the root file next to the old one, and keep the issuing key; (2) when " +
 	"`chancery rotate status` shows that all consumers have it, replace the issuing certificate and key; " +
 	"(3) when it shows that no certificate under the old root is left, remove the old root from the root " +
 	"file"
 
-// SwapKind is what files ask for.
+// SwapKind is the root change that plugged-in files request.
 type SwapKind string
 
-// What files ask for, of the document that there is.
+// Kinds of root changes, relative to the current document.
 const (
 	SwapNone   SwapKind = ""       // nothing, or another issuer under the same root
-	SwapAdd    SwapKind = "add"    // a root was added: a rotation to it begins
-	SwapNext   SwapKind = "next"   // the issuer is under the root that a rotation leads to
-	SwapRemove SwapKind = "remove" // the root that a rotation replaces was left out
-	SwapBack   SwapKind = "back"   // the root that a rotation leads to was taken back, before anything was signed under it
+	SwapAdd    SwapKind = "add"    // a root was added, which starts a rotation to it
+	SwapNext   SwapKind = "next"   // the issuer is under the rotation's new root
+	SwapRemove SwapKind = "remove" // the rotation's old root was removed
+	SwapBack   SwapKind = "back"   // the rotation's new root was removed before anything was signed under it
 )
 
-// SwapStep is what files ask for, and the root that it is about. Hint says what the files should have instead, where they can be used
-// nevertheless; it may be empty.
+// SwapStep is a requested root change and the root that it concerns. Hint, if set, tells the admin how to correct files
+// that are usable anyway.
 type SwapStep struct {
 	Kind SwapKind
 	Root *x509.Certificate
 	Hint string
 }
 
-// SwapHistory is what a process saw of its files: when which root came last, and went, while it ran.
+// SwapHistory records when each root was last added to or removed from the files while this process ran.
 type SwapHistory struct {
 	came, went map[string]time.Time // by ID
 }
 
-// After returns what was seen once one set has followed another; nil: there was none.
+// After returns the history after a change of files. before is nil for the first set.
 func (h SwapHistory) After(before, after *files.Set, now time.Time) SwapHistory {
 	next := SwapHistory{map[string]time.Time{}, map[string]time.Time{}}
 	maps.Copy(next.came, h.came)
@@ -76,29 +74,29 @@ func (h SwapHistory) After(before, after *files.Set, now time.Time) SwapHistory 
 	return next
 }
 
-// CertificateID is that of a certificate in the document.
+// CertificateID returns a certificate's ID in the document.
 func CertificateID(c *x509.Certificate) string { return pki.ID(c) }
 
 // FilesRootID returns the ID of the root that a set's issuer is under.
 func FilesRootID(set *files.Set) string {
 	if slices.ContainsFunc(set.Roots, set.Chain[0].Equal) {
-		return CertificateID(set.Chain[0]) // a root that issues itself
+		return CertificateID(set.Chain[0]) // a root that issues leaves directly
 	}
 	return hex.EncodeToString(pki.ParentID(set.Chain[len(set.Chain)-1], set.Roots))
 }
 
-// judge is one set held against one document.
+// swapCheck compares one set of files with one document.
 type swapCheck struct {
 	state          *document.DomainState
-	r              *document.Rotation // that follows files; nil: none does
+	r              *document.Rotation // the rotation started by the files, if any
 	set            *files.Set
 	seen           SwapHistory
 	dir            string
 	added, missing []*x509.Certificate
 }
 
-// CheckSwap says what a set of files asks for, of the document that there is; seen is the history up to the set. An error says why it
-// must not be used, and what to do.
+// CheckSwap returns the root change that a set of files requests; seen is the history up to that set. An error explains
+// why the set must not be used, and what to do.
 func CheckSwap(doc *document.Document, td trust.Domain, set *files.Set, seen SwapHistory, dir string, now time.Time) (SwapStep, error) {
 	have, err := doc.Bundle(td)
 	if err != nil {
@@ -124,7 +122,7 @@ func CheckSwap(doc *document.Document, td trust.Domain, set *files.Set, seen Swa
 		}
 	}
 	hints := j.ignoreRemoved()
-	if set.RootsImplied && len(have.Roots()) > len(set.Roots) { // it may be in the middle of being written
+	if set.RootsImplied && len(have.Roots()) > len(set.Roots) { // it may be partly written
 		return SwapStep{}, fmt.Errorf("the root file in %s is missing or empty; it must list the roots to keep", dir)
 	}
 	step := SwapStep{}
@@ -142,8 +140,8 @@ func CheckSwap(doc *document.Document, td trust.Domain, set *files.Set, seen Swa
 	return step, err
 }
 
-// dropOver takes those roots for not there that a rotation has taken out of the bundle: files that keep them for a while do no harm, and
-// must not bring them back.
+// ignoreRemoved ignores roots that a rotation has removed from the bundle. Files may keep them for a while, but must
+// not bring them back.
 func (j *swapCheck) ignoreRemoved() (hint string) {
 	j.added = slices.DeleteFunc(j.added, func(r *x509.Certificate) bool {
 		over := j.removedReason(CertificateID(r))
@@ -155,8 +153,8 @@ func (j *swapCheck) ignoreRemoved() (hint string) {
 	return hint
 }
 
-// over says why a root in the files is not trusted, and will not be. One that was taken back, or whose rotation was aborted, may be added
-// anew once it was out of the files.
+// removedReason explains why a root in the files is no longer trusted, or returns "". The root of an aborted rotation
+// may be added again after it was absent from the files.
 func (j *swapCheck) removedReason(id string) string {
 	if j.r != nil && j.r.Phase == document.PhaseRetire && id == j.r.FromRoot {
 		return "was removed from the bundle"
@@ -175,7 +173,7 @@ func (j *swapCheck) removedReason(id string) string {
 	return ""
 }
 
-// add is for files with a root that is not in the bundle.
+// add handles files with a root that is not in the bundle.
 func (j *swapCheck) add(have *trust.Bundle, now time.Time) (SwapStep, error) {
 	root := j.added[0]
 	switch {
@@ -196,7 +194,7 @@ func (j *swapCheck) add(have *trust.Bundle, now time.Time) (SwapStep, error) {
 	return SwapStep{Kind: SwapAdd, Root: root}, nil
 }
 
-// refuse is the error for what cannot be done safely.
+// refuse returns the error for an unsafe change.
 func (j *swapCheck) refuse() error {
 	names := func(certs []*x509.Certificate) string {
 		var all []string
@@ -215,7 +213,7 @@ func (j *swapCheck) refuse() error {
 		j.dir, names(j.added), names(j.missing), FilesRootID(j.set), SwapSteps)
 }
 
-// remove is for files without a root that is in the bundle.
+// remove handles files that lack a root of the bundle.
 func (j *swapCheck) remove() (SwapStep, error) {
 	if j.r == nil || len(j.missing) > 1 {
 		return SwapStep{}, j.refuse()
@@ -241,7 +239,7 @@ func (j *swapCheck) remove() (SwapStep, error) {
 	return SwapStep{}, j.refuse()
 }
 
-// same is for files with the roots of the bundle.
+// same handles files with the same roots as the bundle.
 func (j *swapCheck) same() (SwapStep, error) {
 	if j.r == nil {
 		return SwapStep{}, nil

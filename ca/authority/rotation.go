@@ -12,13 +12,13 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 )
 
-// This file is what a server does for the rotation that a document has under way. What comes next in it, package rotate/stages decides.
+// This file has the Keeper's part of a rotation. Package rotate/stages decides the next step.
 
-// Staged says that somebody rotates the issuers that are signed here, by policy (package rotate/staged). Without, Run renews them by
-// itself at half of their lives. It is called before Run.
+// Staged declares that package rotate/staged rotates the issuers by policy. Otherwise Run renews them at half of their
+// lifetime. Call it before Run.
 func (a *Keeper) Staged() { a.staged = true }
 
-// stateOf returns what a document in use has of the trust domain. It must not be changed.
+// stateOf returns the document's state for this CA, never nil. Callers must not change it.
 func (a *Keeper) stateOf(doc *Document) *document.DomainState {
 	if state := doc.Of(a.config.Domain); state != nil {
 		return state
@@ -26,15 +26,15 @@ func (a *Keeper) stateOf(doc *Document) *document.DomainState {
 	return new(document.DomainState)
 }
 
-// leaves reports whether the next issuer is not for mindIssuer to prepare. While a root rotates there can be no rotation of an issuer, and
-// the one in use may not live until its end: then it is renewed as ever.
+// leftToRotation reports whether a rotation, and not reconcileIssuer, prepares the next issuer. During a root rotation
+// no issuer rotation can start, and a gate may wait longer than an issuer's lifetime, so the issuer is renewed as
+// usual.
 func (a *Keeper) leftToRotation(doc *Document) bool {
 	r := a.stateOf(doc).Rotation
 	return a.staged && (r == nil || r.Kind != KindRoot)
 }
 
-// isStray reports whether a prepared issuer is under another root than the active one: it was prepared before a rotation's roots changed
-// places.
+// isStray reports whether a prepared issuer is under a root that a rotation has since deactivated.
 func (a *Keeper) isStray(doc *Document, x *Authority) bool {
 	root, err := doc.Active(a.config.Domain, KindRoot)
 	return err == nil && a.config.Plugged == nil && x.RootID() != "" && x.RootID() != root.ID
@@ -52,9 +52,9 @@ func (a *Keeper) dropStray(ctx context.Context) error {
 	})
 }
 
-// MakeSuccessors makes what a rotation leads to, before that signs, and enters it into the document in one change: a root with an issuer
-// under it, or an issuer under the root that is there. Each has a new key. An issuer that has waited for so long that most of its life is
-// over is replaced by another. Nothing happens if the rotation has what it needs. A crash on the way leaves the document as it was.
+// MakeSuccessors creates the target of a rotation and adds it to the document atomically: a root with an issuer, or
+// only an issuer under the existing root. Each gets a new key. An issuer that has waited for most of its lifetime is
+// replaced. It does nothing if the rotation has what it needs.
 func (a *Keeper) MakeSuccessors(ctx context.Context, rotation string) error {
 	doc := a.Document()
 	if !a.stateOf(doc).LacksSuccessor(rotation, time.Now()) {
@@ -68,7 +68,7 @@ func (a *Keeper) MakeSuccessors(ctx context.Context, rotation string) error {
 		a.deleteUnusedKeys(ctx, made...)
 	}
 	if err != nil && !errors.Is(err, replica.ErrNotDriver) && ctx.Err() == nil {
-		a.making.Store(&err) // another server may be able to
+		a.making.Store(&err) // another replica may succeed
 		return err
 	}
 	a.making.Store(nil)
@@ -80,14 +80,14 @@ func (a *Keeper) LacksSuccessor(rotation string, now time.Time) bool {
 	return a.stateOf(a.Document()).LacksSuccessor(rotation, now)
 }
 
-// addSuccessors enters them, if they pass the checks of every issuer. Keys that no document can name are deleted.
+// addSuccessors checks the successors and adds them to the document. It deletes keys that no document can refer to.
 func (a *Keeper) addSuccessors(ctx context.Context, was *document.Rotation, root, issuer *document.Made) error {
 	td, tried := a.config.Domain, false
 	err := a.Drive(ctx, func(next *Document) error {
 		state := next.State(td)
 		r := state.Rotation
 		if r == nil || r.ToRoot != was.ToRoot || r.ToIssuer != was.ToIssuer || !state.LacksSuccessor(was.ID, time.Now()) {
-			return replica.ErrUnchanged // it was ended, or another one was faster
+			return replica.ErrUnchanged // the rotation finished, or another replica was faster
 		}
 		if r.Kind == KindIssuer && a.underOtherRoot(next, issuer.Certificate) {
 			return errors.New("the active root was changed concurrently")
@@ -114,13 +114,12 @@ func (a *Keeper) underOtherRoot(doc *Document, issuer *x509.Certificate) bool {
 	return err != nil || document.RootOf([]*x509.Certificate{issuer}) != root.ID
 }
 
-// dropMade deletes keys from the key store that were made for nothing.
+// deleteUnusedKeys deletes generated keys that were never stored in the document.
 func (a *Keeper) deleteUnusedKeys(ctx context.Context, made ...Key) {
 	DropKeys(ctx, a.config.Keys, a.config.Logger, made...)
 }
 
-// Rotatable returns why this server cannot make another root or, under the one that there is, another issuer, and what to do instead;
-// nil if it can.
+// Rotatable returns an error, with the alternative, if this server cannot create a new root or issuer.
 func (a *Keeper) Rotatable(kind document.AuthorityKind) error {
 	dir := ""
 	if a.config.Plugged != nil {
@@ -129,7 +128,7 @@ func (a *Keeper) Rotatable(kind document.AuthorityKind) error {
 	return CheckRotatable(a.Document(), a.config.Domain, kind, dir, a.config.Parented)
 }
 
-// bounded returns an issuer as it may be used now (decision D4).
+// bounded caps an issuer if the store has not confirmed the document; see Issuers.Bounded.
 func (a *Keeper) bounded(i *ca.Issuer, now time.Time) (*ca.Issuer, error) {
 	confirmed, _ := a.Fresh()
 	return a.held.Bounded(i, a.stateOf(a.Document()), confirmed, now)

@@ -13,24 +13,23 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns the life of the issuer that signs beside the active one while a migration has two trust domains sign: that may take
-// longer than an issuer lives, so it is followed by another under the same root at half of its life, in the steps of every other.
-//
-// It refuses to decide when a migration gets on: that is for package rotate/stages.
+// Both trust domains of a migration may sign for longer than an issuer's lifetime. The second issuer is therefore
+// renewed like the active one: under the same root, at half of its lifetime, in two steps.
 
-// SecondConfig says what it works on.
+// SecondConfig configures ReconcileSecond.
 type SecondConfig struct {
 	Domain trust.Domain
 	Sealer *keys.Sealer
 	TTL    time.Duration // of issuers
 	Held   *Issuers
 	Drive  func(context.Context, func(next *document.Document) error) error
-	// Ready reports whether a prepared issuer may follow another one now: everybody has its CRL, or there is no more time.
+	// Ready reports whether a prepared issuer may be activated: its CRL is distributed, or time has run out.
 	Ready func(next *document.Authority, using *x509.Certificate) (bool, error)
 	Drop  func(context.Context, ...document.Key) // deletes keys that no document names
 }
 
-// ReconcileSecond does once what is the driver's to do.
+// ReconcileSecond prepares or activates the successor of a migration's second issuer when it is due. Only the leader
+// calls it.
 func ReconcileSecond(ctx context.Context, c SecondConfig, doc *document.Document, now time.Time) error {
 	state := doc.State(c.Domain)
 	x, next := state.Second(), state.NextSecond()
@@ -54,7 +53,7 @@ func ReconcileSecond(ctx context.Context, c SecondConfig, doc *document.Document
 	return c.Drive(ctx, func(d *document.Document) error {
 		s := d.State(c.Domain)
 		if s.Second() == nil || s.Second().ID != x.ID || s.NextSecond() == nil || s.NextSecond().ID != next.ID {
-			return replica.ErrUnchanged // somebody was faster, or the phase is over
+			return replica.ErrUnchanged // another replica was faster, or the phase is over
 		}
 		up, err := d.PromoteSecond(c.Domain, now)
 		if err != nil {
@@ -64,7 +63,7 @@ func ReconcileSecond(ctx context.Context, c SecondConfig, doc *document.Document
 	})
 }
 
-// prepare makes the next one.
+// prepare creates the successor of the second issuer.
 func (c *SecondConfig) prepare(ctx context.Context, doc *document.Document, using string) error {
 	r := doc.State(c.Domain).Rotation
 	ttl := c.TTL

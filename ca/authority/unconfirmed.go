@@ -9,31 +9,29 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// This file bounds what is signed by a server that may not know how a rotation stands (decision D4).
-
-// maxStale is how long a replica may lack the store's word that its document is the newest, until it must not sign what could outlive
-// its root.
+// maxStale is how long a document may go unconfirmed by the store before Bounded caps certificate lifetimes.
 const maxStale = 30 * time.Second
 
 // maxWindow bounds window.
 const maxWindow = time.Hour
 
-// cut is an issuer that signs nothing beyond a time.
+// cappedIssuer is an issuer whose certificates expire by a fixed time.
 type cappedIssuer struct {
 	of    *ca.Issuer
 	until time.Time
 	as    *ca.Issuer
 }
 
-// Bounded returns an issuer as it may be used now. One that the store has not confirmed for a while may be of a root that leaves the
-// bundle, without this replica having heard of it: what it signs must have ended by then. If that is too soon, ca.ErrNotReady.
+// Bounded caps an issuer if the store has not confirmed the document for a while. A rotation may remove its root
+// without this replica noticing, so its certificates must expire before that can happen. If that is too soon, it
+// returns ca.ErrNotReady.
 func (h *Issuers) Bounded(i *ca.Issuer, state *document.DomainState, confirmed, now time.Time) (*ca.Issuer, error) {
 	r := state.Rotation
 	if now.Sub(confirmed) <= maxStale || r == nil || r.FromRoot == "" || r.Phase != document.PhasePrepare && r.Phase != document.PhaseDistribute && r.Phase != document.PhaseIssue {
 		return i, nil
 	}
 	x := state.Get(document.KindIssuer, i.SKI())
-	if x == nil || x.RootID() != r.FromRoot && (r.Phase != document.PhaseIssue || x.RootID() != r.ToRoot) { // in issue a rollback has the new root leave
+	if x == nil || x.RootID() != r.FromRoot && (r.Phase != document.PhaseIssue || x.RootID() != r.ToRoot) { // in phase issue, a rollback removes the new root
 		return i, nil
 	}
 	root, last := x.RootID(), &h.capped
@@ -41,7 +39,7 @@ func (h *Issuers) Bounded(i *ca.Issuer, state *document.DomainState, confirmed, 
 		last = &h.cappedSecond
 	}
 	end := r.NotBefore
-	if end.IsZero() { // it was started, and nobody has driven it since: whoever does sets a time that is later
+	if end.IsZero() { // no leader has set it yet, and any leader would set a later time
 		end = r.Since.Add(h.window())
 	}
 	if left := end.Sub(now); left < h.minLifetime() {
@@ -58,7 +56,8 @@ func (h *Issuers) Bounded(i *ca.Issuer, state *document.DomainState, confirmed, 
 	return next.as, nil
 }
 
-// window is how far ahead, at least, the time is set first at which a root may leave: as long as a leaf may live.
+// window is the minimum time between the start of a rotation and the removal of a root: the shortest maximum leaf
+// lifetime, up to maxWindow.
 func (h *Issuers) window() time.Duration {
 	shortest := maxWindow
 	for _, p := range h.config.Profiles {
@@ -67,7 +66,7 @@ func (h *Issuers) window() time.Duration {
 	return shortest
 }
 
-// least is the life that a leaf should have at least: with less it would have ended before its successor is there.
+// minLifetime is the shortest useful leaf lifetime. A shorter leaf would expire before it is renewed.
 func (h *Issuers) minLifetime() time.Duration {
 	least := time.Minute
 	for _, p := range h.config.Profiles {

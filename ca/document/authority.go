@@ -15,33 +15,29 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns what an authority document has of one root or issuer: certificate, key, state and what follows from them.
-//
-// It refuses keys that another sealing key sealed, or that were sealed for another authority (decision D9). It knows of no other authority.
-
 // Authority is a root or an issuer.
 type Authority struct {
 	ID          string         `json:"id"` // subject key identifier in hex
 	Kind        AuthorityKind  `json:"kind"`
 	State       AuthorityState `json:"state"`
-	Generation  uint64         `json:"generation"` // of the domain's when it was added
+	Generation  uint64         `json:"generation"` // bundle generation when it was added
 	Certificate string         `json:"certificate"`
 	Chain       string         `json:"chain,omitempty"`  // certificates between this one and its root, in PEM
-	Key         []byte         `json:"key,omitempty"`    // sealed PKCS#8; empty for keys that lie elsewhere
+	Key         []byte         `json:"key,omitempty"`    // sealed PKCS#8; empty if the key is stored elsewhere
 	KeyRef      string         `json:"keyRef,omitempty"` // of a key in a key store; see keys.Store
 	Created     time.Time      `json:"created"`
 	Retired     *time.Time     `json:"retired,omitempty"` // when it stopped signing certificates
-	Wanted      bool           `json:"wanted,omitempty"`  // prepared, to sign as soon as everybody has its CRL: an admin or a parent brought it
-	CRL         []byte         `json:"crl,omitempty"`     // its last CRL, where no key to sign another may be at hand
+	Wanted      bool           `json:"wanted,omitempty"`  // supplied by an admin or parent CA; signs once its CRL is distributed
+	CRL         []byte         `json:"crl,omitempty"`     // its last CRL, kept if its key may become unavailable
 	Root        string         `json:"root,omitempty"`    // ID of the root above an issuer; see RootID
-	Tainted     *time.Time     `json:"tainted,omitempty"` // since when its key is thought to be known to others
-	Domain      string         `json:"domain,omitempty"`  // that it vouches for, if that is another one than the line's; see DomainState
+	Tainted     *time.Time     `json:"tainted,omitempty"` // when its key was declared compromised
+	Domain      string         `json:"domain,omitempty"`  // its trust domain, if not the current one; see DomainState
 }
 
-// AuthorityKind tells roots from issuers.
+// AuthorityKind distinguishes roots from issuers.
 type AuthorityKind string
 
-// AuthorityState is where an authority stands in its life.
+// AuthorityState is the stage of an authority's life cycle.
 type AuthorityState string
 
 // Kinds and states.
@@ -49,13 +45,13 @@ const (
 	KindRoot   AuthorityKind = "root"
 	KindIssuer AuthorityKind = "issuer"
 
-	StatePrepared AuthorityState = "prepared" // trusted, signing CRLs only so far
-	StateActive   AuthorityState = "active"   // signs, or, for a root, vouches for the active issuer
-	StateRetiring AuthorityState = "retiring" // trusted until what it signed has ended
+	StatePrepared AuthorityState = "prepared" // trusted, but signs only CRLs
+	StateActive   AuthorityState = "active"   // signs, or is the active issuer's root
+	StateRetiring AuthorityState = "retiring" // trusted until its certificates have expired
 )
 
-// Key is an authority's key as it enters the document: by reference if a key store holds it, else itself, to be sealed.
-// The zero Key lies outside, such as that of a plugged-in issuer or of a root that is kept offline.
+// Key is an authority's key as it is added to the document: a key store reference, or a key to seal. The zero Key is an
+// external key, such as that of a plugged-in issuer or an offline root.
 type Key struct {
 	Signer crypto.Signer
 	Ref    string
@@ -69,7 +65,7 @@ func seal(key crypto.Signer, context string, s *keys.Sealer) ([]byte, error) {
 	return s.Seal(pem, context), nil
 }
 
-// Seal keeps a key in the authority, sealed. Line is the name of its line of trust domains.
+// Seal stores a key in the authority, encrypted and bound to its kind, ID, generation and lineage.
 func (a *Authority) Seal(key Key, line trust.Domain, s *keys.Sealer) (err error) {
 	a.Key, err = seal(key.Signer, a.sealContext(line), s)
 	return err
@@ -83,6 +79,7 @@ func unseal(sealed []byte, context string, s *keys.Sealer) (crypto.Signer, error
 	return trust.ParseKey(pem)
 }
 
+// sealContext returns the associated data of the sealed key. Changing the text makes stored keys unreadable.
 func (a *Authority) sealContext(td trust.Domain) string {
 	return fmt.Sprintf("key of %s %s of %s, generation %d", a.Kind, a.ID, td, a.Generation)
 }
@@ -126,7 +123,7 @@ func (a *Authority) OpenKey(ctx context.Context, td trust.Domain, s *keys.Sealer
 	return unseal(a.Key, a.sealContext(td), s)
 }
 
-// DomainOf returns the trust domain that an authority vouches for. Present is its line's.
+// DomainOf returns the authority's trust domain, given the lineage's current one.
 func (a *Authority) DomainOf(present trust.Domain) trust.Domain {
 	if a.Domain == "" {
 		return present
@@ -137,8 +134,8 @@ func (a *Authority) DomainOf(present trust.Domain) trust.Domain {
 	return present
 }
 
-// Life returns since when an authority has been there, and how long it is of use from then on. Certificates are backdated: the life of a
-// short one would be half over when it begins (decision D20).
+// Life returns when an authority became usable, and its lifetime from then on. It excludes the backdate, which could
+// use up half of a short lifetime.
 func (a *Authority) Life() (begin time.Time, life time.Duration, _ error) {
 	cert, err := a.X509()
 	if err != nil {
@@ -150,13 +147,13 @@ func (a *Authority) Life() (begin time.Time, life time.Duration, _ error) {
 	return begin, cert.NotAfter.Sub(begin), nil
 }
 
-// Ended reports whether any certificate between an issuer and its root has ended, itself included. An ended root is another matter.
+// Ended reports whether the authority's certificate or an intermediate has expired. It does not check an issuer's root.
 func (a *Authority) Ended(now time.Time) bool {
 	chain, err := a.Certificates()
 	return err == nil && slices.ContainsFunc(chain, func(c *x509.Certificate) bool { return now.After(c.NotAfter) })
 }
 
-// RootID returns the ID of the root that an issuer is under; that of a root itself; empty if it cannot be told.
+// RootID returns the ID of an issuer's root, a root's own ID, or "" if it is unknown.
 func (a *Authority) RootID() string {
 	switch {
 	case a.Kind == KindRoot:
@@ -165,19 +162,19 @@ func (a *Authority) RootID() string {
 		return a.Root
 	}
 	chain, err := a.Certificates()
-	if err != nil { // of a version that did not note it
+	if err != nil { // older versions did not store Root
 		return ""
 	}
 	return RootOf(chain)
 }
 
-// RootOf returns the ID of the root above a chain, as its last certificate names it. One that names nobody and is its own issuer is the
-// root itself.
+// RootOf returns the ID of the root that the last certificate of a chain names. A self-issued certificate without an
+// authority key identifier is the root itself.
 func RootOf(chain []*x509.Certificate) string {
 	return hex.EncodeToString(pki.ParentID(chain[len(chain)-1], nil))
 }
 
-// KeepCRL keeps a CRL of the authority's, and reports whether there was not as good a one.
+// KeepCRL stores a CRL of this authority unless the stored one is as new, and reports whether it did.
 func (a *Authority) KeepCRL(crl []byte) bool {
 	if !isOf(crl, a) || laterThan(a.CRL, crl) {
 		return false
@@ -186,7 +183,7 @@ func (a *Authority) KeepCRL(crl []byte) bool {
 	return true
 }
 
-// laterThan reports whether a stored CRL has the number of another, or a higher one.
+// laterThan reports whether the stored CRL's number is at least that of crl.
 func laterThan(stored, crl []byte) bool {
 	have, err := x509.ParseRevocationList(stored)
 	if err != nil {
@@ -196,7 +193,7 @@ func laterThan(stored, crl []byte) bool {
 	return err == nil && bytes.Equal(have.RawIssuer, list.RawIssuer) && have.Number != nil && have.Number.Cmp(list.Number) >= 0
 }
 
-// isOf reports whether a CRL is of an issuer by this name; one key may have been certified under several.
+// isOf reports whether a CRL has the authority's name. One key may be certified under several names.
 func isOf(crl []byte, x *Authority) bool {
 	cert, err := x.X509()
 	if err != nil {
@@ -210,15 +207,16 @@ func isOf(crl []byte, x *Authority) bool {
 type RequestedIssuer struct {
 	ID      string    `json:"id"`               // of the key
 	Key     []byte    `json:"key,omitempty"`    // sealed PKCS#8
-	KeyRef  string    `json:"keyRef,omitempty"` // or where it lies in a key store
+	KeyRef  string    `json:"keyRef,omitempty"` // or its key store reference
 	Created time.Time `json:"created"`
 }
 
+// sealContext returns the associated data of the sealed key. Changing the text makes stored keys unreadable.
 func (r *RequestedIssuer) sealContext(td trust.Domain) string {
 	return fmt.Sprintf("key %s of the requested issuer of %s", r.ID, td)
 }
 
-// Open returns the key, as Add takes it.
+// Open returns the key in the form that Add takes.
 func (r *RequestedIssuer) Open(ctx context.Context, td trust.Domain, s *keys.Sealer, store keys.Store) (Key, error) {
 	var signer crypto.Signer
 	var err error
@@ -235,7 +233,7 @@ func (r *RequestedIssuer) Open(ctx context.Context, td trust.Domain, s *keys.Sea
 	return Key{signer, r.KeyRef}, err
 }
 
-// NewRequestedIssuer returns an issuer with this key that is to be requested. Its ID is id.
+// NewRequestedIssuer returns a pending request for a key with the given ID.
 func NewRequestedIssuer(line trust.Domain, id string, key Key, s *keys.Sealer) (_ *RequestedIssuer, err error) {
 	r := &RequestedIssuer{ID: id, KeyRef: key.Ref, Created: time.Now().UTC().Truncate(time.Second)}
 	if key.Ref == "" {

@@ -12,12 +12,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns the key that signs a trust domain's bundles (decision D6) as it lies in the authority document: sealed, whatever
-// key store the keys of authorities lie in. Who gets into that should not be able to tell agents of other roots.
-//
-// It refuses to make a second one, which agents that have pinned the first would refuse.
+// The bundle key is always sealed in the document, never in the key store, so that an attacker with access to the root
+// keys cannot give agents other roots. It has no successor, because agents that pinned it would reject one.
 
-// MakeBundleKey makes the key, if a document has none yet, and reports whether it did.
+// MakeBundleKey generates the bundle key if the document has none, and reports whether it did.
 func MakeBundleKey(d *Document, td trust.Domain, s *keys.Sealer) (bool, error) {
 	state := d.State(td)
 	if state.BundleKey != nil {
@@ -35,12 +33,12 @@ func MakeBundleKey(d *Document, td trust.Domain, s *keys.Sealer) (bool, error) {
 	return true, nil
 }
 
-// bundlekeyContext is what the sealed key is bound to.
+// bundleKeyContext returns the associated data of the sealed key. Changing the text makes stored keys unreadable.
 func bundleKeyContext(td trust.Domain, public []byte) string {
 	return fmt.Sprintf("bundle key %s of %s", hex.EncodeToString(public), td)
 }
 
-// OpenBundleKey returns what signs bundles with the key.
+// OpenBundleKey unseals the bundle key and returns its signer.
 func OpenBundleKey(b *BundleKey, td trust.Domain, s *keys.Sealer) (*trust.BundleSigner, error) {
 	pem, err := s.Open(b.Key, bundleKeyContext(td, b.Public))
 	if err != nil {

@@ -8,10 +8,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file has the changes that a rotation makes. Package rotate/stages decides when.
+// This file has the changes that a rotation makes. Package rotate/stages decides when to make them.
 
-// Activate makes an authority the active one of its kind; the one before retires. It reports whether there is such an authority, and
-// refuses a tainted one.
+// Activate makes an authority the active one of its kind and retires the previous one. It returns false if the
+// authority is missing, or tainted and not already active.
 func (s *DomainState) Activate(kind AuthorityKind, id string, now time.Time) bool {
 	next := s.Get(kind, id)
 	if next == nil || next.Tainted != nil && next.State != StateActive {
@@ -27,8 +27,8 @@ func (s *DomainState) Activate(kind AuthorityKind, id string, now time.Time) boo
 	return true
 }
 
-// Retire notes that an authority signs no certificate from now on, whatever it was before: the successor of a migration that is rolled back
-// has signed for its share.
+// Retire stops an authority from signing certificates, whatever its state. That includes a prepared one: the successor
+// in a rolled-back migration has signed for its share.
 func (s *DomainState) Retire(kind AuthorityKind, id string, now time.Time) {
 	if a := s.Get(kind, id); a != nil && a.State != StateRetiring {
 		at := now.UTC().Truncate(time.Second)
@@ -36,7 +36,7 @@ func (s *DomainState) Retire(kind AuthorityKind, id string, now time.Time) {
 	}
 }
 
-// Taint notes that an authority's key may be known to others.
+// Taint records that an authority's key may be compromised.
 func (s *DomainState) Taint(kind AuthorityKind, id string, now time.Time) {
 	if a := s.Get(kind, id); a != nil && a.Tainted == nil {
 		at := now.UTC().Truncate(time.Second)
@@ -44,7 +44,7 @@ func (s *DomainState) Taint(kind AuthorityKind, id string, now time.Time) {
 	}
 }
 
-// DropRoot takes a root out of the bundle, and with it the issuers under it: nobody trusts them any more. The generation grows.
+// DropRoot removes a root and its issuers, and increments the bundle generation.
 func (s *DomainState) DropRoot(id string) {
 	s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool { return a.RootID() == id })
 	s.Generation++
@@ -55,7 +55,7 @@ func (s *DomainState) DropIssuer(id string) {
 	s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool { return a.Kind == KindIssuer && a.ID == id })
 }
 
-// EndRotation moves the rotation under way to those that have ended.
+// EndRotation moves the current rotation to Past.
 func (s *DomainState) EndRotation(outcome string, now time.Time) {
 	if s.Rotation == nil {
 		return
@@ -64,8 +64,8 @@ func (s *DomainState) EndRotation(outcome string, now time.Time) {
 	s.Rotation = nil
 }
 
-// reissue moves a rotation into the epoch of a restored document: what replicas and consumers have acknowledged was another bundle's
-// generation and another document's version, of which nobody knows whether they led here. The phase's gates begin anew.
+// reissue moves a rotation into the epoch of a restored document and restarts the gates of its phase. Earlier
+// acknowledgments may refer to a different version history.
 func (s *DomainState) reissue(version uint64, now time.Time) {
 	r := s.Rotation
 	if r == nil {
@@ -80,7 +80,7 @@ func (s *DomainState) reissue(version uint64, now time.Time) {
 	r.Spread = time.Time{}
 }
 
-// Clone returns a copy that shares nothing which changes: bytes and certificates are never changed in place.
+// Clone returns a deep copy. Byte slices are shared, because they are never changed in place.
 func (d *Document) Clone() *Document {
 	n := *d
 	n.Logs, n.Before = slices.Clone(d.Logs), slices.Clone(d.Before)
@@ -141,7 +141,7 @@ func clone[T any](p *T) *T {
 	return &n
 }
 
-// Rotating returns the rotation under way in a trust domain, nil if there is none. Callers must not change it.
+// Rotating returns the rotation in progress, or nil. Callers must not change it.
 func (d *Document) Rotating(td trust.Domain) *Rotation {
 	if s := d.Of(td); s != nil {
 		return s.Rotation

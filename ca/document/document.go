@@ -1,9 +1,11 @@
-// Package document owns the authority document: what it holds, how it is authenticated and sealed, and the changes that it
-// goes through, each as a function of the document before.
+// Package document defines the authority document: the roots, issuers, rotations, revocations, federated bundles and
+// replicas that all servers of a CA share. It also defines the changes to the document and its export format.
 //
-// It refuses documents that another sealing key wrote, that were changed, that come from another place in the store's
-// history, and fields that it does not know: an older binary must not pass over what a newer one has written. It stores
-// nothing and signs nothing: that is package authority.
+// The document is authenticated with an HMAC, and its private keys are sealed with AES-GCM, under keys derived from the
+// sealing key. Each version carries the hash of the previous one. Decoding rejects modified documents and unknown
+// fields, so an older binary never ignores what a newer one wrote.
+//
+// The package neither stores documents nor signs certificates; see packages replica and authority.
 package document
 
 import (
@@ -21,54 +23,55 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Format is the version of the document's layout; a binary refuses a higher one. A document is written in the lowest that says it all: see
-// Needs.
+// Format is the newest document format that this binary reads. A document is written in the lowest format that can
+// express it; see Needs.
 const Format = 4
 
-// Document is the authority document: all that a server must agree on with others and with its own past. It lies in a
-// compare-and-swap store, authenticated and with sealed keys (decision D9), and is keyed by trust domain (D10).
+// Document is the authority document: the state that all replicas must agree on. It is kept in a compare-and-swap
+// store, authenticated, with sealed keys.
 type Document struct {
 	Format   int                     `json:"format"`
-	Version  uint64                  `json:"version"`            // equals the store's
-	Previous string                  `json:"previous,omitempty"` // hex SHA-256 of the version before, MAC included
-	Domains  map[string]*DomainState `json:"domains"`            // by trust domain
-	Logs     []LogState              `json:"logs"`               // of each replica (decision D13)
-	// Before holds the beginnings of the hashes of versions before that, the newest first: whoever missed some can tell that they
-	// led here.
+	Version  uint64                  `json:"version"`            // equals the store's version
+	Previous string                  `json:"previous,omitempty"` // hex SHA-256 of the previous version, MAC included
+	Domains  map[string]*DomainState `json:"domains"`            // by the first trust domain of each lineage
+	Logs     []LogState              `json:"logs"`               // one for each replica
+	// Before holds shortened hashes of the versions before Previous, newest first. They let a replica that missed some
+	// versions tell a gap from a different history.
 	Before   []string `json:"before,omitempty"`
-	By       string   `json:"by,omitempty"`       // replica and process that wrote this version: what two write is never the same
-	Driver   *Driver  `json:"driver,omitempty"`   // who prepares and activates; nil before the first did
-	Imported *Import  `json:"imported,omitempty"` // the last time that it was restored
-	// Foreign are the bundles of federated trust domains, by name.
+	By       string   `json:"by,omitempty"`       // replica and process that wrote this version, so that no two write the same bytes
+	Driver   *Driver  `json:"driver,omitempty"`   // the leader; nil before the first term
+	Imported *Import  `json:"imported,omitempty"` // the last restore
+	// Foreign holds the bundles of federated trust domains, by name.
 	Foreign map[string]*FederatedDomain `json:"foreign,omitempty"`
 }
 
-// DomainState holds the authorities of one line of trust domains, under the name of the first of it: a migration adds the next one.
+// DomainState holds the authorities of one trust domain lineage: the trust domains that one CA has had through
+// migrations.
 type DomainState struct {
-	Generation  uint64              `json:"generation"` // of the bundle; grows when its roots change
+	Generation  uint64              `json:"generation"` // of the bundle; grows when roots change or a rotation prepares an issuer
 	Authorities []Authority         `json:"authorities"`
-	Requested   *RequestedIssuer    `json:"requested,omitempty"` // whose certificate a parent elsewhere is to sign
+	Requested   *RequestedIssuer    `json:"requested,omitempty"` // pending request to an external CA
 	Revocations []Revocation        `json:"revocations,omitempty"`
-	CRL         *CRL                `json:"crl,omitempty"`       // what the last CRLs are; nil: there were none, or see CRLNumber
-	CRLNumber   uint64              `json:"crlNumber,omitempty"` // of the last CRLs of a version that kept no more of them
-	Rotation    *Rotation           `json:"rotation,omitempty"`  // under way; nil: none is
-	Past        []PastRotation      `json:"past,omitempty"`      // that have ended, the newest first
-	BundleKey   *BundleKey          `json:"bundleKey,omitempty"` // signs what agents are told of roots; nil: not made yet
+	CRL         *CRL                `json:"crl,omitempty"`       // the latest CRLs; if nil, see CRLNumber
+	CRLNumber   uint64              `json:"crlNumber,omitempty"` // the latest CRL number, if its content is unknown
+	Rotation    *Rotation           `json:"rotation,omitempty"`  // in progress, or nil
+	Past        []PastRotation      `json:"past,omitempty"`      // finished rotations, newest first
+	BundleKey   *BundleKey          `json:"bundleKey,omitempty"` // signs bundles for agents; nil if not generated yet
 	TaintedAt   uint64              `json:"taintedAt,omitempty"` // version that last tainted an authority; see NoteTaints
-	Below       []DownstreamIssuers `json:"below,omitempty"`     // of servers below
-	Domain      string              `json:"domain,omitempty"`    // the trust domain of the line now; empty: its first, whose name it has
-	Former      []string            `json:"former,omitempty"`    // trust domains that it was before, in order
+	Below       []DownstreamIssuers `json:"below,omitempty"`     // issuers of downstream CAs
+	Domain      string              `json:"domain,omitempty"`    // current trust domain; empty if it is still the first
+	Former      []string            `json:"former,omitempty"`    // former trust domains, in order
 }
 
-// BundleKey is the Ed25519 key that signs bundles (decision D6). Agents pin its public part when they are enrolled, so that who has
-// a root's key alone cannot tell them of other roots.
+// BundleKey is the Ed25519 key that signs bundles. Agents pin its public key at enrollment, so a stolen root key is not
+// enough to give them other roots.
 type BundleKey struct {
 	Public  []byte    `json:"public"` // 32 bytes
 	Key     []byte    `json:"key"`    // sealed PKCS#8
 	Created time.Time `json:"created"`
 }
 
-// New returns a first document with a log ID, for who opens it, and no authority.
+// New returns an initial document with one unnamed replica and no authorities.
 func New() *Document {
 	return &Document{Format: legacyFormat, Version: 1, Domains: map[string]*DomainState{}, Logs: []LogState{{ID: NewLogID()}}}
 }
@@ -98,7 +101,7 @@ func (d *Document) add(td trust.Domain, kind AuthorityKind, as AuthorityState, k
 	}
 	if kind == KindIssuer {
 		a.Root = state.rootAbove(append([]*x509.Certificate{cert}, chain...))
-		if root := state.Get(KindRoot, a.Root); root != nil { // it vouches for whom its root does
+		if root := state.Get(KindRoot, a.Root); root != nil { // an issuer has its root's trust domain
 			a.Domain = root.Domain
 		}
 	}
@@ -111,7 +114,7 @@ func (d *Document) add(td trust.Domain, kind AuthorityKind, as AuthorityState, k
 	return nil
 }
 
-// State returns what the document has of a trust domain; if it has nothing yet, a place for it.
+// State returns the state of a trust domain's lineage, and creates it if it is missing.
 func (d *Document) State(td trust.Domain) *DomainState {
 	state := d.Of(td)
 	if state == nil {
@@ -121,7 +124,7 @@ func (d *Document) State(td trust.Domain) *DomainState {
 	return state
 }
 
-// lacks is the error where a trust domain was never set up in this document.
+// errNoDomain returns the error for a trust domain that is not in the document.
 func (d *Document) errNoDomain(td trust.Domain) error {
 	return fmt.Errorf("the authority document has no entry for trust domain %s; it has %v", td, d.domainNames())
 }
@@ -181,7 +184,7 @@ func (d *Document) Encode(s *keys.Sealer) ([]byte, error) {
 	if err := d.checkLineages(); err != nil {
 		return nil, fmt.Errorf("encoding authority document: %w", err)
 	}
-	if need := d.Needs(); d.Format < need { // a server that knows less must not read it as if it had said all
+	if need := d.Needs(); d.Format < need { // older servers must reject it rather than misread it
 		as := *d
 		as.Format, d = need, &as
 	}
@@ -258,7 +261,7 @@ func (d *Document) Next(data []byte) (*Document, error) {
 	return n, nil
 }
 
-// maxBefore is how many hashes a document has of versions before the previous one, and shortHash how much of each.
+// maxBefore limits Document.Before, and shortHash is the length of each hash in it.
 const (
 	maxBefore = 64
 	shortHash = 32 // in hex
@@ -272,7 +275,8 @@ func Hash(data []byte) string {
 
 func short(hash string) string { return hash[:min(len(hash), shortHash)] }
 
-// Follows reports whether a document may come after the version of a hash: it does not if it knows of another one in its place.
+// Follows reports whether the document may descend from the version with this hash. It is false if the document records
+// a different hash for that version.
 func (d *Document) Follows(version uint64, hash string) bool {
 	switch gap := d.Version - version; {
 	case d.Version <= version:
@@ -282,16 +286,16 @@ func (d *Document) Follows(version uint64, hash string) bool {
 	case gap-2 < uint64(len(d.Before)):
 		return d.Before[gap-2] == short(hash)
 	}
-	return true // too long ago, or before it was restored
+	return true // too old to tell, or from before a restore
 }
 
-// Has reports whether a document knows that it came after the version of a hash.
+// Has reports whether the document provably descends from the version with this hash.
 func (d *Document) Has(version uint64, hash string) bool {
 	gap := d.Version - version
 	return d.Follows(version, hash) && (gap == 1 || gap-2 < uint64(len(d.Before)))
 }
 
-// Request notes that an issuer with this key was requested. Its ID is id.
+// Request records a pending issuer request for a key with the given ID.
 func (d *Document) Request(td trust.Domain, id string, key Key, s *keys.Sealer) error {
 	state := d.State(td)
 	line, _ := d.Line(td)

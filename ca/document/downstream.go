@@ -5,18 +5,16 @@ import (
 	"time"
 )
 
-// This file owns what an authority document knows of issuers that this server's root signed for servers below: whoever retires that
-// root would cut off all that they serve. It refuses to forget one before its certificate has ended.
-
-// DownstreamIssuers are those that one server has under one root.
+// DownstreamIssuers records the issuers that one downstream CA has under one root. They are recorded before they are
+// handed out. Retiring the root before they expire would cut off that CA, which pins it.
 type DownstreamIssuers struct {
-	To    string    `json:"to"`    // SPIFFE ID that asked
-	Root  string    `json:"root"`  // ID of the root above them
-	Until time.Time `json:"until"` // when the last one has ended, or a while after
+	To    string    `json:"to"`    // SPIFFE ID of the requester
+	Root  string    `json:"root"`  // ID of their root
+	Until time.Time `json:"until"` // when the last one expires, or somewhat later
 }
 
-// RecordDownstream adds an issuer that ends at a time, and drops those that have ended. It reports whether that changes anything: each server has
-// one entry under a root, which is moved by more than is needed, so that who asks again and again does not write each time.
+// RecordDownstream records an issuer, drops expired entries, and reports whether anything changed. Each CA has one
+// entry per root. Until is extended by more than needed, so that repeated requests do not each cause a write.
 func RecordDownstream(all []DownstreamIssuers, x DownstreamIssuers, now time.Time) (_ []DownstreamIssuers, changed bool) {
 	i := slices.IndexFunc(all, func(o DownstreamIssuers) bool { return o.To == x.To && o.Root == x.Root })
 	if i >= 0 && !all[i].Until.Before(x.Until) {
@@ -29,7 +27,7 @@ func RecordDownstream(all []DownstreamIssuers, x DownstreamIssuers, now time.Tim
 	return append(all, x), true
 }
 
-// DownstreamUnder returns those under a root that have not ended at a time.
+// DownstreamUnder returns the entries under a root that have not expired at the given time.
 func DownstreamUnder(all []DownstreamIssuers, root string, at time.Time) []DownstreamIssuers {
 	return slices.DeleteFunc(slices.Clone(all), func(o DownstreamIssuers) bool { return o.Root != root || !at.Before(o.Until) })
 }

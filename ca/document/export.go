@@ -17,32 +17,29 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns exports of the authority document: what a file of `chancery state export` holds, and holding it to the
-// sealing key and the trust domain that it is to be restored for (decision D9).
-//
-// An export is no more secret than the store: private keys in it are sealed. It refuses one that was made with another sealing
-// key, was changed, or is of a newer format; and it holds neither the sealing key nor what lies in key stores, files and logs,
-// all of which it names.
+// An export, as written by `chancery state export`, is no more secret than the store: its private keys are sealed. It
+// is authenticated with the sealing key. It does not contain the sealing key, key store contents, files or logs, and
+// lists them as missing.
 
-// ExportFormat is that of exports; a binary refuses a higher one.
+// ExportFormat is the newest export format that this binary reads.
 const ExportFormat = 1
 
-// MaxExportSize bounds an export, in bytes: a document in base64, and some.
+// MaxExportSize limits an export, in bytes: a document in base64 plus metadata.
 const MaxExportSize = store.MaxDocument/3*4 + 1<<20
 
-// Export is what a file holds.
+// Export is the content of an export file.
 type Export struct {
-	Kind         string       `json:"kind"` // kind
+	Kind         string       `json:"kind"` // always exportKind
 	Format       int          `json:"format"`
 	TrustDomains []string     `json:"trustDomains"`
 	Version      uint64       `json:"version"` // of the document
 	Time         time.Time    `json:"time"`
-	Replica      string       `json:"replica"` // who made it
+	Replica      string       `json:"replica"` // that created it
 	Source       ExportSource `json:"source"`
-	SealingKey   string       `json:"sealingKey"` // its ID; see keyID
+	SealingKey   string       `json:"sealingKey"` // its ID; see sealingKeyID
 	KeyRefs      []string     `json:"keyRefs,omitempty"`
-	NotIncluded  []string     `json:"notIncluded"` // for people
-	Document     []byte       `json:"document"`    // as a store holds it: authenticated, its keys sealed
+	NotIncluded  []string     `json:"notIncluded"` // for human readers
+	Document     []byte       `json:"document"`    // in stored form: authenticated, with sealed keys
 }
 
 // ExportSource says where an export was taken from.
@@ -51,12 +48,12 @@ type ExportSource string
 // The sources.
 const (
 	ExportFromStore  ExportSource = "store"
-	ExportFromServer ExportSource = "server" // its memory: the store did not answer, or has an older one
+	ExportFromServer ExportSource = "server" // from memory: the store did not respond, or has an older version
 )
 
 const exportKind = "chancery state export"
 
-// notIncluded is what a CA needs besides, for whoever finds the file.
+// notIncluded tells the reader of an export what else a CA needs. The text is stored in each export.
 var notIncluded = []string{
 	"the sealing key, without which nothing here can be used: keep a copy elsewhere, never beside exports",
 	"private keys in key stores: those listed as keyRefs",
@@ -70,15 +67,15 @@ type exportFile struct {
 	MAC    []byte          `json:"mac"`
 }
 
-// bound is what is authenticated: no document, note or mark begins like this.
+// exportMACInput returns the authenticated bytes. The prefix separates them from documents, status records and marks.
 func exportMACInput(raw []byte) []byte { return append([]byte(exportKind+"\x00"), raw...) }
 
-// keyID tells sealing keys apart, and says nothing of them.
+// sealingKeyID identifies a sealing key without revealing it.
 func sealingKeyID(s *keys.Sealer) string {
 	return hex.EncodeToString(s.MAC([]byte("chancery sealing key ID"))[:8])
 }
 
-// MakeExport makes an export of a document in its stored form.
+// MakeExport creates an export from a document in stored form.
 func MakeExport(data []byte, version uint64, s *keys.Sealer, replica string, source ExportSource, now time.Time) ([]byte, *Export, error) {
 	doc, err := Decode(data, version, s)
 	if err != nil {
@@ -108,7 +105,7 @@ func OpenExport(data []byte, s *keys.Sealer) (*Export, *Document, error) {
 	if err := strictjson.Unmarshal(data, &f); err != nil {
 		return nil, nil, fmt.Errorf("not a state export: %w", err)
 	}
-	var compact bytes.Buffer // what was authenticated has no space, which the file has for people
+	var compact bytes.Buffer // the MAC covers compact JSON, but the file is indented
 	if err := json.Compact(&compact, f.Export); err != nil {
 		return nil, nil, fmt.Errorf("not a state export: %w", err)
 	}
@@ -144,7 +141,7 @@ func OpenExport(data []byte, s *keys.Sealer) (*Export, *Document, error) {
 	return e, doc, nil
 }
 
-// CheckDomain refuses an export, and the document in it, that are not of the trust domain, by whichever of an authority's names.
+// CheckDomain returns an error unless td belongs to a lineage of the exported document.
 func (e *Export) CheckDomain(d *Document, td trust.Domain) error {
 	if _, ok := d.Line(td); ok {
 		return nil

@@ -10,9 +10,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// KeepExport takes over into a restored document what it must not lose of the one that it replaces: that others may know an authority's key,
-// which an older document would make active again (decision D6), and the key that agents have pinned. It returns what it kept, in
-// words.
+// KeepExport copies into a restored document what must survive from the one that it replaces: taints, so that a
+// compromised authority does not become usable again, and the bundle key that agents have pinned. It returns a
+// description of each item that it kept.
 func KeepExport(restored, replaced *Document) (kept []string) {
 	for _, name := range slices.Sorted(maps.Keys(restored.Domains)) {
 		state, old := restored.Domains[name], replaced.Domains[name]
@@ -36,7 +36,8 @@ func KeepExport(restored, replaced *Document) (kept []string) {
 	return kept
 }
 
-// everTainted returns since when authorities are tainted, by kind and ID; also those that have left after a rotation that a taint began.
+// everTainted returns when each authority was tainted, by kind and ID. It includes those that a compromise rotation has
+// removed.
 func everTainted(s *DomainState) map[string]*time.Time {
 	all := s.Tainted()
 	for i := range s.Past {

@@ -12,27 +12,23 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// This file owns what the authority document holds of foreign trust domains: of each its bundle as it was last taken over, and the one
-// before; and the changes that these go through, each as a function of what was there before.
-//
-// It refuses a bundle whose sequence goes back, and more than a document should carry. It knows of no network.
-
-// Bounds of what a document holds: it is stored, and goes to agents, as a whole.
+// Limits on federated bundles. The document is stored, and the bundles are sent to agents, as a whole.
 const (
 	MaxDomains         = 100
-	MaxFederatedBundle = 256 << 10 // of one domain, so that none takes the room of the others
-	MaxFederatedBytes  = 1 << 20   // of all bundles, with those before them
+	MaxFederatedBundle = 256 << 10 // per domain, so that none crowds out the others
+	MaxFederatedBytes  = 1 << 20   // for all bundles, previous ones included
 )
 
-// FederatedDomain is a foreign trust domain, by whose roots its own identities are verified and nobody else's. It is never changed, but replaced.
+// FederatedDomain holds the bundle of a federated trust domain, whose roots verify only that domain's identities. It is
+// immutable.
 type FederatedDomain struct {
 	Bundle   []byte    `json:"bundle"`             // SPIFFE bundle, as JSON, normalized
-	Previous []byte    `json:"previous,omitempty"` // the one before it
-	Since    time.Time `json:"since"`              // when it was taken over,
-	Actor    string    `json:"actor"`              // and by whom: an admin, or the endpoint's URL
+	Previous []byte    `json:"previous,omitempty"` // the previous bundle
+	Since    time.Time `json:"since"`              // when it was accepted
+	Actor    string    `json:"actor"`              // an admin, or the endpoint's URL
 }
 
-// FederatedDomains are all of a document, by name.
+// FederatedDomains holds federated trust domains by name.
 type FederatedDomains = map[string]*FederatedDomain
 
 // Fetched reports whether the bundle came from an endpoint, and not from an admin.
@@ -47,22 +43,22 @@ func ReadFederatedBundle(all FederatedDomains, td trust.Domain) (*spiffebundle.B
 	return spiffebundle.Parse(td, d.Bundle)
 }
 
-// ErrOlderBundle: a bundle has a lower sequence than the one that there is.
+// ErrOlderBundle means that a bundle has a lower sequence number than the stored one.
 var ErrOlderBundle = errors.New("its sequence number decreased")
 
-// FederationVerdict is what taking a bundle would do.
+// FederationVerdict describes the effect of accepting a bundle.
 type FederationVerdict struct {
-	Change bool // there is none yet, or another one
-	// Unordered says that the content differs though the sequence does not, against the standard: which one is newer cannot be told.
+	Change bool // the bundle is new or differs from the stored one
+	// Unordered is set if the content changed but the sequence number did not, which violates the standard.
 	Unordered bool
 	Before    *spiffebundle.Bundle // nil for none
 }
 
-// CheckFederated says what it would do to take a bundle after those that there are. One without a sequence counts as number 0.
+// CheckFederated compares a bundle with the stored one. A missing sequence number counts as 0.
 //
-// Where the sequence is the same and the content is not, the newer word of the endpoint counts: it is as authentic as the one before, and
-// who controls the endpoint could as well count on. A sequence guards against old copies, such as in a cache, and that this is none cannot
-// be told; to stay with the former would leave us behind for ever with a domain that does not count.
+// A bundle with the same sequence number and different content is accepted. It is as authentic as the stored one, and
+// an attacker who controls the endpoint could raise the number anyway. Rejecting it would freeze the bundle of a domain
+// that never increments the number.
 func CheckFederated(all FederatedDomains, b *spiffebundle.Bundle) (FederationVerdict, error) {
 	before, err := ReadFederatedBundle(all, b.Domain)
 	if err != nil {
@@ -91,14 +87,15 @@ func sequenceText(b *spiffebundle.Bundle) string {
 	return fmt.Sprint(b.Sequence)
 }
 
-// StoreFederated puts a bundle in the place of the one before, as an actor wants it at a time. It is ErrOlder for one whose sequence goes back, unless
-// older allows that, on an admin's word; which also replaces one that cannot be read. It reports whether that changes anything, and returns what there is then; all is not changed.
+// StoreFederated returns a copy of all with the bundle stored, and reports whether anything changed. It returns
+// ErrOlderBundle if the sequence number decreases. An admin can set older to accept that, or to replace an unreadable
+// bundle.
 func StoreFederated(all FederatedDomains, b *spiffebundle.Bundle, actor string, older bool, now time.Time) (next FederatedDomains, changed bool, err error) {
 	v, err := CheckFederated(all, b)
 	switch {
 	case err != nil && !older:
 		return all, false, err
-	case v.Before == nil: // it is the first, or the one that is there cannot be read
+	case v.Before == nil: // no stored bundle, or an unreadable one
 	case !v.Change:
 		return all, false, nil
 	}
@@ -110,7 +107,7 @@ func StoreFederated(all FederatedDomains, b *spiffebundle.Bundle, actor string, 
 	one := &FederatedDomain{Bundle: data, Since: now.UTC().Truncate(time.Second), Actor: actor}
 	if was := all[name]; was != nil && !bytes.Equal(was.Bundle, data) {
 		one.Previous = was.Bundle
-		if v.Before == nil || b.Same(v.Before) { // a new number or hint alone is not worth the last set of other roots
+		if v.Before == nil || b.Same(v.Before) { // same roots: keep the last different set
 			one.Previous = was.Previous
 		}
 	}
@@ -125,7 +122,7 @@ func StoreFederated(all FederatedDomains, b *spiffebundle.Bundle, actor string, 
 	return next, true, nil
 }
 
-// checkSize refuses a change of one domain that makes too much of all; rather than that, its bundle before goes.
+// checkSize enforces the limits after one domain has changed. It drops that domain's previous bundle before it fails.
 func checkSize(all FederatedDomains, name string) error {
 	if len(all) > MaxDomains {
 		return fmt.Errorf("there would be %d federated trust domains; the limit is %d", len(all), MaxDomains)
@@ -148,7 +145,7 @@ func checkSize(all FederatedDomains, name string) error {
 	return nil
 }
 
-// ForgetFederated drops a trust domain. It reports whether there was one; all is not changed.
+// ForgetFederated returns a copy of all without a trust domain, and reports whether it was present.
 func ForgetFederated(all FederatedDomains, td trust.Domain) (next FederatedDomains, was bool) {
 	if all[td.String()] == nil {
 		return all, false

@@ -11,10 +11,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file is about one issuer following another.
-
-// ReplaceIssuer makes cert the active issuer. The former one retires: no certificate is signed with it any more, and what
-// it signed stays valid, since each leaf is sent with its issuer. Its key stays for its CRLs until its leaves have ended.
+// ReplaceIssuer makes cert the active issuer and retires the previous one. Existing leaves stay valid, because each is
+// sent with its issuer. The retired issuer keeps its key to sign CRLs until its leaves have expired.
 func (d *Document) ReplaceIssuer(td trust.Domain, key Key, s *keys.Sealer, cert *x509.Certificate, chain ...*x509.Certificate) error {
 	if err := d.retire(td); err != nil {
 		return err
@@ -35,8 +33,8 @@ func (d *Document) retire(td trust.Domain) error {
 	return nil
 }
 
-// DropEndedIssuers forgets retired issuers whose certificates have ended, so that the document does not grow for ever, and
-// the keys of those whose last leaf has ended, whatever profile it had.
+// DropEndedIssuers keeps the document small. It removes retired issuers that have expired, and the keys of those whose
+// leaves must have expired under any profile.
 func (d *Document) DropEndedIssuers(td trust.Domain, now time.Time) {
 	state := d.State(td)
 	kept := state.Authorities[:0]
@@ -54,8 +52,8 @@ func (d *Document) DropEndedIssuers(td trust.Domain, now time.Time) {
 	state.Authorities = kept
 }
 
-// Prepared returns the issuer that waits to sign, nil if there is none. That of a rotation is another matter: it waits for the rotation's
-// gates, and meanwhile the issuer in use may have to be followed by one under the same root.
+// Prepared returns the prepared issuer, or nil. It excludes a rotation's successor, which waits for the rotation's
+// gates while the active issuer may need renewal under its own root.
 func (d *Document) Prepared(td trust.Domain) *Authority {
 	if state := d.Of(td); state != nil {
 		for i := range state.Authorities {
@@ -67,13 +65,13 @@ func (d *Document) Prepared(td trust.Domain) *Authority {
 	return nil
 }
 
-// isSuccessor reports whether an issuer is that of a rotation, or, of a migration in which both sign, is to follow it under the same root.
+// isSuccessor reports whether an issuer is the rotation's target, or is the renewal of a migration's second issuer.
 func (s *DomainState) isSuccessor(a *Authority) bool {
 	r := s.Rotation
 	return r != nil && (a.ID == r.ToIssuer || s.Second() != nil && a.RootID() == r.ToRoot)
 }
 
-// DropPrepared forgets issuers that have never signed a certificate, but for that of a rotation.
+// DropPrepared removes prepared issuers, except a rotation's successor.
 func (d *Document) DropPrepared(td trust.Domain) {
 	state := d.State(td)
 	kept := state.Authorities[:0]
@@ -89,7 +87,7 @@ func (d *Document) DropPrepared(td trust.Domain) {
 func (d *Document) Promote(td trust.Domain, id string) error {
 	state := d.State(td)
 	at := slices.IndexFunc(state.Authorities, func(a Authority) bool { return a.Kind == KindIssuer && a.ID == id && a.State == StatePrepared })
-	if at < 0 { // an ID alone may be that of the active one, certified anew
+	if at < 0 { // the ID alone could match the active issuer, if its key was certified again
 		return fmt.Errorf("issuer %s is no longer prepared", id)
 	}
 	up := state.Authorities[at]
@@ -110,8 +108,8 @@ func (s *DomainState) Retired(cert *x509.Certificate) bool {
 	})
 }
 
-// LastSigned returns a time after which an issuer has signed no leaf; the future for one that may sign still. Versions that
-// did not note it retired an issuer as they made the next.
+// LastSigned returns the latest time at which an issuer may have signed a leaf: now, unless it is retired. Older
+// versions did not store Retired; they retired an issuer when they created the next.
 func (s *DomainState) LastSigned(x *Authority) time.Time {
 	switch {
 	case x.State != StateRetiring:
@@ -121,13 +119,13 @@ func (s *DomainState) LastSigned(x *Authority) time.Time {
 	}
 	for i := range s.Authorities {
 		if next := &s.Authorities[i]; next.Kind == KindIssuer && next.State != StatePrepared && next.Created.After(x.Created) {
-			return next.Created // they are in the order in which they were made
+			return next.Created // authorities are in order of creation
 		}
 	}
 	return time.Now()
 }
 
-// KeepCRLs keeps the last CRLs of issuers, by ID, and reports whether there were not as good ones.
+// KeepCRLs stores the latest CRLs by issuer ID, and reports whether any was newer than the stored one.
 func (s *DomainState) KeepCRLs(crls map[string][]byte) (changed bool) {
 	for i := range s.Authorities {
 		x := &s.Authorities[i]

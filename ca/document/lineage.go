@@ -13,17 +13,18 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file is about lines of trust domains: one authority, and the trust domains that it is, was, and is about to be. A line has the name
-// of the first for ever: what is sealed, noted or authenticated by a trust domain's name is by that.
+// A lineage, called a line in identifiers, is the set of trust domains that one CA has, had, or is migrating to. It
+// keeps the name of its first trust domain forever, because sealed keys, status records and high-water marks are bound
+// to that name. The config may name any of its domains.
 
-// MaxForeign bounds the foreign trust domains whose bundles a document has.
+// MaxForeign limits the federated trust domains that a decoded document may have.
 const MaxForeign = 128
 
-// formatBefore is the format of documents without lines and foreign trust domains, which versions before this one read, too.
+// legacyFormat is the format of documents without migrations or federation, which older releases can read.
 const legacyFormat = 3
 
-// Needs returns the lowest format in which a document can be written: a server of the version before goes on with one that says nothing
-// new. For a migration, or a federation, all servers must read Format: see board.Lagging.
+// Needs returns the lowest format that can express the document, so that older servers keep working until a new feature
+// is used. A migration or federation requires that all servers read Format; see board.Lagging.
 func (d *Document) Needs() int {
 	if len(d.Foreign) > 0 {
 		return Format
@@ -41,7 +42,7 @@ func (d *Document) Needs() int {
 	return legacyFormat
 }
 
-// Line returns the key of the line that a trust domain is of: by its name, by what it is now, was before, or is about to be.
+// Line returns the key of the lineage that contains a trust domain.
 func (d *Document) Line(td trust.Domain) (key trust.Domain, ok bool) {
 	if d.Domains[td.String()] != nil {
 		return td, true
@@ -55,13 +56,13 @@ func (d *Document) Line(td trust.Domain) (key trust.Domain, ok bool) {
 	return td, false
 }
 
-// Of returns what a document has of the line of a trust domain; nil if it has none. It must not be changed.
+// Of returns the state of the lineage that contains a trust domain, or nil. Callers must not change it.
 func (d *Document) Of(td trust.Domain) *DomainState {
 	key, _ := d.Line(td)
 	return d.Domains[key.String()]
 }
 
-// names returns the trust domains of a line: what it is now, the other one of a migration, the former ones. Key is the line's.
+// names returns all trust domains of the lineage with this key, the current one first.
 func (s *DomainState) names(key string) []string {
 	all := append([]string{cmp.Or(s.Domain, key)}, s.Former...)
 	if r := s.Rotation; r != nil && r.Migration != nil {
@@ -74,13 +75,13 @@ func (s *DomainState) names(key string) []string {
 	}
 	slices.Sort(all[1:])
 	all = append(all[:1], slices.DeleteFunc(slices.Compact(all[1:]), func(n string) bool { return n == all[0] })...)
-	if !slices.Contains(all, key) { // it is somebody's name still
+	if !slices.Contains(all, key) { // the key stays reserved
 		all = append(all, key)
 	}
 	return all
 }
 
-// Names returns the trust domains of a line, the present one first.
+// Names returns the trust domains of a lineage, the current one first.
 func (d *Document) Names(td trust.Domain) []trust.Domain {
 	key, ok := d.Line(td)
 	if !ok {
@@ -95,7 +96,7 @@ func (d *Document) Names(td trust.Domain) []trust.Domain {
 	return all
 }
 
-// Present returns the trust domain that a line is now. Key is its name.
+// Present returns the current trust domain of the lineage with this key.
 func (s *DomainState) Present(key trust.Domain) trust.Domain {
 	if s.Domain == "" {
 		return key
@@ -106,7 +107,7 @@ func (s *DomainState) Present(key trust.Domain) trust.Domain {
 	return key
 }
 
-// Present returns the trust domain that the line of a trust domain is now; that itself, if the document has none.
+// Present returns the current trust domain of td's lineage, or td if the document does not have it.
 func (d *Document) Present(td trust.Domain) trust.Domain {
 	key, ok := d.Line(td)
 	if !ok {
@@ -115,7 +116,7 @@ func (d *Document) Present(td trust.Domain) trust.Domain {
 	return d.Domains[key.String()].Present(key)
 }
 
-// DomainFor returns the trust domain in which an identity of a line gets its certificates now. Key is the line's.
+// DomainFor returns the trust domain in which an identity now gets its certificates. key is the lineage's key.
 func (s *DomainState) DomainFor(key trust.Domain, id trust.ID) trust.Domain {
 	r, present := s.Rotation, s.Present(key)
 	if r == nil || r.Migration == nil || !r.Gives(id) {
@@ -127,8 +128,8 @@ func (s *DomainState) DomainFor(key trust.Domain, id trust.ID) trust.Domain {
 	return present
 }
 
-// Gives reports whether an identity gets its certificates from a migration's successor: nobody before everybody trusts that; then its share;
-// then all, as after a rollback, whose successor is where it came from.
+// Gives reports whether an identity gets its certificates from a migration's target domain: none until the new root is
+// distributed, then the configured share, then all. After a rollback the target is the original domain.
 func (r *Rotation) Gives(id trust.ID) bool {
 	switch {
 	case r.Migration == nil || r.Phase == PhasePrepare || r.Phase == PhaseDistribute:
@@ -139,7 +140,7 @@ func (r *Rotation) Gives(id trust.ID) bool {
 	return true
 }
 
-// Second returns the issuer that signs beside the active one, for the other trust domain of a migration; nil if there is none.
+// Second returns the issuer that signs for a migration's target domain alongside the active one, or nil.
 func (s *DomainState) Second() *Authority {
 	if r := s.Rotation; r != nil && r.Migration != nil && r.Phase == PhaseIssue {
 		return s.Get(KindIssuer, r.ToIssuer)
@@ -147,7 +148,7 @@ func (s *DomainState) Second() *Authority {
 	return nil
 }
 
-// NextSecond returns the issuer that is to follow Second, for the same trust domain; nil if there is none.
+// NextSecond returns the prepared successor of Second, or nil.
 func (s *DomainState) NextSecond() *Authority {
 	second := s.Second()
 	for i := range s.Authorities {
@@ -159,7 +160,7 @@ func (s *DomainState) NextSecond() *Authority {
 	return nil
 }
 
-// PrepareSecond adds an issuer that is to follow Second, and signs no certificate yet.
+// PrepareSecond adds a prepared successor of Second.
 func (d *Document) PrepareSecond(td trust.Domain, key Key, s *keys.Sealer, cert *x509.Certificate) error {
 	state := d.State(td)
 	if state.Second() == nil || RootOf([]*x509.Certificate{cert}) != state.Rotation.ToRoot {
@@ -168,7 +169,7 @@ func (d *Document) PrepareSecond(td trust.Domain, key Key, s *keys.Sealer, cert 
 	return d.add(td, KindIssuer, StatePrepared, key, s, cert)
 }
 
-// PromoteSecond makes NextSecond what signs; the one before retires.
+// PromoteSecond replaces Second with NextSecond and retires it.
 func (d *Document) PromoteSecond(td trust.Domain, now time.Time) (*Authority, error) {
 	state := d.State(td)
 	next := state.NextSecond()
@@ -181,7 +182,7 @@ func (d *Document) PromoteSecond(td trust.Domain, now time.Time) (*Authority, er
 	return next, nil
 }
 
-// Become makes another trust domain the present one of a line. The one before is a former one from then on.
+// Become changes the lineage's current trust domain, and adds the previous one to Former.
 func (s *DomainState) Become(key, to trust.Domain) {
 	was := s.Present(key)
 	if was == to {
@@ -199,7 +200,7 @@ func (s *DomainState) Become(key, to trust.Domain) {
 	s.Former = append(slices.DeleteFunc(s.Former, func(n string) bool { return n == to.String() }), was.String())
 }
 
-// CheckMigration says why a line cannot become another trust domain.
+// CheckMigration returns an error if td's lineage cannot migrate to a trust domain.
 func (d *Document) CheckMigration(td, to trust.Domain) error {
 	key, ok := d.Line(td)
 	if !ok {
@@ -220,8 +221,8 @@ func (d *Document) CheckMigration(td, to trust.Domain) error {
 	return nil
 }
 
-// checkLines says what is wrong with lines and foreign trust domains. It is done before a document is stored, too: no server could start
-// with one that fails.
+// checkLineages validates lineages and federated trust domains. Encode calls it too, because no server could start with
+// a document that fails.
 func (d *Document) checkLineages() error {
 	taken := map[string]string{}
 	for _, key := range slices.Sorted(maps.Keys(d.Domains)) {
@@ -276,8 +277,8 @@ func (s *DomainState) checkLineage() error {
 	return is.Check()
 }
 
-// Bundle returns the roots that are trusted now: those of the line's present trust domain and, as kin, those of a migration's other one and
-// former trust domains, which have none. A tainted root is trusted until its leaves have been replaced.
+// Bundle returns the trusted roots of the current trust domain. Its Kin holds a migration's other domain, and the
+// former domains, which have no roots. A tainted root stays trusted until its leaves have been replaced.
 func (d *Document) Bundle(td trust.Domain) (*trust.Bundle, error) {
 	key, ok := d.Line(td)
 	if !ok {

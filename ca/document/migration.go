@@ -10,29 +10,26 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns what a migration says of the identities of a line of trust domains: who is given certificates of which domain.
-//
-// It refuses a plan that names nobody's namespace, or the same trust domain twice. It is pure: the same path has the same domain on every
-// server, and one that has moved stays there while the share grows.
-
-// Bounds of what the document has of a line.
+// Limits on a lineage.
 const (
-	// MaxFormerDomains bounds the trust domains that a line was before.
+	// MaxFormerDomains limits a lineage's former trust domains.
 	MaxFormerDomains = 16
-	// MaxMigrationNamespaces bounds those that a migration lists.
+	// MaxMigrationNamespaces limits the namespaces that a migration lists.
 	MaxMigrationNamespaces = 256
 )
 
-// Migration is what a rotation to another trust domain has beside. After a rollback From and To have changed places.
+// Migration describes a rotation to another trust domain. A rollback swaps From and To.
 type Migration struct {
 	From string `json:"from"`
 	To   string `json:"to"`
-	// Who gets certificates of To while both sign: identities of these namespaces, and Share of a hundred of all others, by a hash of their paths.
+	// While both domains sign, To serves the identities in Namespaces, and Share percent of all others by a hash of
+	// their paths.
 	Namespaces []string `json:"namespaces,omitempty"`
 	Share      int      `json:"share"`
 }
 
-// Takes reports whether an identity, of whichever trust domain, gets certificates of To while both sign.
+// Takes reports whether an identity gets certificates in To while both domains sign. It depends only on the path, so
+// all servers agree, and an identity that has moved stays moved as the share grows.
 func (m *Migration) Takes(id trust.ID) bool {
 	if namespace, _, ok := id.Workload(); ok && slices.Contains(m.Namespaces, namespace) {
 		return true
@@ -47,7 +44,7 @@ func (m *Migration) Takes(id trust.ID) bool {
 	return binary.BigEndian.Uint64(sum[:])%100 < uint64(m.Share)
 }
 
-// Check says what is wrong with a migration.
+// Check validates the migration.
 func (m *Migration) Check() error {
 	from, err := trust.ParseDomain(m.From)
 	if err != nil {
@@ -77,7 +74,7 @@ func (m *Migration) Check() error {
 	return nil
 }
 
-// Clone returns a copy that shares nothing which changes.
+// Clone returns a deep copy.
 func (m *Migration) Clone() *Migration {
 	if m == nil {
 		return nil
@@ -87,16 +84,16 @@ func (m *Migration) Clone() *Migration {
 	return &n
 }
 
-// LineageParts are what a document says of a line.
+// LineageParts holds the fields of a lineage that Check validates.
 type LineageParts struct {
-	Present     string // empty: the line's first
+	Present     string // empty for the lineage's first domain
 	Former      []string
-	Migration   *Migration   // under way; nil: none
-	Past        []*Migration // nil: not of a migration
-	Authorities []string     // the trust domain of each; empty: the present one
+	Migration   *Migration   // in progress, or nil
+	Past        []*Migration // nil for rotations that were not migrations
+	Authorities []string     // the trust domain of each; empty for the current one
 }
 
-// Check says what is wrong with a line.
+// Check validates the lineage.
 func (p *LineageParts) Check() error {
 	if len(p.Former) > MaxFormerDomains {
 		return fmt.Errorf("it has %d former trust domains; the limit is %d", len(p.Former), MaxFormerDomains)

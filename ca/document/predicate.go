@@ -12,13 +12,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns what a revocation is (decision D13): a predicate that says which certificates are meant, who revoked them and
-// until when that stands, and what the document says of CRLs.
-//
-// It refuses predicates that mean nothing, that no CRL could list, or that name identities of another authority. An identity that is revoked
-// in one trust domain is in all of its line: the same workload has it.
-
-// Predicate says which certificates are revoked: exactly one of serial, SPIFFE ID, or time and node, which may be combined.
+// Predicate selects certificates to revoke: by serial, by SPIFFE ID, or by time and/or node. An identity is revoked in
+// all trust domains of its lineage, because they name the same workload.
 type Predicate struct {
 	Serial       string     `json:"serial,omitempty"` // hex, lower case
 	SPIFFEID     string     `json:"spiffeId,omitempty"`
@@ -27,7 +22,7 @@ type Predicate struct {
 	Node         string     `json:"node,omitempty"`
 }
 
-// Revocation is a predicate that was revoked.
+// Revocation is a stored predicate. Package revocation finds the certificates that match it.
 type Revocation struct {
 	ID string `json:"id"`
 	Predicate
@@ -35,24 +30,26 @@ type Revocation struct {
 	Time     time.Time  `json:"time"`
 	Actor    string     `json:"actor"`
 	Restored *time.Time `json:"restored,omitempty"` // when the identity was allowed new certificates
-	// Until is when the last certificate that it can mean has ended, after which it is forgotten. Nil: while it stands.
+	// Until is when the last matching certificate expires, after which the revocation is removed. It is nil while an
+	// identity stays revoked.
 	Until *time.Time `json:"until,omitempty"`
-	// Version of the document that had it first: a log that was searched for an earlier one may have more. Zero for those of
-	// format 1.
+	// Version is the document version that added the revocation. A log that was searched at an earlier version may hold
+	// more matches. It is zero in format 1.
 	Version uint64 `json:"version,omitempty"`
 }
 
-// CRL says what the CRLs of one number are, those of all issuers. All replicas sign the same by it: a number stands for one
-// content (RFC 5280 section 5.2.3), whoever signed, so that verifiers may ask this replica now and that one then.
+// CRL describes the CRLs of one number, which all issuers share. Every replica signs the same content under that number
+// (RFC 5280 section 5.2.3), so verifiers can switch between replicas.
 type CRL struct {
 	Number uint64    `json:"number"`
-	Time   time.Time `json:"time"`  // of this number: certificates that had ended by then are not listed
-	Until  time.Time `json:"until"` // nextUpdate, unless the issuer ends before
-	// Content is a hash of the certificates on them; see package revocation. Empty: unknown.
+	Time   time.Time `json:"time"`  // when the number was allocated; certificates long expired by then are not listed
+	Until  time.Time `json:"until"` // nextUpdate, unless the issuer expires earlier
+	// Content is a hash of the entries, or empty if unknown; see package revocation.
 	Content string `json:"content,omitempty"`
 }
 
-// IdentityPath returns the path of a SPIFFE ID, by which an identity is the same in each trust domain of a line. Of what is no SPIFFE ID, all.
+// IdentityPath returns the path of a SPIFFE ID, which identifies a workload in every trust domain of a lineage. A
+// string without a SPIFFE path is returned unchanged.
 func IdentityPath(id string) string {
 	rest, ok := strings.CutPrefix(id, "spiffe://")
 	if at := strings.IndexByte(rest, '/'); ok && at >= 0 {
@@ -61,7 +58,7 @@ func IdentityPath(id string) string {
 	return id
 }
 
-// Names reports whether a revocation is of an identity, in whichever trust domain of its line.
+// Names reports whether the predicate selects an identity, in any trust domain of its lineage.
 func (p *Predicate) Names(id trust.ID) bool {
 	return p.SPIFFEID != "" && IdentityPath(p.SPIFFEID) == id.Path()
 }
@@ -74,7 +71,7 @@ func domains(line []trust.Domain) string {
 	return strings.Join(names, " or ")
 }
 
-// Check says what is wrong with a predicate for a line of trust domains, the present one first.
+// Check validates the predicate for the trust domains of a lineage, the current one first.
 func (p *Predicate) Check(line []trust.Domain, now time.Time) error {
 	kinds := 0
 	for _, set := range []bool{p.Serial != "", p.SPIFFEID != "", p.IssuedBefore != nil || p.Node != ""} {
@@ -91,7 +88,7 @@ func (p *Predicate) Check(line []trust.Domain, now time.Time) error {
 		switch {
 		case err != nil || len(b) == 0 || len(b) > 20 || b[0] == 0 || strings.ToLower(p.Serial) != p.Serial:
 			return fmt.Errorf("serial %.60q must be 1 to 20 bytes of lowercase hex, without leading zeros", p.Serial)
-		case !p.listable(): // stored, it would stop every CRL
+		case !p.listable(): // if stored, it would break every CRL
 			return fmt.Errorf(
 				"serial %s is invalid: a 20-byte serial starts with a digit from 0 to 7 (RFC 5280 4.1.2.2)", p.Serial)
 		}
@@ -112,10 +109,10 @@ func (p *Predicate) Check(line []trust.Domain, now time.Time) error {
 	return nil
 }
 
-// listable reports whether a CRL can list the serial: as a number it has at most 20 octets, of which the first bit is its sign.
+// listable reports whether a CRL can list the serial: at most 20 octets, including the sign bit.
 func (p *Predicate) listable() bool { return len(p.Serial) < 40 || p.Serial[0] < '8' }
 
-// String says what is revoked.
+// String describes the predicate.
 func (p *Predicate) String() string {
 	var words []string
 	if p.Serial != "" {
@@ -133,7 +130,7 @@ func (p *Predicate) String() string {
 	return strings.Join(words, ", ")
 }
 
-// Equal reports whether two predicates mean the same. An identity is the same in each trust domain of its line.
+// Equal reports whether two predicates are equivalent. It compares identities by path.
 func (p *Predicate) Equal(o *Predicate) bool {
 	a, b := *p, *o
 	a.IssuedBefore, b.IssuedBefore = nil, nil

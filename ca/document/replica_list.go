@@ -12,32 +12,27 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// This file owns the list of replicas in an authority document: the servers that share it, each with a log of its own (decision D13).
-//
-// It refuses two under one name, or with one log ID, and a log in the place of the one that is listed.
-
-// LogState is a replica, and names its log.
+// LogState is a replica's entry in the document. Each live replica has a unique name and log ID.
 type LogState struct {
-	ID           uint32     `json:"id"`                     // ca.MinLogID to ca.MaxLogID; leads every serial
+	ID           uint32     `json:"id"`                     // ca.MinLogID to ca.MaxLogID; the prefix of every serial
 	Key          string     `json:"key,omitempty"`          // public key of the issuance log; empty for a replica without one
 	Replica      string     `json:"replica,omitempty"`      // its name; empty in a document of format 1, see Own
-	DeclaredDead *time.Time `json:"declaredDead,omitempty"` // when somebody said that it will not come back
+	DeclaredDead *time.Time `json:"declaredDead,omitempty"` // when an admin declared that it will not return
 }
 
-// MaxReplicas bounds the replicas in a document, those that were declared dead and are still listed included. Of those that live
-// there are at most store.MaxNotes.
+// MaxReplicas limits the listed replicas, including those declared dead. At most store.MaxNotes may be live.
 const MaxReplicas = 1024
 
-// NewLogID returns a log ID at random.
+// NewLogID returns a random log ID.
 func NewLogID() uint32 {
 	var b [4]byte
 	rand.Read(b[:])
 	return ca.MinLogID + binary.BigEndian.Uint32(b[:])%(ca.MaxLogID-ca.MinLogID)
 }
 
-// OwnReplica returns the entry of a replica with this name, whose issuance log has this public key (empty without one); nil if it is not
-// registered. The log comes first: a host that got another name is the same replica. An entry without a name was written by a
-// version that knew one server, and is the entry of whoever opens it.
+// OwnReplica returns the entry of the replica with this name and issuance log key (empty without a log), or nil. The
+// key takes precedence, so a renamed host is the same replica. An unnamed entry comes from a single-server version, and
+// belongs to the first server that opens it.
 func OwnReplica(logs []LogState, name, key string) *LogState {
 	fits := []func(l *LogState) bool{
 		func(l *LogState) bool { return key != "" && l.Key == key },
@@ -55,7 +50,7 @@ func OwnReplica(logs []LogState, name, key string) *LogState {
 	return nil
 }
 
-// LiveReplicas returns the entries of the replicas that nobody declared dead.
+// LiveReplicas returns the replicas that are not declared dead.
 func LiveReplicas(logs []LogState) []LogState {
 	var live []LogState
 	for _, l := range logs {
@@ -66,8 +61,8 @@ func LiveReplicas(logs []LogState) []LogState {
 	return live
 }
 
-// RegisterReplica enters a replica, or takes its entry up again: under the name that it has now, and alive. Have is its issuance log;
-// without one only have.ID counts, as the log ID that it had before, zero if it had none.
+// RegisterReplica adds a replica, or revives and renames its entry. have is its issuance log. Without a log only
+// have.ID is used, as the replica's previous log ID, or zero for none.
 func RegisterReplica(logs []LogState, name string, have LogState) ([]LogState, error) {
 	if err := store.CheckNote(name, nil); err != nil {
 		return logs, err
@@ -102,7 +97,7 @@ func newEntry(logs []LogState, have LogState) (LogState, error) {
 	for _, l := range logs {
 		taken[l.ID] = l.Replica
 	}
-	if by, is := taken[have.ID]; is && have.Key != "" { // by chance, once in billions; more likely a copy that was signed anew
+	if by, is := taken[have.ID]; is && have.Key != "" { // unlikely by chance; probably a copied log with a new key
 		return LogState{}, fmt.Errorf(
 			"issuance log ID %d is already used by replica %q, so their serials would be ambiguous. Move the log "+
 				"directory away to have a new log created", have.ID, by)
@@ -115,8 +110,8 @@ func newEntry(logs []LogState, have LogState) (LogState, error) {
 	}
 }
 
-// Check holds the log that a server writes to the one that is listed: a log that is lost, or that another one was put in place
-// of, must not pass for the whole history.
+// Check compares a server's issuance log with the listed one, so that a lost or replaced log cannot pass for the full
+// history.
 func (l *LogState) Check(have LogState) error {
 	switch {
 	case l.Key == have.Key && (have.Key == "" || have.ID == l.ID):
@@ -132,7 +127,7 @@ func (l *LogState) Check(have LogState) error {
 		have.Key, l.Key)
 }
 
-// ForgetReplica declares a replica dead: nobody waits for it any more. It reports whether it was not already.
+// ForgetReplica declares a replica dead, so that no one waits for it. It reports whether that is a change.
 func ForgetReplica(logs []LogState, name string, now time.Time) (bool, error) {
 	known := false
 	for i := range logs {
@@ -160,8 +155,8 @@ func replicaNames(logs []LogState) []string {
 	return names
 }
 
-// DropDeadReplicas drops the entries of replicas that were declared dead so long ago that what they issued has ended. It returns the names
-// that nobody has any more.
+// DropDeadReplicas removes replicas that were declared dead so long ago that their certificates have expired. It also
+// returns the names that are no longer in use.
 func DropDeadReplicas(logs []LogState, now time.Time) (kept []LogState, gone []string) {
 	left := map[string]bool{}
 	for _, l := range logs {
@@ -170,7 +165,7 @@ func DropDeadReplicas(logs []LogState, now time.Time) (kept []LogState, gone []s
 			left[l.Replica] = true
 		}
 	}
-	if len(kept) == 0 { // the last one's, which comes back or not; a document without any is not read
+	if len(kept) == 0 { // a document without replicas is invalid
 		return logs, nil
 	}
 	for _, l := range logs {

@@ -5,45 +5,42 @@ import (
 	"time"
 )
 
-// This file is about the replicas: the servers that share the document, each with a log of its own.
-
-// Driver is the replica that drives changes. The term tells one time of driving from another: it grows each time.
+// Driver is the leader. Its term is a fencing token that grows with each change of leadership.
 type Driver struct {
 	Replica string `json:"replica"`
 	Term    uint64 `json:"term"`
 }
 
-// Own returns the entry of a replica; see listed.Own.
+// Own returns the entry of a replica; see OwnReplica.
 func (d *Document) Own(name, key string) *LogState { return OwnReplica(d.Logs, name, key) }
 
-// Live returns the entries of the replicas that nobody declared dead.
+// Live returns the replicas that are not declared dead.
 func (d *Document) Live() []LogState { return LiveReplicas(d.Logs) }
 
-// Register enters a replica, or takes its entry up again; see listed.Register.
+// Register adds or revives a replica; see RegisterReplica.
 func (d *Document) Register(name string, have LogState) (err error) {
 	d.Logs, err = RegisterReplica(d.Logs, name, have)
 	return err
 }
 
-// Forget declares a replica dead: nobody waits for it any more. It reports whether it was not already.
+// Forget declares a replica dead; see ForgetReplica.
 func (d *Document) Forget(name string, now time.Time) (bool, error) {
 	return ForgetReplica(d.Logs, name, now)
 }
 
-// DropDead drops the entries of replicas that were declared dead so long ago that what they issued has ended. It returns the names
-// that nobody has any more.
+// DropDead removes long-dead replicas; see DropDeadReplicas.
 func (d *Document) DropDead(now time.Time) (gone []string) {
 	d.Logs, gone = DropDeadReplicas(d.Logs, now)
 	return gone
 }
 
-// epochBits is how many bits of a version, and of a CRL number, count changes; those above count how often a document was
-// restored. A generation of roots has half of them.
+// epochBits is the number of low bits that count changes in a version or CRL number. The bits above hold the epoch,
+// which counts restores. Bundle generations use half as many low bits.
 const epochBits = 32
 
-// Reissue returns a document that was exported as the first version of the next epoch, above its own version and all that were
-// seen. CRL numbers and generations of roots move along, so that nobody takes what follows for a step back. It keeps no hash of a
-// version before: that one is not in the store any more.
+// Reissue returns an exported document as the first version of a new epoch, above both its own version and seen. CRL
+// numbers and bundle generations move to that epoch too, so that the restore does not look like a rollback. Hashes of
+// earlier versions are dropped.
 func (d *Document) Reissue(seen uint64) (*Document, error) {
 	n, err := d.Next(nil)
 	if err != nil {
@@ -56,9 +53,9 @@ func (d *Document) Reissue(seen uint64) (*Document, error) {
 	n.Format, n.Version, n.By, n.Driver = n.Needs(), epoch<<epochBits, "", nil
 	n.Previous, n.Before = "", nil
 	for _, state := range n.Domains {
-		// Without a content, so that the next one is taken at once: who has a CRL of before must not go on with it.
+		// Clearing the content forces a new CRL number at once, which replaces CRLs from before the restore.
 		state.CRL, state.CRLNumber = nil, epoch<<epochBits|state.LastCRL().Number&(1<<epochBits-1)
-		if state.TaintedAt != 0 { // who has a document from before cannot know whether it is of the line that was restored
+		if state.TaintedAt != 0 { // a replica with an older document cannot know whether it has the same taints
 			state.TaintedAt = n.Version
 		}
 		state.Generation = epoch<<(epochBits/2) | state.Generation&(1<<(epochBits/2)-1)

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Import says that a document was restored from an export, and who did it.
+// Import records who restored a document from an export.
 type Import struct {
 	Time     time.Time `json:"time"`
 	Actor    string    `json:"actor"`
@@ -13,8 +13,8 @@ type Import struct {
 	Exported time.Time `json:"exported"` // when it was exported
 }
 
-// ReissueBy is Reissue for an export that somebody restores, who is noted. Replicas stay listed: who lost its log or its mark is to be
-// forgotten by name.
+// ReissueBy is like Reissue, and records who restored the export. Replicas stay listed: one that lost its log or
+// high-water mark must be forgotten explicitly.
 func (d *Document) ReissueBy(seen uint64, by Import) (*Document, error) {
 	if by.Actor == "" || len(by.Actor) > maxActor {
 		return nil, fmt.Errorf("the actor's name has %d bytes; it must have 1 to %d", len(by.Actor), maxActor)

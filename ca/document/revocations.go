@@ -10,15 +10,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Revocations are stored as predicates (decision D13); package revocation finds what they mean.
-
-// MaxRevocations bounds those that a trust domain has at a time.
+// MaxRevocations limits the revocations of a trust domain.
 const MaxRevocations = 10_000
 
-// maxActor bounds the name of who revoked.
+// maxActor limits the length of an actor's name.
 const maxActor = 256
 
-// LastCRL returns what the last CRLs are. Without a content only the number counts.
+// LastCRL describes the latest CRLs. If Content is empty, only Number is meaningful.
 func (s *DomainState) LastCRL() CRL {
 	if s.CRL == nil {
 		return CRL{Number: s.CRLNumber}
@@ -26,18 +24,18 @@ func (s *DomainState) LastCRL() CRL {
 	return *s.CRL
 }
 
-// NextCRL takes the next number, for CRLs that are otherwise as c says.
+// NextCRL allocates the next CRL number for the content c.
 func (s *DomainState) NextCRL(c CRL) CRL {
 	c.Number = s.LastCRL().Number + 1
 	s.CRL, s.CRLNumber = &c, 0
 	return c
 }
 
-// endedStays is how long the revocation of a certificate that has ended stays, so that clocks which are behind find it on
+// expiryGrace is how long a revocation outlasts its certificates, so that verifiers with slow clocks still find them on
 // a CRL.
 const expiryGrace = time.Hour
 
-// NeedsResolved returns the version of the document from which on a log must have been searched to have all that is revoked.
+// NeedsResolved returns the lowest document version at which a search of a log covers all revocations.
 func (s *DomainState) NeedsResolved() uint64 {
 	var last uint64
 	for _, r := range s.Revocations {
@@ -46,7 +44,7 @@ func (s *DomainState) NeedsResolved() uint64 {
 	return last
 }
 
-// Revocations returns those of a trust domain. Callers must not change them.
+// Revocations returns a trust domain's revocations. Callers must not change them.
 func (d *Document) Revocations(td trust.Domain) []Revocation {
 	if state := d.Of(td); state != nil {
 		return state.Revocations
@@ -54,7 +52,7 @@ func (d *Document) Revocations(td trust.Domain) []Revocation {
 	return nil
 }
 
-// dropOver forgets revocations of certificates that have all ended.
+// dropExpired removes revocations whose certificates have all expired.
 func (s *DomainState) dropExpired(now time.Time) {
 	kept := s.Revocations[:0]
 	for _, r := range s.Revocations {
@@ -65,12 +63,12 @@ func (s *DomainState) dropExpired(now time.Time) {
 	s.Revocations = kept
 }
 
-// Revoke adds a revocation and gives it an ID. One that stands already is returned as it is.
+// Revoke adds a revocation and gives it an ID. If an equal one is in effect, it returns that.
 func (d *Document) Revoke(td trust.Domain, r Revocation) (Revocation, error) {
 	state := d.State(td)
 	state.dropExpired(r.Time)
 	for _, have := range state.Revocations {
-		// A node alone is bound to the moment: it means more now than then.
+		// A node without a time covers everything issued so far, so repeating it revokes more.
 		if have.Predicate.Equal(&r.Predicate) && have.Restored == nil && (r.Node == "" || r.IssuedBefore != nil) {
 			return have, nil
 		}

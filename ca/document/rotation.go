@@ -5,26 +5,23 @@ import (
 	"time"
 )
 
-// This file is about the rotation of roots and issuers: what the document says of one that is under way. Package rotate/stages
-// decides what comes next; nobody else changes a Rotation.
-
-// Phase is where a rotation stands. Each ends once its gates have passed.
+// Phase is a stage of a rotation. It is complete once its gates have passed.
 type Phase string
 
 // Phases, in their order.
 const (
-	// PhasePrepare makes the successor's keys and certificates, or waits for those that come from elsewhere.
+	// PhasePrepare creates the successor's keys and certificates, or waits for external ones.
 	PhasePrepare Phase = "prepare"
-	// PhaseDistribute waits until everybody trusts the successor: each replica, and each consumer (invariant 4).
+	// PhaseDistribute waits until every replica and consumer trusts the successor.
 	PhaseDistribute Phase = "distribute"
-	// PhaseIssue, of a migration only, comes between: everybody trusts both domains, and each signs for its share of the identities. It ends
-	// when the share is all of them.
+	// PhaseIssue occurs only in migrations. Both domains are trusted, and each signs for its share of the identities,
+	// until the target's share is 100%.
 	PhaseIssue Phase = "issue"
-	// PhaseActivate: the successor is the active one in the document; it waits until each replica signs with it (decision D4).
+	// PhaseActivate marks the successor active, and waits until every replica signs with it.
 	PhaseActivate Phase = "activate"
-	// PhaseReissue waits until every leaf of the predecessor has been replaced, or has ended (invariant 5).
+	// PhaseReissue waits until every leaf of the predecessor has been replaced or has expired.
 	PhaseReissue Phase = "reissue"
-	// PhaseRetire: the predecessor is not trusted any more; it waits until everybody has that.
+	// PhaseRetire removes the predecessor from the bundle, and waits until that is distributed.
 	PhaseRetire Phase = "retire"
 )
 
@@ -35,9 +32,9 @@ type Reason string
 const (
 	ReasonAsked       Reason = "asked"       // by an admin
 	ReasonNow         Reason = "now"         // by an admin, who wants certificates replaced without waiting for their renewal
-	ReasonPolicy      Reason = "policy"      // the issuer is at half of its life, or the root at the age that an admin set
-	ReasonCompromised Reason = "compromised" // the predecessor's key may be known to others: it is tainted
-	ReasonFiles       Reason = "files"       // plugged-in files have changed (decision D7)
+	ReasonPolicy      Reason = "policy"      // the issuer is at half of its lifetime, or the root at its configured age
+	ReasonCompromised Reason = "compromised" // the predecessor's key may be compromised: it is tainted
+	ReasonFiles       Reason = "files"       // plugged-in files have changed
 )
 
 // Urgent reports whether a rotation with this reason replaces certificates before their renewal is due.
@@ -49,14 +46,16 @@ const OutcomePreempted = "preempted"
 // OverrideAll is the gate of the Override that records the forced removal of a compromised root.
 const OverrideAll = "all"
 
-// Rotation is a change from one root, or one issuer, to the next, under way. There is one at a time in a trust domain.
+// Rotation is a change of root or issuer in progress. A trust domain has at most one. Only package rotate/stages
+// advances it.
 type Rotation struct {
 	ID     string        `json:"id"`   // hex, 8 bytes
 	Kind   AuthorityKind `json:"kind"` // root: with the issuer below it; issuer: under the same root
 	Reason Reason        `json:"reason"`
 	Actor  string        `json:"actor"`
 
-	// Predecessor and successor, by ID. With an issuer's rotation the roots are empty. ToRoot and ToIssuer are empty until they are made.
+	// IDs of the predecessor and successor. The roots are empty in an issuer rotation. ToRoot and ToIssuer are empty
+	// until they are created.
 	FromRoot   string `json:"fromRoot,omitempty"`
 	FromIssuer string `json:"fromIssuer,omitempty"`
 	ToRoot     string `json:"toRoot,omitempty"`
@@ -64,27 +63,28 @@ type Rotation struct {
 
 	Started time.Time `json:"started"`
 	Phase   Phase     `json:"phase"`
-	Since   time.Time `json:"since"`   // when the phase began,
-	Version uint64    `json:"version"` // and the document in which it did
-	// Generation is the one that consumers must trust for the gate of the phase: that with the successor, then that without the predecessor.
+	Since   time.Time `json:"since"`   // when the phase began
+	Version uint64    `json:"version"` // document version in which the phase began
+	// Generation is the bundle generation that the phase's gate requires: first the one with the successor, then the
+	// one without the predecessor.
 	Generation uint64 `json:"generation,omitempty"`
-	// NotBefore is the earliest time at which the predecessor's root may leave the bundle. A replica that the store does not confirm
-	// signs under that root no leaf that ends later (decision D4). While the predecessor signs, it is moved ahead in time.
+	// NotBefore is the earliest time at which the old root may be removed from the bundle. A replica whose document is
+	// unconfirmed signs no leaf under that root that expires later. It is pushed forward while the predecessor signs.
 	NotBefore time.Time `json:"notBefore,omitzero"`
-	// Spread is when each replica had acknowledged the document in which the phase began: those who only read roots may have read the
-	// former ones until then. Zero: not yet, or there are no such readers.
+	// Spread is when all replicas had acknowledged the phase's document version. Until then, consumers that only read
+	// published roots may have read the old ones. It is zero before that, or if there are no such consumers.
 	Spread time.Time `json:"spread,omitzero"`
 
-	Paused    *time.Time `json:"paused,omitempty"` // since when no gate is passed
+	Paused    *time.Time `json:"paused,omitempty"` // when it was paused; no gate passes meanwhile
 	PausedBy  string     `json:"pausedBy,omitempty"`
-	Back      bool       `json:"back,omitempty"` // it was rolled back: From and To have changed places
+	Back      bool       `json:"back,omitempty"` // rolled back: From and To are swapped
 	Overrides []Override `json:"overrides,omitempty"`
 
-	// Migration is set where the successor is of another trust domain; Kind is KindRoot then. See PhaseIssue.
+	// Migration is set if the successor is in another trust domain. Kind is then KindRoot. See PhaseIssue.
 	Migration *Migration `json:"migration,omitempty"`
 }
 
-// Override is an admin's word that a gate passes without its evidence, for one phase.
+// Override is an admin's decision to pass a gate without evidence, for one phase.
 type Override struct {
 	Gate    string    `json:"gate"`
 	Phase   Phase     `json:"phase"`
@@ -93,7 +93,7 @@ type Override struct {
 	Time    time.Time `json:"time"`
 }
 
-// PastRotation is one that has ended.
+// PastRotation is a finished rotation.
 type PastRotation struct {
 	Rotation
 	Ended   time.Time `json:"ended"`
@@ -103,15 +103,17 @@ type PastRotation struct {
 // MaxPast bounds the rotations that a document remembers of each trust domain.
 const MaxPast = 10
 
-// Goal is what the gate of a phase asks of each consumer: to trust a generation of the bundle, or to have left issuers behind. The
-// zero Goal asks for nothing.
+// Goal is what a phase's gate requires of each consumer: to trust a bundle generation, or to stop using some issuers.
+// The zero Goal requires nothing.
 type Goal struct {
-	// Generation of the bundle that the consumer, and all that it serves, should have acknowledged at least; 0: none.
+	// Generation is the lowest bundle generation that the consumer and everything it serves must have acknowledged, or
+	// 0.
 	Generation uint64
-	// Leave are IDs of issuers: the consumer should hold no leaf of them whose successor it has not acknowledged, and that has not
-	// ended. In order; nil: none.
+	// Leave holds sorted issuer IDs. Each of the consumer's leaves from them must have expired, or have an acknowledged
+	// replacement.
 	Leave []string
-	// Shown: nobody is waited for, for weeks perhaps. Who has not reached it is shown to people, and need not be news.
+	// Shown marks a goal that is informational: no gate waits for it, and it may last for weeks. Consumers that have
+	// not reached it are only displayed.
 	Shown bool
 
 	// The fields below follow from the phase, like Shown. Equal ignores them, and they are not stored.
@@ -128,15 +130,15 @@ type Goal struct {
 	PinnedOnly bool
 }
 
-// Equal reports whether two goals ask for the same.
+// Equal reports whether two goals require the same.
 func (g Goal) Equal(o Goal) bool {
 	return g.Generation == o.Generation && slices.Equal(g.Leave, o.Leave)
 }
 
-// IsZero reports whether a goal asks for nothing.
+// IsZero reports whether a goal requires nothing.
 func (g Goal) IsZero() bool { return g.Generation == 0 && len(g.Leave) == 0 }
 
-// Goal returns what consumers are waited for.
+// Goal returns what the current rotation requires of consumers.
 func (s *DomainState) Goal() (g Goal) {
 	r := s.Rotation
 	if r == nil {
@@ -157,7 +159,7 @@ func (s *DomainState) Goal() (g Goal) {
 	return g
 }
 
-// Leaving returns the IDs of the issuers that a rotation's predecessor is, or vouches for, in order. Nil while there is no rotation.
+// Leaving returns the sorted IDs of the issuers that the current rotation replaces, or nil without a rotation.
 func (s *DomainState) Leaving() []string {
 	r := s.Rotation
 	if r == nil {

@@ -10,18 +10,16 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file brings what a rotation leads to into the document. All of it is prepared: it signs nothing but CRLs, until package
-// rotate/stages says so.
-
-// Made is an authority that is to enter the document: its certificate, those between it and its root, and its key.
+// Made is a new authority to add to the document: its certificate, intermediates and key.
 type Made struct {
 	Key         Key
 	Certificate *x509.Certificate
 	Chain       []*x509.Certificate
 }
 
-// AddSuccessors enters the root and the issuer that the rotation under way leads to; each is nil if it is not made, or is there already. The
-// bundle's generation grows, also for an issuer alone: its CRL is part of what consumers must have before it signs (decision D22).
+// AddSuccessors adds the current rotation's new root and issuer, either of which may be nil. They are prepared, and
+// sign only CRLs until the rotation activates them. The bundle generation grows even for an issuer alone, because
+// consumers must have its CRL before it signs.
 func (d *Document) AddSuccessors(td trust.Domain, s *keys.Sealer, root, issuer *Made) error {
 	state := d.State(td)
 	r := state.Rotation
@@ -32,7 +30,7 @@ func (d *Document) AddSuccessors(td trust.Domain, s *keys.Sealer, root, issuer *
 		return fmt.Errorf("rotation %s already has a successor", r.ID)
 	}
 	defer func() {
-		if r.Phase == PhaseDistribute { // what was acknowledged by now was without it
+		if r.Phase == PhaseDistribute { // earlier acknowledgments did not include the successor
 			r.Generation, r.Version = state.Generation, d.Version
 		}
 	}()
@@ -54,7 +52,7 @@ func (d *Document) AddSuccessors(td trust.Domain, s *keys.Sealer, root, issuer *
 	return nil
 }
 
-// entered notes of the authority that entered the document last which trust domain it vouches for, and returns its ID.
+// assignDomain sets the trust domain of the last added authority if the rotation is a migration, and returns its ID.
 func (s *DomainState) assignDomain(r *Rotation) string {
 	a := &s.Authorities[len(s.Authorities)-1]
 	if r.Migration != nil {
@@ -63,8 +61,8 @@ func (s *DomainState) assignDomain(r *Rotation) string {
 	return a.ID
 }
 
-// LacksSuccessor reports whether the issuer that a rotation leads to is to be made here: there is none yet, or most of its life is over
-// before it has signed anything.
+// LacksSuccessor reports whether this server must create a rotation's new issuer: there is none, or it has waited for
+// three quarters of its lifetime.
 func (s *DomainState) LacksSuccessor(rotation string, now time.Time) bool {
 	r := s.Rotation
 	if r == nil || r.ID != rotation || r.Reason == ReasonFiles || r.Phase != PhasePrepare && r.Phase != PhaseDistribute {
@@ -78,7 +76,7 @@ func (s *DomainState) LacksSuccessor(rotation string, now time.Time) bool {
 	return err == nil && x.State == StatePrepared && now.Sub(begin) > life*3/4
 }
 
-// Renewed notes that one issuer took the place of another under the same root while a rotation is under way from that one, or to it.
+// Renewed updates the current rotation after its old or new issuer was renewed under the same root.
 func (s *DomainState) Renewed(old, now string) {
 	a, b, r := s.Get(KindIssuer, old), s.Get(KindIssuer, now), s.Rotation
 	if r == nil || b == nil || a != nil && a.RootID() != b.RootID() {

@@ -6,9 +6,6 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file is about what protects agents from who has a stolen key of an authority: the key that signs bundles (decision D6; package
-// bundlekey makes and opens it), and the note of when an authority was last tainted (D4).
-
 // PublicBundleKey returns the key that agents pin; nil if there is none yet.
 func (s *DomainState) PublicBundleKey() []byte {
 	if s.BundleKey == nil {
@@ -17,8 +14,8 @@ func (s *DomainState) PublicBundleKey() []byte {
 	return s.BundleKey.Public
 }
 
-// NoteTaints notes in a document that is about to be stored whether an authority is tainted in it that was not in the one before. It
-// is done for every change, so that none can forget it.
+// NoteTaints sets TaintedAt if the document taints an authority that before did not. It runs on every change, so that
+// no caller can omit it.
 func (d *Document) NoteTaints(before *Document) {
 	for name, state := range d.Domains {
 		var was map[string]*time.Time
@@ -33,7 +30,7 @@ func (d *Document) NoteTaints(before *Document) {
 	}
 }
 
-// Tainted returns since when authorities are tainted, by kind and ID.
+// Tainted returns when each tainted authority was tainted, by kind and ID.
 func (s *DomainState) Tainted() map[string]*time.Time {
 	all := map[string]*time.Time{}
 	for i := range s.Authorities {

@@ -11,22 +11,22 @@ import (
 	"github.com/chancery-project/chancery/ca/durable"
 )
 
-// disk writes the files of a log. Its methods say what is on disk when they return without an error.
+// disk writes the files of a log. Each method documents what is durable when it succeeds.
 type disk struct{ dir string }
 
 func (d *disk) path(name string) string { return filepath.Join(d.dir, name) }
 
-// append writes to a journal. It is not synced: the kernel has it, whatever becomes of the process. A second sync for
-// each group of entries would cost a tenth of all that a server issues, and the audit log has them synced.
+// append writes to a journal without syncing; the data survives a process crash. A second sync per group would cost a
+// tenth of the issuing throughput, and the audit log already syncs the intents.
 func (d *disk) append(f *durable.File, data []byte) error {
 	_, err := f.Write(data)
 	return err
 }
 
-// truncate empties a journal. It is not synced: what comes back after a crash is in the tree already.
+// truncate empties a journal without syncing. Entries that reappear after a crash are already in the tree.
 func (d *disk) truncate(f *durable.File) error { return f.Empty() }
 
-// replace writes a file whole or not at all.
+// replace writes a file atomically.
 func (d *disk) replace(name string, data []byte) error {
 	if err := durable.Replace(d.path(name), data, 0o600); err != nil {
 		return fmt.Errorf("writing %s: %w", d.path(name), err)
@@ -75,14 +75,14 @@ func (t *writer) create(path string) (*durable.File, error) {
 		}
 		f, err = durable.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	}
-	// Folders that are new have to survive a crash too, each in the one above it.
+	// New directories must survive a crash too, so sync each parent.
 	for dir := filepath.Dir(path); len(dir) >= len(t.disk.dir) && !t.dirs[dir]; dir = filepath.Dir(dir) {
 		t.dirs[dir] = true
 	}
 	return f, err
 }
 
-// sync makes durable what was written, names included.
+// sync makes the written files and their names durable.
 func (t *writer) sync() error {
 	var errs []error
 	for _, f := range t.open {

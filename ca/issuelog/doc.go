@@ -1,11 +1,12 @@
-// Package issuelog owns the issuance log: a Merkle tree over every intent to sign and every certificate, append-only, in
-// the C2SP tlog-tiles layout with signed checkpoints, in a folder of the local disk. docs/log.md describes the files.
+// Package issuelog implements the issuance log: an append-only Merkle tree of every intent to sign and every
+// certificate, with signed checkpoints, in a local directory in the C2SP tlog-tiles layout. docs/log.md describes the
+// files.
 //
-// A Log takes entries (Write) into a journal; once a second what is in the journal goes into the tree, a
-// new checkpoint is signed, and the journal is emptied. Opening a log after a crash does the same once, by the same
-// code. What Write confirmed is therefore in the tree after the next start, whatever the moment at which the process ended.
+// Write appends entries to a journal, as part of the audit log's group commit. Once a second the journal is moved into
+// the tree and a checkpoint is signed. Open recovers from a crash with the same code, so a process crash loses no
+// confirmed entry. A machine crash can lose the last second or two, whose intents are in the audit log.
 //
-// It refuses to make a log where none is expected (Create is for explicit commands), to open one whose end does not
-// match its checkpoint, and to drop a damaged part of the journal that entries follow: only a cut-off tail is cut. Where the
-// machine was restarted since, which explains a hole, the journal is set aside and what lies before the hole counts.
+// Only Create creates a log. Open fails if the tiles do not match the checkpoint, or if a journal is corrupt anywhere
+// but at its end. If a reboot explains the corruption, the entries before it are kept and the journal is saved as
+// journal.N.lost.
 package issuelog

@@ -17,24 +17,24 @@ type Entry struct {
 	Certificate []byte `json:"certificate,omitempty"` // DER, in entries of event issued
 }
 
-// MaxEntry is what the length of two bytes in a bundle allows.
+// MaxEntry is the largest entry that a bundle's two-byte length can describe.
 const MaxEntry = 1<<16 - 1
 
-// MaxBundle is what 256 such entries can have.
+// MaxBundle is the size of a bundle of maximum-size entries.
 const MaxBundle = TileWidth * (2 + MaxEntry)
 
-// maxField bounds each text of a requester, so that no token can have claims so long that its entry does not fit.
+// maxField limits each requester field, so that long token claims cannot make an entry too large.
 const maxField = 512
 
-// appendEntry writes a record as an entry, length first, as bundles have it. What is not about a certificate is left
-// out, and ok is false.
+// appendEntry appends a record as a length-prefixed entry. It skips records that are not about a certificate, and then
+// returns false.
 func appendEntry(b []byte, r audit.Record) (_ []byte, ok bool, err error) {
 	switch r.Event {
 	case audit.Intent, audit.Issued, audit.Failed:
 	default:
 		return b, false, nil
 	}
-	if r.Serial == "" { // a CRL: it is public, and has no serial to be found by
+	if r.Serial == "" { // a CRL, which is public and has no serial
 		return b, false, nil
 	}
 	for _, s := range []*string{

@@ -10,8 +10,8 @@ import (
 	"io"
 )
 
-// A journal holds what is not in the tree yet, as frames; each was written as one before the next one was begun. There are two
-// journals: entries are written to one while those of the other go into the tree.
+// A journal holds the entries that are not in the tree yet, as frames that are written one at a time. There are two
+// journals: one takes new entries while the other is moved into the tree.
 
 // magic begins each frame.
 const magic = "chlogfrm"
@@ -49,15 +49,14 @@ func checksum(header, payload []byte) uint32 {
 	return crc32.Update(crc32.Update(0, castagnoli, header), castagnoli, payload)
 }
 
-// ErrTorn: the rest of a journal is no frame.
+// ErrTorn means that a journal ends in an incomplete frame.
 var ErrTorn = errors.New("truncated")
 
-// errDamaged: a part of a journal is no frame, though frames follow it. Those who wrote them had been told before that
-// the damaged one is written.
+// errDamaged means that invalid data precedes valid frames, so confirmed entries were lost.
 var errDamaged = errors.New("journal is corrupt: invalid data precedes valid frames")
 
-// ReadJournal gives each entry of a journal with its index. ErrTorn says that the journal ends in a frame that was not
-// written whole; all before it were given.
+// ReadJournal calls each for every entry of a journal. If the last frame is incomplete, it returns ErrTorn after all
+// earlier entries.
 func ReadJournal(f io.ReadSeeker, each func(index int64, entry []byte) error) error {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return err
@@ -121,7 +120,7 @@ func readFrame(r *bufio.Reader, spare []byte) (first int64, count uint32, payloa
 	return int64(binary.BigEndian.Uint64(h[12:])), binary.BigEndian.Uint32(h[20:]), payload, nil
 }
 
-// judgeTail tells a tail that a crash cut off from damage in the middle: after the former no whole frame follows.
+// classifyTail distinguishes a tail that a crash truncated from corruption in the middle, which valid frames follow.
 func classifyTail(f io.ReadSeeker, offset int64) error {
 	if _, err := f.Seek(offset, io.SeekStart); err != nil {
 		return err
@@ -137,7 +136,7 @@ func classifyTail(f io.ReadSeeker, offset int64) error {
 		}
 		at += next
 		if claimed := rest[at:]; len(claimed) < headerBytes || int64(binary.BigEndian.Uint32(claimed[8:])) > int64(len(claimed)-headerBytes) {
-			continue // it goes beyond the end: nothing to be allocated for it
+			continue // extends past the end; do not allocate for it
 		}
 		if _, _, _, err := readFrame(bufio.NewReader(bytes.NewReader(rest[at:])), nil); err == nil {
 			return fmt.Errorf("%w, at byte %d", errDamaged, offset)

@@ -29,9 +29,8 @@ const (
 
 var JournalFiles = [2]string{"journal.0", "journal.1"}
 
-// Create makes an empty log in a folder, with a new key under the given name, which is the log's origin, and returns
-// the public key. It is for explicit commands: if there is a log already, fs.ErrExist. A crash on the way leaves what
-// a second call completes, under the name of the first.
+// Create creates an empty log with a new key, and returns the public key. name is the log's origin. It returns
+// fs.ErrExist if there is a log. After a crash, a second call completes the log under the first name.
 func Create(dir, name string) (publicKey string, err error) {
 	if err := durable.MakeDirs(dir); err != nil {
 		return "", fmt.Errorf("creating issuance log: %w", err)
@@ -66,7 +65,7 @@ func Create(dir, name string) (publicKey string, err error) {
 	return public, err
 }
 
-// PublicKey returns the public key of the log in a folder, as its own log.pub says.
+// PublicKey reads the public key from a log directory's log.pub.
 func PublicKey(dir string) (string, error) {
 	key, err := ReadPublicKey(filepath.Join(dir, publicFile))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
@@ -96,7 +95,7 @@ func ReadPublicKey(path string) (string, error) {
 	return key, nil
 }
 
-// isCanonical reports whether base64 is as encoders write it; decoders pass over line ends and unused bits.
+// isCanonical reports whether text is canonical base64. Decoders ignore line breaks and unused bits.
 func isCanonical(text string) bool {
 	b, err := base64.StdEncoding.DecodeString(text)
 	return err == nil && base64.StdEncoding.EncodeToString(b) == text
@@ -134,7 +133,7 @@ func readBounded(path string, most int) ([]byte, error) {
 	return data, err
 }
 
-// Checkpoint is the signed statement of a log that its first Size entries are those of Root.
+// Checkpoint is a log's signed statement that its first Size entries hash to Root.
 type Checkpoint struct {
 	Origin string
 	Size   int64
@@ -162,7 +161,7 @@ func ParseCheckpoint(data []byte, publicKey string) (*Checkpoint, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the checkpoint is not signed by %s: %w", v.Name(), err)
 	}
-	for _, s := range append(n.Sigs, n.UnverifiedSigs...) { // how it is written is not covered by it
+	for _, s := range append(n.Sigs, n.UnverifiedSigs...) { // a signature does not cover its own encoding
 		if !isCanonical(s.Base64) {
 			return nil, fmt.Errorf("the checkpoint's signature by %s is not canonical base64", s.Name)
 		}

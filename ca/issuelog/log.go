@@ -27,7 +27,7 @@ import (
 // sequenceEvery is the time from one checkpoint to the next while entries come in.
 const sequenceEvery = time.Second
 
-// maxJournal bounds what may wait to get into the tree, in bytes; beyond it Write refuses.
+// maxJournal limits the bytes that wait to be added to the tree. Beyond it, Write fails.
 const maxJournal = 64 << 20
 
 // Log is an open log. All methods are safe for concurrent use.
@@ -57,14 +57,14 @@ type Log struct {
 	restarted  bool       // while Open runs: the machine was restarted since the log was last opened
 }
 
-// Config says where a log is.
+// Config configures a Log.
 type Config struct {
 	Dir    string
 	Logger *slog.Logger
 }
 
-// Open opens the log in a folder and puts into the tree what a crash left in the journals. A folder without a log is
-// fs.ErrNotExist: see Create.
+// Open opens a log and adds any entries left in its journals to the tree. It returns fs.ErrNotExist if the directory
+// has no log; see Create.
 func Open(c Config) (_ *Log, err error) {
 	l := &Log{disk: &disk{dir: c.Dir}, logger: c.Logger, broken: errors.New("not open yet")}
 	defer func() {
@@ -99,12 +99,12 @@ func Open(c Config) (_ *Log, err error) {
 	}
 	l.restarted = false
 	if info, err := os.Stat(l.disk.path(CheckpointFile)); err == nil {
-		l.progress.Checkpoint = info.ModTime() // it may be one of before the start
+		l.progress.Checkpoint = info.ModTime() // it may predate this process
 	}
 	return l, l.recordBoot(here, there)
 }
 
-// bootID names the time from one start of the machine to its end; "" where that is not known. Tests set it.
+// bootID identifies the machine's current boot, or returns "" if that is unknown. Tests replace it.
 var bootID = func() string {
 	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
@@ -113,15 +113,15 @@ var bootID = func() string {
 	return strings.TrimSpace(string(b))
 }
 
-// bootOfLock returns what noteBoot wrote.
+// bootOfLock returns the boot ID that recordBoot wrote.
 func (l *Log) bootOfLock() string {
 	b := make([]byte, 64)
 	n, _ := l.lock.ReadAt(b, 0)
 	return strings.TrimSpace(string(b[:n]))
 }
 
-// noteBoot writes durably on which boot entries are written from now on. Journals are not synced, so that a hole in one is
-// explained by a restart of the machine, and by nothing else.
+// recordBoot durably stores the current boot ID. Journals are not synced, so a reboot, and nothing else, can explain a
+// hole in one.
 func (l *Log) recordBoot(here, there string) error {
 	if here == "" || here == there {
 		return nil
@@ -151,7 +151,7 @@ func (l *Log) setCheckpoint(signed []byte) {
 // Checkpoint returns the last checkpoint that was signed, without waiting for anything.
 func (l *Log) Checkpoint() string { return *l.last.Load() }
 
-// Dir returns the folder of the log.
+// Dir returns the log's directory.
 func (l *Log) Dir() string { return l.disk.dir }
 
 // Size returns the number of entries that are in the tree or on their way into it.
@@ -168,7 +168,7 @@ func (l *Log) Err() error {
 	return l.writeError()
 }
 
-// refuses returns why Write would refuse. Caller holds mu.
+// writeError returns the error that Write would fail with. Caller holds mu.
 func (l *Log) writeError() error {
 	switch {
 	case l.closed:
@@ -182,10 +182,9 @@ func (l *Log) writeError() error {
 	return nil
 }
 
-// Write writes the intents and results among some records, and returns once the kernel has them: from then on they are in
-// the tree, at the latest after the next start. Only if the machine itself fails can those since the last checkpoint be lost;
-// the audit log has synced their intents. After an error they may or may not be; nothing may be done that
-// they announce.
+// Write appends the intents and results among records to the journal. Once it returns, they reach the tree at the next
+// start at the latest. Only a machine crash can lose those since the last checkpoint, and the audit log has synced
+// their intents. After an error they may or may not be logged, and the caller must not sign.
 func (l *Log) Write(records []audit.Record) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -214,8 +213,8 @@ func (l *Log) Write(records []audit.Record) error {
 	if cap(f.data) <= 1<<20 {
 		l.spare = f.data
 	}
-	// A crash in here leaves a frame that is cut off, or a whole one whose writers were not told so. Both are right:
-	// nothing was signed on their account. After an error we do not know which, and ask the disk: see recover.
+	// A crash here leaves a truncated frame, or a complete but unconfirmed one. Both are safe, because nothing was
+	// signed for it. After an error, recover reads the disk to find out which.
 	if err := l.disk.append(l.journals[0], f.data); err != nil {
 		l.broken = fmt.Errorf("writing journal: %w", err)
 		return fmt.Errorf("issuance log %s: %w", l.disk.dir, l.broken)
@@ -225,7 +224,7 @@ func (l *Log) Write(records []audit.Record) error {
 	return nil
 }
 
-// Run puts entries into the tree every second until ctx ends.
+// Run adds entries to the tree every second until ctx is canceled.
 func (l *Log) Run(ctx context.Context) error {
 	ticker := time.NewTicker(sequenceEvery)
 	defer ticker.Stop()
@@ -296,12 +295,12 @@ func (l *Log) sequence() error {
 	}
 }
 
-// recover finds out what is on disk, after a crash or a failed write, and puts it into the tree; then both journals
-// are empty. Caller holds sequencing and mu.
+// recover rebuilds the state from disk after a crash or a failed write, and empties both journals into the tree. Caller
+// holds sequencing and mu.
 func (l *Log) recover() error {
 	for i, name := range JournalFiles {
 		if l.journals[i] != nil {
-			l.journals[i].Close() // what the page cache of a failed sync holds is not known
+			l.journals[i].Close() // the page cache is unreliable after a failed sync
 		}
 		var err error
 		if l.journals[i], err = durable.OpenFile(l.disk.path(name), os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600); err != nil {
@@ -391,13 +390,12 @@ func loadTree(dir string, size int64) (*TileTree, error) {
 	return t, nil
 }
 
-// drain puts the entries of a journal into the tree. Each step can be the last one before a crash or an error; the next
-// call, or the next start, does all of it again:
+// drain moves the entries of a journal into the tree. It can be repeated after a crash or an error at any step:
 //
-//   - tiles and bundles beyond the checkpoint are not part of any tree yet. They are written again, with more in them.
-//   - the checkpoint appears whole or not at all, after all that it covers is durable.
-//   - a journal that is not emptied holds entries that the tree has, which are left out by their index.
-//   - partial tiles that are not removed are garbage, which the next drain removes.
+//   - Tiles and bundles beyond the checkpoint are not part of any tree yet, and are rewritten.
+//   - The checkpoint is replaced atomically, after everything that it covers is durable.
+//   - A journal that was not emptied holds entries that the tree has. They are skipped by their index.
+//   - Leftover partial tiles are removed by the next drain.
 func (l *Log) drain(journal *durable.File) error {
 	t := l.tree.Clone()
 	w := &writer{disk: l.disk, dirs: map[string]bool{}}
@@ -443,8 +441,8 @@ func (l *Log) drain(journal *durable.File) error {
 	return nil
 }
 
-// setAside keeps a journal that lost a part when the machine failed, which is not an error: entries that are not synced can be
-// lost then. Those before the loss are in the tree; those after it would lack what they follow from, and stay outside.
+// setAside saves a journal that lost unsynced data in a machine crash. Entries before the hole are in the tree. Later
+// ones may lack their intents, so they stay out of it.
 func (l *Log) setAside(journal *durable.File, damage error, size int64) error {
 	data, err := io.ReadAll(io.NewSectionReader(journal, 0, maxJournal+maxFrame))
 	if err != nil {
@@ -496,7 +494,7 @@ func (l *Log) prune(old int64) {
 	l.pruneFrom(func(n int64) string { return BundlePath(n, TileWidth) }, old/TileWidth, l.tree.Tile(0), int(l.tree.Size%TileWidth))
 }
 
-// pruneFrom removes the partial forms of the tiles from number first on, up to last, but for one of the given width.
+// pruneFrom removes the partial tiles numbered first to last, except the last one's of the given width.
 func (l *Log) pruneFrom(path func(int64) string, first, last int64, width int) {
 	for n := first; n <= last; n++ {
 		dir := l.disk.path(path(n)) + ".p"
@@ -506,7 +504,7 @@ func (l *Log) pruneFrom(path func(int64) string, first, last int64, width int) {
 		}
 		for _, e := range entries {
 			if n < last || e.Name() != strconv.Itoa(width) {
-				_ = durable.RemoveFile(filepath.Join(dir, e.Name())) // what stays is garbage for the next time
+				_ = durable.RemoveFile(filepath.Join(dir, e.Name())) // retried next time
 			}
 		}
 		if n < last {
@@ -542,7 +540,7 @@ func (l *Log) closeFiles() error {
 	return errors.Join(errs...)
 }
 
-// IDOf returns the log ID in a public key whose name ends in it, as those that authority init makes do.
+// IDOf returns the log ID at the end of a public key's name, where `authority init` puts it.
 func IDOf(publicKey string) (uint32, error) {
 	name, _, _ := strings.Cut(publicKey, "+")
 	id, err := strconv.ParseUint(name[strings.LastIndexByte(name, '/')+1:], 10, 31)
@@ -552,7 +550,7 @@ func IDOf(publicKey string) (uint32, error) {
 	return uint32(id), nil
 }
 
-// Exists reports whether a folder holds a log, or what is left of one.
+// Exists reports whether a directory holds a log or the remains of one.
 func Exists(dir string) bool {
 	_, err := os.Lstat(filepath.Join(dir, keyFile))
 	return !errors.Is(err, fs.ErrNotExist)

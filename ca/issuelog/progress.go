@@ -2,17 +2,17 @@ package issuelog
 
 import "time"
 
-// Progress is how far a log has got, for who looks after it.
+// Progress is a log's status, for monitoring.
 type Progress struct {
 	Size       int64     // entries, those on their way into the tree included
-	Covered    int64     // of which the last checkpoint covers so many
+	Covered    int64     // entries that the last checkpoint covers
 	Checkpoint time.Time // when that was made
 	Sequenced  time.Time // when all entries were last covered; zero before
 	Err        error     // why entries cannot be written; nil if they can
 	Failed     error     // why the last checkpoint could not be made; nil if it was
 }
 
-// note takes down that a checkpoint covers all entries there were.
+// note records that a checkpoint covers all entries.
 func (p *Progress) note(size int64, now time.Time) {
 	if size != p.Covered {
 		p.Checkpoint = now
@@ -20,7 +20,7 @@ func (p *Progress) note(size int64, now time.Time) {
 	p.Covered, p.Sequenced = size, now
 }
 
-// Progress returns how far the log has got. It does not wait for the disk.
+// Progress returns the log's status. It does not wait for the disk.
 func (l *Log) Progress() Progress {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -9,11 +9,6 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-// This file owns the shape of a tiled Merkle tree as C2SP tlog-tiles has it: hashes in tiles of 256, entries in bundles
-// of 256, their paths, and the right edge of a tree, which is all that is needed to append to it.
-//
-// It refuses to know what entries say, and where files lie.
-
 // TileWidth is the number of hashes in a full tile, and of entries in a full bundle (C2SP tlog-tiles).
 const TileWidth = 256
 
@@ -24,7 +19,7 @@ type TileTree struct {
 	Bundle []byte        // the entries in the last bundle, which is not full
 }
 
-// FullTile is told of each tile that an append has filled.
+// FullTile is called for each tile that an append fills.
 type FullTile func(level int, n int64, hashes []tlog.Hash) error
 
 // Add appends the hash of a leaf.
@@ -33,7 +28,7 @@ func (t *TileTree) Add(h tlog.Hash, full FullTile) error {
 	return t.add(0, h, full)
 }
 
-// AddTile appends a full tile of leaves by their root hash. The size must be a multiple of Width.
+// AddTile appends a full tile of leaves by their root hash. The size must be a multiple of TileWidth.
 func (t *TileTree) AddTile(h tlog.Hash, full FullTile) error {
 	if len(t.Levels) == 0 {
 		t.Levels = append(t.Levels, nil)
@@ -95,7 +90,7 @@ func (t *TileTree) Root() tlog.Hash {
 	return root
 }
 
-// Clone returns a tree that can grow by itself.
+// Clone returns a deep copy.
 func (t *TileTree) Clone() *TileTree {
 	c := &TileTree{Size: t.Size, Bundle: slices.Clone(t.Bundle)}
 	for _, hs := range t.Levels {
@@ -104,7 +99,7 @@ func (t *TileTree) Clone() *TileTree {
 	return c
 }
 
-// number writes the number of a tile as a path: 1234067 is x001/x234/067.
+// numberPath formats a tile number as a path: 1234067 is x001/x234/067.
 func numberPath(n int64) string {
 	s := fmt.Sprintf("%03d", n%1000)
 	for n /= 1000; n > 0; n /= 1000 {

@@ -19,17 +19,18 @@ import (
 )
 
 const (
-	// crlLife is how long a CRL stands: beyond the longest outage of the server that anybody should bear.
+	// crlLifetime is how long a CRL is valid. It exceeds any tolerable server outage.
 	crlLifetime = 7 * 24 * time.Hour
-	// crlBackdate is for verifiers whose clocks are behind: they would refuse a CRL of the future, and with it every leaf.
+	// crlBackdate allows for verifiers with slow clocks, which would reject a future CRL and with it every leaf.
 	crlBackdate = time.Hour
 	// MaxEntries bounds the entries of all CRLs, so that an update fits into a gRPC message.
 	MaxEntries = 50_000
-	// endedStays is how long a certificate that has ended stays on CRLs at least: a verifier whose clock is behind would
-	// accept it.
+	// expiryGrace is the minimum time that an expired certificate stays on CRLs, because a verifier with a slow clock
+	// would accept it. It is removed only when a CRL is signed anyway; otherwise a mass revocation would push megabytes
+	// to every agent each minute.
 	expiryGrace = crlBackdate
-	// patience is how long an issuer may fail to have any CRL before there are none of all others either. Meanwhile agents
-	// keep those that they have: a key store that is away for a moment must not take them back.
+	// missingCRLTimeout is how long one issuer may lack a CRL before all CRLs are withdrawn. Until then agents keep
+	// theirs, so a brief key store outage does not disable revocation.
 	missingCRLTimeout = 15 * time.Minute
 )
 
@@ -40,27 +41,27 @@ type signed struct {
 	ends   time.Time // nextUpdate
 }
 
-// round is one look at the CRLs of all issuers.
+// round is one pass over the CRLs of all issuers.
 type round struct {
 	now     time.Time
 	last    map[string]signed // by keyOf
 	keep    map[string][]byte // see authority.CRLSigner.KeepCRL
 	lists   [][]byte
 	off     []string // issuers that cannot have a CRL
-	stale   []string // those whose stored CRL lacks something
-	failed  []error  // why a CRL was not signed anew, where the one before still stands,
-	missing []error  // and where there is none
+	stale   []string // issuers whose stored CRL lacks entries
+	failed  []error  // signing errors of issuers whose previous CRL is still valid
+	missing []error  // signing errors of issuers without a valid CRL
 }
 
-// keyOf tells issuers apart as verifiers do: by name and key.
+// keyOf identifies an issuer as verifiers do: by name and key.
 func keyOf(s *authority.CRLSigner) string { return s.ID + " " + string(s.Chain[0].RawSubject) }
 
-// over reports whether an issuer's certificate has ended, and with it each of its leaves.
+// signerExpired reports whether an issuer has expired, and with it all of its leaves.
 func signerExpired(s *authority.CRLSigner, now time.Time) bool {
 	return s.Issuer != nil && now.After(s.Issuer.NotAfter())
 }
 
-// of returns what the CRL of an issuer lists. A serial that no log has may be any issuer's.
+// of returns the entries of an issuer's CRL. A serial that is in no log is listed for every issuer.
 func (l *listing) of(issuer string) []entry {
 	var out []entry
 	for _, e := range l.entries {
@@ -71,8 +72,8 @@ func (l *listing) of(issuer string) []entry {
 	return out
 }
 
-// crls returns the CRL of each signer, or why there are none: signed where the last is not of the number that was reached. What fails for one issuer does not hold up the CRLs of the others: its last one stands, and late says
-// why. Caller holds mu.
+// crls returns the CRL of each signer, or in off why there are none. It signs those that are behind the current number.
+// If one issuer fails, its last CRL stays in effect, late explains why, and the others proceed. Caller holds mu.
 func (m *Manager) crls(ctx context.Context, signers []authority.CRLSigner, now time.Time) (lists [][]byte, off []string, late, err error) {
 	r := &round{now: now, last: map[string]signed{}, keep: map[string][]byte{}}
 	for i := range signers {
@@ -84,7 +85,7 @@ func (m *Manager) crls(ctx context.Context, signers []authority.CRLSigner, now t
 	}
 	m.stale, m.last = r.stale, r.last
 	if err := m.config.Authority.KeepCRLs(ctx, r.keep); err != nil {
-		for key := range r.last { // so that they are kept the next time
+		for key := range r.last { // so that they are stored next time
 			if _, ok := r.keep[key[:strings.IndexByte(key, ' ')]]; ok {
 				delete(m.last, key)
 			}
@@ -98,7 +99,7 @@ func (m *Manager) crls(ctx context.Context, signers []authority.CRLSigner, now t
 			m.without = now
 		}
 		why := errors.Join(r.missing...)
-		if now.Sub(m.without) < missingCRLTimeout { // agents keep what they have
+		if now.Sub(m.without) < missingCRLTimeout { // agents keep their CRLs
 			return nil, nil, nil, why
 		}
 		r.off = append(r.off, fmt.Sprintf(
@@ -112,7 +113,7 @@ func (m *Manager) crls(ctx context.Context, signers []authority.CRLSigner, now t
 	return r.lists, r.off, errors.Join(r.failed...), nil
 }
 
-// one adds the CRL of one issuer to a round. An error ends the round.
+// addCRL adds the CRL of one issuer to a round. An error aborts the round.
 func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) error {
 	key := keyOf(s)
 	have, ok := m.last[key]
@@ -165,7 +166,7 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 	return nil
 }
 
-// stored returns the CRL that is kept of an issuer whose key is gone, and how many of the entries it lacks.
+// stored returns the stored CRL of an issuer whose key is gone, and how many of the entries it lacks.
 func stored(s *authority.CRLSigner, entries []entry, now time.Time) (_ signed, lacks int, ok bool) {
 	if s.CRL == nil || !pki.Allows(s.Chain[0], x509.KeyUsageCRLSign) {
 		return signed{}, 0, false
@@ -187,8 +188,8 @@ func stored(s *authority.CRLSigner, entries []entry, now time.Time) (_ signed, l
 	return signed{der: s.CRL, number: crl.Number.Uint64(), ends: crl.NextUpdate}, lacks, true
 }
 
-// sign makes the CRL of an issuer that lists what was reached, by the same steps that a certificate takes. All that goes into it comes from
-// the document and from what all replicas told: each of them makes the same.
+// sign signs an issuer's CRL for the current listing, through the same steps as a certificate. All inputs come from the
+// document and the status records, so every replica produces the same content.
 func (m *Manager) sign(ctx context.Context, s *authority.CRLSigner) (signed, error) {
 	r := ca.CRLRequest{
 		Number: new(big.Int).SetUint64(m.at.Number), ThisUpdate: m.at.Time.Add(-crlBackdate), NextUpdate: m.at.Until,

@@ -1,16 +1,14 @@
-// Package revocation owns what revoked certificates are: it finds those that the predicates in the authority document mean,
-// keeps a CRL of every issuer that may have live leaves, and answers on the way of each request whether an identity or a
-// serial is revoked.
+// Package revocation finds the certificates that match the revocations in the authority document, maintains a CRL for
+// every issuer that may have unexpired leaves, and tells the request path whether an identity or serial is revoked.
 //
-// A revocation is stored as a predicate (decision D13) before anything else happens; all else is worked out from document
-// and issuance log, after a crash as well as in between. Its effects come in this order: the identity is refused new
-// certificates, the certificates are found, the CRLs are signed and published.
+// A revocation is first stored as a predicate. Everything else is derived from the document and the issuance log, by
+// the same code after a crash. It takes effect in this order: the identity is denied new certificates, the certificates
+// are found, and the CRLs are signed and published.
 //
-// A verifier that has CRLs refuses each leaf of an issuer whose CRL it lacks (decision D22). So there is always one of every
-// issuer, from the start and when nothing is revoked, or there is none at all: where one issuer cannot sign any, nothing
-// is published, and revocation works by refusing renewals only, which every answer says. What fails for a while takes nothing
-// back: the last CRL stands.
+// A verifier that checks CRLs, such as Envoy, rejects every leaf of an issuer whose CRL it lacks. So either every
+// issuer has a CRL, even an empty one, or none is published. If one issuer cannot sign CRLs at all, revocation works
+// only by denying renewals, and every response reports that. After a temporary failure the last CRL stays in effect.
 //
-// It refuses predicates that it could not resolve, since there is no issuance log, and to pass a part for the whole: logs of
-// other replicas that it cannot read are named.
+// Without an issuance log, only revocation by serial is accepted. Logs of other replicas that could not be searched are
+// reported.
 package revocation

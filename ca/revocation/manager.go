@@ -24,29 +24,30 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Config is what a Manager is made of.
+// Config configures a Manager.
 type Config struct {
 	Domain    trust.Domain
 	Authority *authority.Keeper
 	Issuance  *issuelog.Log // nil without one
-	Board     *board.Board  // where replicas tell each other; nil for a server that is alone
+	Board     *board.Board  // replica status store; nil for a single server
 	Logger    *slog.Logger
 	Metrics   prometheus.Registerer
-	Publish   func(*Lists) // called with each new state, one after the other; should not block
-	// Acknowledge says in the own note that this replica works by a document, along with what goes with that; nil says that alone.
+	Publish   func(*Lists) // called serially with each new state; should not block
+	// Acknowledge records in this replica's status record that it uses a document, along with any related evidence. If
+	// it is nil, only the version is recorded.
 	Acknowledge func(context.Context, *authority.Document) error
 }
 
-// Lists are what verifiers need, of one snapshot.
+// Lists is a consistent snapshot of what verifiers need.
 type Lists struct {
-	Version uint64 // of the document that all of this was worked out from
+	Version uint64 // document version that the rest is derived from
 	Bundle  *trust.Bundle
 	CRLs    [][]byte // of every issuer; empty if one cannot have any
-	Issuers [][]byte // certificates of the CRLs' issuers, and those between them and the roots
-	Leave   []string // IDs of issuers whose leaves are to be replaced before their time
+	Issuers [][]byte // certificates of the CRLs' issuers, with intermediates
+	Leave   []string // IDs of issuers whose leaves must be replaced early
 }
 
-// Manager keeps revocations.
+// Manager applies revocations and maintains the CRLs.
 type Manager struct {
 	config Config
 	set    atomic.Pointer[Set]
@@ -55,54 +56,54 @@ type Manager struct {
 	once   sync.Once     // of looked
 
 	mu         sync.Mutex // guards all below; held while CRLs are made
-	version    uint64     // of the document that was looked at last; 0: none yet
+	version    uint64     // of the last loaded document; 0 before the first
 	raw        []byte     // its revocations
 	predicates *Predicates
-	found      map[string]Certificate // in the own log, by serial
+	found      map[string]Certificate // in this replica's log, by serial
 	resolved   bool                   // the log was read for these predicates,
 	upTo       int64                  // up to this index
-	pruned     time.Time              // what had left the CRLs by then was forgotten
-	dirty      bool                   // something changed that CRLs are made of
-	due        time.Time              // when to look at the CRLs in any case
+	pruned     time.Time              // certificates that had left the CRLs by then were dropped from found
+	dirty      bool                   // an input of the CRLs changed
+	due        time.Time              // when to review the CRLs regardless
 	at         *listing               // what our CRLs list; nil before the first
 	last       map[string]signed      // by keyOf
 	failing    time.Time              // see State
-	without    time.Time              // since when an issuer should have a CRL and has none; zero: none does
+	without    time.Time              // since when an issuer lacks a required CRL; zero if none does
 	published  *Lists
 	off, stale []string // see State
 
-	// Of several replicas; see replicas.go.
+	// State for multiple replicas; see replicas.go.
 	started       time.Time
 	gather        time.Duration          // see the constant
-	changed       <-chan struct{}        // of the board, when notes were taken over
-	notes         []board.Note           // of others
-	shared        []board.Revoked        // what the own note says; nil: to be made anew from found
+	changed       <-chan struct{}        // the board's channel when notes was last loaded
+	notes         []board.Note           // status records of other replicas
+	shared        []board.Revoked        // entries of this replica's status record; nil to rebuild from found
 	omitted       int                    // how much of found does not fit into it
-	all           map[string]Certificate // see union; nil: to be made anew
+	all           map[string]Certificate // see union; nil to rebuild
 	listed        uint64                 // version of the document whose replicas the board knows
-	differs       time.Time              // since when the CRLs do not list what they should; zero: they do
-	waiting       bool                   // for others to tell
-	corrected     time.Time              // when a number was taken since the last one was of the future
-	took          time.Time              // when this replica last took a CRL number
+	differs       time.Time              // since when the CRLs are out of date; zero if they are current
+	waiting       bool                   // for other replicas to search their logs
+	corrected     time.Time              // when a future-dated CRL number was last replaced
+	took          time.Time              // when this replica last allocated a CRL number
 	acknowledged  uint64                 // version of the document
-	blocked       error                  // why it cannot be acknowledged,
-	blockedLogged bool                   // and whether the log says so
+	blocked       error                  // why the document cannot be acknowledged
+	blockedLogged bool                   // whether that was logged
 }
 
-// State is what can be said of the revocations at a moment.
+// State is a snapshot of revocation status.
 type State struct {
 	Revocations []authority.Revocation
-	Counts      []uint64  // certificates on CRLs, of each
-	MissingLogs []string  // whose certificates may be revoked without being on the CRLs (decision D13)
-	Blocked     error     // why the document is not acknowledged to other replicas, if there is a reason but Err
+	Counts      []uint64  // certificates on CRLs, for each revocation
+	MissingLogs []string  // logs whose revoked certificates may be missing from the CRLs
+	Blocked     error     // why the document is not acknowledged to other replicas, apart from Err
 	Off         []string  // why there are no CRLs; empty if there are
-	Stale       []string  // issuers whose CRL cannot be made anew, and what it lacks
-	Ends        time.Time // when the first CRL ends
-	Err         error     // why the last try to bring all up to date failed,
-	Failing     time.Time // since when tries fail; zero if the last one did not
+	Stale       []string  // issuers whose CRL cannot be updated, and what it lacks
+	Ends        time.Time // earliest nextUpdate of the CRLs
+	Err         error     // error of the last refresh
+	Failing     time.Time // since when refreshes fail; zero after a success
 }
 
-// New returns a manager. What the document says is refused from here on; CRLs come with Refresh or Run.
+// New returns a Manager. The document's revocations are enforced at once; CRLs follow with Refresh or Run.
 func New(c Config) *Manager {
 	m := &Manager{config: c, looked: make(chan struct{}), found: map[string]Certificate{}, last: map[string]signed{}, started: time.Now(), gather: gather}
 	m.mu.Lock()
@@ -118,19 +119,19 @@ func New(c Config) *Manager {
 // Set returns what is revoked now.
 func (m *Manager) Set() *Set { return m.set.Load() }
 
-// State returns what can be said now.
+// State returns the current status.
 func (m *Manager) State() *State { return m.state.Load() }
 
-// Looked is closed once State says more than that the server has just started.
+// Looked returns a channel that is closed after the first Refresh.
 func (m *Manager) Looked() <-chan struct{} { return m.looked }
 
-// look takes the document's revocations over. Caller holds mu.
+// loadDocument loads the document's revocations. Caller holds mu.
 func (m *Manager) loadDocument(doc *authority.Document) {
 	if m.version == doc.Version {
 		return
 	}
 	m.version, m.dirty, m.all = doc.Version, true, nil                                                         // issuers and replicas may have changed
-	if state := doc.Domains[m.config.Domain.String()]; state != nil && state.LastCRL().Time.Before(m.pruned) { // what was forgotten is on these CRLs
+	if state := doc.Domains[m.config.Domain.String()]; state != nil && state.LastCRL().Time.Before(m.pruned) { // these CRLs list certificates that were pruned
 		m.forget()
 	}
 	all, names := doc.Revocations(m.config.Domain), doc.Names(m.config.Domain)
@@ -146,7 +147,7 @@ func (m *Manager) loadDocument(doc *authority.Document) {
 	m.storeSet(false)
 }
 
-// forget has the log read again. Caller holds mu.
+// forget forces a new search of the log. Caller holds mu.
 func (m *Manager) forget() {
 	m.found, m.shared, m.all, m.resolved, m.upTo, m.pruned = map[string]Certificate{}, nil, nil, false, 0, time.Time{}
 }
@@ -171,22 +172,22 @@ func (m *Manager) storeSet(resolved bool) {
 		}
 	}
 	s.behind, s.predicates = m.behind(), m.predicates
-	if old := m.set.Load(); !s.complete && old != nil { // what was known stays known while the rest is looked for
+	if old := m.set.Load(); !s.complete && old != nil { // keep known serials until the search completes
 		maps.Copy(s.serials, old.serials)
 	}
 	m.set.Store(s)
 }
 
 const (
-	// tick is how often the log is asked for certificates that were being signed while they were revoked.
+	// tick is how often the log is searched for certificates that were being signed while they were revoked.
 	tick = time.Second
-	// maxTick is how seldom it is tried again what fails.
+	// maxTick is the longest delay between retries.
 	maxTick = 30 * time.Second
-	// lookEvery is how often CRLs are looked at though nothing changed: entries and issuers end, and CRLs are signed early.
+	// reviewEvery is how often unchanged CRLs are reviewed, because entries and issuers expire and CRLs need renewal.
 	reviewEvery = time.Minute
 )
 
-// Run keeps all up to date until ctx ends.
+// Run keeps revocations and CRLs up to date until ctx is canceled.
 func (m *Manager) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -209,7 +210,7 @@ func (m *Manager) Run(ctx context.Context) error {
 			m.config.Logger.Info("revocations are up to date again")
 		}
 		wait := tick
-		if failing = err != nil; failing { // each try to sign takes a number, and lines of both logs
+		if failing = err != nil; failing { // each attempt to sign may use a CRL number and writes log entries
 			wait = retry.Next()
 		} else {
 			retry.Reset()
@@ -222,7 +223,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	}
 }
 
-// news is closed once another replica says something that was not looked at.
+// news returns a channel that is closed when another replica's status record changes.
 func (m *Manager) news() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -235,15 +236,15 @@ func (m *Manager) isWaiting() bool {
 	return m.waiting
 }
 
-// isGathering reports whether another replica has not told yet what it has of the newest revocations.
+// isGathering reports whether another replica has yet to report its matches for the newest revocations.
 func (m *Manager) isGathering() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.gathering(m.config.Authority.Document(), time.Now())
 }
 
-// Refresh brings everything up to date with document, log and time, and publishes it if it changed. It does little where
-// nothing did.
+// Refresh updates the revoked set and the CRLs from the document, the log and the clock, and publishes any change. It
+// is cheap if nothing changed.
 func (m *Manager) Refresh(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -269,7 +270,7 @@ func (m *Manager) refresh(ctx context.Context) error {
 	m.publishStatus(doc)
 	now := time.Now()
 	if !m.dirty && now.Before(m.due) {
-		return nil // as it was
+		return nil // unchanged
 	}
 	signers, err := m.config.Authority.CRLSigners(ctx)
 	if err != nil {
@@ -277,7 +278,7 @@ func (m *Manager) refresh(ctx context.Context) error {
 	}
 	life := crlLifetime
 	for _, s := range signers {
-		life = max(life, 2*s.MaxTTL) // so that what is left at half outlives every leaf
+		life = max(life, 2*s.MaxTTL) // so that half of a CRL's lifetime outlasts every leaf
 	}
 	late := m.syncListing(ctx, now, life)
 	if m.at == nil {
@@ -302,7 +303,7 @@ func (m *Manager) refresh(ctx context.Context) error {
 	return late
 }
 
-// publish passes a new state on, if it is one. Caller holds mu.
+// publish passes on the lists if they changed. Caller holds mu.
 func (m *Manager) publish(next *Lists, signers []authority.CRLSigner, off []string) {
 	if len(off) > 0 && !slices.Equal(off, m.off) {
 		m.config.Logger.Warn("there are no CRLs", "reason", off)
@@ -333,7 +334,7 @@ func (l *Lists) same(o *Lists) bool {
 		equal(l.Issuers, o.Issuers) && slices.Equal(l.Leave, o.Leave)
 }
 
-// resolve finds the certificates that the predicates mean and that the log has got since. Caller holds mu.
+// resolve searches new log entries for revoked certificates. Caller holds mu.
 func (m *Manager) resolve(ctx context.Context) error {
 	log := m.config.Issuance
 	if m.resolved && (!m.predicates.NeedLog() || log == nil || log.Size() == m.upTo) {
@@ -342,7 +343,7 @@ func (m *Manager) resolve(ctx context.Context) error {
 	known := len(m.found)
 	since := time.Now()
 	if state := m.config.Authority.Document().Domains[m.config.Domain.String()]; state != nil && state.LastCRL().Content != "" {
-		if at := state.LastCRL().Time; at.Before(since) { // the last CRLs list it still
+		if at := state.LastCRL().Time; at.Before(since) { // the latest CRLs still list what expired since
 			since = at
 		}
 	}
@@ -361,7 +362,7 @@ func (m *Manager) resolve(ctx context.Context) error {
 	return nil
 }
 
-// describe stores what can be said. Caller holds mu.
+// describe updates State. Caller holds mu.
 func (m *Manager) describe(err error) {
 	s := &State{Revocations: m.predicates.All, Counts: make([]uint64, len(m.predicates.All)), Off: m.off, Stale: m.stale, Blocked: m.blocked, Err: err, Failing: m.failing}
 	now := time.Now()
@@ -382,19 +383,19 @@ func (m *Manager) describe(err error) {
 	m.state.Store(s)
 }
 
-// Result says what a revocation means.
+// Result describes the effect of a revocation.
 type Result struct {
 	Certificates []Certificate // at most 1,000
 	Count        uint64
 	Revocation   string   // its ID; empty after a dry run
-	Delayed      error    // what failed after it was stored; it is tried again
+	Delayed      error    // a failure after it was stored, which is retried
 	Unseen       []string // logs of other replicas, which a dry run does not see
 }
 
 // maxListed bounds what a Result lists.
 const maxListed = 1000
 
-// Revoke stores a revocation and brings it into effect, or with dryRun only says what it means.
+// Revoke stores and applies a revocation. With dryRun it only reports the matching certificates.
 func (m *Manager) Revoke(ctx context.Context, r authority.Revocation, dryRun bool) (*Result, error) {
 	if err := r.Check(m.config.Authority.Document().Names(m.config.Domain), r.Time); err != nil {
 		return nil, err
@@ -428,7 +429,7 @@ func (m *Manager) Revoke(ctx context.Context, r authority.Revocation, dryRun boo
 	return result, nil
 }
 
-// settle is Refresh, until those who live have told what they have, or had the time to.
+// settle calls Refresh until the live replicas have reported their matches, or the wait times out.
 func (m *Manager) settle(ctx context.Context) error {
 	for end := time.Now().Add(m.gather); ; {
 		changed := m.news()
@@ -445,7 +446,7 @@ func (m *Manager) settle(ctx context.Context) error {
 	}
 }
 
-// count adds what others have found for a revocation.
+// count adds the matches that other replicas found.
 func (m *Manager) count(r *Result) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -472,12 +473,12 @@ func (m *Manager) count(r *Result) {
 	r.Count = max(r.Count, count)
 }
 
-// store stores a revocation and takes over what was found for it. Under mu, so that Run does not come in between and read the
-// log once more, while no certificate could be renewed by one that may be revoked.
+// store stores a revocation and adopts its matches. It holds mu so that Run does not search the log again in between,
+// which would pause renewal by certificate.
 func (m *Manager) store(ctx context.Context, r authority.Revocation, found *preview) (id string, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if left := m.left(time.Now()); len(found.all)+len(found.ended) > left { // another came in between
+	if left := m.left(time.Now()); len(found.all)+len(found.ended) > left { // a concurrent revocation used the space
 		return "", tooMany(left)
 	}
 	stored, err := m.config.Authority.Revoke(ctx, r)
@@ -488,17 +489,17 @@ func (m *Manager) store(ctx context.Context, r authority.Revocation, found *prev
 	return stored.ID, nil
 }
 
-// preview is what a revocation means at a moment.
+// preview holds the current matches of a revocation.
 type preview struct {
 	all   []Certificate
-	ended []Certificate // those that clocks that are behind accept still
+	ended []Certificate // expired, but still accepted by slow clocks
 	upTo  int64         // index in the log up to which it is complete
-	ends  time.Time     // when the last of them ends
+	ends  time.Time     // the latest expiry
 }
 
-// preview finds what a revocation means now.
+// preview finds the certificates that a revocation matches now.
 func (m *Manager) preview(ctx context.Context, r authority.Revocation) (*preview, error) {
-	if m.config.Issuance != nil { // what waits in the journal should be found
+	if m.config.Issuance != nil { // include entries that are still in the journal
 		if err := m.config.Issuance.Sequence(); err != nil {
 			return nil, fmt.Errorf("finding revoked certificates: %w", err)
 		}
@@ -530,7 +531,7 @@ func (m *Manager) preview(ctx context.Context, r authority.Revocation) (*preview
 	if err != nil {
 		return nil, err
 	}
-	if r.Serial != "" && len(out.all) == 0 { // somebody may have signed it behind the log's back: it stays until no issuer is left
+	if r.Serial != "" && len(out.all) == 0 { // it may have been signed without being logged: list it until all issuers expire
 		signers, err := m.config.Authority.CRLSigners(ctx)
 		if err != nil {
 			return nil, err
@@ -544,7 +545,7 @@ func (m *Manager) preview(ctx context.Context, r authority.Revocation) (*preview
 	return out, nil
 }
 
-// room returns how many certificates still fit onto the CRLs, once it is known what is on them.
+// room brings the search up to date, and returns how many more certificates fit on the CRLs.
 func (m *Manager) room(ctx context.Context, now time.Time) (int, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -555,7 +556,7 @@ func (m *Manager) room(ctx context.Context, now time.Time) (int, error) {
 	return m.left(now), nil
 }
 
-// left is room for who holds mu.
+// left returns how many more certificates fit on the CRLs. Caller holds mu.
 func (m *Manager) left(now time.Time) int {
 	left := MaxEntries
 	for _, c := range m.union(m.config.Authority.Document()) {
@@ -573,8 +574,8 @@ func tooMany(room int) error {
 		room, MaxEntries-room, MaxEntries)
 }
 
-// adopt takes over what was found before a revocation was stored, so that the log is not read twice, if nothing else has
-// changed since. Else Refresh finds it again. Caller holds mu.
+// adopt reuses a preview's matches to avoid a second search of the log. If anything else has changed, it leaves the
+// search to Refresh. Caller holds mu.
 func (m *Manager) adopt(stored authority.Revocation, p *preview) {
 	doc := m.config.Authority.Document()
 	all := doc.Revocations(m.config.Domain)
@@ -590,7 +591,7 @@ func (m *Manager) adopt(stored authority.Revocation, p *preview) {
 		p.upTo = min(p.upTo, m.upTo)
 	}
 	found, pruned := m.found, m.pruned
-	if doc.State(m.config.Domain).LastCRL().Time.Before(pruned) { // see look
+	if doc.State(m.config.Domain).LastCRL().Time.Before(pruned) { // see loadDocument
 		return
 	}
 	m.loadDocument(doc)
@@ -604,12 +605,12 @@ func (m *Manager) adopt(stored authority.Revocation, p *preview) {
 	m.storeSet(true)
 }
 
-// Restore lets an identity have certificates again.
+// Restore lets an identity get certificates again.
 func (m *Manager) Restore(ctx context.Context, actor string, id trust.ID) error {
 	if err := m.config.Authority.Restore(ctx, actor, id, time.Now()); err != nil {
 		return err
 	}
-	// Nothing on a CRL depends on it: what fails here is tried again.
+	// No CRL depends on it, and a failure is retried.
 	if err := m.Refresh(ctx); err != nil && !errors.Is(err, context.Canceled) {
 		m.config.Logger.Error("revocations are not up to date; retrying", "reason", err.Error())
 	}

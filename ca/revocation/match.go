@@ -10,12 +10,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns which certificates the revocations in the authority document mean: it judges one certificate at a time, by what
-// the audit log says of it.
-//
-// It refuses to judge the certificates that sign, and the servers' own: those are revoked by other means.
-
-// Predicates are revocations, arranged so that an entry finds its own fast.
+// Predicates indexes revocations for matching against log entries. CA and server certificates match only by serial.
 type Predicates struct {
 	All     []document.Revocation // in the order of the document
 	ByID    map[string]int
@@ -24,10 +19,10 @@ type Predicates struct {
 	ids     map[string][]int // by path
 	nodes   map[[2]string][]int
 	names   map[string]bool // of the nodes
-	before  int             // of those by time alone, the one with the latest: it means what the others mean; -1: none
+	before  int             // the latest revocation by time alone, which covers the others; -1 if none
 }
 
-// NewPredicates arranges the revocations of a line of trust domains. An identity that is revoked in one of them is in all.
+// NewPredicates indexes the revocations of a trust domain lineage. An identity is revoked in all of its domains.
 func NewPredicates(line []trust.Domain, all []document.Revocation) *Predicates {
 	p := &Predicates{line: line, All: all, ByID: map[string]int{}, Serials: map[string]int{}, ids: map[string][]int{}, nodes: map[[2]string][]int{}, names: map[string]bool{}, before: -1}
 	for i, r := range all {
@@ -48,14 +43,14 @@ func NewPredicates(line []trust.Domain, all []document.Revocation) *Predicates {
 	return p
 }
 
-// Of reports whether the revocations are those of a line.
+// Of reports whether the index was built for this lineage.
 func (p *Predicates) Of(line []trust.Domain) bool { return slices.Equal(p.line, line) }
 
-// NeedLog reports whether some mean certificates that only a log knows.
+// NeedLog reports whether any revocation needs the issuance log to find its certificates.
 func (p *Predicates) NeedLog() bool { return len(p.All) > len(p.Serials) }
 
-// Match returns the index of the first predicate that means the certificate of an intent, -1 for none. A node means what
-// was issued to it until it was revoked: it may have new certificates.
+// Match returns the index of the first predicate that matches an intent's certificate, or -1. A node matches only what
+// was issued before it was revoked, so it can get new certificates.
 func (p *Predicates) Match(e *audit.Record) int {
 	if i, ok := p.Serials[e.Serial]; ok {
 		return i
@@ -83,8 +78,8 @@ func (p *Predicates) Match(e *audit.Record) int {
 	return -1
 }
 
-// Marks of the fields that matter. Inside a JSON text their quotes would be escaped, so none is found there; of two fields
-// with one name the certificate's own comes before its requester's.
+// Prefixes of the relevant JSON fields. They cannot occur inside a string, where quotes are escaped. Of two fields with
+// one name, the certificate's precedes the requester's.
 var (
 	intentMark   = []byte(`"event":"intent"`)
 	notAfterMark = []byte(`"not_after":"`)
@@ -93,20 +88,19 @@ var (
 	nodeMark     = []byte(`"node":"`)
 )
 
-// textAfter returns the text that follows a mark.
+// textAfter returns the string value that follows a prefix.
 func textAfter(raw, mark []byte) []byte {
 	_, rest, _ := bytes.Cut(raw, mark)
 	text, _, _ := bytes.Cut(rest, []byte{'"'})
 	return text
 }
 
-// MayMatch reports, without decoding it, whether an entry may be the intent of a certificate that has not ended and that a
-// predicate means.
+// MayMatch reports, without decoding an entry, whether it may be the intent of an unexpired, revoked certificate.
 func (p *Predicates) MayMatch(raw []byte, now time.Time) bool {
 	if !bytes.Contains(raw, intentMark) {
 		return false
 	}
-	if _, ok := p.Serials[string(textAfter(raw, serialMark))]; ok { // also of one that has ended: else it would pass for one that no log has
+	if _, ok := p.Serials[string(textAfter(raw, serialMark))]; ok { // even if expired, or it would count as missing from all logs
 		return true
 	}
 	if t, err := time.Parse(time.RFC3339Nano, string(textAfter(raw, notAfterMark))); err == nil && !t.After(now) {

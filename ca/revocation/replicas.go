@@ -18,31 +18,35 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// This file is about several replicas: each finds what is revoked in its own log and tells the others, and each signs, by itself,
-// CRLs that say the same.
+// Each replica searches its own log for revoked certificates, shares them in its status record, and signs identical
+// CRLs on its own.
 //
-// What the CRLs of a number are stands in the document: a time, and a hash of what they list (document.CRL). Who has all of that signs
-// them. Who has something else, after it has told what it knows and has read what all others told, takes the next number. What
-// others told before they took a number is read by whoever sees that number: so what differs then is news, and no two replicas
-// take numbers from each other in turn.
+// The document defines each CRL number by a time and a hash of the entries (document.CRL). A replica whose entries
+// match signs that number, also after a restart, without a write. One whose entries differ writes its status record,
+// reads all others, and then allocates the next number by compare-and-swap. Any replica that sees a number can
+// therefore read everything that its allocator knew, so replicas never take numbers from each other in a loop.
+//
+// Without the store no number can be allocated. The last CRLs stay in effect, with at least half of their lifetime
+// left.
 
 const (
-	// gather is how long a number waits for other replicas to search their logs, so that one number does for all of them.
+	// gather is how long to wait for other replicas to search their logs, so that a revocation needs only one CRL
+	// number.
 	gather = 2 * time.Second
-	// heard is how recently another must have been heard of to be waited for.
+	// liveWindow is how recently a replica must have been seen to be waited for.
 	liveWindow = 5 * board.Beat / 2
-	// maxTurns bounds how often a number is tried to be taken in one go, while others change the document.
+	// maxAttempts limits the attempts to allocate a number while other replicas change the document.
 	maxAttempts = 10
-	// maxSkew is how far clocks of replicas may differ: up to that, times of numbers do not go back.
+	// maxSkew is the tolerated clock skew between replicas. Within it, the times of CRL numbers never decrease.
 	maxSkew = 10 * time.Minute
-	// correctEvery is how often at most a number is taken since the last one is of a time that is ahead by more than that.
+	// correctEvery limits how often a number is allocated to replace one that is dated more than maxSkew ahead.
 	correctEvery = 10 * time.Minute
 	// upgradeEvery limits how often a number is taken only to replace CRLs of the legacy form. During a rolling upgrade
 	// an older replica answers each such number with one of its own.
 	upgradeEvery = 5 * time.Minute
 )
 
-// listing is what the CRLs of one number list.
+// listing is the content of the CRLs of one number.
 type listing struct {
 	document.CRL
 	entries  []entry // by serial
@@ -55,12 +59,12 @@ type listing struct {
 
 // entry is a certificate as a CRL lists it.
 type entry struct {
-	serial, issuer string // hex, ID; no issuer: any
+	serial, issuer string // hex and ID; an empty issuer means any
 	reason         int
 	time           time.Time
 }
 
-// takeNotes takes over what other replicas say. Caller holds mu.
+// loadStatus loads the status records of other replicas. Caller holds mu.
 func (m *Manager) loadStatus() {
 	b := m.config.Board
 	if b == nil {
@@ -82,7 +86,7 @@ func (m *Manager) loadStatus() {
 	}
 }
 
-// noteOf returns what a replica said last. Its log says who it is, since names change; nil if it has said nothing.
+// statusOf returns a replica's latest status record, or nil. It matches by log ID, because names change.
 func (m *Manager) statusOf(l *authority.LogState) *board.Note {
 	var best *board.Note
 	for i := range m.notes {
@@ -93,7 +97,7 @@ func (m *Manager) statusOf(l *authority.LogState) *board.Note {
 	return best
 }
 
-// others returns the entries of the document's replicas but this one. Caller must not change them.
+// others returns the document's entries of all other replicas. Callers must not change them.
 func (m *Manager) others(doc *authority.Document) []*authority.LogState {
 	var out []*authority.LogState
 	own := m.config.Authority.LogID()
@@ -105,7 +109,7 @@ func (m *Manager) others(doc *authority.Document) []*authority.LogState {
 	return out
 }
 
-// told returns what was found, as the own note has it; there is a board. Caller holds mu.
+// sharedRevoked returns found in the form of the status record. It requires a board. Caller holds mu.
 func (m *Manager) sharedRevoked() []board.Revoked {
 	if m.shared != nil {
 		return m.shared
@@ -118,7 +122,7 @@ func (m *Manager) sharedRevoked() []board.Revoked {
 			}
 		}
 	}
-	if add(func(*Certificate) bool { return false }); len(all) > board.MaxRevoked { // what has ended leaves the CRLs with the next number
+	if add(func(*Certificate) bool { return false }); len(all) > board.MaxRevoked { // expired certificates leave the CRLs with the next number
 		now := time.Now()
 		all = all[:0]
 		add(func(c *Certificate) bool { return c.gone(now) })
@@ -127,7 +131,7 @@ func (m *Manager) sharedRevoked() []board.Revoked {
 	return m.shared
 }
 
-// post says in the own note what was found. Caller holds mu.
+// publishStatus puts the search results into this replica's status record. Caller holds mu.
 func (m *Manager) publishStatus(doc *authority.Document) {
 	b := m.config.Board
 	if b == nil {
@@ -153,8 +157,8 @@ func (m *Manager) publishStatus(doc *authority.Document) {
 	}
 }
 
-// union returns all revoked certificates that replicas in the document have found, by serial, and those of the document that nobody
-// has found. All replicas work it out alike. Caller holds mu.
+// union returns, by serial, the revoked certificates that any listed replica has found, plus revoked serials that are
+// in no log. All replicas compute the same result. Caller holds mu.
 func (m *Manager) union(doc *authority.Document) map[string]Certificate {
 	if m.all != nil {
 		return m.all
@@ -167,7 +171,7 @@ func (m *Manager) union(doc *authority.Document) map[string]Certificate {
 	}
 	told := func(revoked []board.Revoked) {
 		for _, r := range revoked {
-			if i, ok := m.predicates.ByID[r.Revocation]; ok { // else it stands in another document than ours
+			if i, ok := m.predicates.ByID[r.Revocation]; ok { // otherwise it is from another document version
 				add(Certificate{Serial: r.Serial, Issuer: r.Issuer, NotAfter: r.NotAfter, Revocation: i})
 			}
 		}
@@ -187,7 +191,7 @@ func (m *Manager) union(doc *authority.Document) map[string]Certificate {
 		}
 	}
 	for serial, i := range m.predicates.Serials {
-		if _, ok := all[serial]; !ok && m.predicates.All[i].Until != nil { // somebody may have signed it behind the logs' back
+		if _, ok := all[serial]; !ok && m.predicates.All[i].Until != nil { // it may have been signed without being logged
 			all[serial] = Certificate{Serial: serial, NotAfter: *m.predicates.All[i].Until, Revocation: i}
 		}
 	}
@@ -195,12 +199,12 @@ func (m *Manager) union(doc *authority.Document) map[string]Certificate {
 	return all
 }
 
-// before orders what several say of one serial.
+// before orders conflicting reports of one serial.
 func before(a, b *Certificate) bool {
 	return cmp.Or(cmp.Compare(a.Revocation, b.Revocation), -strings.Compare(a.Issuer, b.Issuer), -a.NotAfter.Compare(b.NotAfter)) < 0
 }
 
-// listingOf works out what CRLs list that are as c says. Caller holds mu.
+// listingOf computes the entries of the CRLs that c describes. Caller holds mu.
 func (m *Manager) listingOf(doc *authority.Document, c document.CRL) *listing {
 	var list []Certificate
 	for _, x := range m.union(doc) {
@@ -209,7 +213,7 @@ func (m *Manager) listingOf(doc *authority.Document, c document.CRL) *listing {
 		}
 	}
 	l := &listing{CRL: c}
-	if l.overflow = len(list) - MaxEntries; l.overflow > 0 { // what was revoked first stays
+	if l.overflow = len(list) - MaxEntries; l.overflow > 0 { // keep the earliest revocations
 		slices.SortFunc(list, func(a, b Certificate) int {
 			return cmp.Or(cmp.Compare(a.Revocation, b.Revocation), cmp.Compare(a.Serial, b.Serial))
 		})
@@ -236,8 +240,8 @@ func (m *Manager) listingOf(doc *authority.Document, c document.CRL) *listing {
 	return l
 }
 
-// reach brings m.at to what the document says the CRLs are, or has the document say what they should be. An error says why that cannot be
-// now; what was reached before stands. Caller holds mu.
+// syncListing sets m.at to the document's latest CRL number, and first allocates a new one if the content is out of
+// date. After an error the previous listing stays in effect. Caller holds mu.
 func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Duration) error {
 	m.waiting = false
 	for range maxAttempts {
@@ -266,7 +270,7 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 		if err := m.prepareAllocation(ctx, doc, last, now); err != nil || m.waiting {
 			return err
 		}
-		if current() { // by what was read meanwhile
+		if current() { // with the status records just read
 			return nil
 		}
 		next := document.CRL{Time: now.UTC().Truncate(time.Second)}
@@ -289,7 +293,7 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 	return errors.New("allocating a CRL number: the authority document keeps changing")
 }
 
-// isReached reports whether we have all that the last CRLs list, and takes it over.
+// adoptListing adopts the latest CRL number if this replica can reproduce its content, and reports whether it did.
 func (m *Manager) adoptListing(doc *authority.Document, last document.CRL) bool {
 	if last.Content == "" {
 		return false
@@ -305,8 +309,8 @@ func (m *Manager) adoptListing(doc *authority.Document, last document.CRL) bool 
 	return true
 }
 
-// prune forgets what has left the CRLs. Serials that were revoked by name are kept in mind, so that they do not pass for such that nobody
-// knows.
+// prune forgets certificates that have left the CRLs. It keeps those revoked by serial, which would otherwise count as
+// missing from all logs.
 func (m *Manager) prune(at time.Time) {
 	for serial, c := range m.found {
 		if _, named := m.predicates.Serials[serial]; !named && c.gone(at) {
@@ -317,15 +321,15 @@ func (m *Manager) prune(at time.Time) {
 	m.pruned = at
 }
 
-// due reports whether CRLs should be signed anew though they list what they should: at half of their life, or if it is too short for the
-// leaves that there are now.
+// due reports whether unchanged CRLs must be signed again: at half of their lifetime, or if it is too short for the
+// current leaf lifetimes.
 func due(last document.CRL, now time.Time, life time.Duration) bool {
 	whole := last.Until.Sub(last.Time)
 	return !now.Before(last.Time.Add(whole/2)) || whole < life
 }
 
-// mayTake gets ready to take a number: others are given time to tell, what we know is told, and what they told is read. It sets waiting if
-// it is too early. Caller holds mu.
+// prepareAllocation runs before a CRL number is allocated. It gives other replicas time to report, writes this
+// replica's status record, and reads theirs. It sets waiting if it is too early. Caller holds mu.
 func (m *Manager) prepareAllocation(ctx context.Context, doc *authority.Document, last document.CRL, now time.Time) error {
 	b := m.config.Board
 	if b == nil {
@@ -348,7 +352,7 @@ func (m *Manager) prepareAllocation(ctx context.Context, doc *authority.Document
 	if m.at != nil || last.Content == "" || now.Sub(m.started) >= missingCRLTimeout {
 		return nil
 	}
-	for _, l := range m.others(doc) { // we have just started: what we do not know would leave the CRLs
+	for _, l := range m.others(doc) { // just started: entries that this replica has not seen would be dropped
 		if l.Key != "" && m.statusOf(l) == nil && m.listingOf(doc, last).sum != last.Content {
 			return fmt.Errorf(
 				"CRL number %d lists certificates known only to replica %s, which has no status record; waiting for "+
@@ -359,7 +363,7 @@ func (m *Manager) prepareAllocation(ctx context.Context, doc *authority.Document
 	return nil
 }
 
-// gathering reports whether a replica that lives has not told yet what it has of the newest revocations.
+// gathering reports whether a live replica has yet to report its matches for the newest revocations.
 func (m *Manager) gathering(doc *authority.Document, now time.Time) bool {
 	need := doc.Domains[m.config.Domain.String()].NeedsResolved()
 	for _, l := range m.others(doc) {
@@ -370,7 +374,7 @@ func (m *Manager) gathering(doc *authority.Document, now time.Time) bool {
 	return false
 }
 
-// behind returns the logs of other replicas that were not searched for all that is revoked.
+// behind returns the IDs of other replicas' logs that were not searched for all revocations.
 func (m *Manager) behind() map[uint32]bool {
 	out := map[uint32]bool{}
 	doc := m.config.Authority.Document()
@@ -393,7 +397,7 @@ func nameOf(l *authority.LogState) string {
 	return l.Replica
 }
 
-// missing says whose certificates may be revoked without being on the CRLs (decision D13). Caller holds mu.
+// missingLogs describes the logs whose revoked certificates may be missing from the CRLs. Caller holds mu.
 func (m *Manager) missingLogs(doc *authority.Document) (out []string) {
 	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
 	need := max(doc.Domains[m.config.Domain.String()].NeedsResolved(), 1)
@@ -443,8 +447,8 @@ func (m *Manager) unseen() (out []string) {
 	return out
 }
 
-// acknowledge tells the others that this replica has published CRLs of all issuers in a document, and can sign with the key of
-// the one that waits to (decision D4). Caller holds mu.
+// acknowledge reports to other replicas that this one has published the CRLs of all issuers in a document, and can open
+// its prepared issuers. Caller holds mu.
 func (m *Manager) acknowledge(ctx context.Context, doc *authority.Document) {
 	b := m.config.Board
 	if b == nil || m.acknowledged >= doc.Version {
@@ -475,7 +479,8 @@ func (m *Manager) acknowledge(ctx context.Context, doc *authority.Document) {
 	}
 }
 
-// inStep returns why what is signed here is not what a document says: nil if nothing is signed.
+// checkIssuerCurrent returns an error if the issuer in use does not match the document. Having no issuer is not an
+// error.
 func (m *Manager) checkIssuerCurrent(doc *authority.Document) error {
 	i := m.config.Authority.InUse()
 	if i == nil {
@@ -488,9 +493,9 @@ func (m *Manager) checkIssuerCurrent(doc *authority.Document) error {
 	return err
 }
 
-// Acknowledged returns once each other replica that nobody declared dead works by a version of the document, or a later one: it has
-// published CRLs of all issuers in it to its agents, and can sign with the one that waits to. When ctx ends before, the error names those
-// that do not, or says why this one does not.
+// Acknowledged waits until every live replica has acknowledged a document version or a later one. Such a replica has
+// published the CRLs of all issuers to its agents, and can open the prepared issuer. If ctx is canceled first, the
+// error names the replicas that have not.
 func (m *Manager) Acknowledged(ctx context.Context, version uint64) error {
 	b := m.config.Board
 	if b == nil {
@@ -506,7 +511,7 @@ func (m *Manager) Acknowledged(ctx context.Context, version uint64) error {
 		case <-ctx.Done():
 			return fmt.Errorf("version %d of the authority document is not acknowledged by %s", version, strings.Join(waits, ", "))
 		case <-changed:
-		case <-time.After(gather / 10): // this one's own does not show there
+		case <-time.After(gather / 10): // this replica's own acknowledgment does not signal changed
 		}
 	}
 }

@@ -11,27 +11,27 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 )
 
-// Certificate is one that a revocation means.
+// Certificate is a certificate that matches a revocation.
 type Certificate struct {
 	Serial        string // hex
-	SPIFFEID      string // empty, with those below, for a serial that no log has
+	SPIFFEID      string // empty, like Cluster, Node and Issuer, for a serial that is in no log
 	Cluster, Node string
 	Issuer        string // ID of its issuer; empty: not known
 	NotAfter      time.Time
-	Revocation    int // index of the first predicate that means it
+	Revocation    int // index of the first matching predicate
 }
 
-// gone reports whether a certificate has ended by all clocks.
+// gone reports whether a certificate has expired even by a slow clock.
 func (c *Certificate) gone(now time.Time) bool { return now.After(c.NotAfter.Add(expiryGrace)) }
 
-// errNoLog: the predicate cannot be resolved.
+// errNoLog means that the predicate cannot be resolved.
 var errNoLog = errors.New(
 	"cannot find the matching certificates without an issuance log: set `issuanceLog` in the server's " +
 		"config, run `chancery authority init` once, and start the server; certificates issued after that can " +
 		"be revoked this way. Revoking by serial needs no log")
 
-// scan gives each certificate in the log that a predicate means and that was not gone at a time, from an index on, and returns where
-// the log ended.
+// scan calls each for every matching certificate from a log index on, except those long expired at since. It returns
+// the log's size.
 func (m *Manager) scan(ctx context.Context, p *Predicates, from int64, since time.Time, each func(Certificate) error) (int64, error) {
 	if m.config.Issuance == nil || len(p.All) == 0 {
 		return 0, nil
@@ -42,7 +42,7 @@ func (m *Manager) scan(ctx context.Context, p *Predicates, from int64, since tim
 	}
 	now := time.Now()
 	if from == 0 {
-		// An hour for clocks that were set.
+		// The extra hour allows for clock adjustments.
 		if from, err = r.IndexOf(now.Add(-ca.LeafTTLLimit - time.Hour)); err != nil {
 			return 0, fmt.Errorf("finding revoked certificates: %w", err)
 		}

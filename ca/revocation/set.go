@@ -11,13 +11,13 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// Set is what is revoked at a moment, for the way of each request. It is immutable; the nil Set is empty.
+// Set is a snapshot of what is revoked, for the request path. It is immutable. A nil Set is empty.
 type Set struct {
-	identities map[string]bool              // by path: an identity is the same in each trust domain of its line
+	identities map[string]bool              // by path, which is the same in every trust domain of a lineage
 	serials    map[string]bool              // hex
 	complete   bool                         // false until the issuance log was read after a start
-	behind     map[uint32]bool              // IDs of logs that nobody has searched for all that is revoked
-	predicates *Predicates                  // by which their certificates are judged
+	behind     map[uint32]bool              // IDs of logs that were not searched for all revocations
+	predicates *Predicates                  // applied directly to certificates from those logs
 	others     func(*x509.Certificate) bool // see Including
 }
 
@@ -43,12 +43,12 @@ func NewSet(identities, serials []string, complete bool) *Set {
 	return s
 }
 
-// Identity reports whether an identity gets no certificates, of whichever trust domain of the authority's.
+// Identity reports whether an identity is revoked, in any of the CA's trust domains.
 func (s *Set) Identity(id string) bool {
 	return s != nil && len(s.identities) > 0 && s.identities[document.IdentityPath(id)]
 }
 
-// Serial reports whether a certificate is revoked; sure is false while that cannot be told yet.
+// Serial reports whether a certificate is revoked. sure is false until the log has been searched.
 func (s *Set) Serial(serial *big.Int) (is, sure bool) {
 	if s == nil {
 		return false, true
@@ -56,9 +56,9 @@ func (s *Set) Serial(serial *big.Int) (is, sure bool) {
 	return s.serials[hex.EncodeToString(serial.Bytes())], s.complete
 }
 
-// Certificate is Serial for a certificate that is at hand: one from a log that nobody has searched yet, as that of a replica which is
-// down, is judged by what it says of itself. Its time is that from which on it is valid, so that too much rather than too little
-// counts as revoked, by at most the backdate.
+// Certificate is like Serial, but also handles certificates from a log that was not searched, such as that of a replica
+// that is down. It matches their identity, node and NotBefore against the predicates. Using NotBefore errs toward
+// revoked, by at most the backdate.
 func (s *Set) Certificate(c *x509.Certificate) (is, sure bool) {
 	if s != nil && s.others != nil && s.others(c) {
 		return true, true

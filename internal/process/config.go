@@ -16,10 +16,13 @@ import (
 // maxConfig bounds a config file, in bytes.
 const maxConfig = 1 << 20
 
+// ErrNoConfig is returned by ReadConfig for an empty path.
+var ErrNoConfig = errors.New("no config file given; use -c FILE")
+
 // ReadConfig returns the bytes of a config file.
 func ReadConfig(path string) ([]byte, error) {
 	if path == "" {
-		return nil, errors.New("no config file given; use -c FILE")
+		return nil, ErrNoConfig
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -97,9 +100,9 @@ func Duration(field, s string) (time.Duration, error) {
 	if s == "" {
 		return 0, nil
 	}
-	d, err := time.ParseDuration(s)
+	d, err := ParseDuration(s)
 	if err != nil {
-		return 0, fmt.Errorf("%s: %q is not a duration; use a value like 90s, 15m, 24h or 7d", field, s)
+		return 0, fmt.Errorf("%s: %w", field, err)
 	}
 	if d < 0 {
 		return 0, fmt.Errorf("%s: %s is negative; use a value like 90s, 15m, 24h or 7d", field, s)

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // CleanSerial accepts a serial as tools print it: hex, maybe in upper case, with colons, or with a zero in front.
@@ -25,10 +27,10 @@ func CleanSerial(s string) (string, error) {
 
 // TimeOrAgo reads a flag that holds a time, or how long ago it was.
 func TimeOrAgo(flag, s string, now time.Time) (time.Time, error) {
-	if ago, err := time.ParseDuration(s); err == nil && ago >= 0 {
+	if ago, err := process.ParseDuration(s); err == nil && ago >= 0 {
 		return now.Add(-ago), nil
 	}
-	t, err := time.Parse(time.RFC3339, s)
+	t, err := process.ParseTime(s)
 	if err != nil {
 		return t, fmt.Errorf(
 			"invalid %s %q: expected a time like 2026-11-30T08:00:00Z, a date like 2026-11-30, or a duration like "+

@@ -35,6 +35,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/svid"
 	"github.com/chancery-project/chancery/cmd/chancery/trust"
 	agentconfig "github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 func main() {
@@ -51,12 +52,14 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	cmd.SetIn(stdin)
 	cmd.SetOut(stdout)
 	cmd.SetErr(stderr)
-	err := cmd.ExecuteContext(ctx)
+	executed, err := cmd.ExecuteContextC(ctx)
 	switch {
 	case err == nil:
 		return 0
 	case ctx.Err() != nil && errors.Is(err, context.Canceled):
 		fmt.Fprintln(stderr, "chancery: interrupted")
+	case errors.Is(err, process.ErrNoConfig) && usesServer(executed):
+		fmt.Fprintf(stderr, "chancery: %v, or set %s\n", err, configEnv)
 	default:
 		fmt.Fprintf(stderr, "chancery: %v\n", err)
 	}
@@ -68,44 +71,25 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 
 func newRoot() *cobra.Command {
 	info, _ := debug.ReadBuildInfo()
+	b := buildOf(info, version, commit)
 	root := &cobra.Command{
 		Use:   "chancery",
 		Short: "Certificate authority and identity service for service meshes",
 		Long: "Chancery issues X.509-SVIDs to workloads that authenticate with Kubernetes service account tokens,\n" +
-			"serves them to proxies over SDS and the SPIFFE Workload API, and rotates them.\n" +
-			"\n" +
-			"To try it on this machine, run `chancery dev`.",
-		SilenceErrors: true, SilenceUsage: true, Version: version(info), Args: cli.Group, RunE: cli.Help,
+			"serves them to proxies over SDS and the SPIFFE Workload API, and rotates them.\n\n" +
+			"To try it on this machine, run `chancery dev`.\n\n" + discoveryHelp,
+		SilenceErrors: true, SilenceUsage: true, Version: b.String(), Args: cli.Group, RunE: cli.Help,
+		PersistentPreRunE: findServer,
 	}
 	root.SetFlagErrorFunc(cli.FlagError)
 	authority := server.AuthorityCommand()
 	authority.AddCommand(ceremony.Command(), ceremony.ImportCommand())
 	root.AddCommand(server.Command(), agent.Command(), agent.CSICommand(), server.BootstrapCommand(),
 		dev.Command(), authority,
-		svid.Command(agentconfig.DefaultSocket, dev.DefaultSocket()), inspect.Command(), log.Command(), revoke.Command(), revoke.RestoreCommand(),
+		svid.Command(agentconfig.DefaultSocket, dev.DefaultSocket()), inspect.Command(), log.Command(),
+		revoke.Command(), revoke.RestoreCommand(),
 		rotate.Command(dev.DefaultAdmin()), trust.Command(dev.DefaultAdmin()), naming.Command(),
-		status.Command(), doctor.Command(), state.Command(), replica.Command(), policy.Command())
+		status.Command(), doctor.Command(), state.Command(), replica.Command(), policy.Command(), versionCommand(b))
+	walk(root, addCompletions)
 	return root
-}
-
-// version says which module version and commit this binary was built from, as far as the build knows. info may be nil.
-func version(info *debug.BuildInfo) string {
-	if info == nil {
-		return "unknown"
-	}
-	v := info.Main.Version
-	if v == "" || v == "(devel)" {
-		v = "devel"
-	}
-	set := map[string]string{}
-	for _, s := range info.Settings {
-		set[s.Key] = s.Value
-	}
-	if rev := set["vcs.revision"]; rev != "" {
-		v += ", revision " + rev
-		if set["vcs.modified"] == "true" {
-			v += " with changes"
-		}
-	}
-	return v + ", " + info.GoVersion
 }

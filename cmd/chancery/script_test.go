@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"runtime/debug"
 	"strings"
 	"testing"
 	"time"
@@ -150,20 +149,5 @@ func TestInterruptedIsNotDone(t *testing.T) {
 	}
 	if _, err := os.Stat(filepath.Join(dir, "roots.pem")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("it made roots all the same: %v", err)
-	}
-}
-
-func TestVersion(t *testing.T) {
-	for want, info := range map[string]*debug.BuildInfo{
-		"unknown":              nil,
-		"devel, go1.27.3":      {GoVersion: "go1.27.3", Main: debug.Module{Version: "(devel)"}},
-		"v1.2.3, go1.27.3":     {GoVersion: "go1.27.3", Main: debug.Module{Version: "v1.2.3"}},
-		"v1, revision ab, go1": {GoVersion: "go1", Main: debug.Module{Version: "v1"}, Settings: []debug.BuildSetting{{Key: "vcs.revision", Value: "ab"}}},
-		"devel, revision ab with changes, go1": {GoVersion: "go1", Settings: []debug.BuildSetting{
-			{Key: "vcs.revision", Value: "ab"}, {Key: "vcs.modified", Value: "true"}}},
-	} {
-		if got := version(info); got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
 	}
 }

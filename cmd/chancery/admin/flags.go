@@ -7,6 +7,8 @@ package admin
 import (
 	"context"
 	"errors"
+	"fmt"
+	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -21,6 +23,8 @@ type Flags struct {
 	Config string // file of the server's config
 	Socket string
 	Dev    string // admin socket of `chancery dev`, for a command that may fall back to it; empty: it may not
+
+	cmd *cobra.Command // the command that has the flags, if any
 }
 
 // Add adds -c and --admin to a command.
@@ -31,6 +35,7 @@ func (f *Flags) Add(cmd *cobra.Command) {
 
 // AddSocket adds --admin to a command that has a -c of its own, which goes into Config.
 func (f *Flags) AddSocket(cmd *cobra.Command) {
+	f.cmd = cmd
 	cmd.Flags().StringVar(&f.Socket, "admin", "",
 		"admin socket of the server (default: admin.sock in its state directory)")
 }
@@ -38,6 +43,8 @@ func (f *Flags) AddSocket(cmd *cobra.Command) {
 // Again returns the flags as another command needs them to ask the same server, with a space before them; empty if none was given.
 func (f *Flags) Again() string {
 	switch {
+	case f.cmd != nil && f.cmd.Flags().Parsed() && !f.cmd.Flags().Changed("admin") && !f.cmd.Flags().Changed("config"):
+		return "" // another command finds the same server by itself
 	case f.Socket != "":
 		return " --admin " + f.Socket
 	case f.Config != "":
@@ -48,14 +55,15 @@ func (f *Flags) Again() string {
 
 // Call calls f with a connection to the server, and explains what went wrong.
 func (f *Flags) Call(ctx context.Context, patience time.Duration, do func(context.Context, chanceryv1.AdminClient) error) error {
-	socket, err := f.socket(ctx)
+	socket, err := f.Path(ctx)
 	if err != nil {
 		return err
 	}
 	return adminsocket.With(ctx, socket, patience, do)
 }
 
-func (f *Flags) socket(ctx context.Context) (string, error) {
+// Path returns the path of the server's admin socket.
+func (f *Flags) Path(ctx context.Context) (string, error) {
 	switch {
 	case f.Socket != "":
 		return f.Socket, nil
@@ -66,6 +74,10 @@ func (f *Flags) socket(ctx context.Context) (string, error) {
 		}
 		return s.AdminSocket(), nil
 	case f.Dev != "" && adminsocket.Probe(ctx, f.Dev) == nil:
+		if f.cmd != nil { // a flag was given with an empty value; otherwise the root command has filled in Socket
+			fmt.Fprintf(f.cmd.ErrOrStderr(), "Using the dev server in %s.\n", filepath.Dir(f.Dev))
+			f.Socket = f.Dev
+		}
 		return f.Dev, nil
 	}
 	if f.Dev != "" {

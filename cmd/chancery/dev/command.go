@@ -47,7 +47,7 @@ func Command() *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&f.dir, "dir", defaultDir(), "directory for all state")
-	cmd.Flags().DurationVar(&f.ttl, "svid-ttl", time.Hour, "SVID lifetime; use 20s or 1m to watch renewals")
+	cli.AddDuration(cmd, &f.ttl, "svid-ttl", time.Hour, "SVID lifetime; use 20s or 1m to watch renewals")
 	cmd.Flags().StringVar(&f.listen, "listen", "127.0.0.1:8443",
 		"gRPC address; if the default port is in use, a free one is chosen")
 	cmd.Flags().StringVar(&f.metrics, "metrics", "127.0.0.1:9443",

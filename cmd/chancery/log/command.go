@@ -134,7 +134,7 @@ func proveCommand() *cobra.Command {
 			if format == "json" {
 				return process.WriteJSON(cmd.OutOrStdout(), p)
 			}
-			return printProof(cmd.OutOrStdout(), p, r.PublicKey, nil)
+			return printProof(cmd.OutOrStdout(), format, p, r.PublicKey, nil)
 		},
 	}
 	where.add(cmd)
@@ -143,7 +143,7 @@ func proveCommand() *cobra.Command {
 }
 
 func checkProofCommand() *cobra.Command {
-	var key, cert string
+	var key, cert, format string
 	cmd := &cobra.Command{
 		Use: "check-proof FILE --key FILE", Short: "Verify a proof without the log", Args: cli.OneArg,
 		Long: "Uses the log's public key to verify a proof from `chancery log prove -o json`: the log signed a tree " +
@@ -169,7 +169,7 @@ func checkProofCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := printProof(cmd.OutOrStdout(), p, public, der); err != nil {
+			if err := printProof(cmd.OutOrStdout(), format, p, public, der); err != nil {
 				return fmt.Errorf("log check-proof: %s: %w", args[0], err)
 			}
 			return nil
@@ -177,6 +177,7 @@ func checkProofCommand() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&key, "key", "", "file with the log's public key")
 	cmd.Flags().StringVar(&cert, "cert", "", "PEM certificate that the proof must describe")
+	cli.AddFormat(cmd, &format)
 	return cmd
 }
 

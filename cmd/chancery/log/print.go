@@ -75,10 +75,19 @@ func describe(f verify.Found) string {
 }
 
 // printProof verifies a proof and says what it proves.
-func printProof(out io.Writer, p *verify.Proof, publicKey string, certificate []byte) error {
+func printProof(out io.Writer, format string, p *verify.Proof, publicKey string, certificate []byte) error {
 	c, found, err := p.Check(publicKey, certificate)
 	if err != nil {
 		return err
+	}
+	if format == "json" {
+		entries := []map[string]any{}
+		for _, f := range found {
+			entries = append(entries, map[string]any{"index": f.Index, "entry": json.RawMessage(f.Raw)})
+		}
+		return process.WriteJSON(out, map[string]any{
+			"log": c.Origin, "size": c.Size, "root": c.Root, "entries": entries, "certificateChecked": certificate != nil,
+		})
 	}
 	fmt.Fprintf(out, "%s signed a tree of size %d, root %v, that contains:\n", c.Origin, c.Size, c.Root)
 	for i, f := range found {

@@ -67,9 +67,10 @@ func Command() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return forget(cmd.Context(), s, args[0], cmd.OutOrStdout())
+			return forget(cmd.Context(), s, args[0], format, cmd.OutOrStdout())
 		},
 	}
+	cli.AddFormat(forgets, &format)
 	for _, sub := range []*cobra.Command{lists, forgets} {
 		sub.Flags().StringVarP(&file, "config", "c", "", "config file of any server that uses the store (YAML)")
 		cmd.AddCommand(sub)
@@ -101,7 +102,7 @@ func list(ctx context.Context, s *server.Settings) (resp *chanceryv1.ListReplica
 	return resp, err
 }
 
-func forget(ctx context.Context, s *server.Settings, name string, out io.Writer) error {
+func forget(ctx context.Context, s *server.Settings, name, format string, out io.Writer) error {
 	err := s.EitherWay(ctx, func() error {
 		return s.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
 			return replica.Forget(ctx, st.Store, st.Sealer, log, actor(), name)
@@ -113,21 +114,30 @@ func forget(ctx context.Context, s *server.Settings, name string, out io.Writer)
 	if err != nil {
 		return fmt.Errorf("replica forget: %w", err)
 	}
-	fmt.Fprintf(out,
-		"Replica %s is declared dead and is no longer waited for. It is removed once its certificates have "+
-			"expired.\n", process.Printable(name))
-	resp, err := list(ctx, s)
-	if err != nil {
-		return nil // it is done
-	}
+	result := forgotten{Name: name, DeclaredDead: true}
+	resp, _ := list(ctx, s) // only for the warning: the replica is declared dead either way
 	for _, r := range resp.GetReplicas() {
-		if since := time.Since(r.GetSeen().AsTime()); r.GetName() == name && r.GetSeen() != nil && since < quietFor {
-			fmt.Fprintf(out,
-				"It was last seen %s ago. If it is still running, stop it: it keeps serving, and rejoins when it "+
-					"restarts.\n", checkup.Span(max(0, since)))
+		if seen := r.GetSeen().AsTime(); r.GetName() == name && r.GetSeen() != nil && time.Since(seen) < quietFor {
+			result.RecentlySeen = &seen
 		}
 	}
+	if format == "json" {
+		return process.WriteJSON(out, result)
+	}
+	fmt.Fprintf(out, "Replica %s is declared dead and is no longer waited for. It is removed once its certificates "+
+		"have expired.\n", process.Printable(name))
+	if seen := result.RecentlySeen; seen != nil {
+		fmt.Fprintf(out, "It was last seen %s ago. If it is still running, stop it: it keeps serving, and rejoins "+
+			"when it restarts.\n", checkup.Span(max(0, time.Since(*seen))))
+	}
 	return nil
+}
+
+// forgotten is the output of `replica forget -o json`.
+type forgotten struct {
+	Name         string     `json:"name"`
+	DeclaredDead bool       `json:"declaredDead"`
+	RecentlySeen *time.Time `json:"recentlySeen,omitempty"` // set if the replica may still be running
 }
 
 func actor() string { return process.UserName(uint32(os.Getuid())) }

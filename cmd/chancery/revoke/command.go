@@ -68,6 +68,7 @@ func Command() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("revoke: %w", err)
 			}
+			warnIfNoMatch(cmd.ErrOrStderr(), req, resp)
 			return printRevoked(cmd.OutOrStdout(), format, req, resp)
 		},
 	}
@@ -79,7 +80,7 @@ func Command() *cobra.Command {
 		"revoke certificates issued to the pods of a node: CLUSTER/NODE, or NODE if there is one cluster")
 	cmd.Flags().StringVar(&ask.reason, "reason", "", strings.Join(distribution.Reasons(), ", ")+
 		" (default: unspecified)")
-	cmd.Flags().DurationVar(&ask.wait, "wait", 5*time.Second, "how long to wait for agents to acknowledge, at most 30s")
+	cli.AddDuration(cmd, &ask.wait, "wait", 5*time.Second, "how long to wait for agents to acknowledge, at most 30s")
 	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	cmd.AddCommand(listCommand())
 	return cmd
@@ -161,6 +162,7 @@ func listCommand() *cobra.Command {
 // RestoreCommand returns `chancery restore`.
 func RestoreCommand() *cobra.Command {
 	var server admin.Flags
+	var format string
 	cmd := &cobra.Command{
 		Use: "restore SPIFFE-ID -c FILE|--admin SOCKET", Short: "Allow a revoked identity to get certificates again",
 		Args: cli.OneArg,
@@ -178,10 +180,14 @@ func RestoreCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
+			if format == "json" {
+				return process.WriteJSON(cmd.OutOrStdout(), map[string]any{"spiffeId": id.String(), "restored": true})
+			}
 			fmt.Fprintf(cmd.OutOrStdout(), "%s can get certificates again. Revoked certificates stay revoked.\n", id)
 			return nil
 		},
 	}
 	server.Add(cmd)
+	cli.AddFormat(cmd, &format)
 	return cmd
 }

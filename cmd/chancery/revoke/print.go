@@ -125,6 +125,19 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 	return v.incomplete(v.Delayed)
 }
 
+// warnIfNoMatch warns about a revocation that matches no certificate, which is usually a typo.
+func warnIfNoMatch(stderr io.Writer, q *chanceryv1.RevokeRequest, r *chanceryv1.RevokeResponse) {
+	if r.GetCount() > 0 {
+		return
+	}
+	stored := " The revocation was recorded anyway."
+	if q.GetDryRun() {
+		stored = ""
+	}
+	fmt.Fprintf(stderr, "Warning: found no unexpired certificate that matches %s; check for a typo.%s\n",
+		predicateOf(q.GetPredicate()), stored)
+}
+
 func certificates(n uint64) string {
 	switch n {
 	case 0:

@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -12,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -33,10 +35,18 @@ func AuthorityCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return server.InitWithRoots(cmd.Context(), s, roots, cmd.OutOrStdout())
+			if format != "json" {
+				return server.InitWithRoots(cmd.Context(), s, roots, cmd.OutOrStdout())
+			}
+			// The advice and warnings go to standard error, and the result is that of `authority show`.
+			if err := server.InitWithRoots(cmd.Context(), s, roots, cmd.ErrOrStderr()); err != nil {
+				return err
+			}
+			return server.Show(cmd.Context(), s, format, cmd.OutOrStdout())
 		},
 	}
 	init.Flags().StringVar(&root, "root", "", "PEM certificate of an external root, whose key is not stored here")
+	cli.AddFormat(init, &format)
 	show := &cobra.Command{
 		Use: "show -c FILE", Short: "Show the authorities of every trust domain", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -85,7 +95,8 @@ func csrCommand(file *string) *cobra.Command {
 
 // importCommand returns `chancery authority import`.
 func importCommand(file *string) *cobra.Command {
-	return &cobra.Command{
+	var format string
+	cmd := &cobra.Command{
 		Use: "import -c FILE CHAIN.pem", Short: "Activate an issuer certificate signed by an external root",
 		Args: cli.OneArg,
 		Long: "Imports the certificate issued for the request from `authority csr`, followed by any intermediates. " +
@@ -106,21 +117,42 @@ func importCommand(file *string) *cobra.Command {
 			if err := server.ImportIssuer(cmd.Context(), s, chain); err != nil {
 				return fmt.Errorf("importing %s: %w", args[0], err)
 			}
-			out, cert := cmd.OutOrStdout(), chain[0]
-			fmt.Fprintf(out, "Issuer %x is active and expires at %s.\n",
-				pki.KeyID(cert), cert.NotAfter.UTC().Format(time.RFC3339))
-			for _, warning := range pki.Warnings(s.Domain().String(), chain...) {
-				fmt.Fprintf(out, "Warning: %s.\n", warning)
-			}
-			if s.HasParent() {
-				return nil
-			}
-			half := cert.NotBefore.Add(cert.NotAfter.Sub(cert.NotBefore) / 2)
-			fmt.Fprintf(out, "Renew it after %s: run `chancery authority csr -c %s`, then import the certificate.\n",
-				half.UTC().Format(time.RFC3339), *file)
-			return nil
+			return printImported(cmd.OutOrStdout(), format, *file, s, chain)
 		},
 	}
+	cli.AddFormat(cmd, &format)
+	return cmd
+}
+
+// importedJSON is the output of `authority import -o json`.
+type importedJSON struct {
+	Issuer     string     `json:"issuer"`
+	NotAfter   time.Time  `json:"notAfter"`
+	RenewAfter *time.Time `json:"renewAfter,omitempty"` // absent if a parent CA renews the issuer
+	Warnings   []string   `json:"warnings"`
+}
+
+func printImported(out io.Writer, format, file string, s *server.Settings, chain []*x509.Certificate) error {
+	cert := chain[0]
+	v := importedJSON{
+		Issuer: fmt.Sprintf("%x", pki.KeyID(cert)), NotAfter: cert.NotAfter.UTC(),
+		Warnings: append([]string{}, pki.Warnings(s.Domain().String(), chain...)...),
+	}
+	if !s.HasParent() {
+		v.RenewAfter = new(cert.NotBefore.Add(cert.NotAfter.Sub(cert.NotBefore) / 2).UTC())
+	}
+	if format == "json" {
+		return process.WriteJSON(out, v)
+	}
+	fmt.Fprintf(out, "Issuer %s is active and expires at %s.\n", v.Issuer, text.Time(v.NotAfter))
+	for _, warning := range v.Warnings {
+		fmt.Fprintf(out, "Warning: %s.\n", warning)
+	}
+	if v.RenewAfter != nil {
+		fmt.Fprintf(out, "Renew it after %s: run `chancery authority csr -c %s`, then import the certificate.\n",
+			text.Time(*v.RenewAfter), file)
+	}
+	return nil
 }
 
 // readCertificates reads a PEM file of certificates.

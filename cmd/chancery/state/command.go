@@ -56,6 +56,10 @@ func exportCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if out == "json" || out == "yaml" || out == "text" {
+				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: -o takes a file name here, not a format: the export goes to a "+
+					"file named %q. Use `-o -` for standard output.\n", out)
+			}
 			if err := export(cmd.Context(), s, out, cmd.OutOrStdout(), cmd.ErrOrStderr()); err != nil {
 				return fmt.Errorf("state export: %w", err)
 			}

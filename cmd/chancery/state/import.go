@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -34,6 +35,7 @@ type asked struct {
 	above       uint64
 	stopped     []string
 	dryRun      bool
+	format      string
 }
 
 func importCommand() *cobra.Command {
@@ -72,6 +74,7 @@ func importCommand() *cobra.Command {
 	cmd.Flags().StringSliceVar(&ask.stopped, "stopped", nil,
 		"name of a replica that was seen recently but is known to be stopped")
 	cmd.Flags().BoolVar(&ask.dryRun, "dry-run", false, "only print what would happen")
+	cli.AddFormat(cmd, &ask.format)
 	return cmd
 }
 
@@ -124,7 +127,7 @@ func restore(ctx context.Context, s *server.Settings, path string, ask asked, ou
 	if err != nil {
 		return err
 	}
-	actor := fmt.Sprintf("%s (%s)", cmpOr(ask.as, "nobody"), process.UserName(uint32(os.Getuid())))
+	actor := fmt.Sprintf("%s (%s)", cmp.Or(ask.as, "nobody"), process.UserName(uint32(os.Getuid())))
 	next, err := r.from.ReissueBy(seen, document.Import{Time: time.Now().UTC().Truncate(time.Second), Actor: actor, Exported: r.export.Time})
 	if err != nil {
 		return err
@@ -133,26 +136,27 @@ func restore(ctx context.Context, s *server.Settings, path string, ask asked, ou
 	if r.present != nil {
 		kept = document.KeepExport(next, r.present)
 	}
-	r.say(ctx, out, next, kept)
+	report := r.report(ctx, next, kept)
+	text := out
+	if ask.format == "json" {
+		text = io.Discard
+	}
+	r.printReport(text, report)
 	if ask.dryRun {
-		fmt.Fprintln(out, "Nothing was changed (--dry-run).")
-		return nil
+		fmt.Fprintln(text, "Nothing was changed (--dry-run).")
+	} else {
+		if err := r.write(ctx, next, actor); err != nil {
+			return err
+		}
+		fmt.Fprintf(text, "Restored as version %d, by %s. Start the servers.\n", next.Version, process.Printable(actor))
+		if err := s.WriteRoots(next); err != nil {
+			return fmt.Errorf("the state was restored, but writing the roots file for agents failed: %w", err)
+		}
 	}
-	if err := r.write(ctx, next, actor); err != nil {
-		return err
-	}
-	fmt.Fprintf(out, "Restored as version %d, by %s. Start the servers.\n", next.Version, process.Printable(actor))
-	if err := s.WriteRoots(next); err != nil {
-		return fmt.Errorf("the state was restored, but writing the roots file for agents failed: %w", err)
+	if ask.format == "json" {
+		return process.WriteJSON(out, report)
 	}
 	return nil
-}
-
-func cmpOr(a, b string) string {
-	if a != "" {
-		return a
-	}
-	return b
 }
 
 // read reads the export.

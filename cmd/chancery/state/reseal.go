@@ -3,45 +3,61 @@ package state
 import (
 	"context"
 	"fmt"
+	"io"
 	"time"
 
-	cobra "github.com/spf13/cobra"
-	grpc "google.golang.org/grpc"
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/adminsocket"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 func resealCommand() *cobra.Command {
-	var file string
+	var server admin.Flags
+	var format string
 	cmd := &cobra.Command{
-		Use: "reseal -c FILE", Short: "Re-encrypt the state with a new sealing key", Args: cli.NoArgs,
+		Use: "reseal -c FILE|--admin SOCKET", Short: "Re-encrypt the state with a new sealing key", Args: cli.NoArgs,
 		Long: "Makes the running server seal the state with the first key in the sealing key file. After it " +
 			"succeeds, the other\n" +
 			"keys can be removed from the file. docs/recovery.md has the full procedure.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := server.Load(file)
+			socket, err := server.Path(cmd.Context())
 			if err != nil {
 				return err
 			}
 			var resp *chanceryv1.ResealStateResponse
-			err = adminsocket.WithConn(cmd.Context(), s.AdminSocket(), time.Minute, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+			reseal := func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 				resp, err = chanceryv1.NewSealingClient(conn).ResealState(ctx, new(chanceryv1.ResealStateRequest))
 				return err
-			})
-			if err != nil {
+			}
+			if err := adminsocket.WithConn(cmd.Context(), socket, time.Minute, reseal); err != nil {
 				return fmt.Errorf("state reseal: %w", err)
 			}
-			if keys := resp.GetRemainingKeys(); len(keys) > 0 {
-				return fmt.Errorf("state reseal: keep the old sealing key: the keys %q in Secrets still need it. Replace them with `chancery rotate start --root`, then reseal again", keys)
-			}
-			fmt.Fprintln(cmd.OutOrStdout(),
-				"The state is sealed with the first key. Create a new export: earlier exports need the old key.")
-			return nil
+			return printResealed(cmd.OutOrStdout(), format, resp.GetRemainingKeys())
 		},
 	}
-	cmd.Flags().StringVarP(&file, "config", "c", "", "config file of the server (YAML)")
+	server.Add(cmd)
+	cli.AddFormat(cmd, &format)
 	return cmd
+}
+
+// printResealed prints the result, and fails if the remaining keys still need an old sealing key.
+func printResealed(out io.Writer, format string, remaining []string) error {
+	if format == "json" {
+		result := map[string]any{"complete": len(remaining) == 0, "remainingKeys": append([]string{}, remaining...)}
+		if err := process.WriteJSON(out, result); err != nil {
+			return err
+		}
+	} else if len(remaining) == 0 {
+		fmt.Fprintln(out, "The state is sealed with the first key. Create a new export: earlier exports need the old key.")
+	}
+	if len(remaining) > 0 {
+		return fmt.Errorf("state reseal: keep the old sealing key: the keys %q in Secrets still need it. "+
+			"Replace them with `chancery rotate start --root`, then reseal again", remaining)
+	}
+	return nil
 }

@@ -18,8 +18,45 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// say tells what an import does, and what is lost.
-func (r *restoring) say(ctx context.Context, out io.Writer, next *document.Document, kept []string) {
+// importReport describes what an import does and what it loses. It is the output of `state import -o json`.
+type importReport struct {
+	DryRun          bool       `json:"dryRun"`
+	TrustDomains    []string   `json:"trustDomains"`
+	Exported        time.Time  `json:"exported"`
+	ExportVersion   uint64     `json:"exportVersion"`
+	ReplacedVersion uint64     `json:"replacedVersion,omitempty"` // absent if the store is empty
+	Version         uint64     `json:"version"`
+	Keys            []keyCheck `json:"keys"`
+	Kept            []string   `json:"kept"`
+	Lost            []string   `json:"lost"`
+	Warnings        []string   `json:"warnings"`
+}
+
+// keyCheck is the result of looking up a key in the key store.
+type keyCheck struct {
+	Key   string `json:"key"`
+	Error string `json:"error,omitempty"`
+}
+
+func (r *restoring) report(ctx context.Context, next *document.Document, kept []string) *importReport {
+	report := &importReport{
+		DryRun: r.ask.dryRun, TrustDomains: r.export.TrustDomains, Exported: r.export.Time,
+		ExportVersion: r.export.Version, Version: next.Version, Keys: r.checkKeys(ctx),
+		Kept: append([]string{}, kept...), Lost: []string{}, Warnings: []string{},
+	}
+	if r.present == nil {
+		report.Warnings = []string{
+			"Keys tainted after the export are not tainted in it: rotate any compromised key again.",
+			"Revocations made after the export are lost. Find them in the audit logs " +
+				`(event "admin", detail "revoke") and revoke them again.`,
+		}
+	} else {
+		report.ReplacedVersion, report.Lost = r.version, append(report.Lost, lost(r.present, r.from)...)
+	}
+	return report
+}
+
+func (r *restoring) printReport(out io.Writer, report *importReport) {
 	say := func(format string, args ...any) {
 		fmt.Fprintln(out, process.Printable(checkup.OneLine(fmt.Sprintf(format, args...))))
 	}
@@ -37,20 +74,26 @@ func (r *restoring) say(ctx context.Context, out io.Writer, next *document.Docum
 			}
 		}
 	}
-	r.sayKeys(ctx, say)
-	if r.present == nil {
-		say("%s has no document; it gets version %d.", r.settings.Place(), next.Version)
-		say("Keys tainted after the export are not tainted in it: rotate any compromised key again.")
-		say("Revocations made after the export are lost. Find them in the audit logs (event \"admin\", detail " +
-			"\"revoke\") and revoke them again.")
-		return
+	for _, k := range report.Keys {
+		if k.Error != "" {
+			say("  key %s: MISSING, its CA cannot sign: %s", k.Key, k.Error)
+		} else {
+			say("  key %s: found", k.Key)
+		}
 	}
-	say("%s has version %d, which is replaced by version %d.", r.settings.Place(), r.version, next.Version)
-	for _, what := range kept {
+	if r.present == nil {
+		say("%s has no document; it gets version %d.", r.settings.Place(), report.Version)
+	} else {
+		say("%s has version %d, which is replaced by version %d.", r.settings.Place(), r.version, report.Version)
+	}
+	for _, what := range report.Kept {
 		say("  kept: %s", what)
 	}
-	for _, what := range lost(r.present, r.from) {
+	for _, what := range report.Lost {
 		say("  lost: %s", what)
+	}
+	for _, warning := range report.Warnings {
+		say("%s", warning)
 	}
 }
 
@@ -89,11 +132,12 @@ func lost(has, gets *document.Document) (all []string) {
 // keyTime bounds the look for keys in a key store.
 const keyTime = 20 * time.Second
 
-// sayKeys says which keys in key stores the document needs, and whether they are there.
-func (r *restoring) sayKeys(ctx context.Context, say func(string, ...any)) {
+// checkKeys looks up the keys that the document refers to in the key store.
+func (r *restoring) checkKeys(ctx context.Context) []keyCheck {
 	refs := slices.Sorted(maps.Keys(r.from.KeyRefs()))
+	checks := []keyCheck{}
 	if len(refs) == 0 {
-		return
+		return checks
 	}
 	ctx, cancel := context.WithTimeout(ctx, keyTime)
 	defer cancel()
@@ -109,10 +153,11 @@ func (r *restoring) sayKeys(ctx context.Context, say func(string, ...any)) {
 		if why == nil {
 			_, why = kept.Open(ctx, ref)
 		}
+		check := keyCheck{Key: ref}
 		if why != nil {
-			say("  key %s: MISSING, its CA cannot sign: %v", ref, why)
-		} else {
-			say("  key %s: found", ref)
+			check.Error = why.Error()
 		}
+		checks = append(checks, check)
 	}
+	return checks
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server"
 )
 
 // ExitCodes is what the help of status and doctor says of them.
@@ -25,27 +25,25 @@ const ExitCodes = "Exit codes: 0 healthy, 2 warnings, 3 critical findings, 1 the
 
 // Command returns `chancery status`.
 func Command() *cobra.Command {
-	var file, format string
+	var server admin.Flags
+	var format string
 	cmd := &cobra.Command{
-		Use: "status -c FILE", Short: "Show the health of a running server", Args: cli.NoArgs,
+		Use: "status -c FILE|--admin SOCKET", Short: "Show the health of a running server", Args: cli.NoArgs,
 		Long: "Queries the server over its admin socket and prints any problems, then a summary of its " +
 			"certificates, keys,\n" +
 			"requests, logs and clusters. Run it as root or as the server's user. `chancery doctor` also checks\n" +
 			"files and the host.\n" +
 			"\n" + ExitCodes,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := process.CheckFormat(format, "text", "json"); err != nil {
-				return err
-			}
-			settings, err := server.Load(file)
+			socket, err := server.Path(cmd.Context())
 			if err != nil {
 				return err
 			}
-			return run(cmd.Context(), settings.AdminSocket(), format, cmd.OutOrStdout())
+			return run(cmd.Context(), socket, format, cmd.OutOrStdout())
 		},
 	}
-	cmd.Flags().StringVarP(&file, "config", "c", "", "config file of the server (YAML)")
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
+	server.Add(cmd)
+	cli.AddFormat(cmd, &format)
 	return cmd
 }
 
@@ -66,10 +64,7 @@ func run(ctx context.Context, socket, format string, out io.Writer) error {
 		}
 		return r.Err("status")
 	}
-	if state != nil {
-		Print(out, state)
-	}
-	r.PrintFindings(out)
+	r.PrintSummary(out)
 	return r.Err("status")
 }
 

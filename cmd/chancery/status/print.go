@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -10,214 +11,245 @@ import (
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
-// Print prints a state for people.
+// summary prints labeled rows with aligned values. Every row has its label, so that the output can be filtered.
+type summary struct{ out io.Writer }
+
+func (w summary) row(label, format string, args ...any) {
+	fmt.Fprintf(w.out, "%-16s %s\n", label, process.Printable(checkup.OneLine(fmt.Sprintf(format, args...))))
+}
+
+// Print prints the state of a server as an aligned summary.
 func Print(out io.Writer, s *checkup.State) {
-	say := func(format string, args ...any) {
-		fmt.Fprintln(out, process.Printable(checkup.OneLine(fmt.Sprintf(format, args...))))
-	}
+	w := summary{out}
 	switch {
 	case !s.Running:
-		say("trust domain %s, as its files say", s.TrustDomain)
+		w.row("server", "not queried; this is the stored state")
 	case s.NotReady == "":
-		say("server of trust domain %s, ready, started %s", s.TrustDomain, ago(s.Time, s.Started))
+		w.row("server", "ready, started %s", ago(s.Time, s.Started))
 	default:
-		say("server of trust domain %s, NOT READY, started %s", s.TrustDomain, ago(s.Time, s.Started))
+		w.row("server", "NOT READY, started %s", ago(s.Time, s.Started))
 	}
-	printAuthorities(say, s)
+	w.row("trust domain", "%s", s.TrustDomain)
+	if r := s.Rotation; r != nil {
+		w.rotation(s.Time, r)
+	}
+	w.certificates(s)
+	w.keys(s)
 	if r := s.Requests; r != nil {
-		say("issued %s", countOf(r.Issued))
-		say("refused %s", countOf(r.Refused))
+		w.row("issued", "%s", countOf(r.Issued))
+		w.row("refused", "%s", countOf(r.Refused))
 		for _, reason := range slices.Sorted(maps.Keys(r.Reasons)) {
-			say("  %s: %s", reason, countOf(r.Reasons[reason]))
+			w.row("refused", "%s: %s", reason, countOf(r.Reasons[reason]))
 		}
-	}
-	printStorage(say, s.Storage)
-	if a := s.AuditLog; a != nil {
-		say("audit log %s, %d kB%s", a.Path, (a.Bytes+1023)/1024, orError(a.Error))
-	}
-	if l := s.IssuanceLog; l != nil {
-		say("issuance log %s, %d entries, last checkpoint over %d, made %s%s%s", l.Dir, l.Size, l.Covered, ago(s.Time, l.Checkpoint), orError(l.Error), orError(l.CheckpointError))
 	}
 	if c := s.CRLs; c != nil {
-		printCRLs(say, s.Time, c)
+		w.crls(s.Time, c)
 	}
-	if r := s.Rotation; r != nil {
-		printRotation(say, s.Time, r)
+	w.federation(s)
+	w.clusters(s)
+	if s.Document != nil {
+		w.document(s)
 	}
-	printFederation(say, s)
-	for _, c := range s.Clusters {
-		if c.NotReady == "" {
-			say("cluster %s ready", c.Name)
-		} else {
-			say("cluster %s NOT READY", c.Name)
-		}
+	if s.Store != nil {
+		w.store(s.Time, s.Store)
 	}
-	if p := s.Policies; p != nil {
-		say("policies: %d objects, %d not valid, %d workloads with proxies that reject%s", p.Objects, p.Invalid, p.Rejected, orError(p.Error))
+	if a := s.AuditLog; a != nil {
+		w.row("audit log", "%s, %d kB%s", a.Path, (a.Bytes+1023)/1024, orError(a.Error))
 	}
-	for _, k := range [][2]string{{"signing for Kubernetes", s.Kubernetes.Signing}, {"publishing in Kubernetes", s.Kubernetes.Publishing}, {"secure naming", s.Kubernetes.Naming}} {
-		if k[1] != "" {
-			say("%s%s", k[0], orError(k[1]))
-		}
+	if l := s.IssuanceLog; l != nil {
+		w.row("issuance log", "%s, %d entries, checkpoint of %d signed %s%s%s",
+			l.Dir, l.Size, l.Covered, ago(s.Time, l.Checkpoint), orError(l.Error), orError(l.CheckpointError))
 	}
-}
-
-// printFederation prints whose roots there are beside our own, in short; `chancery trust list` says more.
-func printFederation(say func(string, ...any), s *checkup.State) {
-	for i := range s.Federation {
-		f := &s.Federation[i]
-		if f.Since == nil {
-			say("federated trust domain %s, no bundle yet%s", f.TrustDomain, orError(f.Error))
-			continue
-		}
-		say("federated trust domain %s, roots %d, bundle taken over %s%s", f.TrustDomain, f.Roots, ago(s.Time, f.Since), orError(f.Error))
-	}
-	if e := s.BundleEndpoint; e != nil {
-		say("bundle endpoint %s%s", e.Listen, orError(e.Error))
+	if s.Storage != nil {
+		w.storage(s.Storage)
 	}
 }
 
-// printCRLs prints what is revoked, and who has it.
-func printCRLs(say func(string, ...any), now time.Time, c *checkup.CRLs) {
-	ends := "there are no CRLs"
-	if c.Ends != nil && len(c.Off) == 0 {
-		ends = fmt.Sprintf("CRLs until %s (%s left)", c.Ends.UTC().Format(time.RFC3339), checkup.Span(c.Ends.Sub(now)))
-	}
-	say("revocations %d, of %d certificates, %s%s", c.Revocations, c.Certificates, ends, orError(c.Error))
-	say("agents %d, %d of them have the last roots and CRLs", c.Agents, c.Acknowledged)
-}
-
-// printRotation prints a rotation in short; `chancery rotate status` says more.
-func printRotation(say func(string, ...any), now time.Time, r *checkup.Rotation) {
-	words := fmt.Sprintf("%s, started %s, in phase %s since %s", r.Name(), ago(now, &r.Started), r.Phase, stamp(r.Since))
+// rotation summarizes a rotation; `chancery rotate status` has the details.
+func (w summary) rotation(now time.Time, r *checkup.Rotation) {
+	line := fmt.Sprintf("%s, started %s, in phase %s since %s",
+		r.Name(), ago(now, &r.Started), r.Phase, text.Time(r.Since))
 	if r.Back {
-		words += ", ROLLED BACK"
+		line += ", ROLLED BACK"
 	}
 	if r.Paused != nil {
-		words += ", PAUSED"
+		line += ", PAUSED"
 	}
 	for _, g := range r.Gates {
 		if g.Passed {
 			continue
 		}
-		words += ", waits for " + g.Name
+		line += ", waiting for " + g.Name
 		if g.Want > 0 {
-			words += fmt.Sprintf(" (%d of %d)", g.Have, g.Want)
+			line += fmt.Sprintf(" (%d of %d)", g.Have, g.Want)
 		}
 	}
-	say("%s%s", words, orError(r.Trouble))
+	w.row("rotation", "%s%s", line, orError(r.Trouble))
 }
 
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
-
-// printAuthorities prints document, certificates and keys.
-func printAuthorities(say func(string, ...any), s *checkup.State) {
-	if d := s.Document; d != nil {
-		say("authority document version %d, bundle generation %d", d.Version, d.Generation)
-		for _, l := range d.Logs {
-			if l.Key == "" {
-				l.Key = "no issuance log"
-			}
-			say("  log %d  %s", l.ID, l.Key)
+func (w summary) certificates(s *checkup.State) {
+	name := func(c checkup.Certificate) string {
+		if c.Kind == checkup.KindServer {
+			return c.Subject
 		}
-		if d.BundleKey != "" {
-			say("  bundle key %s%s", d.BundleKey, orError(d.BundleKeyError))
-		}
-		if d.Requested != nil {
-			takes := "`chancery authority import` takes it"
-			if s.RenewedBy == checkup.RenewedByParent {
-				takes = "the parent has not signed it yet"
-			}
-			say("  an issuer was requested %s; %s", ago(s.Time, d.Requested), takes)
-		}
+		return c.ID
 	}
-	if s.Store != nil {
-		printStore(say, s)
+	var kindWidth, stateWidth, nameWidth int
+	for _, c := range s.Certs {
+		kindWidth, stateWidth = max(kindWidth, len(c.Kind)), max(stateWidth, len(c.State))
+		nameWidth = max(nameWidth, len(name(c)))
 	}
-	say("certificates (issuer renewed by: %s)", s.RenewedBy)
-	for i := range s.Certs {
-		c := &s.Certs[i]
-		use := ""
+	for _, c := range s.Certs {
+		notes := ""
 		if c.InUse {
-			use = "  in use"
+			notes = "  in use"
 		}
 		if c.Tainted != nil {
-			use += "  TAINTED since " + c.Tainted.UTC().Format(time.RFC3339)
+			notes += "  TAINTED since " + text.Time(*c.Tainted)
 		}
-		name := c.ID
-		if c.Kind == checkup.KindServer {
-			name = c.Subject
-		}
-		left := time.Duration(c.SecondsLeft) * time.Second
-		say("  %-12s  %-8s  %s  until %s, %s left (%.0f %%)%s", c.Kind, c.State, name, c.NotAfter.Format(time.RFC3339), checkup.Span(left), 100*c.ShareLeft, use)
+		w.row("certificate", "%-*s  %-*s  %-*s  expires %s, %s left (%.0f %%)%s",
+			kindWidth, c.Kind, stateWidth, c.State, nameWidth, name(c), text.Time(c.NotAfter),
+			checkup.Span(time.Duration(c.SecondsLeft)*time.Second), 100*c.ShareLeft, notes)
 	}
+	w.row("issuer", "renewed by: %s", s.RenewedBy)
+	if d := s.Document; d != nil && d.Requested != nil {
+		next := "waiting for `chancery authority import`"
+		if s.RenewedBy == checkup.RenewedByParent {
+			next = "the parent has not signed it yet"
+		}
+		w.row("issuer", "requested %s; %s", ago(s.Time, d.Requested), next)
+	}
+}
+
+func (w summary) keys(s *checkup.State) {
 	for _, k := range s.Keys {
+		var health string
 		switch {
 		case k.Unknown != "":
-			say("key of %s, %s: not known: %s", k.Name, k.Store, k.Unknown)
+			health = "unknown: " + k.Unknown
 		case k.Error != "":
-			say("key of %s, %s: DOES NOT SIGN: %s", k.Name, k.Store, k.Error)
+			health = "CANNOT SIGN: " + k.Error
 		case k.Checked == nil:
-			say("key of %s, %s: not checked yet", k.Name, k.Store)
+			health = "not checked yet"
 		default:
-			say("key of %s, %s: signs, in %s, checked %s", k.Name, k.Store,
-				time.Duration(k.SignSeconds*float64(time.Second)).Round(time.Microsecond), ago(s.Time, k.Checked))
+			took := time.Duration(k.SignSeconds * float64(time.Second)).Round(time.Microsecond)
+			health = fmt.Sprintf("signs in %s, checked %s", took, ago(s.Time, k.Checked))
+		}
+		w.row("key", "%s, %s: %s", k.Name, k.Store, health)
+	}
+}
+
+func (w summary) crls(now time.Time, c *checkup.CRLs) {
+	next := "none"
+	if c.Ends != nil && len(c.Off) == 0 {
+		next = fmt.Sprintf("next update %s (%s left)", text.Time(*c.Ends), checkup.Span(c.Ends.Sub(now)))
+	}
+	w.row("revocations", "%d, covering %d certificates", c.Revocations, c.Certificates)
+	w.row("CRLs", "%s%s", next, orError(c.Error))
+	w.row("agents", "%d connected, %d with the latest roots and CRLs", c.Agents, c.Acknowledged)
+}
+
+// federation summarizes the federated trust domains; `chancery trust list` has the details.
+func (w summary) federation(s *checkup.State) {
+	for _, f := range s.Federation {
+		bundle := "no bundle yet"
+		if f.Since != nil {
+			bundle = fmt.Sprintf("%d roots, bundle accepted %s", f.Roots, ago(s.Time, f.Since))
+		}
+		w.row("federation", "%s, %s%s", f.TrustDomain, bundle, orError(f.Error))
+	}
+	if e := s.BundleEndpoint; e != nil {
+		w.row("bundle endpoint", "%s%s", e.Listen, orError(e.Error))
+	}
+}
+
+func (w summary) clusters(s *checkup.State) {
+	for _, c := range s.Clusters {
+		if c.NotReady == "" {
+			w.row("cluster", "%s ready", c.Name)
+		} else {
+			w.row("cluster", "%s NOT READY", c.Name)
+		}
+	}
+	if p := s.Policies; p != nil {
+		w.row("policies", "%d objects, %d invalid, rejected by the proxies of %d workloads%s",
+			p.Objects, p.Invalid, p.Rejected, orError(p.Error))
+	}
+	k := s.Kubernetes
+	for _, part := range [][2]string{{"signing", k.Signing}, {"publishing", k.Publishing}, {"secure naming", k.Naming}} {
+		if part[1] != "" {
+			w.row("Kubernetes", "%s%s", part[0], orError(part[1]))
 		}
 	}
 }
 
-// printStore prints the store, and the other servers on it.
-func printStore(say func(string, ...any), s *checkup.State) {
-	st := s.Store
-	fresh := "confirmed " + ago(s.Time, st.Confirmed)
-	if st.Confirmed == nil {
-		fresh = "not confirmed yet"
+func (w summary) document(s *checkup.State) {
+	d := s.Document
+	w.row("document", "version %d, bundle generation %d", d.Version, d.Generation)
+	if d.BundleKey != "" {
+		w.row("bundle key", "%s%s", d.BundleKey, orError(d.BundleKeyError))
 	}
-	say("store %s, %s, %s%s", st.Kind, st.Place, fresh, orError(st.Error))
+	for _, l := range d.Logs {
+		w.row("log", "%d  %s", l.ID, cmp.Or(l.Key, "no issuance log"))
+	}
+}
+
+// store prints the store and the replicas that share it.
+func (w summary) store(now time.Time, st *checkup.Store) {
+	confirmed := "confirmed " + ago(now, st.Confirmed)
+	if st.Confirmed == nil {
+		confirmed = "not confirmed yet"
+	}
+	w.row("store", "%s, %s, %s%s", st.Kind, st.Place, confirmed, orError(st.Error))
 	if st.Imported != nil {
-		say("  restored from an export %s, by %s", ago(s.Time, st.Imported), st.By)
+		w.row("store", "restored from an export %s, by %s", ago(now, st.Imported), st.By)
 	}
 	if st.Kind == checkup.StoreSQLite && len(st.Replicas) < 2 {
 		return
 	}
 	for i := range st.Replicas {
-		say("  %s", ReplicaLine(s.Time, &st.Replicas[i]))
+		w.row("replica", "%s", describeReplica(now, &st.Replicas[i]))
 	}
 }
 
-// ReplicaLine says how a replica is.
+// ReplicaLine describes a replica in one line.
 func ReplicaLine(now time.Time, r *checkup.Replica) string {
-	words := []string{"replica " + r.Name, fmt.Sprintf("log %d", r.LogID)}
+	return "replica " + describeReplica(now, r)
+}
+
+func describeReplica(now time.Time, r *checkup.Replica) string {
+	parts := []string{r.Name, fmt.Sprintf("log %d", r.LogID)}
 	if r.LogSize != nil {
-		words[1] += fmt.Sprintf(" of %d entries", *r.LogSize)
+		parts[1] += fmt.Sprintf(" with %d entries", *r.LogSize)
 	}
 	switch {
 	case r.Own:
-		words = append(words, "this server")
+		parts = append(parts, "this server")
 	case r.Seen == nil:
-		words = append(words, "never seen")
+		parts = append(parts, "never seen")
 	default:
-		words = append(words, "seen "+ago(now, r.Seen))
+		parts = append(parts, "seen "+ago(now, r.Seen))
 	}
 	if r.Acknowledged > 0 {
-		words = append(words, fmt.Sprintf("works by version %d", r.Acknowledged))
+		parts = append(parts, fmt.Sprintf("at version %d", r.Acknowledged))
 	}
 	if r.Drives {
-		words = append(words, "renews issuers")
+		parts = append(parts, "leader")
 	}
 	if r.DeclaredDead != nil {
-		words = append(words, "declared dead "+ago(now, r.DeclaredDead))
+		parts = append(parts, "declared dead "+ago(now, r.DeclaredDead))
 	}
 	if r.Trouble != "" {
-		words = append(words, "CANNOT BE USED: "+r.Trouble)
+		parts = append(parts, "UNUSABLE: "+r.Trouble)
 	}
-	return strings.Join(words, ", ")
+	return strings.Join(parts, ", ")
 }
 
 func countOf(c checkup.Count) string {
-	return fmt.Sprintf("%d in the last minute, %d in the last hour, %d since the start", c.Minute, c.Hour, c.Total)
+	return fmt.Sprintf("%d in the last minute, %d in the last hour, %d since startup", c.Minute, c.Hour, c.Total)
 }
 
 func orError(why string) string {
@@ -231,5 +263,5 @@ func ago(now time.Time, t *time.Time) string {
 	if t == nil {
 		return "at an unknown time"
 	}
-	return checkup.Span(max(0, now.Sub(*t))) + " ago" // what is asked first may be looked at a moment later
+	return checkup.Span(max(0, now.Sub(*t))) + " ago" // a check can run just after now was recorded
 }

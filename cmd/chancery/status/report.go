@@ -36,6 +36,18 @@ func (r *Report) Err(command string) error {
 		checkup.CountOf(r.Findings, checkup.Critical), checkup.CountOf(r.Findings, checkup.Warning))}
 }
 
+// PrintSummary prints the findings, worst first, and then the state of the server if it is known.
+func (r *Report) PrintSummary(out io.Writer) {
+	if len(r.Findings) == 0 {
+		fmt.Fprintln(out, "No problems found.")
+	}
+	r.PrintFindings(out)
+	if r.CA != nil {
+		fmt.Fprintln(out)
+		Print(out, r.CA)
+	}
+}
+
 // PrintFindings prints each finding with what it means and what to do.
 func (r *Report) PrintFindings(out io.Writer) {
 	for _, f := range r.Findings {

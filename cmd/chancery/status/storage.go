@@ -22,18 +22,15 @@ func storageOf(r *chanceryv1.GetStatusResponse) *checkup.Storage {
 	return s
 }
 
-func printStorage(say func(string, ...any), s *checkup.Storage) {
-	if s == nil {
-		return
-	}
-	say("log retention %s", s.Retention)
+func (w summary) storage(s *checkup.Storage) {
+	w.row("log retention", "%s", s.Retention)
 	for _, d := range s.Disks {
-		trend := "days left not measured yet"
+		trend := "growth not measured yet"
 		if span := time.Duration(d.ObservedSeconds) * time.Second; d.DaysLeft != nil {
-			trend = fmt.Sprintf("%.0f days left at the growth of the last %s", *d.DaysLeft, checkup.Span(span))
+			trend = fmt.Sprintf("%.0f days left at the growth rate of the last %s", *d.DaysLeft, checkup.Span(span))
 		} else if span >= time.Minute {
 			trend = "no growth in the last " + checkup.Span(span)
 		}
-		say("disk of %s, %d MiB free, %s", d.Path, d.FreeBytes>>20, trend)
+		w.row("disk", "%s, %d MiB free, %s", d.Path, d.FreeBytes>>20, trend)
 	}
 }

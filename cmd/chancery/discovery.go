@@ -1,0 +1,104 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/cmd/chancery/dev"
+	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/server"
+)
+
+// configEnv names the environment variable that holds the path of the server's config file.
+const configEnv = "CHANCERY_CONFIG"
+
+// discoveryHelp describes findServer, in the root command's help and in docs/cli.md.
+const discoveryHelp = "Commands find the server by -c FILE or --admin SOCKET, then by the config file in $" +
+	configEnv + ",\nthen by a running `chancery dev` in its default directory. Without a flag, a command that " +
+	"changes or exports\nstate names the server on standard error. `server`, `authority init`, `bootstrap init` " +
+	"and `state import` never\nuse the dev server."
+
+var (
+	// otherConfig lists the commands whose -c is not a server's config.
+	otherConfig = []string{"agent", "authority ceremony"}
+
+	// neverDev lists the commands that create or overwrite state.
+	neverDev = []string{"server", "authority init", "bootstrap init", "state import"}
+
+	// unannounced lists the commands that do not name a server found by fallback: those that only read, and `server`,
+	// whose standard error is its log. A new command is announced until it is added here.
+	unannounced = []string{
+		"authority show", "doctor", "log audit", "log prove", "log search", "naming list", "naming show",
+		"policy check", "policy compile", "policy diff", "policy explain", "policy simulate", "policy status",
+		"replica list", "revoke list", "rotate plan", "rotate status", "server", "status", "trust diff",
+		"trust export", "trust list", "trust migrate plan", "trust migrate status", "trust show",
+	}
+)
+
+// commandName returns a command's path without the program name, such as "rotate start".
+func commandName(cmd *cobra.Command) string {
+	return strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ")
+}
+
+// usesServer reports whether the command's -c is a server's config.
+func usesServer(cmd *cobra.Command) bool {
+	return cmd.Flags().Lookup("config") != nil && !slices.Contains(otherConfig, commandName(cmd))
+}
+
+// needsServer reports whether a command line still lacks a server. A flag with an empty value counts as given, so that
+// -c "$UNSET" does not select another server.
+func needsServer(cmd *cobra.Command, args []string) bool {
+	flags := cmd.Flags()
+	switch {
+	case !usesServer(cmd) || flags.Changed("config") || flags.Changed("admin"):
+		return false
+	case flags.Lookup("kubeconfig") != nil: // policy commands, which would merge the server's policies into the input
+		return len(args) == 0 && !flags.Changed("file") && !flags.Changed("kubeconfig")
+	case flags.Changed("log"): // only `log audit` needs a server besides the logs
+		return flags.Lookup("admin") != nil
+	}
+	return true
+}
+
+// findServer runs before every command and fills in -c or --admin as discoveryHelp describes. If there is no server,
+// the command reports that itself, after it has checked its arguments.
+func findServer(cmd *cobra.Command, args []string) error {
+	if !needsServer(cmd, args) {
+		return nil
+	}
+	name, flags := commandName(cmd), cmd.Flags()
+	config, socket := os.Getenv(configEnv), ""
+	found := fmt.Sprintf("the server configured in %s (from %s)", config, configEnv)
+	switch {
+	case config != "":
+		if _, err := os.Stat(config); err != nil {
+			return fmt.Errorf("%s: %w", configEnv, err)
+		}
+	case slices.Contains(neverDev, name) || adminsocket.Probe(cmd.Context(), dev.DefaultAdmin()) != nil:
+		return nil
+	default:
+		socket = dev.DefaultAdmin()
+		config = filepath.Join(filepath.Dir(socket), "server.yaml")
+		found = "the dev server in " + filepath.Dir(socket)
+	}
+	if !slices.Contains(unannounced, name) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Using %s.\n", found)
+	}
+	// Setting the Value leaves the flag marked as not given, so suggested commands do not repeat it.
+	switch {
+	case flags.Changed("log"): // excludes -c
+		settings, err := server.Load(config)
+		if err != nil {
+			return err
+		}
+		return flags.Lookup("admin").Value.Set(settings.AdminSocket())
+	case socket != "" && flags.Lookup("admin") != nil && flags.Lookup("log") == nil:
+		return flags.Lookup("admin").Value.Set(socket)
+	}
+	return flags.Lookup("config").Value.Set(config)
+}

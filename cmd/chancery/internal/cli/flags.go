@@ -1,0 +1,35 @@
+package cli
+
+import (
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+// AddFormat adds -o, for text or json, to a command without a PreRunE. The value is checked before the command runs.
+func AddFormat(cmd *cobra.Command, format *string) {
+	cmd.Flags().StringVarP(format, "output", "o", "text", "text or json")
+	cmd.PreRunE = func(*cobra.Command, []string) error { return process.CheckFormat(*format, "text", "json") }
+}
+
+// AddDuration adds a duration flag that also accepts days, weeks and years.
+func AddDuration(cmd *cobra.Command, d *time.Duration, name string, value time.Duration, usage string) {
+	*d = value
+	cmd.Flags().Var((*durationValue)(d), name, usage)
+}
+
+type durationValue time.Duration
+
+func (v *durationValue) String() string { return time.Duration(*v).String() }
+
+func (v *durationValue) Type() string { return "duration" }
+
+func (v *durationValue) Set(s string) error {
+	d, err := process.ParseDuration(s)
+	if err == nil {
+		*v = durationValue(d)
+	}
+	return err
+}

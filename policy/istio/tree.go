@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -95,14 +96,8 @@ func (n node) known(fields ...string) {
 
 func fold(s string) string { return strings.ToLower(strings.ReplaceAll(s, "_", "")) }
 
-// clip shortens what somebody wrote, for messages.
-func clip(s string) string {
-	const most = 100
-	if len(s) > most {
-		return strings.ToValidUTF8(s[:most], "") + "..."
-	}
-	return s
-}
+// clip shortens user input that is quoted in a message.
+func clip(s string) string { return text.Shorten(s, 100) }
 
 func kindOf(v any) string {
 	switch v := v.(type) {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strings"
@@ -19,7 +18,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
 
+	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
 )
@@ -197,7 +198,7 @@ func (f *feed) run(ctx context.Context) {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(pause + rand.N(pause/4)):
+		case <-time.After(backoff.Jitter(pause+pause/8, 1.0/9)): // 1 to 1.25 times pause
 		}
 	}
 }
@@ -225,12 +226,12 @@ func (f *feed) listed(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	discover := func(path string, kind string, into any) error {
-		text, err := f.r.clients[0].Get().AbsPath(path).SetHeader("Accept", runtime.ContentTypeJSON).Do(ctx).Raw()
+		body, err := f.r.clients[0].Get().AbsPath(path).SetHeader("Accept", runtime.ContentTypeJSON).Do(ctx).Raw()
 		if err != nil {
 			return fmt.Errorf("API discovery: %w", err)
 		}
 		var what metav1.TypeMeta
-		if err := errors.Join(json.Unmarshal(text, &what), json.Unmarshal(text, into)); err != nil || what.Kind != kind {
+		if err := errors.Join(json.Unmarshal(body, &what), json.Unmarshal(body, into)); err != nil || what.Kind != kind {
 			return fmt.Errorf("API discovery: the response from %s is not a valid %s", path, kind)
 		}
 		return nil
@@ -319,7 +320,7 @@ func (f *feed) trouble(long time.Duration) string {
 		return ""
 	}
 	return fmt.Sprintf("cannot read %s from %s since %s: %.300s",
-		f.resource, f.r.config.Source, f.since.UTC().Format(time.RFC3339), strings.ToValidUTF8(f.failed.Error(), "?"))
+		f.resource, f.r.config.Source, text.Time(f.since), strings.ToValidUTF8(f.failed.Error(), "?"))
 }
 
 // parse reads an object by the same code as everybody does.

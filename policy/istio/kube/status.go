@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -177,7 +178,7 @@ func (s status) with(o Outcome, generation int64, now time.Time) (next status, c
 	for _, want := range conditions(o) {
 		want.ObservedGeneration = generation
 		was, there := ours[want.Type]
-		want.LastTransitionTime = now.UTC().Format(time.RFC3339)
+		want.LastTransitionTime = text.Time(now)
 		if there && was.Status == want.Status {
 			want.LastTransitionTime = was.LastTransitionTime
 		}
@@ -250,11 +251,12 @@ func words(head string, problems []policy.Problem) string {
 	return clip(head + strings.Join(all, "; "))
 }
 
+// clip limits a condition message to maxMessage bytes, including the ellipsis.
 func clip(s string) string {
-	if len(s) > maxMessage {
-		return strings.ToValidUTF8(s[:maxMessage-3], "") + "..."
+	if len(s) <= maxMessage {
+		return s
 	}
-	return s
+	return text.Shorten(s, maxMessage-len("..."))
 }
 
 // messages returns validation messages with ours among them: one for errors, and one for warnings, if there are any.

@@ -84,7 +84,7 @@ func (f *Fetcher) take(sets []keptSet) {
 			if !f.room() {
 				continue
 			}
-			st = &state{retry: Retry, next: now, gone: now} // until somebody wants it
+			st = &state{next: now, gone: now} // until somebody wants it
 			f.sources[s] = st
 		}
 		if st.keys != "" || f.total+len(k.Keys) > MaxTotal {

@@ -10,7 +10,6 @@ import (
 	"crypto/x509"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"strings"
@@ -19,6 +18,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/jwt"
 )
@@ -44,6 +45,11 @@ const (
 	forgetAfter = time.Hour // that a key set is kept for an object that may come back
 	atATime     = 8
 )
+
+// jitter spreads out fetches that started together.
+const jitter = 0.1
+
+var retries = backoff.Backoff{Initial: Retry, Max: RetryMost, Jitter: jitter}
 
 // Config is what a Fetcher is made of.
 type Config struct {
@@ -95,14 +101,14 @@ func (s source) String() string {
 
 // state is how it goes with a source.
 type state struct {
-	keys    string // empty: never fetched
-	fetched time.Time
-	next    time.Time
-	retry   time.Duration // after the next failure
-	timeout time.Duration
-	err     string
-	running bool
-	gone    time.Time // since when no object wants it; zero: one does
+	keys     string // empty: never fetched
+	fetched  time.Time
+	next     time.Time
+	failures int // consecutive failed fetches
+	timeout  time.Duration
+	err      string
+	running  bool
+	gone     time.Time // since when no object wants it; zero: one does
 }
 
 // New returns a fetcher that fetches nothing before Run.
@@ -148,7 +154,7 @@ func (f *Fetcher) Want(requests []*policy.RequestAuthentication) {
 					"source", s.String(), "limit", MaxSources)
 				continue
 			}
-			st = &state{retry: Retry, next: now}
+			st = &state{next: now}
 			f.sources[s] = st
 		}
 		st.gone, st.timeout = time.Time{}, wanted[s]
@@ -243,7 +249,7 @@ func (f *Fetcher) Problems(r *policy.RequestAuthentication) []policy.Problem {
 			say("its keys were never fetched, so tokens from %s are rejected: %s", r.Rules[i].Issuer, st.err)
 		case st.err != "":
 			say("using the keys fetched at %s, because refreshing them failed: %s",
-				st.fetched.UTC().Format(time.RFC3339), st.err)
+				text.Time(st.fetched), st.err)
 		}
 	}
 	return all
@@ -358,12 +364,13 @@ func (f *Fetcher) fetch(ctx context.Context, s source, timeout time.Duration) {
 		if st.err = err.Error(); st.err != was {
 			defer f.tell()
 		}
-		st.next, st.retry = now.Add(around(st.retry)), min(2*st.retry, RetryMost)
+		st.next = now.Add(retries.Delay(st.failures))
+		st.failures++
 		f.cfg.Logger.Warn("failed to fetch JWT issuer keys",
 			"source", s.String(), "error", st.err, "have", st.keys != "", "next", st.next)
 		return
 	}
-	st.err, st.fetched, st.next, st.retry = "", now, now.Add(around(Every)), Retry
+	st.err, st.fetched, st.next, st.failures = "", now, now.Add(backoff.Jitter(Every, jitter)), 0
 	if keys == st.keys {
 		if was != "" {
 			f.tell()
@@ -379,9 +386,4 @@ func (f *Fetcher) fetch(ctx context.Context, s source, timeout time.Duration) {
 func (f *Fetcher) tell() {
 	close(f.changed)
 	f.changed = make(chan struct{})
-}
-
-// around spreads what began together.
-func around(d time.Duration) time.Duration {
-	return time.Duration(float64(d) * (0.9 + 0.2*rand.Float64()))
 }

@@ -2,13 +2,13 @@ package policy
 
 import "fmt"
 
-// Bounds of a set that comes from elsewhere. They are far beyond what objects of 1 MiB, as API servers take them, can say.
+// Limits on a set from an untrusted source. They far exceed what fits in the 1 MiB objects that API servers accept.
 const (
 	maxPolicies = 20_000
-	maxRules    = 100_000 // of a set
+	maxRules    = 100_000 // per set
 )
 
-// check says what is wrong with a set, such as one that was decoded: whatever decides or compiles relies on it.
+// check validates a set, such as a decoded one. Deciding and compiling rely on it.
 func (s *Set) check() error {
 	if n := len(s.Authorizations) + len(s.Requests); n > maxPolicies {
 		return fmt.Errorf("policy set: %d policies apply to one workload; at most %d are allowed", n, maxPolicies)

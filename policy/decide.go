@@ -1,6 +1,7 @@
 package policy
 
-// What Decide says. The words are fixed, so that a decision allocates nothing; Explain has names and fields.
+// Reasons that Decide gives. They are constants, so that a decision allocates nothing; Explain adds names and fields.
+// Users' PolicyTest assertions match on Decision.Why, so rewording it breaks their tests.
 const (
 	whyPlain       = "plain text, and the port takes mTLS only"
 	whyTLS         = "mTLS, and the port takes plain text only"
@@ -14,8 +15,9 @@ const (
 	whyNoPolicy    = "no policy denies it, and there is no ALLOW policy"
 )
 
-// Decide answers a query by the policies that its enforcer sees: mTLS, CUSTOM, tokens, DENY, ALLOW, in this order. Of several rules that
-// match the first decides, by namespace and name of the policy.
+// Decide evaluates a query against the policies that its enforcer sees, in this order: mTLS, CUSTOM, tokens, DENY,
+// ALLOW. If several rules match, the first by policy namespace and name decides. CUSTOM sees the original headers,
+// because proxies call the provider before they read tokens.
 func (e *Effective) Decide(q Query) Decision {
 	normalize(&q)
 	v := e.ready(q.Capability)
@@ -59,13 +61,14 @@ func (e *Effective) Decide(q Query) Decision {
 	return Decision{Outcome: Allowed, Rule: -1, Why: whyNoPolicy}
 }
 
-// world returns what counts for how a query looks. To a port of TCP whose mTLS is off nobody shows an identity; ztunnel knows no such mode.
+// world returns the mesh settings that affect how a query is read. On a TCP port with mTLS disabled, no peer has an
+// identity; ztunnel has no such mode.
 func (e *Effective) world(q *Query, mode Mode) RuleScope {
 	m := &e.set.Mesh
 	return RuleScope{Paths: m.Paths, Domains: m.TrustDomains, Foreign: m.Foreign, NoIdentity: mode == Disable && q.Capability != Ztunnel}
 }
 
-// normalize fills the capability in: a request is one of HTTP. An enforcer of connections has no request.
+// normalize defaults the capability to HTTP if the query has a request, and drops the request for other capabilities.
 func normalize(q *Query) {
 	if q.Capability == "" {
 		q.Capability = TCP
@@ -78,7 +81,8 @@ func normalize(q *Query) {
 	}
 }
 
-// transport is what mTLS alone decides. To DISABLE a client of TCP may speak TLS: it is taken without an identity.
+// transport returns the decision that the mTLS mode alone makes. A TCP client may speak TLS to a DISABLE port; it is
+// accepted without an identity.
 func transport(q *Query, mode Mode, from *Ref) (Decision, bool) {
 	plain := q.Peer.ID.IsZero()
 	switch {

@@ -3,7 +3,7 @@ package policy
 // Outcome of a decision.
 type Outcome string
 
-// Outcomes. NeedsExternal: allowed if the provider says so, as nothing else denies it.
+// Outcomes. NeedsExternal means that nothing else denies the request, so the provider decides.
 const (
 	Allowed       Outcome = "allow"
 	Denied        Outcome = "deny"
@@ -13,8 +13,8 @@ const (
 // Decision is the answer to a Query.
 type Decision struct {
 	Outcome  Outcome `json:"outcome"`
-	Policy   *Ref    `json:"policy,omitempty"`   // nil: no policy decided, but that there is none
-	Rule     int     `json:"rule"`               // of Policy, from 0; -1 if not a rule decided
-	Provider string  `json:"provider,omitempty"` // of NeedsExternal
+	Policy   *Ref    `json:"policy,omitempty"`   // nil if the default applied
+	Rule     int     `json:"rule"`               // index in Policy; -1 if no rule decided
+	Provider string  `json:"provider,omitempty"` // for NeedsExternal
 	Why      string  `json:"why"`
 }

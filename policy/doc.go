@@ -1,6 +1,7 @@
-// Package policy owns the one model that all policies are read into, the sets of them that count for a workload, and the decision: who may
-// talk to whom, by which policy, and why.
+// Package policy defines the policy model, the set of policies that applies to a workload, and the decision on a
+// request.
 //
-// It refuses to know where policies come from (policy/istio reads them), what enforces them (policy/envoy and policy/ztunnel compile
-// them), and to decide anything by what is not in its arguments: no clock, file or network.
+// The model is neutral: policy/istio parses into it, and policy/envoy and policy/ztunnel compile from it. Agents
+// receive a Set rather than proxy configuration, so that one set serves filters, ext_authz checks and explanations.
+// Decisions depend only on their arguments, never on a clock, file or network.
 package policy

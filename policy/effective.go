@@ -8,10 +8,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// maxValues bounds the values of all rules of a set, trust domain aliases expanded.
+// maxValues limits the values in all rules of a set, after trust domain aliases are expanded.
 const maxValues = 1 << 20
 
-// Effective is a Set made ready to decide and to compile. It is immutable and safe for concurrent use.
+// Effective is a Set prepared for deciding and compiling. It is immutable and safe for concurrent use.
 type Effective struct {
 	set     *Set
 	aliases trust.Aliases
@@ -23,7 +23,8 @@ type Effective struct {
 // capabilities, in the order of Effective.views.
 var capabilities = [...]Capability{HTTP, TCP, Ztunnel}
 
-// lazyView is what one kind of enforcer sees. Most workloads have but one, and who compiles never decides, so each half is made when it is asked for.
+// lazyView is one enforcer's view. Most workloads have one kind of enforcer, and a caller either compiles or decides,
+// so each half is built on first use.
 type lazyView struct {
 	once  sync.Once // guards view
 	view  *view
@@ -31,7 +32,7 @@ type lazyView struct {
 	ready *ready
 }
 
-// NewEffective makes a set ready. It fails if the set says what no reader of policies can have said.
+// NewEffective prepares a set. It fails if the set contains something that no parser produces.
 func NewEffective(s *Set) (*Effective, error) {
 	if err := s.check(); err != nil {
 		return nil, err
@@ -50,16 +51,16 @@ func NewEffective(s *Set) (*Effective, error) {
 	return e, nil
 }
 
-// Set returns what it was made of. Callers must not change it.
+// Set returns the underlying set. Callers must not change it.
 func (e *Effective) Set() *Set { return e.set }
 
-// Aliases are the trust domains that count as ours.
+// Aliases returns the trust domains that are treated as local.
 func (e *Effective) Aliases() trust.Aliases { return e.aliases }
 
-// Mode returns how a port takes connections, and the object that says so; nil if none does.
+// Mode returns a port's mTLS mode and the object that sets it, or nil if none does.
 func (e *Effective) Mode(port uint16) (Mode, *Ref) { return e.set.Peer.At(port) }
 
-// At returns how a port takes connections, and the object that says so; nil if none does.
+// At returns a port's mTLS mode and the object that sets it, or nil if none does.
 func (p *PeerModes) At(port uint16) (Mode, *Ref) {
 	if m, ok := p.Ports[port]; ok {
 		return m, p.PortsFrom
@@ -70,7 +71,7 @@ func (p *PeerModes) At(port uint16) (Mode, *Ref) {
 func (e *Effective) lazy(c Capability) (*lazyView, Capability) {
 	i := slices.Index(capabilities[:], c)
 	if i < 0 {
-		i = slices.Index(capabilities[:], TCP) // sees less than HTTP: denies more
+		i = slices.Index(capabilities[:], TCP) // sees less than HTTP, so it denies more
 	}
 	return &e.views[i], capabilities[i]
 }
@@ -82,14 +83,14 @@ func (e *Effective) view(c Capability) *view {
 	return l.view
 }
 
-// ready returns that made ready to decide.
+// ready returns an enforcer's view, indexed for deciding.
 func (e *Effective) ready(c Capability) *ready {
 	l, c := e.lazy(c)
 	l.ruled.Do(func() { l.ready = newReady(e.view(c)) })
 	return l.ready
 }
 
-// aliases returns the trust domains that count as ours; none if the mesh names none.
+// aliases returns the trust domains that are treated as local; none if the mesh names none.
 func (m *Mesh) aliases() (trust.Aliases, error) {
 	if len(m.TrustDomains) == 0 {
 		return trust.Aliases{}, nil
@@ -125,7 +126,7 @@ func parseDomains(field string, names []string) ([]trust.Domain, error) {
 	return out, nil
 }
 
-// expand returns the policy with what its principals and trust domains stand for. It is the policy itself where that is the same.
+// expand returns the policy with trust domain aliases expanded, or the policy itself if nothing changes.
 func expand(a *Authorization, aliases trust.Aliases, left *int) (*Authorization, error) {
 	var changed bool
 	clause := func(c Clause) Clause {
@@ -180,7 +181,7 @@ func expandMatch(m Match, aliases trust.Aliases, left *int) (Match, bool) {
 	return m, a || b
 }
 
-// expandValues stops where there are too many of them.
+// expandValues stops early if there are too many values.
 func expandValues(values []Value, of func(string) []string, left *int) ([]Value, bool) {
 	var out []Value
 	var seen map[Value]bool

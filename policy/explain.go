@@ -5,19 +5,19 @@ import (
 	"slices"
 )
 
-// Trace is a decision with all that led to it.
+// Trace is a decision and the steps that led to it.
 type Trace struct {
 	Decision Decision `json:"decision"`
-	// Why in words, with names.
+	// Why is the reason, with policy names.
 	Why string `json:"why"`
-	// Mode of the port, and the object that says so.
+	// Mode is the port's mTLS mode, and ModeFrom the object that sets it.
 	Mode     Mode `json:"mode"`
 	ModeFrom *Ref `json:"modeFrom,omitempty"`
-	// Path as policies see it, where it is not the one of the request.
+	// Path is the normalized path, if it differs from the request's.
 	Path string `json:"path,omitempty"`
-	// Tried are all rules, in the order in which they are asked: CUSTOM, AUDIT, DENY, ALLOW; in each by namespace and name.
+	// Tried lists all rules in evaluation order: CUSTOM, AUDIT, DENY, ALLOW, each by namespace and name.
 	Tried []Tried `json:"tried,omitempty"`
-	// DryRun is what would be decided if the policies of dry runs counted; nil if there are none.
+	// DryRun is the decision if dry-run policies were enforced; nil if there are none.
 	DryRun *Decision `json:"dryRun,omitempty"`
 	// Audited: an AUDIT policy matches.
 	Audited bool `json:"audited,omitempty"`
@@ -25,23 +25,24 @@ type Trace struct {
 	Problems []Problem `json:"problems,omitempty"`
 }
 
-// Tried is what became of one rule.
+// Tried is the result of one rule.
 type Tried struct {
 	Policy Ref    `json:"policy"`
-	Action Action `json:"action"` // that is taken: of a policy that denies in place of what it says, DENY
+	Action Action `json:"action"` // the effective action: DENY for a policy that fails closed
 	// DryRun: decides nothing.
 	DryRun bool `json:"dryRun,omitempty"`
-	// Rule of Policy from 0; -1 for a policy of which there is no rule.
+	// Rule is the index in Policy; -1 for a policy without rules.
 	Rule    int  `json:"rule"`
 	Matched bool `json:"matched"`
 	// Decided: this rule made the decision.
 	Decided bool `json:"decided,omitempty"`
-	// Fields that did not match, such as spec.rules[0].to[0].operation.paths: of each entry of from and to the first, and the first of when.
+	// Fields that did not match, such as spec.rules[0].to[0].operation.paths: the first in each from and to entry, and
+	// the first in when.
 	Fields []string `json:"fields,omitempty"`
 	Why    string   `json:"why"`
 }
 
-// Explain decides as Decide does, and tells how it came to that.
+// Explain decides like Decide, and reports how.
 func (e *Effective) Explain(q Query) Trace {
 	normalize(&q)
 	t := Trace{Decision: e.Decide(q)}
@@ -57,11 +58,11 @@ func (e *Effective) Explain(q Query) Trace {
 		t.try(v, &f)
 		t.DryRun = e.dryRun(q)
 	}
-	t.Why = t.words(e, &q, v)
+	t.Why = t.reason(e, &q, v)
 	return t
 }
 
-// try asks all rules.
+// try evaluates every rule.
 func (t *Trace) try(v *ready, f *Facts) {
 	for _, action := range []Action{Custom, Audit, Deny, Allow} {
 		for i, p := range v.policies {
@@ -99,7 +100,7 @@ func (t *Trace) try(v *ready, f *Facts) {
 	}
 }
 
-// dryRun decides as if dry runs counted; nil if there are none.
+// dryRun decides as if dry-run policies were enforced; nil if there are none.
 func (e *Effective) dryRun(q Query) *Decision {
 	if !slices.ContainsFunc(e.expanded, func(a *Authorization) bool { return a.DryRun }) {
 		return nil
@@ -115,14 +116,14 @@ func (e *Effective) dryRun(q Query) *Decision {
 	}
 	x, err := NewEffective(&s)
 	if err != nil {
-		return nil // the set itself was taken, and this differs by a flag
+		return nil // unreachable: the set was accepted, and this one differs only by a flag
 	}
 	d := x.Decide(q)
 	return &d
 }
 
-// words says in one sentence why the decision is what it is.
-func (t *Trace) words(e *Effective, q *Query, v *ready) string {
+// reason explains the decision in one sentence.
+func (t *Trace) reason(e *Effective, q *Query, v *ready) string {
 	d := t.Decision
 	var policy string
 	if d.Policy != nil {

@@ -1,6 +1,6 @@
 package policy
 
-// Labels of the pods that proxies of the Gateway API run in.
+// Labels on the pods of Gateway API proxies.
 const (
 	gatewayName  = "gateway.networking.k8s.io/gateway-name"
 	gatewayClass = "gateway.networking.k8s.io/gateway-class-name"

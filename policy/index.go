@@ -7,18 +7,19 @@ import (
 	"strings"
 )
 
-// RuleLayer is all rules of one action, in the order of their policies. Of many rules, a query is compared with those alone that it may match: a rule is
-// filed under what one of its fields must be, so that a query finds it by what it has there. Rules without such a field are compared always.
+// RuleLayer holds all rules of one action, in policy order. When there are many, each rule is indexed by the values
+// that one of its fields requires, so that a query is compared only with rules that it could match. Rules without such
+// a field are always compared.
 type RuleLayer struct {
 	rules []CompiledRules
 	// by is nil where rules are few.
 	by *index
 }
 
-// fewRules are compared one by one: faster than to look them up.
+// fewRules is the number of rules up to which a linear scan is faster than the index.
 const fewRules = 8
 
-// index has rules by their numbers in Layer.rules, each list in that order.
+// index holds rule numbers in RuleLayer.rules. Each list is sorted.
 type index struct {
 	principals, namespaces, paths, hosts, names texts
 	sources, remotes                            networks
@@ -30,7 +31,7 @@ type index struct {
 
 type account struct{ namespace, name string }
 
-// texts finds rules by a string, of which they name all, the beginning or the end.
+// texts finds rules by exact string, prefix or suffix.
 type texts struct {
 	exact, prefix, suffix map[string][]int32
 	prefixes, suffixes    []int // their lengths
@@ -45,15 +46,15 @@ type networks struct {
 // Add puts rules at the end.
 func (l *RuleLayer) Add(rules ...CompiledRules) { l.rules = append(l.rules, rules...) }
 
-// Build makes the layer ready, after all rules were added.
+// Build indexes the layer. Call it after adding all rules.
 func (l *RuleLayer) Build() {
 	if len(l.rules) <= fewRules {
 		return
 	}
-	// Of the fields that a rule could be filed under, the one counts that the fewest other rules share.
+	// Index each rule by the field whose values the fewest other rules share.
 	counts := make(map[key]int)
 	for i := range l.rules {
-		for _, f := range filedUnder {
+		for _, f := range indexedFields {
 			for _, k := range l.rules[i].keys(f) {
 				counts[k]++
 			}
@@ -63,7 +64,7 @@ func (l *RuleLayer) Build() {
 	for i := range l.rules {
 		var best []key
 		least := 0
-		for _, f := range filedUnder {
+		for _, f := range indexedFields {
 			keys := l.rules[i].keys(f)
 			most := 0
 			for _, k := range keys {
@@ -78,7 +79,7 @@ func (l *RuleLayer) Build() {
 	l.by.seal()
 }
 
-// seal notes how long prefixes are that are looked for, after all rules are filed.
+// seal records the prefix lengths to look up, once all rules are indexed.
 func (x *index) seal() {
 	for _, t := range append(slices.Collect(maps.Values(x.headers)), &x.principals, &x.namespaces, &x.paths, &x.hosts, &x.names) {
 		t.prefixes, t.suffixes = lengths(t.prefix), lengths(t.suffix)
@@ -92,10 +93,10 @@ func (x *index) seal() {
 	}
 }
 
-// filedUnder are the fields that rules are filed under.
-var filedUnder = []Field{FieldPrincipal, FieldServiceAccount, FieldNamespace, FieldPath, FieldHost, FieldHeader, FieldSNI, FieldSourceIP, FieldRemoteIP, FieldPort}
+// indexedFields are the fields that rules can be indexed by.
+var indexedFields = []Field{FieldPrincipal, FieldServiceAccount, FieldNamespace, FieldPath, FieldHost, FieldHeader, FieldSNI, FieldSourceIP, FieldRemoteIP, FieldPort}
 
-// key is what a field must be for a rule to match.
+// key is a value that a field must have for a rule to match.
 type key struct {
 	field     Field
 	kind      string // of Value
@@ -106,7 +107,7 @@ type key struct {
 	net       netip.Prefix
 }
 
-// keys returns what a field must be one of for the rule to match; none if it may be anything.
+// keys returns the values that a field must have one of for the rule to match; none if any value will do.
 func (r *CompiledRules) keys(f Field) []key {
 	if keys := clauseKeys(r.when, f); keys != nil {
 		return keys
@@ -132,7 +133,7 @@ func (r *CompiledRules) keys(f Field) []key {
 	return nil
 }
 
-// maxKeys is how many keys a rule is filed under at most.
+// maxKeys limits the index keys of one rule.
 const maxKeys = 64
 
 func clauseKeys(c []condition, f Field) []key {
@@ -274,7 +275,7 @@ func (l *RuleLayer) First(f *Facts) *CompiledRules {
 	return nil
 }
 
-// among returns the first of some rules that matches and comes before best; best if none does.
+// among returns the first of the given rules that matches and precedes best, or else best.
 func (l *RuleLayer) among(rules []int32, best int, f *Facts) int {
 	for _, i := range rules {
 		if int(i) >= best {
@@ -308,7 +309,7 @@ func (l *RuleLayer) text(t *texts, s string, best int, f *Facts) int {
 
 func (l *RuleLayer) address(n *networks, a netip.Addr, best int, f *Facts) int {
 	for _, bits := range n.bits {
-		if p, err := a.Prefix(bits); err == nil { // an address of the other family has not so many bits, or none
+		if p, err := a.Prefix(bits); err == nil { // an address of the other family has fewer bits, or is absent
 			best = l.among(n.by[p], best, f)
 		}
 	}

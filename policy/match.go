@@ -6,39 +6,39 @@ import (
 	"strings"
 )
 
-// Facts are what a query says, made ready to be looked at. It lives on the stack of a decision.
+// Facts are a query's attributes, prepared for matching. They live on the stack of a decision.
 type Facts struct {
 	query              Query
-	principal          string // without the scheme; empty for plain text
+	principal          string // without the scheme; empty for plaintext
 	domain             string
-	namespace, account string // of an ID of a workload
-	path               string // normalised, without query
+	namespace, account string // of a workload ID
+	path               string // normalized, without query
 	headers            map[string][]string
-	pseudo             [1]string // the value of one of HTTP's own
+	pseudo             [1]string // holds the value of a pseudo-header
 	host               string    // in lower case
 	serverName         string    // in lower case, as Envoy's TLS inspector has it
 	remote             netip.Addr
 	source             netip.Addr
 	workload           bool // the enforcer reads workload identities only (ztunnel)
-	// odd says that the ID may be found in more ways than by its namespace and account.
+	// odd is set if the ID can match in more ways than by its namespace and account.
 	odd bool
-	// stranger says that the trust domain is none that the mesh has or federates with, and the enforcer is ztunnel: which matches the end of a trust
-	// domain by a list of those that end so.
+	// stranger is set if the enforcer is ztunnel and the trust domain is neither local nor federated. ztunnel matches a
+	// trust domain suffix against a list of the known domains.
 	stranger bool
 }
 
 const scheme = "spiffe://"
 
-// RuleScope is what of a mesh counts for how a query looks.
+// RuleScope holds the mesh settings that affect how a query is read.
 type RuleScope struct {
 	Paths PathNormalization
-	// Domains are the trust domains that peers can be of.
+	// Domains are the trust domains that peers can belong to.
 	Domains, Foreign []string
-	// NoIdentity: the peer's ID was not seen, also if the query has one.
+	// NoIdentity hides the peer's ID, even if the query has one.
 	NoIdentity bool
 }
 
-// Read takes what rules look at out of a query. It is false if no proxy takes such a path.
+// Read extracts a query's attributes. It returns false if proxies reject the path.
 func (f *Facts) Read(q *Query, w RuleScope) bool {
 	f.query = *q
 	f.serverName = lower(q.Peer.ServerName)
@@ -65,10 +65,10 @@ func (f *Facts) Read(q *Query, w RuleScope) bool {
 	return ok
 }
 
-// Path is that of the request as rules see it.
+// Path returns the request's normalized path.
 func (f *Facts) Path() string { return f.path }
 
-// Early has the headers looked at as they came, before tokens are read; Late as they are after that.
+// Early makes rules match the original headers, from before token verification.
 func (f *Facts) Early() {
 	if r := f.query.Request; r != nil && r.Before != nil {
 		f.headers = r.Before
@@ -98,10 +98,10 @@ func lower(s string) string {
 	return s
 }
 
-// condition is a Match made ready.
+// condition is a compiled Match.
 type condition struct {
 	match *Match
-	// values and not are those of the match; exact ones in sets where there are many.
+	// values and not are the match's values. Exact ones are put in a map if there are many.
 	values, not valueSet
 	name        string // of a header, in lower case
 }
@@ -111,7 +111,7 @@ type valueSet struct {
 	exact map[string]struct{}
 }
 
-// manyValues is from how many exact values on a set is faster than to compare one by one.
+// manyValues is the number of exact values from which a map is faster than a linear scan.
 const manyValues = 8
 
 func compileValues(f Field, values []Value) valueSet {
@@ -147,16 +147,16 @@ func compileValues(f Field, values []Value) valueSet {
 	return s
 }
 
-// CompiledRules is a rule made ready.
+// CompiledRules is a compiled rule.
 type CompiledRules struct {
-	Policy int // whose it is, as the caller numbers them
+	Policy int // the caller's index of the policy
 	Index  int // in the policy
 	from   [][]condition
 	to     [][]condition
 	when   []condition
 }
 
-// CompileRules makes a rule ready, which Check takes.
+// CompileRules compiles a rule, which must have passed Check.
 func CompileRules(policy, index int, r Rule) CompiledRules {
 	return CompiledRules{Policy: policy, Index: index, from: compileClauses(r.From), to: compileClauses(r.To), when: compileClause(r.When)}
 }
@@ -208,7 +208,7 @@ func (c *condition) holds(f *Facts) bool {
 	return (len(c.match.Values) == 0 || c.fits(&c.values, f)) && (len(c.match.Not) == 0 || !c.fits(&c.not, f))
 }
 
-// fits reports whether what the query has in the field is one of the values.
+// fits reports whether the query's field matches one of the values.
 func (c *condition) fits(s *valueSet, f *Facts) bool {
 	m := c.match
 	switch m.Field {
@@ -237,7 +237,7 @@ func (c *condition) fits(s *valueSet, f *Facts) bool {
 	return f.query.Request != nil && c.fitsRequest(s, f)
 }
 
-// fitsRequest is fits for what only HTTP has.
+// fitsRequest is fits for HTTP fields.
 func (c *condition) fitsRequest(s *valueSet, f *Facts) bool {
 	r := f.query.Request
 	switch m := c.match; m.Field {
@@ -275,7 +275,7 @@ func (s *valueSet) text(t string) bool {
 	return false
 }
 
-// butSuffix is text without the values of type Suffix.
+// butSuffix is like text, but ignores Suffix values.
 func (s *valueSet) butSuffix(t string) bool {
 	_, is := s.exact[t]
 	return is || slices.ContainsFunc(s.list, func(v Value) bool { return v.Type != Suffix && v.fits(t) })
@@ -318,8 +318,8 @@ func (s *valueSet) port(p uint16) bool {
 	return false
 }
 
-// inNamespace looks at each segment of the ID that follows a segment "ns", and is not the last: so it is in Envoy, which has a regular
-// expression only. For ztunnel the ID must be one of a workload.
+// inNamespace tests every segment of the ID that follows an "ns" segment and is not the last, as Envoy's regular
+// expression does. For ztunnel, the ID must be a workload ID.
 func (f *Facts) inNamespace(s *valueSet) bool {
 	if f.principal == "" {
 		return false
@@ -340,11 +340,12 @@ func (f *Facts) inNamespace(s *valueSet) bool {
 		if s.text(ns) {
 			return true
 		}
-		rest = rest[len(rest)-len(after)-1:] // with the slash: of /ns/ns/x/ the second one counts, too
+		rest = rest[len(rest)-len(after)-1:] // keep the slash: in /ns/ns/x/ the second "ns" also counts
 	}
 }
 
-// isAccount reports whether the ID is of one of the accounts: it has segments ns/NAMESPACE, and later on sa/ACCOUNT, as in Envoy.
+// isAccount reports whether the ID belongs to one of the accounts: it has the segments ns/NAMESPACE, followed later by
+// sa/ACCOUNT, as in Envoy.
 func (f *Facts) isAccount(s *valueSet) bool {
 	if f.principal == "" {
 		return false
@@ -399,8 +400,8 @@ func (f *Facts) metadata(key []string) (string, bool) {
 	return v, ok
 }
 
-// hasHeader looks at each value of the header of a name, in lower case: Envoy 1.40 does so, where older ones join them by commas (its
-// feature rbac_match_headers_individually). Presence is that of the header, also of an empty one.
+// hasHeader tests each value of the named header (in lower case) separately, as Envoy 1.40 does with
+// rbac_match_headers_individually; older versions join them with commas. An empty header counts as present.
 func (f *Facts) hasHeader(name string, s *valueSet) bool {
 	values := f.header(name)
 	if len(values) == 0 {
@@ -443,7 +444,7 @@ func (f *Facts) header(name string) []string {
 	return f.pseudo[:]
 }
 
-// pathWithQuery is the path as a proxy has it when it looks at headers.
+// pathWithQuery returns the path as a proxy sees it when it matches headers.
 func (f *Facts) pathWithQuery() string {
 	if i := strings.IndexByte(f.query.Request.Path, '?'); i >= 0 {
 		return f.path + f.query.Request.Path[i:]
@@ -451,7 +452,7 @@ func (f *Facts) pathWithQuery() string {
 	return f.path
 }
 
-// requestPrincipal compares issuer and subject one by one, as Envoy does: what is before and after the last slash of the value.
+// requestPrincipal compares issuer and subject separately, as Envoy does. The value is split at its last slash.
 func (s *valueSet) requestPrincipal(claims map[string]any) bool {
 	iss, ok := claims["iss"].(string)
 	if !ok {
@@ -470,7 +471,7 @@ func (s *valueSet) requestPrincipal(claims map[string]any) bool {
 	return false
 }
 
-// claim looks at a string, or at each string of a list.
+// claim tests a string, or each string in a list.
 func (s *valueSet) claim(v any) bool {
 	switch v := v.(type) {
 	case string:

@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// Fails says which fields of a rule do not match; no words if all do.
+// Fails returns the rule's fields that do not match, and a description that is empty if all match.
 func (r *CompiledRules) Fails(f *Facts) ([]string, string) {
-	var fields, words []string
+	var fields, reasons []string
 	add := func(c *condition) {
 		at := c.match.At
 		if at == "" {
 			at = string(c.match.Field)
 		}
 		fields = append(fields, at)
-		words = append(words, c.words(f))
+		reasons = append(reasons, c.mismatch(f))
 	}
 	for _, clauses := range [][][]condition{r.from, r.to} {
 		if some(clauses, f) {
@@ -32,27 +32,27 @@ func (r *CompiledRules) Fails(f *Facts) ([]string, string) {
 		add(&r.when[i])
 	}
 	const most = 5
-	if n := len(words); n > most {
-		words = append(words[:most], fmt.Sprintf("and %d more", n-most))
+	if n := len(reasons); n > most {
+		reasons = append(reasons[:most], fmt.Sprintf("and %d more", n-most))
 	}
-	return fields, strings.Join(words, "; ")
+	return fields, strings.Join(reasons, "; ")
 }
 
-// words says why a condition does not hold.
-func (c *condition) words(f *Facts) string {
+// mismatch describes why a condition does not match.
+func (c *condition) mismatch(f *Facts) string {
 	has, m := f.has(c.match), c.match
 	name := string(m.Field)
 	if len(m.Key) > 0 {
 		name += "[" + strings.Join(m.Key, "][") + "]"
 	}
 	if len(m.Values) > 0 && !c.fits(&c.values, f) {
-		return fmt.Sprintf("%s is %s, not %s", name, has, list(m.Values))
+		return fmt.Sprintf("%s is %s, not %s", name, has, formatValues(m.Values))
 	}
-	return fmt.Sprintf("%s is %s, which is excluded by %s", name, has, list(m.Not))
+	return fmt.Sprintf("%s is %s, which is excluded by %s", name, has, formatValues(m.Not))
 }
 
-// list names values for people, at most five.
-func list(values []Value) string {
+// formatValues formats at most five values for a message.
+func formatValues(values []Value) string {
 	const most = 5
 	var out []string
 	for _, v := range values[:min(len(values), most)] {
@@ -64,7 +64,7 @@ func list(values []Value) string {
 	return strings.Join(out, " or ")
 }
 
-// has says for people what a query has in a field. Claims and headers are not told: they may be secrets.
+// has describes a query's value for a field. Claims and headers are not quoted, because they may be secrets.
 func (f *Facts) has(m *Match) string {
 	q := &f.query
 	quote := func(s string) string {

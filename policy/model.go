@@ -12,17 +12,18 @@ type Ref struct {
 // String returns KIND NAMESPACE/NAME.
 func (r Ref) String() string { return r.Kind + " " + r.Namespace + "/" + r.Name }
 
-// Target says which workloads an object is for.
+// Target selects the workloads that an object applies to.
 type Target struct {
-	// Namespace is the only one whose workloads are meant; empty: every namespace (an object of the root namespace).
+	// Namespace limits the target to one namespace. Empty means all, for an object in the root namespace.
 	Namespace string `json:"namespace,omitempty"`
 	// Labels must all be on the workload. None: each workload of the namespace.
 	Labels map[string]string `json:"labels,omitempty"`
-	// Refs, if there are any, say that the object is for gateways and waypoints alone that stand for one of these.
+	// Refs, if set, limit the target to gateways and waypoints that serve one of these.
 	Refs []TargetRef `json:"refs,omitempty"`
 }
 
-// Selects reports whether a workload's labels are those that the target asks for. One with Refs asks for none; Namespace is not looked at.
+// Selects reports whether a workload has the target's labels. A target with Refs requires none. Namespace is not
+// checked.
 func (t *Target) Selects(labels map[string]string) bool {
 	if len(t.Refs) > 0 {
 		return true
@@ -46,7 +47,7 @@ type TargetRef struct {
 // Action is what a policy does with what its rules match.
 type Action string
 
-// Actions, in the order in which they are asked: CUSTOM, then AUDIT, DENY, ALLOW.
+// Actions, in evaluation order: CUSTOM, AUDIT, DENY, ALLOW.
 const (
 	Allow  Action = "ALLOW"
 	Deny   Action = "DENY"
@@ -54,25 +55,26 @@ const (
 	Custom Action = "CUSTOM"
 )
 
-// Authorization is one policy that allows, denies, audits, or asks somebody else.
+// Authorization is one policy that allows, denies, audits, or delegates to a provider.
 type Authorization struct {
 	Ref      Ref       `json:"ref"`
 	Created  time.Time `json:"created,omitzero"`
 	Target   Target    `json:"target"`
 	Action   Action    `json:"action"`
-	Provider string    `json:"provider,omitempty"` // of Custom
-	// DryRun: what it would do is told, not done.
+	Provider string    `json:"provider,omitempty"` // for Custom
+	// DryRun reports the decision without enforcing it.
 	DryRun bool `json:"dryRun,omitempty"`
 	// Rules: one that matches is enough. None: the policy never matches.
 	Rules []Rule `json:"rules,omitempty"`
-	// Broken says that the object is not valid and never was, and why: it stands for a Deny of everything on its target (decision D26).
+	// Broken is the error of an invalid object with no earlier valid version. Such a policy denies all traffic to its
+	// target.
 	Broken string `json:"broken,omitempty"`
 }
 
-// Mode is how a port takes mTLS.
+// Mode is a port's mTLS mode.
 type Mode string
 
-// Modes of mTLS. Unset takes what the wider scope says; the widest says Permissive.
+// mTLS modes. Unset inherits from the wider scope; the default is Permissive.
 const (
 	Unset      Mode = ""
 	Disable    Mode = "DISABLE"
@@ -80,17 +82,18 @@ const (
 	Strict     Mode = "STRICT"
 )
 
-// PeerAuthentication says how the workloads of its target take connections.
+// PeerAuthentication sets the mTLS mode of its target's workloads.
 type PeerAuthentication struct {
 	Ref     Ref             `json:"ref"`
 	Created time.Time       `json:"created,omitzero"`
 	Target  Target          `json:"target"`
 	Mode    Mode            `json:"mode,omitempty"`
-	Ports   map[uint16]Mode `json:"ports,omitempty"` // of the workload, not of a service
+	Ports   map[uint16]Mode `json:"ports,omitempty"` // workload ports, not Service ports
 	Broken  string          `json:"broken,omitempty"`
 }
 
-// RequestAuthentication says which tokens the workloads of its target verify. A request without a token is taken; one with a bad token is not.
+// RequestAuthentication lists the tokens that its target's workloads verify. A request without a token is accepted; one
+// with an invalid token is rejected.
 type RequestAuthentication struct {
 	Ref     Ref       `json:"ref"`
 	Created time.Time `json:"created,omitzero"`
@@ -106,14 +109,14 @@ type JWTRule struct {
 	// JWKSURI is where the keys are fetched; JWKS the key set itself, or the last one that was fetched.
 	JWKSURI string `json:"jwksUri,omitempty"`
 	JWKS    string `json:"jwks,omitempty"`
-	// Where the token is. None of the three: the header Authorization with "Bearer ", and the parameter access_token.
+	// Token locations. If all three are empty: the Authorization header with "Bearer ", and the access_token parameter.
 	FromHeaders           []JWTHeader     `json:"fromHeaders,omitempty"`
 	FromParams            []string        `json:"fromParams,omitempty"`
 	FromCookies           []string        `json:"fromCookies,omitempty"`
 	OutputPayloadToHeader string          `json:"outputPayloadToHeader,omitempty"`
 	OutputClaimToHeaders  []ClaimToHeader `json:"outputClaimToHeaders,omitempty"`
 	ForwardOriginalToken  bool            `json:"forwardOriginalToken,omitempty"`
-	Timeout               time.Duration   `json:"timeout,omitempty"` // nanoseconds; of fetching keys
+	Timeout               time.Duration   `json:"timeout,omitempty"` // in nanoseconds, for fetching keys
 	SpaceDelimitedClaims  []string        `json:"spaceDelimitedClaims,omitempty"`
 	At                    string          `json:"at,omitempty"`
 }
@@ -130,26 +133,27 @@ type ClaimToHeader struct {
 	Claim  string `json:"claim"`
 }
 
-// Mesh is what counts for all policies.
+// Mesh holds the mesh-wide settings that affect all policies.
 type Mesh struct {
-	// RootNamespace is where objects are for all namespaces. Default istio-system.
+	// RootNamespace holds the objects that apply to all namespaces. Default istio-system.
 	RootNamespace string `json:"rootNamespace"`
-	// TrustDomain is the own one, TrustDomains all whose identities count as ours, the own one first; Foreign those that are federated.
+	// TrustDomains are the trust domains treated as local, the current one first. Foreign are the federated ones.
 	TrustDomains []string `json:"trustDomains"`
 	Foreign      []string `json:"foreign,omitempty"`
 	// Providers of CUSTOM, by name.
 	Providers map[string]Provider `json:"providers,omitempty"`
-	// SeveralProviders lets the CUSTOM policies of one workload name several providers. Else such a workload denies what they match.
+	// SeveralProviders lets one workload's CUSTOM policies name several providers. Otherwise such a workload denies
+	// what they match.
 	SeveralProviders bool              `json:"severalProviders,omitempty"`
 	Paths            PathNormalization `json:"paths"`
-	// Compat "istio" takes over what Istio does where it fails open (decision D27): ztunnel ignores a DENY rule of which it can see no field. Default: it
-	// denies all.
+	// Compat "istio" adopts Istio's behavior where it fails open: ztunnel ignores a DENY rule if it can see none of its
+	// fields. By default such a rule denies everything.
 	Compat string `json:"compat,omitempty"`
 }
 
 // Provider is an external authorizer.
 type Provider struct {
-	// Type is "grpc", "http", or "agent": the node's own, which answers by the other policies of the workload.
+	// Type is "grpc", "http", or "agent": the node's agent, which answers from the workload's other policies.
 	Type string `json:"type"`
 	// Service is [NAMESPACE/]HOST.
 	Service       string        `json:"service,omitempty"`
@@ -157,28 +161,28 @@ type Provider struct {
 	Timeout       time.Duration `json:"timeout,omitempty"` // nanoseconds; 0: 600 s
 	FailOpen      bool          `json:"failOpen,omitempty"`
 	StatusOnError int           `json:"statusOnError,omitempty"` // an HTTP status; 0: 403
-	// Body of the request that is sent along.
+	// How much of the request body is sent to the provider.
 	MaxBodyBytes uint32 `json:"maxBodyBytes,omitempty"`
 	PartialBody  bool   `json:"partialBody,omitempty"`
 	PackAsBytes  bool   `json:"packAsBytes,omitempty"`
-	// Of "http", as Istio's envoyExtAuthzHttp has them.
+	// For type "http", as in Istio's envoyExtAuthzHttp.
 	PathPrefix                 string            `json:"pathPrefix,omitempty"`
 	IncludeRequestHeaders      []string          `json:"includeRequestHeaders,omitempty"`
 	IncludeAdditionalHeaders   map[string]string `json:"includeAdditionalHeaders,omitempty"`
 	HeadersToUpstreamOnAllow   []string          `json:"headersToUpstreamOnAllow,omitempty"`
 	HeadersToDownstreamOnAllow []string          `json:"headersToDownstreamOnAllow,omitempty"`
 	HeadersToDownstreamOnDeny  []string          `json:"headersToDownstreamOnDeny,omitempty"`
-	// Invalid says why it cannot be asked: what CUSTOM policies match that name it is denied.
+	// Invalid is why the provider is unusable. Requests that match its CUSTOM policies are denied.
 	Invalid string `json:"invalid,omitempty"`
 }
 
-// Workload is whom policies are for.
+// Workload is what policies apply to.
 type Workload struct {
 	Namespace      string            `json:"namespace"`
 	ServiceAccount string            `json:"serviceAccount,omitempty"`
-	Name           string            `json:"name,omitempty"` // of the pod, for people
+	Name           string            `json:"name,omitempty"` // the pod's name, for display
 	Labels         map[string]string `json:"labels,omitempty"`
-	// Gateway is the Gateway object that this proxy is of; nil for others. Only such a workload has policies by Target.Refs.
+	// Gateway is the Gateway object that this proxy implements, or nil. Only such workloads match Target.Refs.
 	Gateway *Gateway `json:"gateway,omitempty"`
 }
 
@@ -186,14 +190,15 @@ type Workload struct {
 type Gateway struct {
 	Name  string `json:"name"` // in the workload's namespace
 	Class string `json:"class,omitempty"`
-	// Waypoint: it takes policies by Target.Refs alone, never by Labels. Services are those that it stands for.
+	// A Waypoint gets policies only by Target.Refs, never by Labels. Services are those that it serves.
 	Waypoint bool        `json:"waypoint,omitempty"`
 	Services []TargetRef `json:"services,omitempty"`
 }
 
-// Set is all that counts for one workload: what an agent is told, and what is decided and compiled by. Its fields are not changed once it is there.
+// Set is all policies that apply to one workload. It is what an agent receives, and the input for deciding and
+// compiling. It must not be changed once built.
 type Set struct {
-	// Generation grows with each change of what follows, as seen from one source.
+	// Generation increases with each change of the set. It is comparable only within one source.
 	Generation uint64   `json:"generation"`
 	Workload   Workload `json:"workload"`
 	Mesh       Mesh     `json:"mesh"`
@@ -201,20 +206,20 @@ type Set struct {
 	Authorizations []*Authorization `json:"authorizations,omitempty"`
 	// Requests in the order of namespace, then name.
 	Requests []*RequestAuthentication `json:"requests,omitempty"`
-	// Peer is how connections are taken, with all scopes joined.
+	// Peer is the mTLS mode, merged over all scopes.
 	Peer PeerModes `json:"peer"`
 }
 
-// PeerModes is how a workload takes connections.
+// PeerModes holds a workload's mTLS modes.
 type PeerModes struct {
 	Mode  Mode            `json:"mode"` // never Unset
 	From  *Ref            `json:"from,omitempty"`
 	Ports map[uint16]Mode `json:"ports,omitempty"` // never Unset
-	// PortsFrom is the object that Ports are of.
+	// PortsFrom is the object that sets Ports.
 	PortsFrom *Ref `json:"portsFrom,omitempty"`
 }
 
-// Problem is what is wrong with an object, or what to know of it.
+// Problem is an error or warning about an object.
 type Problem struct {
 	Field   string `json:"field,omitempty"` // such as spec.rules[0].to[0].operation.ports[1]
 	Message string `json:"message"`
@@ -228,12 +233,12 @@ func (p Problem) String() string {
 	return p.Field + ": " + p.Message
 }
 
-// Object is one that was read: just one of the three is set, unless Errors say why none is.
+// Object is a parsed policy. Exactly one of the three kinds is set, unless Errors is not empty.
 type Object struct {
 	Ref      Ref
 	Source   string // file:line, or the cluster
 	Resource string // resourceVersion; empty from files
-	// Target where it could be read, also of an object that has errors.
+	// Target is set as far as it could be parsed, even if the object has errors.
 	Target        Target
 	Authorization *Authorization
 	Peer          *PeerAuthentication
@@ -242,14 +247,14 @@ type Object struct {
 	Warnings      []Problem
 }
 
-// Status is what became of an object.
+// Status reports whether an object is accepted and what it applies to.
 type Status struct {
 	Ref      Ref       `json:"ref"`
 	Source   string    `json:"source,omitempty"`
 	Accepted bool      `json:"accepted"`
-	LastGood bool      `json:"lastGood,omitempty"` // not accepted, and an earlier state of it counts
+	LastGood bool      `json:"lastGood,omitempty"` // not accepted, and its last valid version is in effect
 	Attached int       `json:"attached"`           // workloads
-	Examples []string  `json:"examples,omitempty"` // of those, at most 5, NAMESPACE/NAME
+	Examples []string  `json:"examples,omitempty"` // at most 5 of them, as NAMESPACE/NAME
 	Errors   []Problem `json:"errors,omitempty"`
 	Warnings []Problem `json:"warnings,omitempty"`
 }

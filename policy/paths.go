@@ -2,13 +2,10 @@ package policy
 
 import "strings"
 
-// This file owns what proxies do to the paths of requests before policies look at them, and the templates that paths are compared with. It
-// refuses paths that a proxy answers with 400.
-
-// PathNormalization is what a proxy does to paths before it looks at them.
+// PathNormalization is how a proxy normalizes paths before it matches them.
 type PathNormalization string
 
-// Path normalisations, as Istio's mesh option pathNormalization has them; the default is Base.
+// Path normalizations, as in Istio's mesh option pathNormalization. The default is PathBase.
 const (
 	PathNone        PathNormalization = "NONE"
 	PathBase        PathNormalization = "BASE" // RFC 3986: dot segments, case of escapes; \ is /
@@ -16,8 +13,9 @@ const (
 	PathDecodeMerge PathNormalization = "DECODE_AND_MERGE_SLASHES"
 )
 
-// NormalizePath returns the path that policies look at: without query and fragment, and as a proxy makes it before it looks (Envoy's
-// path_with_escaped_slashes_action, normalize_path and merge_slashes, in this order). It is not ok where a proxy answers 400.
+// NormalizePath returns the path that policies match: without query and fragment, and normalized as Envoy does
+// (path_with_escaped_slashes_action, normalize_path and merge_slashes, in that order). It returns false if a proxy
+// would answer 400.
 func NormalizePath(path string, how PathNormalization) (string, bool) {
 	if i := strings.IndexAny(path, "?#"); i >= 0 {
 		path = path[:i]
@@ -50,7 +48,7 @@ func mergeSlashes(path string) string {
 		return path
 	}
 	if strings.Trim(path, "/") == "" {
-		return "//" // so Envoy has it: one slash for the beginning, and one for the end
+		return "//" // as in Envoy: one leading slash and one trailing
 	}
 	out := make([]byte, 0, len(path))
 	for i := 0; i < len(path); i++ {
@@ -64,11 +62,11 @@ func mergeSlashes(path string) string {
 // What canonicalPath does with a byte of a path.
 const (
 	keep     = iota // also stays escaped
-	unescape        // is written plain where it came escaped
-	escape          // is written escaped where it came plain
+	unescape        // is unescaped if it came escaped
+	escape          // is escaped if it came unescaped
 )
 
-// pathBytes are unreserved characters, which need no escape, and those that URLs may not have plain.
+// pathBytes classifies the unreserved characters, which need no escape, and those that URLs must escape.
 var pathBytes = func() (t [256]uint8) {
 	for c := range t {
 		switch b := byte(c); {
@@ -81,8 +79,8 @@ var pathBytes = func() (t [256]uint8) {
 	return t
 }()
 
-// canonicalPath does what browsers and Envoy do: dot segments are resolved, also where dots are escaped, \ is a slash, unreserved characters are not
-// escaped, and unsafe ones are. Escapes of other characters stay as they are. It is not ok with a NUL.
+// canonicalPath normalizes as browsers and Envoy do. It resolves dot segments (even escaped ones), treats \ as a slash,
+// unescapes unreserved characters and escapes unsafe ones. Other escapes are kept. It returns false for a NUL.
 func canonicalPath(path string) (string, bool) {
 	if isCanonical(path) {
 		return path, true
@@ -133,8 +131,8 @@ func canonicalPath(path string) (string, bool) {
 	return string(out), true
 }
 
-// dropDotParameters takes path parameters away from dot segments, as Envoy does: of "/a/..;x=y/b" it leaves "/a/../b". They end at a slash, and
-// nothing in them counts. Dots that are escaped are none here.
+// dropDotParameters strips path parameters from dot segments, as Envoy does: "/a/..;x=y/b" becomes "/a/../b". A
+// parameter ends at a slash, and its content is ignored. Escaped dots are not dots here.
 func dropDotParameters(path string) string {
 	if strings.IndexByte(path, ';') < 0 {
 		return path
@@ -154,7 +152,7 @@ func dropDotParameters(path string) string {
 	return string(out)
 }
 
-// isCanonical reports whether canonicalPath would change nothing: what most paths are.
+// isCanonical reports whether canonicalPath would change nothing, which is true of most paths.
 func isCanonical(path string) bool {
 	if path[0] != '/' {
 		return false
@@ -181,8 +179,8 @@ func dot(s string) int {
 	return 0
 }
 
-// afterDot says what a dot at the beginning of a segment is, by what follows it: the folder itself, the one above, or neither. used is how much of it
-// belongs to that, with the slash.
+// afterDot classifies a segment that starts with a dot as ".", ".." or neither, from what follows the dot. used is the
+// number of bytes consumed, including the slash.
 func afterDot(s string) (up bool, used int, is bool) {
 	if end, n := segmentEnd(s); end {
 		return false, n, true
@@ -208,7 +206,7 @@ func segmentEnd(s string) (bool, int) {
 	return false, 0
 }
 
-// parent drops the last segment of what ends with a slash.
+// parent drops the last segment of a path that ends with a slash.
 func parent(out []byte) []byte {
 	if len(out) == 1 {
 		return out
@@ -220,7 +218,7 @@ func parent(out []byte) []byte {
 	return out[:i+1]
 }
 
-// unhex returns the byte that s has escaped at its beginning.
+// unhex decodes the escape at the start of s.
 func unhex(s string) (byte, bool) {
 	if len(s) < 3 || s[0] != '%' {
 		return 0, false
@@ -247,8 +245,9 @@ const (
 	anySegments = "{**}"
 )
 
-// FitsTemplate reports whether a path fits a template as Envoy's URI templates have it: {*} is one segment that is not empty, {**} any number of
-// segments, which occurs once at most and after which there are literals only. Both stand for characters that RFC 3986 allows in paths.
+// FitsTemplate reports whether a path matches an Envoy URI template. {*} is one non-empty segment. {**} is any number
+// of segments; it may occur once, followed only by literals. Both match only the characters that RFC 3986 allows in
+// paths.
 func FitsTemplate(template, path string) bool {
 	head, tail, several := strings.Cut(template, anySegments)
 	for head != "" {
@@ -286,7 +285,7 @@ func FitsTemplate(template, path string) bool {
 	return true
 }
 
-// pathChar reports whether operators of templates stand for a character.
+// pathChar reports whether template operators match a character.
 func pathChar(c byte) bool {
 	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.IndexByte("-._~%!$&'()*+,;:@=", c) >= 0
 }

@@ -8,17 +8,18 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Rule matches what one of From matches (if there are any), and one of To (if there are any), and all of When.
+// Rule matches if one From clause matches (or there are none), one To clause matches (or there are none), and all of
+// When match.
 type Rule struct {
 	From []Clause `json:"from,omitempty"`
 	To   []Clause `json:"to,omitempty"`
 	When Clause   `json:"when,omitempty"`
 }
 
-// Clause matches what all of its matches match. An empty one matches everything.
+// Clause matches if all of its matches do. An empty clause matches everything.
 type Clause []Match
 
-// Field is what a match looks at.
+// Field is the attribute that a match tests.
 type Field string
 
 // Fields of the connection, which every enforcer can see unless Capability says otherwise.
@@ -27,19 +28,19 @@ const (
 	FieldNamespace      Field = "namespace"      // of the peer's ID; strings
 	FieldServiceAccount Field = "serviceAccount" // of the peer's ID; values are exact, NAMESPACE/NAME
 	FieldTrustDomain    Field = "trustDomain"    // of the peer's ID; strings
-	FieldSourceIP       Field = "sourceIP"       // at the other end of the connection; networks
+	FieldSourceIP       Field = "sourceIP"       // of the direct peer; networks
 	FieldRemoteIP       Field = "remoteIP"       // of the client, by X-Forwarded-For or the PROXY protocol; networks
 	FieldDestinationIP  Field = "destinationIP"  // networks
 	FieldPort           Field = "port"           // of the workload; ports
-	FieldSNI            Field = "sni"            // the server name of TLS, in lower case; strings
+	FieldSNI            Field = "sni"            // the TLS server name, in lower case; strings
 	FieldMetadata       Field = "metadata"       // Envoy's dynamic metadata: Key is filter and key; strings
 )
 
-// Fields of a request, which only an enforcer of HTTP can see.
+// Request fields, which only an HTTP enforcer can see.
 const (
-	FieldHost             Field = "host"             // without regard to case; strings
+	FieldHost             Field = "host"             // case-insensitive; strings
 	FieldMethod           Field = "method"           // strings
-	FieldPath             Field = "path"             // without query and fragment, normalised as Mesh says; strings and templates
+	FieldPath             Field = "path"             // without query and fragment, normalized as Mesh says; strings and templates
 	FieldHeader           Field = "header"           // Key is its name; strings
 	FieldRequestPrincipal Field = "requestPrincipal" // ISSUER/SUBJECT of the verified token; strings
 	FieldAudience         Field = "audience"         // each one in aud; strings
@@ -47,8 +48,8 @@ const (
 	FieldClaim            Field = "claim"            // Key is the path to it, at least one name; a string, or a list with such a string
 )
 
-// Match is one field of a rule. It matches if some of Values fits, or there are none, and none of Not fits: what is absent fits nothing, so
-// Not alone also matches a peer without an identity, or a request without a token.
+// Match tests one field. It matches if one of Values matches (or there are none) and none of Not does. An absent
+// attribute matches no value, so Not alone also matches a peer without an identity or a request without a token.
 type Match struct {
 	Field  Field    `json:"field"`
 	Key    []string `json:"key,omitempty"`
@@ -58,18 +59,18 @@ type Match struct {
 	At string `json:"at,omitempty"`
 }
 
-// How a Value fits.
+// Value types.
 const (
 	Exact    = "exact"
 	Prefix   = "prefix"
 	Suffix   = "suffix"
-	Present  = "present"  // anything but nothing
+	Present  = "present"  // any non-empty value
 	Template = "template" // a path with {*} for one segment and {**} for any, at the end or before the last literal as Envoy's URI templates have it
 	Network  = "network"  // Net
 	Port     = "port"     // Number
 )
 
-// Value is one thing that a field may be.
+// Value is one pattern that a field is compared with.
 type Value struct {
 	Type   string       `json:"type"`
 	Text   string       `json:"text,omitempty"` // without the wildcard
@@ -77,35 +78,35 @@ type Value struct {
 	Number uint16       `json:"number,omitempty"`
 }
 
-// Capability is what an enforcer can see (decision D27).
+// Capability is what an enforcer can see of the traffic.
 type Capability string
 
-// Capabilities. What one cannot see is left out of rules by the rule of the action: an ALLOW rule that needs it never matches; of a DENY, AUDIT or
-// CUSTOM rule the field alone is dropped, so that it matches more.
+// Capabilities. An ALLOW rule with a field that the enforcer cannot see never matches. In a DENY, AUDIT or CUSTOM rule
+// only that field is dropped, so the rule matches more.
 const (
-	HTTP    Capability = "http"    // Envoy, on a port of HTTP
-	TCP     Capability = "tcp"     // Envoy, on a port of which it sees connections only
+	HTTP    Capability = "http"    // Envoy on an HTTP port
+	TCP     Capability = "tcp"     // Envoy on a port where it sees only connections
 	Ztunnel Capability = "ztunnel" // identity, addresses and ports
 )
 
-// Query is one connection or request that is to be decided.
+// Query is one connection or request to decide.
 type Query struct {
 	Capability Capability
 	// Destination is the workload's address and port; the address may be zero.
 	Destination netip.AddrPort
 	Peer        Peer
-	Request     *Request // of HTTP; nil else
-	// External is what the provider of CUSTOM said.
+	Request     *Request // nil unless HTTP
+	// External is the CUSTOM provider's answer.
 	External External
 }
 
-// Peer is who is at the other end.
+// Peer is the caller.
 type Peer struct {
-	// ID as its certificate proved it; zero for plain text.
+	// ID is from the verified certificate; zero for plaintext.
 	ID trust.ID
-	// Source is the other end of the connection; Remote the client's address where proxies are between, zero: Source.
+	// Source is the direct peer's address. Remote is the client's address behind proxies; zero means Source.
 	Source, Remote netip.Addr
-	// ServerName that TLS asked for. ALPN as well.
+	// ServerName and ALPN are from the TLS handshake.
 	ServerName string
 	// Metadata is Envoy's dynamic metadata, by filter and key.
 	Metadata map[string]map[string]string
@@ -114,13 +115,14 @@ type Peer struct {
 // Request is an HTTP request.
 type Request struct {
 	Method, Host string
-	// Path as it came, with its query.
+	// Path is as received, with its query string.
 	Path string
 	// Headers by their names in lower case.
 	Headers map[string][]string
-	// Before are the headers as they came, where reading tokens has changed them: CUSTOM looks at these, as it is asked before. Nil: Headers.
+	// Before holds the original headers if token verification changed them. CUSTOM matches on these, because it runs
+	// first. Nil means Headers.
 	Before map[string][]string
-	// Claims of the token that was verified, nil without one. BadToken says why the one that came was not taken.
+	// Claims are those of the verified token, or nil. BadToken is why the request's token was rejected.
 	Claims   map[string]any
 	BadToken string
 }
@@ -159,7 +161,7 @@ func StringValue(s string) Value {
 	return Value{Type: Exact, Text: s}
 }
 
-// Pattern returns the value as a policy has it.
+// Pattern returns the value as it is written in a policy.
 func (v Value) Pattern() string {
 	switch v.Type {
 	case Present:
@@ -176,7 +178,7 @@ func (v Value) Pattern() string {
 	return v.Text
 }
 
-// RequestPrincipal returns what a value of FieldRequestPrincipal says of issuer and subject, which enforcers look at one by one.
+// RequestPrincipal splits a FieldRequestPrincipal value into issuer and subject, which enforcers match separately.
 func (v Value) RequestPrincipal() (issuer, subject Value) {
 	slash := strings.LastIndexByte(v.Text, '/')
 	before, after := v.Text, ""

@@ -9,7 +9,7 @@ import (
 // maxString bounds one value.
 const maxString = 64 << 10
 
-// Check says what is wrong with a rule that came from elsewhere: whatever compares by it relies on that.
+// Check validates a rule from an untrusted source. Matching relies on it.
 func (r Rule) Check() error {
 	for j, c := range r.From {
 		if err := c.check(); err != nil {
@@ -36,7 +36,7 @@ func (c Clause) check() error {
 	return nil
 }
 
-// kinds of values that fields take.
+// Value types that fields accept.
 var (
 	texts4    = []string{Exact, Prefix, Suffix, Present}
 	pathKinds = []string{Exact, Prefix, Suffix, Present, Template}

@@ -5,42 +5,46 @@ import (
 	"strings"
 )
 
-// Enforced is a policy as one kind of enforcer sees it: aliases of trust domains expanded, and without what it cannot express (decision D27).
+// Enforced is a policy as one kind of enforcer sees it: with trust domain aliases expanded, and without what the
+// enforcer cannot express.
 type Enforced struct {
-	*Authorization // as it stands in the set
-	// Action that is taken: Deny for what is broken, and where nobody can be asked.
+	*Authorization // the original, from the set
+	// Action is the effective action: Deny for an invalid policy, or one whose provider is unusable.
 	Action Action
-	// Rules that are left, each with its place in the policy. None: the policy never matches, but counts as being there.
+	// Rules are the remaining rules, each with its original index. A policy without any never matches, but still counts
+	// as present.
 	Rules []EnforcedRule
-	// Instead says why Action is not that of the policy; empty if it is.
+	// Instead is why Action differs from the policy's own action; empty if it does not. It becomes Decision.Why.
 	Instead string
 }
 
-// EnforcedRule is a rule and its place in Authorization.Rules.
+// EnforcedRule is a rule and its index in Authorization.Rules.
 type EnforcedRule struct {
 	Index int
 	Rule
 }
 
-// For returns the set's policies as an enforcer with a capability sees them, in the order of the set, and what it cannot express. It is the one place
-// that decides that: Decide and every compiler go by it. Callers must not change what they get.
+// For returns the set's policies, in order, as an enforcer with the capability sees them, and reports what it cannot
+// express so that nothing changes silently. Decide and every compiler use it, which keeps them in agreement. Callers
+// must not change the result.
 func (e *Effective) For(c Capability) ([]*Enforced, []Problem) {
 	v := e.view(c)
 	return v.policies, v.problems
 }
 
-// Inexpressible says what an enforcer with the capability cannot express of a policy, and what that does. Field names are those of the object.
+// Inexpressible reports the parts of a policy that an enforcer with the capability cannot express, and the effect.
+// Field names are those of the original object.
 func Inexpressible(a *Authorization, c Capability, compat string) []Problem {
 	_, problems := enforced(a, c, compat)
 	return problems
 }
 
-// enforced is the policy as an enforcer sees it, but for the providers of CUSTOM.
+// enforced returns the policy as an enforcer sees it, without checking CUSTOM providers.
 func enforced(a *Authorization, c Capability, compat string) (*Enforced, []Problem) {
 	e := &Enforced{Authorization: a, Action: a.Action}
 	if a.Broken != "" {
 		denies := *a
-		denies.DryRun = false // nobody may try out what is not valid
+		denies.DryRun = false // an invalid policy denies even if it is marked as a dry run
 		e.Authorization = &denies
 		e.Action, e.Rules = Deny, []EnforcedRule{{}}
 		e.Instead = a.Ref.String() + " is invalid, with no earlier valid version: all traffic to its target is denied. " + a.Broken
@@ -63,19 +67,19 @@ func enforced(a *Authorization, c Capability, compat string) (*Enforced, []Probl
 	return e, d.problems
 }
 
-// CompatIstio is Mesh.Compat that takes over where Istio fails open.
+// CompatIstio is the Mesh.Compat value that adopts Istio's behavior where it fails open.
 const CompatIstio = "istio"
 
-// dropper takes out of rules what a capability cannot see.
+// dropper removes the fields that a capability cannot see from rules.
 type dropper struct {
 	capability Capability
 	action     Action
-	// noop: what has no visible field matches nothing (upstream's ztunnel), where else it matches everything.
+	// noop makes a clause with no visible field match nothing, as in Istio's ztunnel, instead of everything.
 	noop     bool
 	problems []Problem
 }
 
-// rule returns what is left of a rule; not ok if it can never match.
+// rule returns what is left of a rule, or false if it can never match.
 func (d *dropper) rule(r Rule, index int) (Rule, bool) {
 	blind := d.blind(r)
 	if len(blind) == 0 {
@@ -102,7 +106,7 @@ func (d *dropper) rule(r Rule, index int) (Rule, bool) {
 	return out, true
 }
 
-// blind returns the matches of a rule that cannot be seen.
+// blind returns the rule's matches that the enforcer cannot see.
 func (d *dropper) blind(r Rule) []Match {
 	var out []Match
 	look := func(c Clause) {
@@ -127,7 +131,7 @@ func (d *dropper) clauses(cs []Clause) ([]Clause, bool) {
 	for _, c := range cs {
 		left := d.clause(c)
 		if d.noop && len(left) == 0 && len(c) > 0 {
-			continue // matches nothing, and others of the list may
+			continue // matches nothing, but other clauses may
 		}
 		out = append(out, left)
 	}
@@ -144,8 +148,8 @@ func (d *dropper) clause(c Clause) Clause {
 	return out
 }
 
-// where names an enforcer for people.
-func where(c Capability) string {
+// enforcerName names an enforcer in messages.
+func enforcerName(c Capability) string {
 	switch c {
 	case HTTP:
 		return "an HTTP proxy"
@@ -167,10 +171,11 @@ func (d *dropper) problem(m Match, rule string) {
 	case d.noop:
 		does = "it is ignored, and a clause with no other field matches nothing there (compat istio)"
 	}
-	d.problems = append(d.problems, Problem{Field: field, Message: fmt.Sprintf("%s cannot see %s: %s", where(d.capability), m.Field, does)})
+	d.problems = append(d.problems, Problem{Field: field, Message: fmt.Sprintf("%s cannot see %s: %s", enforcerName(d.capability), m.Field, does)})
 }
 
-// Unfit says why an enforcer cannot ask a provider; empty if it can. What is to be asked is denied then.
+// Unfit returns why an enforcer cannot call a provider, or "" if it can. Requests that need an unusable provider are
+// denied.
 func (p Provider) Unfit(c Capability) string {
 	host := p.Service[strings.LastIndexByte(p.Service, '/')+1:]
 	switch {
@@ -188,7 +193,7 @@ func (p Provider) Unfit(c Capability) string {
 	return ""
 }
 
-// providers judges who is to be asked by an enforcer. It returns why nobody can be, for each provider that is named by a policy; "" where one can.
+// providers maps each provider that a policy names to why the enforcer cannot call it, or to "" if it can.
 func (m *Mesh) providers(policies []*Authorization, c Capability) map[string]string {
 	bad := make(map[string]string)
 	for _, a := range policies {
@@ -237,14 +242,14 @@ func newView(e *Effective, c Capability) *view {
 	return v
 }
 
-// ready are the rules of a view, made ready to decide.
+// ready holds a view's rules, indexed for deciding.
 type ready struct {
 	policies []*Enforced
 	custom   RuleLayer
-	unasked  RuleLayer // of Custom whose provider cannot be asked: denied
+	unasked  RuleLayer // Custom rules whose provider is unusable; they deny
 	deny     RuleLayer
 	allow    RuleLayer
-	allows   int // ALLOW policies, also those without rules that are left
+	allows   int // ALLOW policies, including those with no rules left
 	// compiled are the rules of each policy, for Explain.
 	compiled [][]CompiledRules
 }
@@ -261,7 +266,7 @@ func newReady(v *view) *ready {
 	return r
 }
 
-// add files a policy under what it does. Those of a dry run decide nothing.
+// add adds a policy to the layer of its action. Dry-run policies decide nothing.
 func (r *ready) add(i int) {
 	p := r.policies[i]
 	compiled := make([]CompiledRules, len(p.Rules))

@@ -11,7 +11,7 @@ import (
 // MaxSetBytes bounds a set as JSON.
 const MaxSetBytes = 3 << 20
 
-// Encode returns the set as JSON, as DecodeSet takes it.
+// Encode returns the set as JSON for DecodeSet.
 func (s *Set) Encode() ([]byte, error) {
 	data, err := json.Marshal(s)
 	if err != nil {
@@ -25,8 +25,8 @@ func (s *Set) Encode() ([]byte, error) {
 	return data, nil
 }
 
-// DecodeSet reads what Encode wrote. It refuses what no Encode writes of valid policies: unknown fields, kinds of matches that do not exist, a mode
-// that is unset.
+// DecodeSet parses the output of Encode. It rejects anything that valid policies cannot produce, such as unknown
+// fields, unknown match types or an unset mode.
 func DecodeSet(data []byte) (*Set, error) {
 	if len(data) > MaxSetBytes {
 		return nil, fmt.Errorf("policy set has %d bytes; at most %d are allowed", len(data), MaxSetBytes)

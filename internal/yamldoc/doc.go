@@ -1,5 +1,6 @@
-// Package yamldoc owns YAML files with several documents, as people keep policies, workloads and assertions in them: which files of a folder count, where each document
-// begins, what it says it is, and its strict decoding, with errors in words of the file (words).
+// Package yamldoc reads YAML files with several documents. It lists the files in a directory, splits them into
+// documents, decodes those strictly, and words errors in terms of the file's lines and fields.
 //
-// It refuses to know any kind: a document that is none of the reader's is for the reader to pass over.
+// Commands and servers share it, so that what was checked is what is enforced. It knows no kinds: the caller skips
+// documents that it does not recognize.
 package yamldoc

@@ -11,17 +11,12 @@ import (
 	"strings"
 )
 
-// This file owns how errors of the YAML parser and of the strict JSON decoder are said to the people who wrote the file: the path of a field as
-// they would write it, what is wrong there, what is known, and what would be right. Config files and documents of policies say it alike by it.
-//
-// It refuses to say what type of Go's a field is where there is a word for it, and to read anything itself.
-
 var (
 	parser = strings.NewReplacer("yaml: ", "", "unmarshal errors:", "", "\n  ", " ", "\n", " ", " already set in map", " occurs twice")
-	lineOf = regexp.MustCompile(`\bline (\d+)(: |,)?`) // how the parser says where it stumbled
+	lineOf = regexp.MustCompile(`\bline (\d+)(: |,)?`) // the position in a parser error
 )
 
-// SyntaxError takes an error of the YAML parser apart: the line on which it stumbled, counted from 1, and what is wrong there. 0: it does not say the line.
+// SyntaxError splits a YAML parser error into its line (from 1, or 0 if unknown) and its message.
 func SyntaxError(err error) (line int, said string) {
 	said = parser.Replace(err.Error())
 	if m := lineOf.FindStringSubmatchIndex(said); m != nil {
@@ -29,19 +24,20 @@ func SyntaxError(err error) (line int, said string) {
 		said = said[:m[0]] + said[m[1]:]
 	}
 	said = strings.TrimSpace(said)
-	if !strings.Contains(err.Error(), "unmarshal errors:") { // those are of keys; others are the parser's words, which say little without this
+	if !strings.Contains(err.Error(), "unmarshal errors:") { // unmarshal errors are about keys; the parser's other messages need this context
 		said = "invalid YAML: " + said
 	}
 	return line, said
 }
 
-// FieldError is an error of a type's own unmarshalling, which says what is wrong by itself.
+// FieldError is an error from a type's own unmarshaler, whose message is shown as it is.
 type FieldError string
 
-// Error says what is wrong.
+// Error returns the message.
 func (w FieldError) Error() string { return string(w) }
 
-// DecodingError says an error of the JSON decoder in words of the file; nil is nil, and other errors are as they are.
+// DecodingError rewords a JSON decoder error for the author of the file, with the field's path and the expected value
+// instead of Go types. It returns nil and other errors unchanged.
 func DecodingError(err error) error {
 	if e, ok := errors.AsType[*jsontext.SyntacticError](err); ok && errors.Is(e, jsontext.ErrDuplicateName) {
 		return fmt.Errorf("%s occurs twice", FieldPath(e.JSONPointer))
@@ -61,7 +57,7 @@ func DecodingError(err error) error {
 	case errors.Is(e, json.ErrUnknownName):
 		return fmt.Errorf("unknown field %q; known fields are %s", field, strings.Join(fieldNames(e.GoType), ", "))
 	case field == "" && len(fieldNames(e.GoType)) > 0:
-		return errors.New("expected a mapping with fields such as " + some(e.GoType))
+		return errors.New("expected a mapping with fields such as " + exampleFields(e.GoType))
 	case field == "":
 		return fmt.Errorf("expected %s", kindName(e.GoType))
 	}
@@ -84,7 +80,7 @@ func FieldPath(p jsontext.Pointer) string {
 	return b.String()
 }
 
-// fieldNames are those of a struct, those of what it embeds among them; of a pointer or list, those of what it leads to.
+// fieldNames returns the JSON field names of a struct, including embedded ones. It follows pointers and slices.
 func fieldNames(t reflect.Type) []string {
 	for t != nil && (t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice) {
 		t = t.Elem()
@@ -103,12 +99,12 @@ func fieldNames(t reflect.Type) []string {
 	return names
 }
 
-// maxSome bounds the names in "such as".
-const maxSome = 5
+// maxExampleFields limits the field names after "such as".
+const maxExampleFields = 5
 
-func some(t reflect.Type) string {
+func exampleFields(t reflect.Type) string {
 	names := fieldNames(t)
-	return strings.Join(names[:min(len(names), maxSome)], ", ")
+	return strings.Join(names[:min(len(names), maxExampleFields)], ", ")
 }
 
 func kindName(t reflect.Type) string {
@@ -131,7 +127,7 @@ func kindName(t reflect.Type) string {
 	case reflect.Slice:
 		return "a list, such as [a, b]"
 	case reflect.Struct:
-		if names := some(t); names != "" {
+		if names := exampleFields(t); names != "" {
 			return "a mapping with fields such as " + names
 		}
 		return "a mapping"

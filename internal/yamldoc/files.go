@@ -9,15 +9,15 @@ import (
 	"strings"
 )
 
-// MaxFiles bounds the files of a folder with all below it, and likewise its folders.
+// MaxFiles limits the number of files, and of directories, in a directory tree.
 const MaxFiles = 10_000
 
-// Files returns the files that a path stands for, in the order of their names: itself, or, of a folder and all below it, those whose names end in .yaml,
-// .yml or .json. Commands and servers both go by it, so that what was checked is what is enforced.
+// Files returns path itself if it is not a directory, or else the .yaml, .yml and .json files below it, sorted by name.
 //
-// Links are followed and hidden names left out, which is how the volume of a ConfigMap has each file once. A link to nothing that is named as such a
-// file is listed, for the reader to complain of. Whatever else may have held objects is an error, lest they count as taken away: a folder that cannot be
-// read, any other link to nothing, a pipe or device of such a name.
+// It follows symlinks and skips hidden names, so each file of a ConfigMap volume is listed once. A broken symlink with
+// one of these extensions is listed, so that reading it fails. Anything else that may have held objects is an error, so
+// that they are not treated as deleted: an unreadable directory, any other broken symlink, or a pipe or device with one
+// of these extensions.
 func Files(path string) ([]string, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -40,7 +40,7 @@ type listing struct {
 	folders int
 }
 
-// add lists a folder; within are that folder and those that it lies in.
+// add lists a directory. within holds it and its ancestors, to detect symlink loops.
 func (l *listing) add(folder string, within []fs.FileInfo) error {
 	entries, err := os.ReadDir(folder)
 	if err != nil {

@@ -24,9 +24,9 @@ const (
 
 // Document is one object of a file.
 type Document struct {
-	// Line on which it begins; of an item of a list, that of the list.
+	// Line is where the document starts; for a list item, where the list does.
 	Line int
-	// Item of a list, from 0; -1 if it is a document of its own.
+	// Item is the index in a list, or -1 for a top-level document.
 	Item                              int
 	APIVersion, Kind, Namespace, Name string
 	JSON                              []byte
@@ -41,7 +41,7 @@ func (d Document) Group() string {
 	return group
 }
 
-// At says where the document is, for people.
+// At returns the document's location, for messages.
 func (d Document) At(source string) string {
 	if d.Item >= 0 {
 		return fmt.Sprintf("%s:%d: items[%d]", source, d.Line, d.Item)
@@ -49,20 +49,20 @@ func (d Document) At(source string) string {
 	return fmt.Sprintf("%s:%d", source, d.Line)
 }
 
-// Error is what is wrong with a file, and where.
+// Error is an error at a line of a file.
 type Error struct {
 	Line int
 	Err  error
 }
 
-// Error says the line and what is wrong.
+// Error returns the line and the message.
 func (e *Error) Error() string { return fmt.Sprintf("line %d: %v", e.Line, e.Err) }
 
-// Unwrap returns what is wrong.
+// Unwrap returns the underlying error.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Read returns the documents of a file, those in lists one by one. What is empty is left out. The file is UTF-8, or UTF-16 with a byte order mark.
-// The error is an *Error where a line is known.
+// Read returns a file's documents, with lists expanded and empty documents omitted. The file is UTF-8, or UTF-16 with a
+// byte order mark. The error is an *Error if the line is known.
 func Read(data []byte) ([]Document, error) {
 	if len(data) > MaxFile {
 		return nil, fmt.Errorf("file is larger than %d bytes; split it", MaxFile)
@@ -94,7 +94,7 @@ func One(data []byte) ([]byte, error) {
 
 // plain returns a file as UTF-8 without a byte order mark, with line feeds alone between its lines (YAML 1.2, sections 5.2 and 5.4).
 func plain(data []byte) []byte {
-	if text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data); err == nil { // else the parser says what is wrong
+	if text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data); err == nil { // otherwise the parser reports the error
 		data = text
 	}
 	return bytes.ReplaceAll(bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
@@ -111,7 +111,7 @@ type part struct {
 	text []byte
 }
 
-// split cuts at the lines --- and ...; line is the first of the part that says something.
+// split splits at --- and ... lines. Each part's line is its first with content.
 func split(data []byte) []part {
 	var parts []part
 	var now part
@@ -142,7 +142,8 @@ func split(data []byte) []part {
 	return parts
 }
 
-// toJSON returns all that a part says. The conversion stops where the first document ends, so the parser is asked whether that is the end of the part.
+// toJSON converts a part to JSON. The conversion silently stops at the end of the first document, and what follows
+// could be a DENY policy, so trailing content is an error.
 func (p part) toJSON() ([]byte, error) {
 	text, err := yaml.YAMLToJSONStrict(p.text)
 	if err != nil {
@@ -157,7 +158,7 @@ func (p part) toJSON() ([]byte, error) {
 	return text, nil
 }
 
-// head is what each object says of itself.
+// head holds the identifying fields of an object.
 type head struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
@@ -189,7 +190,7 @@ func read(p part) ([]Document, error) {
 		if err := json.Unmarshal(item, &one); err != nil {
 			return nil, &Error{p.line, fmt.Errorf("items[%d]: %w", i, DecodingError(err))}
 		}
-		if one.Kind == "" && h.Kind != "List" { // lists of one kind need not say it again
+		if one.Kind == "" && h.Kind != "List" { // items of a typed list may omit their kind
 			one.Kind, one.APIVersion = strings.TrimSuffix(h.Kind, "List"), h.APIVersion
 		}
 		all = append(all, one.document(p.line, i, item))
@@ -201,8 +202,8 @@ func (h *head) document(line, item int, text []byte) Document {
 	return Document{line, item, h.APIVersion, h.Kind, h.Metadata.Namespace, h.Metadata.Name, text}
 }
 
-// yamlError puts an error of the YAML parser, which counts from the part's first line, and takes more than line feeds for ends of lines, into words
-// of the file.
+// yamlError converts a YAML parser error to a line in the file. The parser counts from the start of the part, and
+// treats more characters than line feeds as line breaks.
 func yamlError(p part, err error) error {
 	line, said := SyntaxError(err)
 	return &Error{p.line + min(max(line-1, 0), bytes.Count(p.text, []byte("\n"))), errors.New(said)}
@@ -213,5 +214,5 @@ func (d Document) Decode(into any) error {
 	return DecodingError(json.Unmarshal(d.JSON, into, json.RejectUnknownMembers(true)))
 }
 
-// DecodePart reads what is known of the document into a struct and passes over the rest, for objects that have more fields than the reader needs.
+// DecodePart is like Decode, but ignores unknown fields.
 func (d Document) DecodePart(into any) error { return DecodingError(json.Unmarshal(d.JSON, into)) }

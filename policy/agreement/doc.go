@@ -1,5 +1,5 @@
-// Package agreement holds, by its tests, that all ways of deciding agree (invariant 9): Decide, the evaluation of what is compiled for Envoy on
-// HTTP and TCP and for ztunnel, the verifier of tokens, the reader of Istio's objects, and a real Envoy.
+// Package agreement tests that every way of deciding a request agrees: Decide, the evaluators of the Envoy (HTTP and
+// TCP) and ztunnel output, the token verifier, the Istio parser, and a real Envoy.
 //
-// It has no code of its own besides tests. What they count is printed: run them with -v.
+// It contains only tests. Run them with -v to see how many cases were compared.
 package agreement

@@ -1,5 +1,6 @@
-// Package assert owns the assertions that people keep beside their policies: documents of kind PolicyTest that say who should be let in
-// where, and by which policy; their strict reading, the requests that they stand for, and whether a decision is what was wanted.
+// Package assert parses PolicyTest documents, expands their assertions into requests, and checks decisions against
+// them.
 //
-// It refuses to decide, to read files and to pass over an assertion that stands for no request: what decides is handed in.
+// Parsing is strict, and an assertion that expands to no request is an error. The caller reads the files and makes the
+// decisions.
 package assert

@@ -39,7 +39,8 @@ func Present(set *policy.Set, q policy.Query, claims map[string]any, token strin
 	return q, nil
 }
 
-// KeylessError says that a token cannot be judged, as the keys of its issuer are not known here: what became of it would be a guess.
+// KeylessError reports that a token cannot be verified because its issuer's keys are not available. It is an error
+// rather than a denial, which would be a guess.
 type KeylessError struct{ Issuer string }
 
 // Error says so.

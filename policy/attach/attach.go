@@ -1,8 +1,8 @@
-// Package attach owns which policies count for which workload: it takes objects as they come from their sources, and keeps for each
-// workload that is followed the one set of all that counts for it. A change is worked out for the workloads alone that it touches.
+// Package attach computes which policies apply to which workload. It takes objects from their sources and maintains one
+// policy set per subscribed workload, recomputing only the sets that a change affects.
 //
-// It refuses to let an object that became invalid widen anything: its last good state counts, and where it never had one, everything is denied that it
-// is for (decision D26). It knows no file, no network and no clock.
+// An invalid object never widens access: its last valid version stays in effect, and if it has none, all traffic to its
+// target is denied. The package uses no files, network or clock.
 package attach
 
 import (
@@ -28,7 +28,8 @@ type Attacher struct {
 	touched    uint64
 }
 
-// New returns an Attacher that knows nothing. Sets are nil until each of the sources is ready: what is not known yet is not empty (decision D26).
+// New returns an empty Attacher. Sets are nil until every source is ready, so that "not loaded yet" is never mistaken
+// for "no policies".
 func New(mesh policy.Mesh, sources ...string) *Attacher {
 	a := &Attacher{mesh: withDefaults(mesh), waiting: make(map[string]bool), entries: make(map[policy.Ref]*entry), shelf: make(shelf),
 		followed: make(map[string]*node), places: newPlaces()}

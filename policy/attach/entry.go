@@ -47,7 +47,7 @@ func (e *entry) counts() *policy.Object {
 	return v.newest
 }
 
-// partOf returns what an object adds. One with errors denies everything that it is for, whatever its kind is (decision D26).
+// partOf returns what an object adds to a set. An object with errors, of any kind, denies all traffic to its target.
 func partOf(o *policy.Object) part {
 	p := part{object: o}
 	switch {

@@ -1,5 +1,5 @@
-// Package compare owns what changes between two states of the policies: for each workload, port and peer the requests that are decided otherwise,
-// among those that the rules of both states tell apart.
+// Package compare finds the requests whose decision differs between two policy sets, for each workload, port and peer.
 //
-// It refuses to prove that nothing else changes: it tries requests, as many as the rules give rise to, and says when those were too many.
+// It tries requests generated from the rules of both sets, so it does not prove that nothing else changes. It reports
+// when the rules generate too many requests to try.
 package compare

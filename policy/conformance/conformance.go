@@ -1,7 +1,5 @@
-// Package conformance finds the public test inputs with their expected outputs, which lie beside the project: ../shared/conformance from its root,
-// or where CONFORMANCE_DIR says.
-//
-// It refuses to let tests pass in CI without them.
+// Package conformance locates the public conformance inputs and their expected outputs: in CONFORMANCE_DIR, or else in
+// ../shared/conformance relative to the repository root.
 package conformance
 
 import (
@@ -10,13 +8,13 @@ import (
 	"testing"
 )
 
-// Dir returns a folder of the inputs. Without them the test is skipped, because they are not part of the
-// repository. It fails if CONFORMANCE_DIR is set and lacks them.
+// Dir returns a directory of the inputs. Without them the test is skipped, because they are not part of the repository.
+// It fails if CONFORMANCE_DIR is set and lacks them.
 func Dir(t testing.TB, folder string) string {
 	t.Helper()
 	dir := os.Getenv("CONFORMANCE_DIR")
 	if dir == "" {
-		root, err := os.Getwd() // the package's folder
+		root, err := os.Getwd() // the package's directory
 		for ; err == nil; root = filepath.Dir(root) {
 			if _, no := os.Stat(filepath.Join(root, "go.mod")); no == nil || root == filepath.Dir(root) {
 				break

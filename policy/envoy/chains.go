@@ -11,22 +11,17 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// This file makes the listener of a workload's port: filter chains by the mode of mTLS (STRICT, PERMISSIVE, DISABLE) and the protocol, each with
-// the filters of the workload's policies before the workload itself.
-//
-// It takes no connection that no chain is for: plain text to STRICT, and TLS that is not the mesh's to a permissive port of HTTP, are closed.
-
 // Protocol is what a port speaks.
 type Protocol string
 
-// Protocols of ports. Auto tells HTTP from the rest by the first bytes, or by ALPN.
+// Port protocols. Auto detects HTTP from the first bytes or from ALPN.
 const (
 	ProtocolHTTP Protocol = "http"
 	ProtocolTCP  Protocol = "tcp"
 	ProtocolAuto Protocol = "auto"
 )
 
-// ALPN by which clients of the mesh say so. Only those reach mTLS on a permissive port: other TLS is the workload's own.
+// ALPN values that identify mesh clients. Only they reach mTLS on a permissive port; other TLS belongs to the workload.
 var (
 	meshALPN     = []string{"istio", "istio-peer-exchange", "istio-http/1.0", "istio-http/1.1", "istio-h2"}
 	meshHTTPALPN = []string{"istio-http/1.0", "istio-http/1.1", "istio-h2"}
@@ -35,7 +30,7 @@ var (
 	plainHTTP = []string{"http/1.0", "http/1.1", "h2c"}
 )
 
-// Ciphers are those of TLS 1.2, the best first; TLS 1.3 has its own.
+// Ciphers are the TLS 1.2 cipher suites, in order of preference. TLS 1.3 has its own.
 var Ciphers = []string{
 	"ECDHE-ECDSA-AES256-GCM-SHA384", "ECDHE-RSA-AES256-GCM-SHA384", "ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-RSA-AES128-GCM-SHA256",
 	"AES256-GCM-SHA384", "AES128-GCM-SHA256",
@@ -52,7 +47,7 @@ type InboundTLS struct {
 	Min13   bool
 }
 
-// ChainOptions are of the chains of one port.
+// ChainOptions configures the filter chains of one port.
 type ChainOptions struct {
 	Mode     policy.Mode
 	Protocol Protocol
@@ -61,16 +56,17 @@ type ChainOptions struct {
 	TLS       InboundTLS
 }
 
-// chain is one of a port's.
+// chain is one filter chain of a port.
 type chain struct {
 	name      string
-	transport string   // that it is for; empty: any
-	alpn      []string // that it is for; none: any
+	transport string   // to match; empty: any
+	alpn      []string // to match; none: any
 	mtls      bool
 	http      bool
 }
 
-// chainsOf returns the chains by mode and protocol. Where several match, Envoy takes the one that says most of the transport, then of ALPN.
+// chainsOf returns the chains for a mode and protocol. If several match, Envoy picks the most specific by transport,
+// then by ALPN.
 func chainsOf(mode policy.Mode, p Protocol) ([]chain, error) {
 	const tls, raw = "tls", "raw_buffer"
 	switch mode {
@@ -110,7 +106,9 @@ func chainsOf(mode policy.Mode, p Protocol) ([]chain, error) {
 	return nil, fmt.Errorf("protocol %q; it should be http, tcp or auto", p)
 }
 
-// Chains returns the filter chains of a port. A listener with them needs the filters of Inspectors.
+// Chains returns a port's filter chains for its mTLS mode and protocol. The listener also needs the filters from
+// Inspectors. Envoy closes a connection that matches no chain: plaintext to a STRICT port, or non-mesh TLS to a
+// permissive HTTP port.
 func Chains(o ChainOptions) ([]*listenerv3.FilterChain, error) {
 	of, err := chainsOf(o.Mode, o.Protocol)
 	if err != nil {
@@ -135,7 +133,7 @@ func Chains(o ChainOptions) ([]*listenerv3.FilterChain, error) {
 	return out, nil
 }
 
-// socket takes only clients whose certificate the bundle vouches for.
+// socket accepts only clients whose certificate verifies against the bundle.
 func (t InboundTLS) socket(http bool) (*corev3.TransportSocket, error) {
 	source := t.Source
 	if source == nil {

@@ -1,7 +1,9 @@
-// Package envoy compiles the policies of one workload for Envoy: HTTP and TCP filters in the order in which they count (CUSTOM, tokens, AUDIT, DENY,
-// ALLOW), also as extensions that an Envoy takes by name from its agent (ECDS). What each filter has inside is in the rooms below: rbac, jwtauthn,
-// extauthz. Listeners are in inbound.
+// Package envoy compiles one workload's policies for Envoy: HTTP and TCP filters in evaluation order (CUSTOM, tokens,
+// AUDIT, DENY, ALLOW), the same filters as named ECDS extensions, and complete inbound listeners.
 //
-// It decides nothing by itself: what a proxy cannot see was dropped by policy.Effective.For. It refuses what Envoy cannot match, and it never widens:
-// what cannot be asked is denied.
+// policy.Effective.For has already dropped what a proxy cannot see. Anything else that Envoy cannot match exactly is an
+// error. Access is never widened: requests that need an unusable provider are denied.
+//
+// An HTTP filter checks each request, but a network filter checks only new connections, so a policy change closes no
+// connection.
 package envoy

@@ -8,34 +8,37 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Options of compiling. The zero value is for a listener whose chains are those of the room inbound.
+// Options configures Compile. The zero value suits a listener whose filter chains come from Chains.
 type Options struct {
-	// PeerInRBAC denies peers without an identity where PeerAuthentication says STRICT: for an Envoy whose listener is not ours.
+	// PeerInRBAC enforces STRICT in the RBAC filter, by denying peers without a SPIFFE ID. It is for listeners that
+	// this package did not build. DISABLE is a property of the listener and cannot be enforced that way.
 	PeerInRBAC bool
-	// Port is the workload's, if Envoy's listener has another one. 0: the one that the connection came to.
+	// Port is the workload's port, if Envoy listens on a different one. Zero means the connection's destination port.
 	Port uint16
 	// AgentCluster is the cluster of the node's agent, for providers of type agent. Default DefaultAgentCluster.
 	AgentCluster string
 }
 
-// DefaultAgentCluster is what docs/envoy.md calls the cluster at which the node's agent serves.
+// DefaultAgentCluster is the name that docs/envoy.md gives to the cluster of the node's agent.
 const DefaultAgentCluster = "chancery_agent"
 
 // Config is what an Envoy enforces for one workload. Callers must not change it.
 type Config struct {
-	// HTTP are the filters of a connection manager, in order, the router not among them; TCP those before the proxy of a TCP port.
+	// HTTP are the connection manager's filters, in order, without the router. TCP are the filters before the TCP
+	// proxy.
 	HTTP []*hcmv3.HttpFilter
 	TCP  []*listenerv3.Filter
-	// Clusters are those of providers, by name.
+	// Clusters are the providers' clusters, sorted by name.
 	Clusters []*clusterv3.Cluster
-	// Problems are what could not be done as the objects say, and what was done in place of it.
-	// Their fields have the object before them, as those of policy.Effective.For do, whose problems are not said again.
+	// Problems lists what could not be compiled as written, and what was done instead. Each field is prefixed with its
+	// object, as in policy.Effective.For, whose problems are not repeated.
 	Problems []policy.Problem
 
 	http, tcp stack
 }
 
-// Compile returns what an Envoy does for a workload. The same workload and options give the same bytes.
+// Compile returns the Envoy configuration for a workload. The same set and options give the same bytes, so a restart
+// changes nothing for a proxy.
 func Compile(e *policy.Effective, o Options) (*Config, error) {
 	if o.AgentCluster == "" {
 		o.AgentCluster = DefaultAgentCluster

@@ -23,13 +23,9 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// This file writes a provider of CUSTOM as Envoy's filters ext_authz, for HTTP and TCP, and the clusters that they ask. A filter asks only about
-// what the RBAC filter before it has matched, which says so in metadata.
-//
-// It refuses providers that cannot be asked: what CUSTOM matches is then denied by who calls it.
-
 const (
-	// ShadowPrefix is what the RBAC filter before has its results under; effectiveID is the one that names the policy.
+	// ShadowPrefix is the metadata prefix of the preceding RBAC filter's results; effectiveID is the key that names the
+	// matched policy. An ext_authz filter calls its provider only for requests that this metadata marks.
 	ShadowPrefix = "istio_ext_authz_"
 	effectiveID  = ShadowPrefix + "shadow_effective_policy_id"
 
@@ -39,30 +35,31 @@ const (
 	defaultTimeout = 600 * time.Second
 )
 
-// Metadata by which a proxy's configuration tells the agent more (grpc_service.initial_metadata).
+// Metadata keys that a proxy's configuration can send to the agent (grpc_service.initial_metadata).
 const (
-	// MetadataProvider says that the agent is asked as a provider of CUSTOM: the proxy itself asks those of other names, and verifies tokens.
+	// MetadataProvider marks a call to the agent as a CUSTOM provider. The proxy then calls other providers and
+	// verifies tokens itself.
 	MetadataProvider = "chancery-custom-provider"
-	// MetadataPort is the workload's port, where the proxy's listener has another one.
+	// MetadataPort is the workload's port, if the proxy listens on a different one.
 	MetadataPort = "chancery-port"
 	// MetadataRemote is the client's address as the proxy knows it: %DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%.
 	MetadataRemote = "chancery-remote-ip"
 )
 
-// AgentProvider is how the node's agent is asked.
+// AgentProvider describes how to call the node's agent.
 type AgentProvider struct {
 	Cluster string
-	Port    uint16   // the workload's; 0: that of the listener
-	Filters []string // whose metadata policies look at
+	Port    uint16   // the workload's port; 0: the listener's
+	Filters []string // filters whose metadata the policies match on
 }
 
-// PolicyPrefix is what the names of a provider's RBAC policies begin with.
+// PolicyPrefix returns the name prefix of a provider's RBAC policies.
 func PolicyPrefix(provider string) string { return allPolicies + provider + "-" }
 
-// allPolicies is what those of all providers begin with.
+// allPolicies is the name prefix shared by the policies of all providers.
 const allPolicies = "istio-ext-authz-"
 
-// ExtAuthzCheck says why a provider cannot be asked on HTTP or TCP.
+// ExtAuthzCheck returns why a provider cannot be called on HTTP or TCP. The caller then denies what CUSTOM matches.
 func ExtAuthzCheck(p policy.Provider, agentCluster string, http bool) error {
 	switch {
 	case p.Invalid != "":
@@ -148,15 +145,16 @@ func ExtAuthzTCP(name string, p policy.Provider, agent AgentProvider) *tcpv3.Ext
 	return f
 }
 
-// ExtAuthzUnused returns filters for where one must be and nobody is to be asked: they ask a cluster that there is not, and so deny, if the RBAC filter
-// before them has matched something after all.
+// ExtAuthzUnused returns placeholder filters for a workload without a provider. They call a cluster that does not
+// exist, and so deny, if the preceding RBAC filter matches something after all.
 func ExtAuthzUnused() (*httpv3.ExtAuthz, *tcpv3.ExtAuthz) {
 	none := policy.Provider{Type: "grpc", Service: "none.invalid", Port: 1}
 	return ExtAuthzHTTP("", none, AgentProvider{}), ExtAuthzTCP("", none, AgentProvider{})
 }
 
-// ExtAuthzAlone has a filter ask about whatever the RBAC filter before it has matched, for any provider. It is for a proxy that takes the two apart from each
-// other: while it has the new one of the one and the old one of the other, or has rejected one, nothing that CUSTOM matches should pass unasked.
+// ExtAuthzAlone makes a filter call its provider for anything that the preceding RBAC filter matched, for any provider.
+// A proxy receives the two filters separately. While it has one new and one old, or has rejected one, no request that
+// CUSTOM matches may pass unchecked.
 func ExtAuthzAlone(f proto.Message) proto.Message {
 	switch f := f.(type) {
 	case *httpv3.ExtAuthz:
@@ -167,12 +165,12 @@ func ExtAuthzAlone(f proto.Message) proto.Message {
 	return f
 }
 
-// matched looks for a policy of just this provider: "[" cannot be in the name of another that only begins like it.
+// matched matches the policies of exactly this provider: "[" cannot occur in a longer name with the same prefix.
 func matched(filter, provider string) *matcherv3.MetadataMatcher {
 	return matching(filter, PolicyPrefix(provider)+"ns[")
 }
 
-// matching looks for a policy whose name begins so.
+// matching matches a policy whose name has the prefix.
 func matching(filter, prefix string) *matcherv3.MetadataMatcher {
 	return &matcherv3.MetadataMatcher{
 		Filter: filter,
@@ -218,7 +216,7 @@ func clusterName(p policy.Provider, agentCluster string) string {
 	return fmt.Sprintf("outbound|%d||%s", p.Port, host(p))
 }
 
-// patterns reads names of headers as Istio has them: x, x* or *x.
+// patterns parses Istio's header name patterns: x, x* or *x.
 func patterns(names []string) *matcherv3.ListStringMatcher {
 	if len(names) == 0 {
 		return nil
@@ -243,7 +241,7 @@ func patterns(names []string) *matcherv3.ListStringMatcher {
 	return l
 }
 
-// ProviderCluster returns the cluster of a provider; nil for the node's agent, which Envoy knows for its certificates.
+// ProviderCluster returns a provider's cluster, or nil for the node's agent, which Envoy already has a cluster for.
 func ProviderCluster(p policy.Provider) (*clusterv3.Cluster, error) {
 	if p.Type == "agent" {
 		return nil, nil

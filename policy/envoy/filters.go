@@ -22,7 +22,7 @@ const (
 	dryRunDeny  = "istio_dry_run_deny_"
 )
 
-// Names of the extensions that an Envoy takes over ECDS. Each is always there; one that has nothing to do does nothing.
+// Names of the ECDS extensions. All are always served; one with no rules has no effect.
 const (
 	HTTPCustom   = "chancery.http.custom"
 	HTTPExtAuthz = "chancery.http.ext_authz"
@@ -37,17 +37,17 @@ const (
 	TCPAllow     = "chancery.tcp.allow"
 )
 
-// filter is one of Envoy's, before it is told which kind of port it is for.
+// filter is an Envoy filter before it is wrapped for HTTP or TCP.
 type filter struct {
 	kind    string
 	rules   *rbacv3.RBAC
 	shadow  *rbacv3.RBAC
 	prefix  string
 	message proto.Message // if it is not an RBAC filter
-	written **anypb.Any   // where what was written once is kept; nil: nowhere
+	written **anypb.Any   // cache of the encoded config; nil: not cached
 }
 
-// filters are those of a stack that do something, in order.
+// filters returns the stack's non-empty filters, in order.
 func (s *stack) filters(http bool) []filter {
 	var out []filter
 	for _, c := range s.custom {
@@ -69,7 +69,7 @@ func (s *stack) filters(http bool) []filter {
 	return out
 }
 
-// asked says in metadata which policy of a provider matches; it denies nothing.
+// asked records in metadata which of a provider's policies matches. It denies nothing.
 func asked(policies map[string]*rbacv3.Policy) filter {
 	return filter{kind: "rbac", shadow: set(rbacv3.RBAC_DENY, policies), prefix: ShadowPrefix}
 }
@@ -89,7 +89,7 @@ func (r *rules) filter() filter {
 	return f
 }
 
-// set returns nil for no policies, as Envoy takes a set of none for one that nothing matches.
+// set returns nil for no policies, because Envoy treats an empty rule set as one that nothing matches.
 func set(action rbacv3.RBAC_Action, policies map[string]*rbacv3.Policy) *rbacv3.RBAC {
 	if len(policies) == 0 {
 		return nil
@@ -113,7 +113,7 @@ func (f filter) config(http bool) (*anypb.Any, error) {
 	return Pack(m)
 }
 
-// keep is config that need not be written a second time, for the extensions.
+// keep is like config, but caches the result for the extensions.
 func (f filter) keep(http bool) (*anypb.Any, error) {
 	a, err := f.config(http)
 	if f.written != nil {
@@ -146,8 +146,8 @@ func (s *stack) tcpFilters() ([]*listenerv3.Filter, error) {
 	return out, nil
 }
 
-// ECDS returns the extensions by name: all of them, always. Only one provider can be asked over them; what CUSTOM policies of others match is denied, and
-// ECDSProblems say so.
+// ECDS returns all extensions by name. They can call only one provider; requests that match other providers' CUSTOM
+// policies are denied, and ECDSProblems reports that.
 func (c *Config) ECDS() (map[string]*corev3.TypedExtensionConfig, error) {
 	out := map[string]*corev3.TypedExtensionConfig{}
 	for _, http := range []bool{true, false} {
@@ -166,11 +166,11 @@ func (c *Config) ECDS() (map[string]*corev3.TypedExtensionConfig, error) {
 	return out, nil
 }
 
-// ECDSProblems are those of the extensions alone, besides Problems.
+// ECDSProblems returns the problems that affect only the extensions, in addition to Problems.
 func (c *Config) ECDSProblems() []policy.Problem {
 	var out []policy.Problem
 	var first string
-	for _, cu := range c.http.custom { // a provider that cannot be asked on TCP has a problem already
+	for _, cu := range c.http.custom { // a provider that is unusable on TCP was already reported
 		if len(cu.asked) == 0 {
 			continue
 		}
@@ -187,7 +187,7 @@ func (c *Config) ECDSProblems() []policy.Problem {
 	return out
 }
 
-// extensions are the filters of a stack, by the names of ECDS.
+// extensions returns the stack's filters by ECDS name.
 func (s *stack) extensions(http bool) map[string]filter {
 	unusedHTTP, unusedTCP := ExtAuthzUnused()
 	denied, one := s.single()
@@ -210,7 +210,7 @@ func (s *stack) extensions(http bool) map[string]filter {
 		HTTPAudit: s.audit.filter(), HTTPDeny: s.deny.filter(), HTTPAllow: s.allow.filter()}
 }
 
-// single returns the first provider that can be asked, nil if there is none, and what is denied of all others.
+// single returns the first usable provider, or nil, and the rules that deny what all others match.
 func (s *stack) single() (denied map[string]*rbacv3.Policy, one *custom) {
 	denied = map[string]*rbacv3.Policy{}
 	for i, c := range s.custom {
@@ -230,13 +230,13 @@ func (s *stack) single() (denied map[string]*rbacv3.Policy, one *custom) {
 	return denied, one
 }
 
-// Nothing returns what an Envoy enforces for a workload of which nothing is known (decision D26): all is denied.
+// Nothing returns the configuration for a workload whose policies are not known yet. It denies everything.
 func Nothing() *Config {
 	c := &Config{http: newStack(AgentProvider{}), tcp: newStack(AgentProvider{})}
-	c.http.jwt = JWTFilter([]*policy.RequestAuthentication{{Rules: []policy.JWTRule{{}}}}) // takes no token of anybody
+	c.http.jwt = JWTFilter([]*policy.RequestAuthentication{{Rules: []policy.JWTRule{{}}}}) // accepts no token
 	for _, s := range []*stack{&c.http, &c.tcp} {
-		// Each of the three denies by itself: a proxy takes them apart from each other, and what it has taken of the first policies that are known must
-		// not let pass what the rest of them would deny.
+		// Each of the three denies on its own. A proxy receives them separately, and a partly applied first policy set
+		// must not allow what the rest of it would deny.
 		s.custom = []custom{{denied: map[string]*rbacv3.Policy{nothingKnown: RBACEverything()}}}
 		s.deny.active[nothingKnown] = RBACEverything()
 		s.allow.active[nothingKnown] = RBACNever()
@@ -246,12 +246,12 @@ func Nothing() *Config {
 		c.TCP, err = c.tcp.tcpFilters()
 	}
 	if err != nil {
-		panic("envoy: " + err.Error()) // a constant that cannot be written
+		panic("envoy: " + err.Error()) // encoding a constant cannot fail
 	}
 	return c
 }
 
-// PathNormalization sets what a connection manager does to paths before filters look at them.
+// PathNormalization configures how a connection manager normalizes paths before filters see them.
 func PathNormalization(p policy.PathNormalization, m *hcmv3.HttpConnectionManager) {
 	if p == policy.PathNone {
 		return

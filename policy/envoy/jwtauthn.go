@@ -18,16 +18,12 @@ import (
 	"github.com/chancery-project/chancery/policy/jwt"
 )
 
-// This file writes RequestAuthentication as Envoy's filter jwt_authn: what tokens are verified, where they are looked for, and that a request
-// without any is taken.
-//
-// It fetches no keys. A rule whose keys are not known verifies nothing: each token of its issuer is refused, never taken unseen.
-
-// payload is the key in Envoy's metadata at which the claims of a verified token are. The RBAC filter looks there.
+// payload is the metadata key of a verified token's claims, which the RBAC filter reads.
 const payload = "payload"
 
-// JWTFilter returns the filter for all rules of a workload, in the order of their issuers; one that does nothing if there are none. A rule without an issuer
-// takes tokens of any that its keys verify.
+// JWTFilter returns the jwt_authn filter for a workload's rules, ordered by issuer. Without rules it has no effect. It
+// accepts requests without a token. A rule without an issuer accepts any token that its keys verify, and a rule without
+// keys rejects all tokens from its issuer.
 func JWTFilter(requests []*policy.RequestAuthentication) *jwtv3.JwtAuthentication {
 	var rules []policy.JWTRule
 	for _, r := range requests {
@@ -52,8 +48,8 @@ func JWTFilter(requests []*policy.RequestAuthentication) *jwtv3.JwtAuthenticatio
 	return f
 }
 
-// requirement: some token verifies, or there is no token that any provider would verify. One that is there and bad is refused, even beside a good
-// one of an issuer that comes later only if that one does not verify either: Envoy takes the first that verifies.
+// requirement passes if some token verifies, or if the request has no token for any provider. Envoy uses the first
+// token that verifies, so an invalid token is rejected unless another issuer's token verifies.
 func requirement(names []string) *jwtv3.JwtRequirement {
 	orMissing := func(name string) *jwtv3.JwtRequirement {
 		return anyOf(byName(name), &jwtv3.JwtRequirement{RequiresType: &jwtv3.JwtRequirement_AllowMissing{AllowMissing: &emptypb.Empty{}}})
@@ -104,17 +100,19 @@ func provider(r policy.JWTRule) *jwtv3.JwtProvider {
 	return p
 }
 
-// SpaceDelimited returns the claims whose text is a list with spaces between, sorted: those that always are, and the rule's own.
+// SpaceDelimited returns the sorted names of claims that hold space-separated lists: the standard ones and the rule's
+// own.
 func SpaceDelimited(r policy.JWTRule) []string {
 	claims := append([]string{"permission", "scope"}, r.SpaceDelimitedClaims...)
 	slices.SortFunc(claims, strings.Compare)
 	return slices.Compact(claims)
 }
 
-// nobody's key is the one of jwt.NoKeys. Envoy refuses a filter with a key set in which it finds no key, and with it all that comes in the same update.
+// nobody is the key of jwt.NoKeys. Envoy rejects a filter whose key set has no usable key, and the whole update with
+// it.
 var nobody = strings.TrimSuffix(strings.TrimPrefix(jwt.NoKeys, `{"keys":[`), `]}`)
 
-// keySet returns the keys that can be read, each as it is, and nobody's. What is no key set has none.
+// keySet returns the parsable keys unchanged, plus the placeholder key. A malformed key set contributes none.
 func keySet(jwks string) string {
 	var set struct {
 		Keys []jsontext.Value `json:"keys"`

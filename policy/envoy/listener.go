@@ -19,25 +19,28 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// ListenerOptions are of a listener.
+// ListenerOptions configures Listener.
 type ListenerOptions struct {
 	// Name of the listener. Default inbound_PORT.
 	Name string
-	// Address that Envoy listens at. A zero address: all of IPv4. Its port is the workload's, unless Port says another one.
+	// Address is where Envoy listens; a zero address means all IPv4 addresses. Its port is the workload's unless Port
+	// is set.
 	Address  netip.AddrPort
 	Port     uint16
 	Protocol Protocol
 	// Upstream is the cluster of the workload itself.
 	Upstream string
 	TLS      InboundTLS
-	// UseRemoteAddress and XFFHops say whom to believe X-Forwarded-For, as in Envoy's connection manager: remote IP addresses in policies are by them.
+	// UseRemoteAddress and XFFHops control how far X-Forwarded-For is trusted, as in Envoy's connection manager. They
+	// determine the remote IP that policies match.
 	UseRemoteAddress bool
 	XFFHops          uint32
-	// ServerFirst says that on this port of TCP the workload speaks first, as MySQL and SMTP do. Envoy asks its filters of policies when the first bytes
-	// of the client are there, and what the workload says before that has gone to whoever it is. So without ServerFirst it is called no sooner either
-	// where there are policies; with it, a client that is denied has seen the greeting.
+	// ServerFirst marks a TCP port where the workload speaks first, as in MySQL and SMTP. Envoy's network RBAC runs
+	// only when the client's first bytes arrive, and anything that the workload sent earlier has already reached the
+	// client. So by default, a port with policies does not connect upstream until then. With ServerFirst, a denied
+	// client sees the greeting.
 	ServerFirst bool
-	// AgentCluster: see envoy.Options.
+	// AgentCluster is as in Options.
 	AgentCluster string
 }
 
@@ -74,16 +77,17 @@ func Listener(e *policy.Effective, o ListenerOptions) (*listenerv3.Listener, *Co
 	if l.FilterChains, err = Chains(chains); err != nil {
 		return nil, nil, err
 	}
-	// A protocol in which the server speaks first has nothing to look at: it is taken for plain text then, to which STRICT has no chain.
+	// A server-first protocol gives the inspectors nothing to read. It is then treated as plaintext, for which STRICT
+	// has no chain.
 	l.ListenerFiltersTimeout, l.ContinueOnListenerFiltersTimeout = durationpb.New(inspectFor), true
 	l.ListenerFilters, err = Inspectors(mode, o.Protocol)
 	return l, config, err
 }
 
-// inspectFor is how long the first bytes of a client are waited for.
+// inspectFor is how long to wait for a client's first bytes.
 const inspectFor = 5 * time.Second
 
-// Inspectors are the listener filters that chains are chosen by; none where there is one chain for all.
+// Inspectors returns the listener filters that select a chain; none if there is only one chain.
 func Inspectors(m policy.Mode, p Protocol) ([]*listenerv3.ListenerFilter, error) {
 	if m == policy.Disable && p != ProtocolAuto {
 		return nil, nil
@@ -106,7 +110,8 @@ func Inspectors(m policy.Mode, p Protocol) ([]*listenerv3.ListenerFilter, error)
 	}), nil
 }
 
-// httpFilters are the connection manager of the port. The workload is told who calls (X-Forwarded-Client-Cert), never what a client says of that.
+// httpFilters returns the port's connection manager. It sets X-Forwarded-Client-Cert to the verified caller and
+// discards the client's own value.
 func httpFilters(paths policy.PathNormalization, c *Config, o ListenerOptions) ([]*listenerv3.Filter, error) {
 	router, err := Pack(&routerv3.Router{})
 	if err != nil {
@@ -138,7 +143,7 @@ func httpFilters(paths policy.PathNormalization, c *Config, o ListenerOptions) (
 	}}, err
 }
 
-// maxEarly bounds what a client says before the workload is called.
+// maxEarly limits the bytes buffered from a client before connecting to the workload.
 const maxEarly = 64 << 10
 
 func tcpFilters(c *Config, o ListenerOptions) ([]*listenerv3.Filter, error) {

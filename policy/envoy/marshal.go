@@ -11,7 +11,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Pack writes a message in one and the same way each time, which anypb.New does not where it has maps.
+// Pack encodes a message deterministically, which anypb.New does not do for maps.
 func Pack(m proto.Message) (*anypb.Any, error) {
 	a := &anypb.Any{}
 	if err := anypb.MarshalFrom(a, m, proto.MarshalOptions{Deterministic: true}); err != nil {
@@ -20,13 +20,13 @@ func Pack(m proto.Message) (*anypb.Any, error) {
 	return a, nil
 }
 
-// JSON returns a message of Envoy's as its own configuration has it, indented, the same bytes each time.
+// JSON returns an Envoy message in Envoy's configuration format, indented and deterministic.
 func JSON(m proto.Message) ([]byte, error) {
 	raw, err := protojson.Marshal(m)
 	if err != nil {
 		return nil, fmt.Errorf("writing %s: %w", m.ProtoReflect().Descriptor().FullName(), err)
 	}
-	var b bytes.Buffer // protojson changes its spaces from build to build
+	var b bytes.Buffer // protojson varies its white space between builds
 	if err := json.Indent(&b, raw, "", "  "); err != nil {
 		return nil, err
 	}
@@ -34,7 +34,7 @@ func JSON(m proto.Message) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// YAML returns it as YAML.
+// YAML is like JSON, but returns YAML.
 func YAML(m proto.Message) ([]byte, error) {
 	j, err := JSON(m)
 	if err != nil {

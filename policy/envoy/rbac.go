@@ -12,20 +12,21 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// RBACNames of policies have what is told of them in Envoy's logs and metadata around them.
+// RBACNames is the prefix and suffix around policy names in Envoy's logs and metadata.
 type RBACNames struct{ Prefix, Suffix string }
 
-// RBACOptions of what is written.
+// RBACOptions configures the generated RBAC policies.
 type RBACOptions struct {
 	Names RBACNames
-	// Port is the workload's, if the enforcer's own port is another one. 0: what the connection came to.
+	// Port is the workload's port, if the enforcer listens on a different one. Zero means the connection's destination
+	// port.
 	Port uint16
 }
 
 type writer struct{ port uint16 }
 
-// RuleName returns the name of the RBAC policy of a rule. What stands for an object of another kind, as it is not valid, has that kind in it, so that it
-// never takes the place of a policy of the same name.
+// RuleName returns the name of a rule's RBAC policy, ns[NAMESPACE]-policy[NAME]-rule[I]. The denial for an invalid
+// object of another kind includes the kind, so that it cannot replace a policy with the same name.
 func RuleName(ref policy.Ref, rule int) string {
 	kind := "policy"
 	if ref.Kind != "AuthorizationPolicy" {
@@ -34,8 +35,9 @@ func RuleName(ref policy.Ref, rule int) string {
 	return "ns[" + ref.Namespace + "]-" + kind + "[" + ref.Name + "]-rule[" + strconv.Itoa(rule) + "]"
 }
 
-// AddRules puts the rules of a policy into a set of RBAC policies. One of which no rule is left gets a policy that never matches: Envoy takes an ALLOW without
-// any for none, and lets all pass.
+// AddRules adds one RBAC policy per rule, each with a tree of permissions (the operation) and a tree of principals (the
+// caller). A rule that Envoy cannot match exactly is an error. A policy with no rules left gets one that never matches,
+// because Envoy treats an ALLOW without policies as absent and allows everything.
 func AddRules(into map[string]*rbacv3.Policy, e *policy.Enforced, o RBACOptions) error {
 	w := writer{port: o.Port}
 	for _, r := range e.Rules {
@@ -61,7 +63,7 @@ func RBACNever() *rbacv3.Policy {
 	return &rbacv3.Policy{Permissions: []*rbacv3.Permission{anyPermission(false)}, Principals: []*rbacv3.Principal{anyPrincipal(false)}}
 }
 
-// rule: each of From with When is one principal, each of To with When one permission; one of each kind must fit.
+// rule makes one principal from each From plus When, and one permission from each To plus When. One of each must match.
 func (w writer) rule(r policy.Rule) (*rbacv3.Policy, error) {
 	p := &rbacv3.Policy{}
 	var whenPermissions, whenPrincipals policy.Clause
@@ -96,7 +98,7 @@ func orNothing(c []policy.Clause) []policy.Clause {
 	return c
 }
 
-// order is that of Istio's configuration, in which people know it.
+// order is the field order of Istio's generated configuration, which operators are used to.
 var order = map[policy.Field]int{
 	policy.FieldHost: 1, policy.FieldMethod: 2, policy.FieldPath: 3, policy.FieldPort: 4,
 	policy.FieldPrincipal: 1, policy.FieldRequestPrincipal: 2, policy.FieldServiceAccount: 3, policy.FieldTrustDomain: 4, policy.FieldNamespace: 5,

@@ -11,12 +11,13 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// maxPattern bounds regular expressions, in bytes. An Envoy whose runtime says nothing of re2.max_program_size refuses those with more than 100
-// instructions, and with one all that comes in the same update; RE2 has at most one for each byte, and a few. Two names of Kubernetes can be longer.
+// maxPattern limits regular expressions, in bytes. Unless re2.max_program_size is set, Envoy rejects one with more than
+// 100 instructions, and the whole update with it. RE2 needs at most one instruction per byte, plus a few. Two
+// Kubernetes names can exceed this.
 const maxPattern = 90
 
-// rbacIdentity returns what fits a value of a field of the peer's ID: a regular expression as Istio writes it, or the same without one where that is too
-// long for Envoy.
+// rbacIdentity returns the matcher for a peer identity field: Istio's regular expression, or an equivalent without one
+// if that is too long for Envoy.
 func rbacIdentity(f policy.Field, v policy.Value) (*rbacv3.Principal, error) {
 	switch f {
 	case policy.FieldPrincipal:
@@ -33,7 +34,7 @@ func authenticated(s *matcherv3.StringMatcher) *rbacv3.Principal {
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_Authenticated_{Authenticated: &rbacv3.Principal_Authenticated{PrincipalName: s}}}
 }
 
-// all fits what each of the matchers fits.
+// all matches if every matcher does.
 func all(of ...*matcherv3.StringMatcher) *rbacv3.Principal {
 	ids := make([]*rbacv3.Principal, len(of))
 	for i, s := range of {
@@ -50,7 +51,7 @@ func wholeID(v policy.Value) (*rbacv3.Principal, error) {
 	if fits(s) {
 		return authenticated(s), nil
 	}
-	// A suffix that begins as the scheme ends may be found half in the scheme.
+	// A suffix that starts like the end of the scheme could match partly inside the scheme.
 	p := all(prefix(scheme), suffix(v.Text))
 	for n := 1; n <= min(len(scheme), len(v.Text)); n++ {
 		if rest, ok := strings.CutPrefix(v.Text, scheme[len(scheme)-n:]); ok {
@@ -61,11 +62,11 @@ func wholeID(v policy.Value) (*rbacv3.Principal, error) {
 	return p, nil
 }
 
-// fits reports whether Envoy takes the matcher.
+// fits reports whether Envoy accepts the matcher.
 func fits(s *matcherv3.StringMatcher) bool { return len(s.GetSafeRegex().GetRegex()) <= maxPattern }
 
-// namespace is the segment after /ns/, which some other follows. The wildcard before a suffix spans no /: upstream's does, so that "*a" is all
-// namespaces there, as each ID has "/sa/" after it.
+// namespace matches the segment after /ns/, which must not be the last. A leading wildcard does not span a /. Istio's
+// does, so "*a" matches every namespace there, because every ID contains "/sa/".
 func namespace(v policy.Value) (*rbacv3.Principal, error) {
 	const begin, end = ".*/ns/", "/.*"
 	switch v.Type {
@@ -101,7 +102,7 @@ func trustDomain(v policy.Value) (*rbacv3.Principal, error) {
 	return nil, badType(v)
 }
 
-// pattern is a regular expression that cannot be written in another way.
+// pattern returns a regular expression matcher for which there is no fallback.
 func pattern(s string) (*rbacv3.Principal, error) {
 	m := regex(s)
 	if !fits(m) {
@@ -112,7 +113,7 @@ func pattern(s string) (*rbacv3.Principal, error) {
 	return authenticated(m), nil
 }
 
-// serviceAccount: segments ns/NAMESPACE, and later on sa/ACCOUNT.
+// serviceAccount matches the segments ns/NAMESPACE, followed later by sa/ACCOUNT.
 func serviceAccount(v policy.Value) (*rbacv3.Principal, error) {
 	ns, sa, ok := strings.Cut(v.Text, "/")
 	if v.Type != policy.Exact || !ok || ns == "" || sa == "" {
@@ -124,7 +125,7 @@ func serviceAccount(v policy.Value) (*rbacv3.Principal, error) {
 	if s := account(regexp.QuoteMeta(ns), regexp.QuoteMeta(sa)); fits(s) {
 		return authenticated(s), nil
 	}
-	// The same for each ID that has one namespace and one account.
+	// Equivalent for any ID with one namespace and one account.
 	last := orIDs([]*rbacv3.Principal{authenticated(suffix("/sa/" + sa)), authenticated(contains("/sa/" + sa + "/"))})
 	p := all(account("[^/]+", "[^/]+"), contains("/ns/"+ns+"/"))
 	p.GetAndIds().Ids = append(p.GetAndIds().Ids, last)

@@ -16,17 +16,17 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// TokenMetadata is where rules look for claims: what jwt_authn puts its findings under, whatever the filter is called.
+// TokenMetadata is the metadata namespace of claims. jwt_authn uses it whatever the filter is named.
 const TokenMetadata = "envoy.filters.http.jwt_authn"
 
 const (
 	scheme = "spiffe://"
-	// anything matches all text but the empty one. What comes from a certificate or a request line has no line breaks; a claim may.
+	// anything matches any non-empty string. Certificates and request lines have no line breaks, but a claim may.
 	anything      = ".+"
 	anythingLines = "(?s).+"
 )
 
-// isPermission says in which of Envoy's two trees a field is.
+// isPermission reports whether a field belongs to Envoy's permissions rather than its principals.
 func isPermission(f policy.Field) bool {
 	switch f {
 	case policy.FieldHost, policy.FieldMethod, policy.FieldPath, policy.FieldPort, policy.FieldDestinationIP, policy.FieldSNI, policy.FieldMetadata:
@@ -35,7 +35,7 @@ func isPermission(f policy.Field) bool {
 	return false
 }
 
-// permission returns what fits one of the values.
+// permission returns a permission that matches any of the values.
 func (w writer) permission(m policy.Match, values []policy.Value) (*rbacv3.Permission, error) {
 	if m.Field == policy.FieldMetadata {
 		v, err := metadataValues(values)
@@ -65,7 +65,7 @@ func (w writer) permissionValue(f policy.Field, v policy.Value) (*rbacv3.Permiss
 		if v.Type != policy.Port {
 			return nil, badType(v)
 		}
-		if w.port != 0 { // the enforcer's own port is another one
+		if w.port != 0 { // the enforcer listens on a different port
 			return anyPermission(v.Number == w.port), nil
 		}
 		return &rbacv3.Permission{Rule: &rbacv3.Permission_DestinationPort{DestinationPort: uint32(v.Number)}}, nil
@@ -98,7 +98,7 @@ func path(v policy.Value) (*rbacv3.Permission, error) {
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_UriTemplate{UriTemplate: &corev3.TypedExtensionConfig{Name: "uri-template", TypedConfig: a}}}, err
 }
 
-// principal returns who fits one of the values.
+// principal returns a principal that matches any of the values.
 func (w writer) principal(m policy.Match, values []policy.Value) (*rbacv3.Principal, error) {
 	switch m.Field {
 	case policy.FieldAudience:
@@ -144,7 +144,7 @@ func (w writer) principalValue(m policy.Match, v policy.Value) (*rbacv3.Principa
 	return nil, fmt.Errorf("Envoy has no principal for field %s", m.Field)
 }
 
-// requestPrincipal matches issuer and subject apart, which Envoy has as two claims.
+// requestPrincipal matches issuer and subject separately, because Envoy has them as two claims.
 func requestPrincipal(v policy.Value) (*rbacv3.Principal, error) {
 	iss, sub := v.RequestPrincipal()
 	and := make([]*rbacv3.Principal, 0, 2)
@@ -161,7 +161,7 @@ func requestPrincipal(v policy.Value) (*rbacv3.Principal, error) {
 	return andIDs(and), nil
 }
 
-// claim matches a text, or a list that has such a text.
+// claim matches a string, or a list that contains it.
 func claim(values []policy.Value, path ...string) (*rbacv3.Principal, error) {
 	if len(path) == 0 {
 		return nil, fmt.Errorf("claim has no name")
@@ -181,14 +181,14 @@ func claim(values []policy.Value, path ...string) (*rbacv3.Principal, error) {
 	return claimOf(orValues([]*matcherv3.ValueMatcher{list, one}), path...), nil
 }
 
-// claimOf looks at a claim of the token that was verified.
+// claimOf matches a claim of the verified token.
 func claimOf(v *matcherv3.ValueMatcher, path ...string) *rbacv3.Principal {
 	m := rbacMetadata(TokenMetadata, v, append([]string{"payload"}, path...)...)
 	//lint:ignore SA1019 Istio writes this field, and Envoys of last year know no other
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_Metadata{Metadata: m}}
 }
 
-// metadataValues matches a text; [TEXT] matches a list that has it.
+// metadataValues matches a string; [TEXT] matches a list that contains it.
 func metadataValues(values []policy.Value) (*matcherv3.ValueMatcher, error) {
 	or := make([]*matcherv3.ValueMatcher, 0, len(values))
 	for _, v := range values {
@@ -252,7 +252,7 @@ func header(name string, v policy.Value, ignoreCase bool) (*routev3.HeaderMatche
 	return h, nil
 }
 
-// text returns the matcher of the value behind a fixed beginning.
+// text returns the matcher for a value after a fixed prefix.
 func text(v policy.Value, begin, present string) (*matcherv3.StringMatcher, error) {
 	if v.Text == "" && v.Type != policy.Present && v.Type != policy.Exact {
 		return nil, fmt.Errorf("empty %s", v.Type)

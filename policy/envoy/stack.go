@@ -14,10 +14,10 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// badCustom ends the names of what is denied because nobody can be asked.
+// badCustom is the name suffix of rules that deny because their provider is unusable.
 const badCustom = "-deny-due-to-bad-CUSTOM-action"
 
-// nothingKnown is the rule while nothing is known.
+// nothingKnown is the rule that denies everything until policies are known.
 const nothingKnown = "nothing-known"
 
 // stack is what one kind of port enforces, filter by filter.
@@ -29,7 +29,7 @@ type stack struct {
 	deny, allow rules
 }
 
-// custom is the policies of one provider: asked is who matches them, denied is filled where nobody can be asked.
+// custom holds one provider's policies: asked are the rules sent to it, and denied is filled if it is unusable.
 type custom struct {
 	name          string
 	provider      policy.Provider
@@ -41,7 +41,7 @@ type custom struct {
 type rules struct {
 	action         rbacv3.RBAC_Action
 	active, shadow map[string]*rbacv3.Policy
-	written        *anypb.Any // the filter of them, once it was
+	written        *anypb.Any // the encoded filter, once built
 }
 
 func (r *rules) empty() bool { return len(r.active) == 0 && len(r.shadow) == 0 }
@@ -76,7 +76,7 @@ func compile(e *policy.Effective, o Options, as policy.Capability, c *Config) (s
 	return s, nil
 }
 
-// metadata returns the filters whose metadata policies look at.
+// metadata returns the filters whose metadata the policies match on.
 func metadata(policies []*policy.Enforced) []string {
 	filters := map[string]bool{}
 	for _, p := range policies {
@@ -181,14 +181,14 @@ func strict(modes policy.PeerModes, only uint16) map[string]*rbacv3.Policy {
 	return out
 }
 
-// identity is a peer whose certificate has a SPIFFE ID. TLS without one is no identity.
+// identity matches a peer whose certificate has a SPIFFE ID. TLS without one is not an identity.
 func identity() *rbacv3.Principal {
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_Authenticated_{Authenticated: &rbacv3.Principal_Authenticated{
 		PrincipalName: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "spiffe://"}},
 	}}}
 }
 
-// clusters returns those of the providers that are asked, by name.
+// clusters returns the clusters of the providers in use, sorted by name.
 func clusters(e *policy.Effective) ([]*clusterv3.Cluster, error) {
 	set := e.Set()
 	byName := map[string]*clusterv3.Cluster{}

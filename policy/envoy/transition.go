@@ -12,12 +12,13 @@ import (
 )
 
 const (
-	beforehand = " (before)"        // marks a rule of before whose name stands for another one after
-	inBetween  = "between-two-sets" // the rule that denies everything meanwhile
+	beforehand = " (before)"        // marks an old rule whose name a different new rule uses
+	inBetween  = "between-two-sets" // the rule that denies everything during a transition
 )
 
-// DenyBoth returns what HTTPDeny or TCPDeny holds while a proxy goes from one to the other: it denies what either does. Dry runs are those of after.
-// Of HTTPCustom and TCPCustom it denies what either would have a provider asked about, too.
+// DenyBoth returns the HTTPDeny or TCPDeny filter to use while a proxy moves between two policy sets. It denies what
+// either set denies, and keeps the dry runs of after. Given HTTPCustom or TCPCustom, it also denies what either set
+// would send to a provider.
 func DenyBoth(before, after *anypb.Any) (*anypb.Any, error) {
 	old, err := before.UnmarshalNew()
 	if err != nil {
@@ -44,7 +45,7 @@ func DenyBoth(before, after *anypb.Any) (*anypb.Any, error) {
 	for _, policies := range more {
 		for name, p := range policies {
 			for all[name] != nil && !proto.Equal(all[name], p) {
-				name += beforehand // none takes the place of another
+				name += beforehand // no rule replaces another
 			}
 			all[name] = p
 		}
@@ -52,7 +53,7 @@ func DenyBoth(before, after *anypb.Any) (*anypb.Any, error) {
 	return Pack(m)
 }
 
-// DenyAll returns what HTTPDeny or TCPDeny holds where nothing else will do: it denies everything.
+// DenyAll returns an HTTPDeny or TCPDeny filter that denies everything, for transitions with no narrower safe step.
 func DenyAll(_, after *anypb.Any) (*anypb.Any, error) {
 	m, err := after.UnmarshalNew()
 	if err != nil {
@@ -66,7 +67,7 @@ func DenyAll(_, after *anypb.Any) (*anypb.Any, error) {
 	return Pack(m)
 }
 
-// denials returns the rules of a filter that denies, to be added to.
+// denials returns a deny filter's rules, for adding to.
 func denials(m proto.Message) (map[string]*rbacv3.Policy, error) {
 	rules, _, _, err := parts(m)
 	if err != nil {
@@ -78,7 +79,7 @@ func denials(m proto.Message) (map[string]*rbacv3.Policy, error) {
 	return (*rules).GetPolicies(), nil
 }
 
-// parts returns the rules of a filter that denies, and its shadow rules with their prefix.
+// parts returns a deny filter's rules, and its shadow rules with their prefix.
 func parts(m proto.Message) (rules, shadow **rbacv3.RBAC, prefix string, err error) {
 	switch m := m.(type) {
 	case *httprbacv3.RBAC:
@@ -94,10 +95,10 @@ func parts(m proto.Message) (rules, shadow **rbacv3.RBAC, prefix string, err err
 	return rules, shadow, prefix, nil
 }
 
-// ReadsTokens says whether rules look at what jwt_authn found. It takes a filter as it is sent.
+// ReadsTokens reports whether an encoded filter's rules read jwt_authn's results.
 func ReadsTokens(filter []byte) bool { return bytes.Contains(filter, []byte(TokenMetadata)) }
 
-// Idle returns what an Envoy enforces by the extensions that have nothing to do.
+// Idle returns the configuration in which no extension has any effect.
 func Idle() *Config {
 	return &Config{http: newStack(AgentProvider{}), tcp: newStack(AgentProvider{})}
 }

@@ -1,6 +1,9 @@
-// Package istio owns the reading of Istio's policies, AuthorizationPolicy, PeerAuthentication and RequestAuthentication of security.istio.io,
-// into the model. Commands, the admission webhook and the watch of an API server all read by it, so that none takes what another refuses.
+// Package istio parses Istio's AuthorizationPolicy, PeerAuthentication and RequestAuthentication (security.istio.io)
+// into the policy model. The commands, the admission webhook and the cluster watch all use it, so they accept the same
+// objects.
 //
-// It refuses what Istio's own validation and the schemas of its CustomResourceDefinitions refuse, and what it would have to guess at: a field
-// that it does not know, or a pattern that no enforcer here can say. It does not know which workloads and providers there are.
+// It rejects what Istio's validation and CRD schemas reject, as well as unknown fields and patterns that no enforcer
+// can express. Envoy must accept everything that this package accepts: a set that does not compile is refused as a
+// whole, so one bad field would block all later changes to a workload. The package does not know which workloads and
+// providers exist.
 package istio

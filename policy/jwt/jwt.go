@@ -1,8 +1,7 @@
-// Package jwt owns what becomes of the tokens that come with a request: it reads and verifies them by the rules of a workload's
-// RequestAuthentication objects, and comes to the same result as Envoy's filter jwt_authn with the configuration that policy/envoy compiles.
+// Package jwt verifies a request's tokens against a workload's RequestAuthentication rules. It gives the same result as
+// Envoy's jwt_authn filter with the configuration that policy/envoy compiles, quirks included.
 //
-// It refuses to fetch keys (policy/jwt/fetch does), to take a token by the time of a clock of its own, and to say anything of a token in
-// an error but what is wrong with it.
+// The caller supplies the keys (see policy/jwt/fetch) and the time. Errors never quote the token.
 package jwt
 
 import (

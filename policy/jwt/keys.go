@@ -21,8 +21,8 @@ import (
 	"strings"
 )
 
-// NoKeys is a key set that verifies nothing: its point on P-256 is the first one found by hashing, so nobody has the private key. It
-// stands for keys that were never fetched, as proxies do not take a rule without keys.
+// NoKeys is a key set that verifies nothing: its P-256 point is the first one found by hashing, so nobody has the
+// private key. It replaces keys that were never fetched, because proxies reject a rule without keys.
 const NoKeys = `{"keys":[{"kty":"EC","crv":"P-256","alg":"ES256","kid":"no keys were fetched yet","x":"X_xR0WBtSp5hue89uy7y0wLyG4miS4d4t_jhH6OSaAs","y":"7jTOLzQFa-PJs4fdGr8hLwItWqnWNUTPyD3JWAdKoRA"}]}`
 
 // maxModulus bounds what verifying may cost; BoringSSL has the same bound.

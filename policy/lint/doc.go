@@ -1,5 +1,7 @@
-// Package lint owns what is probably not meant in policies that are valid: rules that never decide, identities that nobody has, exclusions that let plain
-// text in, denials that hit more than they say or less. Each lint has an ID, which docs/policy.md explains.
+// Package lint finds likely mistakes in valid policies, such as rules that never decide, identities that cannot exist,
+// exclusions that admit plaintext, and denials that match more or less than they appear to. Each lint has an ID, which
+// docs/policy.md explains.
 //
-// It refuses to decide what is valid, and to speak of what it does not know: a lint that needs workloads says nothing without them.
+// Rules are compared as each enforcer sees them, with aliases expanded and invisible fields dropped. Lints that need
+// workloads report nothing without them.
 package lint

@@ -1,8 +1,8 @@
-// Package policytest makes random policies and requests, for tests that hold one way of deciding against another: cases of one match each, so that
-// each field, kind of value and negation is seen to count, and cases of whole sets. The same seed makes the same cases. It prints a set as Istio's
-// YAML, and makes a pair small that shows a difference.
+// Package policytest generates random policies and requests for differential tests. It makes single-match cases, which
+// show that each field, value type and negation has an effect, and whole-set cases. The same seed gives the same cases.
+// It can also print a set as Istio YAML and shrink a failing case.
 //
-// It decides nothing by itself: Decide is asked only so that about as many requests are allowed as denied.
+// It calls Decide only to balance allowed and denied requests.
 package policytest
 
 import (

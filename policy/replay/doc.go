@@ -1,5 +1,5 @@
-// Package replay owns access logs of Envoy: what one line says of a request and of what became of it, and whether a set of policies can be asked
-// about it.
+// Package replay parses Envoy access logs and evaluates the logged requests against a policy set.
 //
-// It refuses to guess what a line does not say: where the policies look at more than the log has, the answer is that it cannot be told, and by what.
+// It does not guess at what a line omits. It evaluates every value that could matter, and if the decisions differ, it
+// reports the line as undetermined and names the missing fields.
 package replay

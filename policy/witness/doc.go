@@ -1,5 +1,6 @@
-// Package witness owns requests that tell policies apart: for each rule some that it matches and some that it just does not, who may be at the
-// other end, what a request has to say before the policies of a workload can be decided, and what becomes of a token's claims.
+// Package witness generates requests that distinguish policies: for each rule, some that match and some that narrowly
+// miss. It also lists possible peers, the attributes that a request needs before it can be decided, and how a workload
+// treats a token's claims.
 //
-// It refuses to decide. What it makes up is for comparing policies with each other, and is no proof that two are the same.
+// The requests serve to compare policy sets. They do not prove that two sets are equivalent.
 package witness

@@ -1,5 +1,3 @@
-// Package workloads owns the list of workloads that commands work with: read from Kubernetes' objects or our own in files, joined, and found by
-// the name that somebody typed.
-//
-// It refuses to take a name for several workloads: who asks gets the ones it could have meant.
+// Package workloads reads workloads from Kubernetes objects or Workload documents, merges duplicates, and finds a
+// workload by the name that a user typed. An ambiguous name is an error that lists the candidates.
 package workloads

@@ -1,5 +1,7 @@
-// Package ztunnel owns what a set of policies is for ztunnel, which sees identities, addresses and ports: istio.security.Authorization.
+// Package ztunnel compiles a policy set into istio.security.Authorization messages for ztunnel, which sees only
+// identities, addresses and ports.
 //
-// It refuses to widen anything that ztunnel cannot see (package policy says what becomes of that), to send dry-run policies, which a ztunnel
-// of an older version would enforce, and to deliver what it compiled.
+// Package policy decides what happens to fields that ztunnel cannot see; access is never widened. A CUSTOM policy
+// denies, because ztunnel cannot call a provider. Dry-run policies are omitted, because an older ztunnel would enforce
+// them.
 package ztunnel

@@ -61,18 +61,18 @@ func checkCommand() *cobra.Command {
 	return cmd
 }
 
-// The shape of -o json. It is stable: fields are added, never changed.
+// JSON output. Fields may be added but never changed.
 
 type report struct {
 	Objects   int           `json:"policies"`
 	Workloads int           `json:"workloads"`
 	Errors    []problemJSON `json:"errors"`
 	Warnings  []problemJSON `json:"warnings"`
-	// How many there are; the lists have the first 10,000 of each.
+	// The totals. Each list holds only the first maxListed entries.
 	ErrorCount   int      `json:"errorCount"`
 	WarningCount int      `json:"warningCount"`
 	Notes        []string `json:"notes,omitempty"`
-	// PassedOver are documents of other kinds.
+	// PassedOver lists the skipped documents of other kinds.
 	PassedOver      []string `json:"passedOver,omitempty"`
 	PassedOverCount int      `json:"passedOverCount,omitempty"`
 }

@@ -1,7 +1,7 @@
-// Package policy owns `chancery policy`: what is asked about policies before they are applied and after: are they valid, whom do they let in and
-// why, what do proxies get of them, does that hold what was asserted, and what would another version of them change.
+// Package policy implements `chancery policy`, which validates, explains, tests, compares, replays and compiles
+// policies from files, a cluster or a running server.
 //
-// It refuses to decide by anything but policy.Effective, and to answer as if what it could not read were not there.
+// Every decision comes from policy.Effective. Input that cannot be read is reported, never skipped silently.
 package policy
 
 import (
@@ -23,5 +23,5 @@ func Command() *cobra.Command {
 	return cmd
 }
 
-// failed is the code of a command that did its work and found what it was asked to look for: an invalid policy, a failed assertion, a difference.
+// failed is the exit code for an invalid policy, a failed assertion or a difference.
 const failed = 1

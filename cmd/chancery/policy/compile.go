@@ -18,8 +18,8 @@ import (
 	"github.com/chancery-project/chancery/policy/ztunnel"
 )
 
-// compiling are the flags of compile.
-type compiling struct {
+// compileFlags holds the flags of compile.
+type compileFlags struct {
 	source     SourceFlags
 	chosen     Chosen
 	keys       Keys
@@ -30,7 +30,7 @@ type compiling struct {
 }
 
 func compileCommand() *cobra.Command {
-	c := new(compiling)
+	c := new(compileFlags)
 	cmd := &cobra.Command{
 		Use:   "compile --for NAMESPACE/WORKLOAD[:PORT] --format envoy|ztunnel -f FILE...|--kubeconfig FILE|-c FILE|--admin SOCKET",
 		Short: "Print the proxy configuration for a workload's policies", Args: cli.NoArgs,
@@ -57,7 +57,7 @@ func compileCommand() *cobra.Command {
 	return cmd
 }
 
-func (c *compiling) run(cmd *cobra.Command) error {
+func (c *compileFlags) run(cmd *cobra.Command) error {
 	err := c.check()
 	var w *World
 	if err == nil {
@@ -113,7 +113,7 @@ func (c *compiling) run(cmd *cobra.Command) error {
 	return err
 }
 
-// keyless says of which issuers Envoy would get no keys: a server fetches them, this command does not.
+// keyless reports the issuers whose keys are missing from the output. A server fetches them, but this command does not.
 func keyless(set *model.Set, kind string) (all []model.Problem) {
 	if kind != "envoy" {
 		return nil
@@ -130,7 +130,7 @@ func keyless(set *model.Set, kind string) (all []model.Problem) {
 	return all
 }
 
-func (c *compiling) check() error {
+func (c *compileFlags) check() error {
 	if err := process.CheckFormat(c.out, "yaml", "json"); err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func (c *compiling) check() error {
 	return nil
 }
 
-func (c *compiling) ztunnel(e *model.Effective) ([]byte, []model.Problem, error) {
+func (c *compileFlags) ztunnel(e *model.Effective) ([]byte, []model.Problem, error) {
 	config := ztunnel.Compile(e)
 	if len(config.Authorizations) == 0 {
 		config.Problems = append(config.Problems, model.Problem{Message: "no policy applies to this workload: ztunnel allows all connections"})
@@ -159,7 +159,7 @@ func (c *compiling) ztunnel(e *model.Effective) ([]byte, []model.Problem, error)
 }
 
 // envoy returns Envoy's configuration as JSON.
-func (c *compiling) envoy(e *model.Effective, one *workloads.Workload, port uint16) ([]byte, []model.Problem, error) {
+func (c *compileFlags) envoy(e *model.Effective, one *workloads.Workload, port uint16) ([]byte, []model.Problem, error) {
 	_, problems := e.For(one.Capability(port))
 	out := map[string]any{}
 	switch {
@@ -208,7 +208,7 @@ func (c *compiling) envoy(e *model.Effective, one *workloads.Workload, port uint
 	return append(text, '\n'), problems, err
 }
 
-// raw is a message of Envoy's as its configuration has it.
+// raw encodes an Envoy message as JSON.
 func raw(m proto.Message) (json.RawMessage, error) { return envoy.JSON(m) }
 
 func list[M proto.Message](all []M) ([]json.RawMessage, error) {

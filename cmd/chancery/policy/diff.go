@@ -17,22 +17,22 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// differing are the flags of diff.
-type differing struct {
+// diffFlags holds the flags of diff.
+type diffFlags struct {
 	source   SourceFlags
 	format   string
 	ztunnel  bool
 	exitCode bool
 }
 
-// cluster and server are the words for OLD or NEW that is not a file.
+// Values of OLD and NEW that are not files.
 const (
 	cluster = "@cluster"
 	running = "@server"
 )
 
 func diffCommand() *cobra.Command {
-	d := new(differing)
+	d := new(diffFlags)
 	cmd := &cobra.Command{
 		Use: "diff OLD NEW [-f FILE...]", Short: "Show requests whose decision differs between two policy sets",
 		Args: cli.TwoArgs,
@@ -68,23 +68,23 @@ func diffCommand() *cobra.Command {
 	return cmd
 }
 
-// The shape of -o json. It is stable: fields are added, never changed.
+// JSON output. Fields may be added but never changed.
 
 type diffJSON struct {
 	Workloads int `json:"workloads"`
-	Unchanged int `json:"unchanged"` // workloads for which the very same policies count
-	Pairs     int `json:"pairs"`     // of a workload's port and a peer
+	Unchanged int `json:"unchanged"` // workloads whose policies are identical
+	Pairs     int `json:"pairs"`     // port and peer pairs
 	Tried     int `json:"tried"`
-	// How many requests are decided otherwise, by what becomes of them, and over how many pairs each.
+	// The changed requests, and the pairs that they belong to, by new outcome.
 	NewlyDenied  countJSON `json:"newlyDenied"`
 	NewlyAllowed countJSON `json:"newlyAllowed"`
-	NowAsked     countJSON `json:"nowAsked"` // allowed if the provider of a CUSTOM policy says so
-	// Changes are the first 10,000 of them, and at most 100 of a pair; Omitted are the others.
+	NowAsked     countJSON `json:"nowAsked"` // now decided by a CUSTOM provider
+	// Changes holds the first 10,000, at most 100 per pair. Omitted counts the rest.
 	Changes []changeJSON `json:"changes"`
 	Omitted int          `json:"omitted,omitempty"`
-	// Incomplete are workloads whose rules give rise to more requests than were tried.
+	// Incomplete lists workloads whose rules generate more requests than were tried.
 	Incomplete []string `json:"incomplete,omitempty"`
-	// Unattached are policies of one side that are for none of the known workloads: of what they do nothing was tried.
+	// Unattached lists policies that select no known workload, and so were not compared.
 	Unattached []string `json:"unattached,omitempty"`
 	Notes      []string `json:"notes,omitempty"`
 }
@@ -104,12 +104,12 @@ type changeJSON struct {
 	New      model.Decision `json:"new"`
 }
 
-// results by what becomes of a request, in the order in which one wants to know them.
+// results names a change by its new outcome.
 var results = map[model.Outcome]string{model.Denied: "newly denied", model.Allowed: "newly allowed", model.NeedsExternal: "now asked"}
 
 var order = map[string]int{"newly denied": 0, "newly allowed": 1, "now asked": 2}
 
-func (d *differing) run(ctx context.Context, before, after string) (*diffJSON, error) {
+func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, error) {
 	if err := process.CheckFormat(d.format, "text", "json"); err != nil {
 		return nil, err
 	}
@@ -170,8 +170,8 @@ func peerName(id trust.ID) string {
 	return id.String()
 }
 
-// both reads both sides, a running server first: files are read as it would read them.
-func (d *differing) both(ctx context.Context, before, after string) (was, is *World, err error) {
+// both loads both sides, a running server first, so that files are read with its mesh settings.
+func (d *diffFlags) both(ctx context.Context, before, after string) (was, is *World, err error) {
 	if after == running {
 		is, was, err = d.both(ctx, after, before)
 		return was, is, err
@@ -186,8 +186,8 @@ func (d *differing) both(ctx context.Context, before, after string) (was, is *Wo
 	return was, is, err
 }
 
-// load reads one side: its policies, and the workloads of -f besides.
-func (d *differing) load(ctx context.Context, name string) (*World, error) {
+// load reads one side's policies, plus the files of -f.
+func (d *diffFlags) load(ctx context.Context, name string) (*World, error) {
 	f := d.source
 	var shared []string
 	shared, f.Files = f.Files, nil
@@ -208,7 +208,7 @@ func (d *differing) load(ctx context.Context, name string) (*World, error) {
 		f.Files = []string{name}
 	}
 	plain := f
-	if f.Files != nil { // policies of the files alone; workloads of the cluster or server as well
+	if f.Files != nil { // a file side must not include the policies of the cluster or server
 		plain.Kubeconfig, plain.Server.Config, plain.Server.Socket = "", "", ""
 	}
 	plain.Files = append(plain.Files, shared...)
@@ -222,7 +222,7 @@ func (d *differing) load(ctx context.Context, name string) (*World, error) {
 	return w, nil
 }
 
-// pairsOf returns what is compared, and which policies are for none of the workloads.
+// pairsOf returns the policy sets to compare, and the policies that select no workload.
 func pairsOf(was, is *World, all []*workloads.Workload) ([]compare.Pair, []string, error) {
 	before, old, err := was.Effectives(all)
 	if err != nil {

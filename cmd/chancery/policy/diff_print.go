@@ -10,16 +10,16 @@ import (
 	"github.com/chancery-project/chancery/policy/assert"
 )
 
-// shownRequests bounds the requests that are printed of one group.
+// shownRequests limits the requests printed per group.
 const shownRequests = 10
 
-// group are requests of one peer to one port whose decisions change alike, by the same policies.
+// group holds one peer's requests to one port whose decisions change in the same way, by the same policies.
 type group struct {
 	result, head string
 	requests     []string
 }
 
-// groups in the order in which one wants to know them.
+// groups returns the groups, most important first.
 func (r *diffJSON) groups() []*group {
 	var all []*group
 	known := map[string]*group{}
@@ -39,7 +39,7 @@ func (r *diffJSON) groups() []*group {
 	return all
 }
 
-// because says by which policy and rule it was decided so, or why if it was by none.
+// because names the policy and rule that decided, or gives the reason if none did.
 func because(d model.Decision) string {
 	by := By(d)
 	switch {

@@ -18,8 +18,8 @@ import (
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
-// question is what the flags of explain ask.
-type question struct {
+// explainFlags holds the flags of explain.
+type explainFlags struct {
 	source  SourceFlags
 	chosen  Chosen
 	keys    Keys
@@ -32,14 +32,14 @@ type question struct {
 	plain   bool
 	tcp     bool
 	ztunnel bool
-	request bool // one of ofRequests is given
+	request bool // one of requestFlags is set
 }
 
-// ofRequests are the flags that speak of a request.
-var ofRequests = []string{"method", "path", "host", "header", "jwt", "claim"}
+// requestFlags are the flags that describe an HTTP request.
+var requestFlags = []string{"method", "path", "host", "header", "jwt", "claim"}
 
 func explainCommand() *cobra.Command {
-	q := new(question)
+	q := new(explainFlags)
 	cmd := &cobra.Command{
 		Use:   "explain --from ID|--plaintext --to NAMESPACE/WORKLOAD:PORT -f FILE...|--kubeconfig FILE|-c FILE|--admin SOCKET",
 		Short: "Explain why a request or connection is allowed or denied", Args: cli.NoArgs,
@@ -92,7 +92,7 @@ type explanation struct {
 	Protocol string       `json:"protocol"`
 	Request  *requestJSON `json:"request,omitempty"`
 	model.Trace
-	// Notes are what the policies look at and the question does not say.
+	// Notes include the attributes that policies check but the flags did not give.
 	Notes []string `json:"notes,omitempty"`
 }
 
@@ -104,7 +104,7 @@ type requestJSON struct {
 	BadToken string         `json:"badToken,omitempty"`
 }
 
-func (q *question) run(cmd *cobra.Command) error {
+func (q *explainFlags) run(cmd *cobra.Command) error {
 	if err := q.check(cmd.Flags().Changed); err != nil {
 		return fmt.Errorf("policy explain: %w", err)
 	}
@@ -145,8 +145,8 @@ func (q *question) run(cmd *cobra.Command) error {
 	return nil
 }
 
-// check looks at the flags before anything is read.
-func (q *question) check(given func(string) bool) error {
+// check validates the flags before anything is read.
+func (q *explainFlags) check(given func(string) bool) error {
 	if err := process.CheckFormat(q.format, "text", "json"); err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func (q *question) check(given func(string) bool) error {
 	if q.call.External != "" && q.call.External != "allow" && q.call.External != "deny" {
 		return fmt.Errorf("invalid --external %q; it should be allow or deny", q.call.External)
 	}
-	for _, flag := range ofRequests {
+	for _, flag := range requestFlags {
 		if q.request = q.request || given(flag); given(flag) && (q.tcp || q.ztunnel) {
 			return fmt.Errorf("a connection has no request: --%s cannot be used with --tcp or --ztunnel", flag)
 		}
@@ -207,7 +207,7 @@ func (q *question) check(given func(string) bool) error {
 }
 
 // query makes the query, with its token verified.
-func (q *question) query(w *World, stdin io.Reader) (e *model.Effective, query model.Query, one *workloads.Workload, err error) {
+func (q *explainFlags) query(w *World, stdin io.Reader) (e *model.Effective, query model.Query, one *workloads.Workload, err error) {
 	own, err := w.Own()
 	if err != nil {
 		return
@@ -231,7 +231,7 @@ func (q *question) query(w *World, stdin io.Reader) (e *model.Effective, query m
 	}
 	if q.request && query.Request == nil {
 		return nil, query, nil, fmt.Errorf("port %d of %s is tcp, which has no requests: ignoring --%s",
-			port, one, strings.Join(ofRequests, ", --"))
+			port, one, strings.Join(requestFlags, ", --"))
 	}
 	query, err = assert.Present(e.Set(), query, claimsOf(q.claims), token, time.Now())
 	if _, keyless := errors.AsType[*assert.KeylessError](err); err != nil && !keyless {
@@ -241,12 +241,12 @@ func (q *question) query(w *World, stdin io.Reader) (e *model.Effective, query m
 	return
 }
 
-// flagError names the flag in place of the field of an assertion that is of the same name.
+// flagError replaces the assertion field in an error with the flag of the same name.
 func flagError(err error) error {
 	return errors.New("--" + strings.NewReplacer("sourceIP:", "source-ip:", "remoteIP:", "remote-ip:", "destinationIP:", "destination-ip:").Replace(err.Error()))
 }
 
-// claimsOf reads NAME=VALUE; several of one name are a list. None: nil.
+// claimsOf parses NAME=VALUE pairs. A repeated name makes a list. It returns nil for none.
 func claimsOf(all []string) map[string]any {
 	var out map[string]any
 	for _, c := range all {
@@ -269,8 +269,8 @@ func claimsOf(all []string) map[string]any {
 // maxToken bounds a token, in bytes.
 const maxToken = 64 << 10
 
-// token reads the token from a file, so that it shows in no list of processes.
-func (q *question) token(stdin io.Reader) (string, error) {
+// token reads the token from a file, which keeps it out of process listings.
+func (q *explainFlags) token(stdin io.Reader) (string, error) {
 	if q.jwt == "" {
 		return "", nil
 	}
@@ -294,7 +294,7 @@ func (q *question) token(stdin io.Reader) (string, error) {
 	return strings.TrimSpace(string(data)), nil
 }
 
-// withoutName leaves the file's name out of an error, as it may be a token that somebody gave in place of one.
+// withoutName removes the file name from an error, because the user may have passed a token instead.
 func withoutName(err error) error {
 	if e, ok := err.(*os.PathError); ok {
 		return e.Err

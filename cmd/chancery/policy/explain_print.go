@@ -8,10 +8,10 @@ import (
 	model "github.com/chancery-project/chancery/policy"
 )
 
-// outcomes in words.
+// outcomes are the printed names of outcomes.
 var outcomes = map[model.Outcome]string{model.Allowed: "allowed", model.Denied: "denied", model.NeedsExternal: "allowed if the provider allows it"}
 
-// print prints an explanation in plain words: the decision first, then how it came about.
+// print prints the decision, then how it was reached.
 func (x *explanation) print(out io.Writer) {
 	p := Printer{Out: out}
 	what := "a connection"
@@ -62,7 +62,7 @@ func (x *explanation) print(out io.Writer) {
 	p.Notes(x.Notes)
 }
 
-// enforcers in words.
+// enforcers are the printed names of enforcers.
 var enforcers = map[model.Capability]string{model.HTTP: "HTTP, by Envoy", model.TCP: "TCP, by Envoy", model.Ztunnel: "by ztunnel"}
 
 func tried(p Printer, t *model.Tried) {

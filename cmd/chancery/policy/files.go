@@ -14,20 +14,20 @@ import (
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
-// maxRead bounds what is read in all, in bytes.
+// maxRead limits the total size of all files, in bytes.
 const maxRead = 1 << 30
 
-// Kinds says what is taken of files.
+// Kinds selects which documents to read from files.
 type Kinds int
 
-// What is taken of files.
+// Document selections.
 const (
 	Everything Kinds = iota
 	OnlyTests
 	AllButTests
 )
 
-// Read reads a file, or those of a folder that a server would read (documents.Files).
+// Read reads a file, or the files in a directory that a server would read (see yamldoc.Files).
 func (w *World) Read(name string, kinds Kinds) error {
 	files, err := yamldoc.Files(name)
 	if err != nil {
@@ -65,7 +65,7 @@ func readFile(name string, most int) ([]byte, error) {
 
 func (w *World) read(file string, kinds Kinds) error {
 	clean := filepath.Clean(file)
-	if w.seen[clean] { // named twice, or below a folder that is named as well: its objects are there once all the same
+	if w.seen[clean] { // named twice, or inside a directory that is also named: read it once
 		return nil
 	}
 	if w.seen == nil {
@@ -133,7 +133,7 @@ func about(d yamldoc.Document) string {
 	return d.Kind + " " + d.Name + ": "
 }
 
-// policy takes an object; one that is there twice is an error, as an API server has it once.
+// policy adds an object. A duplicate is an error, because an API server holds only one.
 func (w *World) policy(o policy.Object) {
 	if w.first == nil {
 		w.first = map[policy.Ref]string{}
@@ -148,7 +148,7 @@ func (w *World) policy(o policy.Object) {
 	w.Objects = append(w.Objects, o)
 }
 
-// ForTest returns what a test is about: the files that it names, or its own.
+// ForTest loads a test's policies and workloads, from the files that it names or from its own file.
 func ForTest(t *assert.Test) (*World, error) {
 	w := &World{}
 	dir := filepath.Dir(t.File)
@@ -179,7 +179,7 @@ func ForTest(t *assert.Test) (*World, error) {
 	return w, nil
 }
 
-// FilesOf are the files and folders with what a test is about.
+// FilesOf returns the files and directories with a test's policies and workloads.
 func FilesOf(t *assert.Test) []string {
 	if len(t.Files) == 0 {
 		return []string{t.File}

@@ -15,7 +15,7 @@ import (
 
 const maxKeyIssuers = 100
 
-// Keys are the flags that stand for keys which a server fetches.
+// Keys holds --jwks, which supplies the keys that a server would fetch.
 type Keys struct{ given []string }
 
 // Add adds the flag to a command.
@@ -45,7 +45,7 @@ func (k *Keys) Read(w *World) error {
 	return nil
 }
 
-// keys puts key sets, files by issuer, into the rules whose keys a server would fetch.
+// keys loads key set files, by issuer, into the rules whose keys a server would fetch.
 func (w *World) keys(files map[string]string) error {
 	if len(files) > maxKeyIssuers {
 		return fmt.Errorf("there are %d issuers; at most %d are allowed", len(files), maxKeyIssuers)
@@ -62,7 +62,7 @@ func (w *World) keys(files map[string]string) error {
 	return nil
 }
 
-// readKeys reads a key set as a server does that fetches it.
+// readKeys parses a key set as a server does after fetching it.
 func readKeys(file string) (string, error) {
 	data, err := readFile(file, fetch.MaxBody)
 	if err != nil {
@@ -75,7 +75,7 @@ func readKeys(file string) (string, error) {
 	return keys, nil
 }
 
-// give puts keys into the rules of an issuer that have none. That there is no such rule is an error: the keys were meant for something.
+// give sets the keys of an issuer's rules that have none. It is an error if there is no such rule.
 func (w *World) give(issuer, keys string) error {
 	given, own := false, false
 	var known []string
@@ -122,7 +122,7 @@ func firstOf(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// Keyless says of an error of assert.Present that keys are missing how to give them; other errors are as they are.
+// Keyless adds how to supply the keys to a missing-keys error from assert.Present. Other errors are returned unchanged.
 func Keyless(err error, how string) error {
 	k, ok := errors.AsType[*assert.KeylessError](err)
 	if !ok {

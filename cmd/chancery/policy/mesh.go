@@ -8,7 +8,7 @@ import (
 	"github.com/chancery-project/chancery/policy/istio/mesh"
 )
 
-// meshConfig reads Istio's mesh config. What the server said of trust domains, and nobody else can know, stays.
+// meshConfig reads Istio's mesh config. It keeps the trust domain information that only the server has.
 func (w *World) meshConfig(file string) error {
 	data, err := readFile(file, yamldoc.MaxFile)
 	if err != nil {

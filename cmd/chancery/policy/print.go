@@ -10,11 +10,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// This file owns how the commands of `chancery policy` print: lines that others wrote parts of, and decisions in short.
-//
-// It refuses to print what could steer a terminal.
-
-// Printer prints lines.
+// Printer prints lines, with terminal control characters in untrusted text made harmless.
 type Printer struct{ Out io.Writer }
 
 // Line prints one line.
@@ -25,7 +21,7 @@ func (p Printer) Line(format string, args ...any) {
 // Shown bounds the lines of one kind that are printed.
 const Shown = 200
 
-// First prints the first of n things by line, and says how many more there are.
+// First prints up to Shown of n items, then the number of remaining ones.
 func (p Printer) First(n int, what string, line func(i int)) {
 	for i := range min(n, Shown) {
 		line(i)
@@ -35,7 +31,7 @@ func (p Printer) First(n int, what string, line func(i int)) {
 	}
 }
 
-// Notes prints what else to know.
+// Notes prints notes.
 func (p Printer) Notes(all []string) {
 	p.First(len(all), "notes", func(i int) { p.Line("note: %s", all[i]) })
 }

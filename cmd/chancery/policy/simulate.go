@@ -23,12 +23,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns `chancery policy simulate`: access logs of Envoy, replayed against policies that may come to be.
-//
-// It refuses to count a line as decided that does not say what the policies look at.
-
-// simulating are the flags of simulate.
-type simulating struct {
+// simulateFlags holds the flags of simulate.
+type simulateFlags struct {
 	source SourceFlags
 	chosen Chosen
 	log    string
@@ -36,12 +32,12 @@ type simulating struct {
 	port   uint16
 	format string
 	all    bool
-	exit   bool // with 1 if anything is decided otherwise
+	exit   bool // exit with 1 if any decision changes
 }
 
 // SimulateCommand returns `chancery policy simulate`.
 func SimulateCommand() *cobra.Command {
-	s := new(simulating)
+	s := new(simulateFlags)
 	cmd := &cobra.Command{
 		Use: "simulate --access-log FILE -f FILE...", Short: "Replay Envoy's access logs against policies", Args: cli.NoArgs,
 		Long: "Evaluates each request in an access log against the policies, and shows those that were allowed and " +
@@ -88,26 +84,26 @@ func SimulateCommand() *cobra.Command {
 	return cmd
 }
 
-// The shape of -o json. It is stable: fields are added, never changed.
+// JSON output. Fields may be added but never changed.
 
 type simulation struct {
 	Lines int `json:"lines"`
-	// Same, NewlyDenied, NewlyAllowed, Unclear and Untold are of lines; Unread are those that say nothing that can be replayed.
+	// Line counts. Untold lines are undetermined, and Unread lines could not be parsed.
 	Same         int `json:"same"`
 	NewlyDenied  int `json:"newlyDenied"`
 	NewlyAllowed int `json:"newlyAllowed"`
-	// Unclear: the line does not say whether it was let in.
+	// Unclear lines do not show whether the request was allowed.
 	Unclear int            `json:"unclear"`
 	Untold  int            `json:"untold"`
 	Unread  int            `json:"unread"`
 	Groups  []*replayGroup `json:"groups"`
 	Omitted int            `json:"omitted,omitempty"` // groups
-	// Problems are reasons for which lines were not read, the first of each.
+	// Problems are the distinct parse errors, each with its first line.
 	Problems []string `json:"problems,omitempty"`
 	Notes    []string `json:"notes,omitempty"`
 }
 
-// replayGroup are lines that are alike.
+// replayGroup is a group of equivalent lines.
 type replayGroup struct {
 	Result   string         `json:"result"` // newly denied, newly allowed, untold, unclear, same
 	To       string         `json:"to"`
@@ -120,26 +116,26 @@ type replayGroup struct {
 	Line     int            `json:"line"` // the first
 }
 
-// Bounds on what is kept of a log.
+// Limits on what is kept from a log.
 const (
 	maxGroups   = 5000
 	maxProblems = 10
 )
 
-// replaying is one run.
-type replaying struct {
-	*simulating
+// replayer holds the state of one run.
+type replayer struct {
+	*simulateFlags
 	world  *World
 	own    trust.Domain
 	peers  []trust.ID
 	judges map[string]*judged
 	groups map[string]*replayGroup
-	// problems by what is wrong with lines.
+	// problems are keyed by parse error.
 	problems map[string]*problem
 	out      *simulation
 }
 
-// problem is for how many lines besides the first.
+// problem is the first line with a parse error, and the number of further ones.
 type problem struct{ line, more int }
 
 type judged struct {
@@ -148,7 +144,7 @@ type judged struct {
 	err      error
 }
 
-func (s *simulating) run(ctx context.Context, stdin io.Reader) (*simulation, error) {
+func (s *simulateFlags) run(ctx context.Context, stdin io.Reader) (*simulation, error) {
 	if err := process.CheckFormat(s.format, "text", "json"); err != nil {
 		return nil, err
 	}
@@ -178,7 +174,7 @@ func (s *simulating) run(ctx context.Context, stdin io.Reader) (*simulation, err
 	if err != nil {
 		return nil, err
 	}
-	r := &replaying{simulating: s, world: w, own: own, peers: w.Peers(own), judges: map[string]*judged{}, groups: map[string]*replayGroup{}, problems: map[string]*problem{}, out: &simulation{Notes: w.Notes}}
+	r := &replayer{simulateFlags: s, world: w, own: own, peers: w.Peers(own), judges: map[string]*judged{}, groups: map[string]*replayGroup{}, problems: map[string]*problem{}, out: &simulation{Notes: w.Notes}}
 	if s.to != "" {
 		if j := r.judge(s.to); j.err != nil {
 			return nil, fmt.Errorf("--for: %w", j.err)
@@ -195,7 +191,7 @@ func (s *simulating) run(ctx context.Context, stdin io.Reader) (*simulation, err
 }
 
 // read decides each line of a log.
-func (r *replaying) read(ctx context.Context, in io.Reader) error {
+func (r *replayer) read(ctx context.Context, in io.Reader) error {
 	scan := bufio.NewScanner(in)
 	scan.Buffer(make([]byte, 64<<10), replay.MaxLine)
 	for scan.Scan() {
@@ -217,8 +213,8 @@ func (r *replaying) read(ctx context.Context, in io.Reader) error {
 	return nil
 }
 
-// judge returns what decides for the workload of that name.
-func (r *replaying) judge(name string) *judged {
+// judge returns the evaluator for the named workload.
+func (r *replayer) judge(name string) *judged {
 	if j := r.judges[name]; j != nil {
 		return j
 	}
@@ -235,7 +231,7 @@ func (r *replaying) judge(name string) *judged {
 	return j
 }
 
-func (r *replaying) line(text []byte) {
+func (r *replayer) line(text []byte) {
 	record, err := replay.Parse(text)
 	if err != nil {
 		r.unread(err)
@@ -271,8 +267,8 @@ func (r *replaying) line(text []byte) {
 	r.group(g)
 }
 
-// result counts a line, and says what it is.
-func (r *replaying) result(then replay.Then, v replay.Verdict) string {
+// result classifies and counts a line.
+func (r *replayer) result(then replay.Then, v replay.Verdict) string {
 	allowed := v.Decision.Outcome == model.Allowed
 	switch {
 	case len(v.Lacks) > 0 || v.Decision.Outcome == model.NeedsExternal:
@@ -292,7 +288,7 @@ func (r *replaying) result(then replay.Then, v replay.Verdict) string {
 	return "same"
 }
 
-func (r *replaying) group(g *replayGroup) {
+func (r *replayer) group(g *replayGroup) {
 	key := fmt.Sprint(g.Result, "\x00", g.To, "\x00", g.From, "\x00", g.Request, "\x00", g.Then, "\x00", By(g.Decision), "\x00", g.Lacks)
 	if have := r.groups[key]; have != nil {
 		have.Count++
@@ -309,7 +305,7 @@ func (r *replaying) group(g *replayGroup) {
 	r.groups[key] = g
 }
 
-func (r *replaying) unread(err error) {
+func (r *replayer) unread(err error) {
 	r.out.Unread++
 	why := err.Error()
 	if known := r.problems[why]; known != nil {
@@ -329,10 +325,10 @@ func peerOf(r *replay.Record) string {
 	return r.Peer.String()
 }
 
-// ranks are the results in the order of what one wants to know first.
+// ranks orders the results, most important first.
 var ranks = map[string]int{"newly denied": 0, "newly allowed": 1, "untold": 2, "unclear": 3, "same": 4}
 
-func (r *replaying) finish() *simulation {
+func (r *replayer) finish() *simulation {
 	r.out.Groups = []*replayGroup{}
 	for _, g := range r.groups {
 		r.out.Groups = append(r.out.Groups, g)

@@ -21,19 +21,19 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// patience is how long a server may take.
-const patience = 30 * time.Second
+// serverTimeout limits a call to the server.
+const serverTimeout = 30 * time.Second
 
-// defaultDomain is the trust domain where nothing says another.
+// defaultDomain is the default trust domain.
 const defaultDomain = "cluster.local"
 
-// The sources that are no files. What is there counts already, whether it is valid or not.
+// Sources other than files. Their objects are already in effect, valid or not.
 const (
-	theServer  = "the server"
-	theCluster = "the cluster"
+	sourceServer  = "the server"
+	sourceCluster = "the cluster"
 )
 
-// SourceFlags name where policies and workloads are.
+// SourceFlags holds the flags that say where to read policies and workloads.
 type SourceFlags struct {
 	Files      []string
 	Kubeconfig string
@@ -42,10 +42,10 @@ type SourceFlags struct {
 	MeshConfig, TrustDomain, RootNamespace, Compat string
 	Aliases                                        []string
 
-	// AllowEmpty takes files without any policy; else that is an error, as a mistyped name would look like policies that are as they should be.
+	// AllowEmpty accepts files without any policy. By default that is an error, so that a mistyped path does not pass.
 	AllowEmpty bool
 
-	// Base is what counts for all policies where no flag says otherwise; nil: the defaults.
+	// Base holds the mesh settings that flags override; nil means the defaults.
 	Base *policy.Mesh
 }
 
@@ -60,12 +60,12 @@ func (f *SourceFlags) Add(cmd *cobra.Command) {
 	f.Server.Add(cmd)
 }
 
-// AddAllowEmpty adds the flag that takes files without any policy.
+// AddAllowEmpty adds --allow-empty.
 func AddAllowEmpty(cmd *cobra.Command, to *bool) {
 	cmd.Flags().BoolVar(to, "allow-empty", false, "accept files that contain no policy")
 }
 
-// AddMesh adds those that say what counts for all policies.
+// AddMesh adds the flags for mesh-wide settings.
 func (f *SourceFlags) AddMesh(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.MeshConfig, "mesh-config", "",
 		"Istio mesh config (YAML), for providers, path normalization, trust domain and aliases, and the root "+
@@ -99,7 +99,7 @@ func (f *SourceFlags) Load(ctx context.Context) (*World, error) {
 	}
 	var exported *chanceryv1.ExportPoliciesResponse
 	if f.Server.Config != "" || f.Server.Socket != "" {
-		err := f.Server.Call(ctx, patience, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
+		err := f.Server.Call(ctx, serverTimeout, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
 			exported, err = c.ExportPolicies(ctx, &chanceryv1.ExportPoliciesRequest{})
 			return err
 		})
@@ -124,7 +124,7 @@ func (f *SourceFlags) Load(ctx context.Context) (*World, error) {
 			return nil, err
 		}
 		for _, o := range c.Policies {
-			w.object(o, theCluster)
+			w.object(o, sourceCluster)
 		}
 		for _, o := range c.Pods {
 			w.pod(o)
@@ -136,13 +136,13 @@ func (f *SourceFlags) Load(ctx context.Context) (*World, error) {
 		}
 	}
 	w.Workloads = workloads.Join(w.Workloads)
-	if f.Kubeconfig == "" && exported == nil && !f.AllowEmpty { // a cluster or server without any is an answer
+	if f.Kubeconfig == "" && exported == nil && !f.AllowEmpty { // a cluster or server may have no policies
 		return w, w.Empty(f.Files)
 	}
 	return w, nil
 }
 
-// mesh settles what counts for all policies: the flags before the mesh config, that before the server, and that before the defaults.
+// mesh resolves the mesh settings. In order of precedence: flags, mesh config, server, defaults.
 func (f *SourceFlags) mesh(w *World) error {
 	if f.MeshConfig != "" {
 		if err := w.meshConfig(f.MeshConfig); err != nil {
@@ -152,7 +152,7 @@ func (f *SourceFlags) mesh(w *World) error {
 	return w.settle(f.TrustDomain, f.Aliases, f.RootNamespace, f.Compat)
 }
 
-// settle puts what was said beside the mesh config into the mesh, and the defaults.
+// settle applies overrides and defaults to the mesh settings.
 func (w *World) settle(domain string, aliases []string, root, compat string) error {
 	switch {
 	case domain != "" && len(w.Mesh.TrustDomains) > 0:
@@ -190,7 +190,7 @@ func (w *World) settle(domain string, aliases []string, root, compat string) err
 	return nil
 }
 
-// object takes one of a cluster or server, unless a file has it: what is in files is as if it had been applied.
+// object adds an object from a cluster or server, unless a file overrides it.
 func (w *World) object(data []byte, source string) {
 	o := istio.Options{RootNamespace: w.Mesh.RootNamespace}.ParseJSON(data, source)
 	if file, has := w.first[o.Ref]; has && file != source {
@@ -200,7 +200,7 @@ func (w *World) object(data []byte, source string) {
 	w.policy(o)
 }
 
-// pod takes a pod of a cluster. One that has ended is no workload.
+// pod adds a cluster's pod as a workload, unless it has terminated.
 func (w *World) pod(data []byte) {
 	var p struct {
 		Status struct {
@@ -211,25 +211,25 @@ func (w *World) pod(data []byte) {
 	if err := json.Unmarshal(data, &p); err == nil && (p.Status.Phase == "Succeeded" || p.Status.Phase == "Failed") {
 		return
 	}
-	one, err := workloads.Read(d, theCluster, "default")
+	one, err := workloads.Read(d, sourceCluster, "default")
 	if err != nil {
-		w.Wrong = append(w.Wrong, Wrong{theCluster, err.Error()})
+		w.Wrong = append(w.Wrong, Wrong{sourceCluster, err.Error()})
 		return
 	}
-	one.Source = theCluster
+	one.Source = sourceCluster
 	w.Workloads = append(w.Workloads, one)
 }
 
 func (w *World) export(e *chanceryv1.ExportPoliciesResponse) error {
 	for _, o := range e.GetObjects() {
-		w.object(o, theServer)
+		w.object(o, sourceServer)
 	}
 	for i, data := range e.GetWorkloads() {
 		var one policy.Workload
 		if err := json.Unmarshal(data, &one); err != nil {
 			return fmt.Errorf("server response: workloads[%d]: %w", i, err)
 		}
-		w.Workloads = append(w.Workloads, workloads.OfPod(one, theServer))
+		w.Workloads = append(w.Workloads, workloads.OfPod(one, sourceServer))
 	}
 	return nil
 }

@@ -185,7 +185,7 @@ func TestClusterObjects(t *testing.T) {
 // file is an error, as no server would take it.
 func TestInvalidElsewhere(t *testing.T) {
 	bad := []byte(`{"apiVersion":"security.istio.io/v1","kind":"AuthorizationPolicy","metadata":{"name":"bad","namespace":"shop"},"spec":{"rules":[{"tu":[]}]}}`)
-	for _, from := range []string{theServer, theCluster} {
+	for _, from := range []string{sourceServer, sourceCluster} {
 		w := &World{Mesh: policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"cluster.local"}}}
 		w.object(bad, from)
 		if err := w.Invalid(); err != nil {

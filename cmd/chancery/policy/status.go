@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -18,13 +17,6 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
 )
-
-// This file owns `chancery policy status`: what a running server says became of each object that policies are read from.
-//
-// It refuses to call anything well that is not: an object that is not valid, or that a proxy rejects, is the error with which it ends.
-
-// statusPatience is how long the server may take.
-const statusPatience = 30 * time.Second
 
 // StatusCommand returns `chancery policy status`.
 func StatusCommand() *cobra.Command {
@@ -46,7 +38,7 @@ func StatusCommand() *cobra.Command {
 			if len(args) == 1 {
 				q.Namespace, q.Name, _ = strings.Cut(args[0], "/")
 			}
-			if err := run(cmd.Context(), &server, q, format, cmd.OutOrStdout()); err != nil {
+			if err := runStatus(cmd.Context(), &server, q, format, cmd.OutOrStdout()); err != nil {
 				return fmt.Errorf("policy status: %w", err)
 			}
 			return nil
@@ -58,22 +50,22 @@ func StatusCommand() *cobra.Command {
 	return cmd
 }
 
-func run(ctx context.Context, server *admin.Flags, q *chanceryv1.ListPoliciesRequest, format string, out io.Writer) error {
+func runStatus(ctx context.Context, server *admin.Flags, q *chanceryv1.ListPoliciesRequest, format string, out io.Writer) error {
 	var resp *chanceryv1.ListPoliciesResponse
-	err := server.Call(ctx, statusPatience, func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
+	err := server.Call(ctx, serverTimeout, func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
 		resp, err = a.ListPolicies(ctx, q)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	if err := show(out, format, resp); err != nil {
+	if err := showStatus(out, format, resp); err != nil {
 		return err
 	}
 	return missing(q, resp)
 }
 
-// missing is the error if an object that was asked for by its name is not there.
+// missing returns an error if an object that was requested by name does not exist.
 func missing(q *chanceryv1.ListPoliciesRequest, resp *chanceryv1.ListPoliciesResponse) error {
 	if q.GetName() == "" || len(resp.GetPolicies()) > 0 {
 		return nil
@@ -82,7 +74,7 @@ func missing(q *chanceryv1.ListPoliciesRequest, resp *chanceryv1.ListPoliciesRes
 		q.GetNamespace(), q.GetName())
 }
 
-// The shape of -o json. It is stable: fields are added, never changed. docs/policy.md has them all.
+// JSON output. Fields may be added but never changed. docs/policy.md lists them all.
 
 type listJSON struct {
 	Policies   []policyJSON `json:"policies"`
@@ -105,7 +97,7 @@ type rejectionJSON struct {
 	Generation uint64 `json:"generation"`
 }
 
-func show(out io.Writer, format string, resp *chanceryv1.ListPoliciesResponse) error {
+func showStatus(out io.Writer, format string, resp *chanceryv1.ListPoliciesResponse) error {
 	all := listJSON{Policies: []policyJSON{}, Omitted: resp.GetOmitted(), Trouble: resp.GetTrouble(), Generation: resp.GetGeneration()}
 	invalid, rejected := 0, 0
 	for _, p := range resp.GetPolicies() {
@@ -129,7 +121,7 @@ func show(out io.Writer, format string, resp *chanceryv1.ListPoliciesResponse) e
 			return err
 		}
 	} else {
-		text(out, &all)
+		printStatus(out, &all)
 	}
 	switch {
 	case invalid > 0 && rejected > 0:
@@ -144,7 +136,7 @@ func show(out io.Writer, format string, resp *chanceryv1.ListPoliciesResponse) e
 	return nil
 }
 
-func text(out io.Writer, all *listJSON) {
+func printStatus(out io.Writer, all *listJSON) {
 	line := func(format string, args ...any) { fmt.Fprintln(out, process.Printable(fmt.Sprintf(format, args...))) }
 	if len(all.Policies) == 0 {
 		line("no policies")
@@ -180,7 +172,7 @@ func more(n int) string {
 	return fmt.Sprintf(" and %d more", n)
 }
 
-// state says in a few words how an object is.
+// state summarizes an object's status.
 func state(p *policyJSON) string {
 	var s string
 	switch {

@@ -46,7 +46,7 @@ func TestShow(t *testing.T) {
 		{"no JSON", "text", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one("x", 7, 6)}}, "", "another version than this command"},
 	} {
 		var out bytes.Buffer
-		err := show(&out, c.format, c.resp)
+		err := showStatus(&out, c.format, c.resp)
 		if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
 			t.Errorf("%s: %v", c.name, err)
 		}

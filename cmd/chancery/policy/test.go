@@ -46,20 +46,20 @@ func testCommand() *cobra.Command {
 	return cmd
 }
 
-// The shape of -o json. It is stable: fields are added, never changed.
+// JSON output. Fields may be added but never changed.
 
 type testsJSON struct {
 	Passed int         `json:"passed"`
 	Failed int         `json:"failed"`
 	Tests  []*testJSON `json:"tests"`
-	// Omitted are results that are counted and not listed: of those that failed and of those that passed 10,000 are.
+	// Omitted counts the results that are not listed. At most 10,000 failed and 10,000 passed ones are listed.
 	Omitted int `json:"omitted,omitempty"`
 }
 
 type testJSON struct {
 	Name   string `json:"name"`
 	Source string `json:"source"`
-	// Error says why no assertion of it could be tried.
+	// Error is why none of the test's assertions could be evaluated.
 	Error   string       `json:"error,omitempty"`
 	Passed  int          `json:"passed"`
 	Failed  int          `json:"failed"`
@@ -135,14 +135,14 @@ func (r *testsJSON) run(j *testJSON, t *assert.Test, empty bool, now time.Time) 
 	return nil
 }
 
-// Decision is a request of an assertion, with what was decided.
+// Decision is one request of an assertion, with its decision.
 type Decision struct {
-	Case      assert.Case // its Query with what became of its token
+	Case      assert.Case // its Query includes the result of token verification
 	Effective *model.Effective
 	Trace     model.Trace
 }
 
-// Decided decides each request that a test speaks of.
+// Decided evaluates each request of a test.
 func Decided(w *World, t *assert.Test, now time.Time) ([]Decision, error) {
 	own, err := w.Own()
 	if err != nil {
@@ -173,7 +173,7 @@ func Decided(w *World, t *assert.Test, now time.Time) ([]Decision, error) {
 	return out, nil
 }
 
-// describe says what a case asks, for people.
+// describe formats a case for output.
 func describe(c assert.Case) string {
 	from := assert.Plaintext
 	if !c.Query.Peer.ID.IsZero() {

@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
-// Chosen are the flags by which a workload is described that no source has.
+// Chosen holds the flags that describe a workload which is not in any source.
 type Chosen struct {
 	labels  map[string]string
 	account string
@@ -22,7 +22,7 @@ func (c *Chosen) Add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&c.account, "service-account", "", "service account of the workload, with --labels")
 }
 
-// Find returns the workload that NAMESPACE/NAME means.
+// Find returns the workload named NAMESPACE/NAME.
 func (c *Chosen) Find(w *World, name string) (*workloads.Workload, error) {
 	if c.labels == nil {
 		if c.account != "" {

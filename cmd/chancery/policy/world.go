@@ -12,30 +12,30 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// World is what a command works on.
+// World holds the policies, workloads, tests and mesh settings that a command works on.
 type World struct {
 	Mesh      policy.Mesh
 	Objects   []policy.Object
 	Workloads []*workloads.Workload
 	Tests     []*assert.Test
-	// Wrong are documents that cannot be read and are no policies; what is wrong with policies is in Objects.
+	// Wrong lists invalid documents other than policies. Policy errors are in Objects.
 	Wrong []Wrong
-	// Passed says which documents are of no kind that is read.
+	// Passed lists the skipped documents of other kinds.
 	Passed []string
-	// Notes are what else to know, such as fields of the mesh config that are not read.
+	// Notes are remarks for the user, such as ignored mesh config fields.
 	Notes []string
 
 	seen  map[string]bool       // files that were read
 	size  int                   // of them, in bytes
-	first map[policy.Ref]string // where an object was read first
+	first map[policy.Ref]string // where each object was first defined
 }
 
-// Wrong is what is wrong with a document.
+// Wrong is an error in a document.
 type Wrong struct {
 	At, Message string
 }
 
-// Own is the own trust domain.
+// Own returns the local trust domain.
 func (w *World) Own() (trust.Domain, error) {
 	if len(w.Mesh.TrustDomains) == 0 {
 		return trust.Domain{}, fmt.Errorf("the trust domain is unknown; set --trust-domain")
@@ -43,7 +43,7 @@ func (w *World) Own() (trust.Domain, error) {
 	return trust.ParseDomain(w.Mesh.TrustDomains[0])
 }
 
-// Effective returns what counts for one workload.
+// Effective returns the policies that apply to one workload.
 func (w *World) Effective(one *workloads.Workload) (*policy.Effective, error) {
 	all, _, err := w.Effectives([]*workloads.Workload{one})
 	if err != nil {
@@ -52,7 +52,7 @@ func (w *World) Effective(one *workloads.Workload) (*policy.Effective, error) {
 	return all[0], nil
 }
 
-// Effectives returns what counts for each of some workloads, and what became of the objects.
+// Effectives returns the policies that apply to each workload, and the status of each object.
 func (w *World) Effectives(of []*workloads.Workload) ([]*policy.Effective, []policy.Status, error) {
 	plain := make([]policy.Workload, len(of))
 	for i, one := range of {
@@ -84,7 +84,8 @@ func (w *World) Peers(own trust.Domain) []trust.ID {
 	return out
 }
 
-// Empty returns an error if there is no policy in what was read, that says what there is; nil if there is one, or something that could not be read.
+// Empty returns an error that describes the input if it contains no policy. It returns nil if there is a policy or an
+// invalid document.
 func (w *World) Empty(names []string) error {
 	if len(w.Objects)+len(w.Wrong) > 0 {
 		return nil
@@ -108,17 +109,18 @@ func many(n int, what string) string {
 	return fmt.Sprintf("%d %ss", n, what)
 }
 
-// denying says what an object that is not valid does where it is. A server exports the last valid state if it knows one.
+// denying describes the effect of an invalid object. A server exports the last valid version if it has one.
 func denying(o policy.Object) string {
 	said := fmt.Sprintf("%s from %s is invalid and denies all traffic to its target: %s", o.Ref, o.Source, o.Errors[0])
-	if o.Source == theCluster {
+	if o.Source == sourceCluster {
 		said += " (a server that has an earlier valid version uses that instead)"
 	}
 	return said
 }
 
-// Invalid returns an error that names each object that cannot be read, for commands whose answer would be about something else without it; nil if there
-// is none. An object of a cluster or server that is not valid is no error: it counts there, as a denial of all that it is for, and the notes say so.
+// Invalid returns an error if any object in a file is invalid, because a command's result would be misleading without
+// it. An invalid object in a cluster or server is not an error: it denies all traffic to its target there and here, and
+// a note says so.
 func (w *World) Invalid() error {
 	var first string
 	n := 0
@@ -128,7 +130,7 @@ func (w *World) Invalid() error {
 		}
 	}
 	for _, o := range w.Objects {
-		if len(o.Errors) > 0 && (o.Source == theServer || o.Source == theCluster) {
+		if len(o.Errors) > 0 && (o.Source == sourceServer || o.Source == sourceCluster) {
 			w.Notes = append(w.Notes, denying(o))
 			continue
 		}

@@ -1,9 +1,10 @@
-// Package evaluate says what an Envoy does with a connection or request, by reading the Envoy configuration alone: filter chains, TLS,
-// normalisation of paths, jwt_authn, RBAC with shadow rules, ext_authz. It is written from Envoy's documentation and from what Envoy 1.40
-// was seen to do, and is there to hold the compiler and Decide against something that shares no code with either.
+// Package evaluate predicts what Envoy does with a connection or request from its configuration alone: filter chains,
+// TLS, path normalization, jwt_authn, RBAC with shadow rules, and ext_authz. It is written from Envoy's documentation
+// and the observed behavior of Envoy 1.40, so that tests can check the compiler and Decide against code that shares
+// nothing with either.
 //
-// It refuses to guess: what it does not know in a configuration is an error, never a decision. Of policy it uses the types of queries and
-// outcomes alone; it never imports the compiler, and decides nothing in production.
+// Unsupported configuration is an error, never a decision. The package uses only the query and outcome types of policy,
+// does not import the compiler, and is not used in production.
 package evaluate
 
 import (

@@ -1,6 +1,6 @@
-// Package kube owns Istio's policies in a Kubernetes API server: it follows them, answers its admission webhook, and writes what became of them
-// into their status.
+// Package kube watches Istio policies in a Kubernetes API server, serves their admission webhook, and writes their
+// status. All parsing goes through policy/istio.
 //
-// It refuses to read a policy in a way of its own: all of it goes through policy/istio. It takes no answer that did not come for an empty one: a
-// cluster that cannot be reached keeps what was last known of it, and one that was never read has nothing to say.
+// A failed request is never treated as an empty result: an unreachable cluster keeps its last known policies, and one
+// that was never read reports none.
 package kube

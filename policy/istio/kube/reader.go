@@ -26,35 +26,37 @@ import (
 )
 
 const (
-	// lookForDefinitions is how often a cluster is asked whether it has Istio's definitions by now.
-	lookForDefinitions = 15 * time.Second
-	// askAgain is after a cluster did not answer that.
-	askAgain = 3 * time.Second
-	// patience bounds a request that is no watch and no list of all.
-	patience = 10 * time.Second
+	// crdPollInterval is how often to check whether a cluster has Istio's CRDs yet.
+	crdPollInterval = 15 * time.Second
+	// crdRetryDelay is the delay after that check fails.
+	crdRetryDelay = 3 * time.Second
+	// requestTimeout limits requests other than watches and full lists.
+	requestTimeout = 10 * time.Second
 )
 
-// Read is a policy as a cluster has it, with its JSON: without its status.
+// Read is a policy from a cluster, with its JSON minus the status.
 type Read struct {
 	policy.Object
 	JSON []byte
 }
 
-// Config says which cluster is followed, and who is told. All are told in order, never two at a time of one kind.
+// Config names the cluster to watch and the callbacks. Callbacks for one kind run in order, never concurrently.
 type Config struct {
 	REST *rest.Config
 	HTTP *http.Client
-	// Source begins the Source of objects, such as "cluster east".
+	// Source is the prefix of each object's Source, such as "cluster east".
 	Source  string
 	Options istio.Options
 
-	// Put is told of each object that is new or changed, but not when only its status did; Drop of one that is gone. Replace is told of all of a
-	// kind, first and whenever changes may have been missed. All of a kind are none where the cluster has no such definition.
+	// Put is called for each new or changed object, but not for status changes. Drop is called for a deleted one.
+	// Replace is called with all objects of a kind, at the start and whenever changes may have been missed; a kind
+	// without a CRD has none.
 	Put     func(Read)
 	Drop    func(policy.Ref)
 	Replace func(kind string, all []Read)
-	// Tell, if not nil, is called to call one of these, with the resourceVersion up to which the kind was told once it has. If all is told, what it was up to before
-	// is void; empty if nothing can be said. It is called likewise when nothing has changed but that.
+	// Tell, if not nil, wraps each call of these. It must call tell, after which the kind is current up to the given
+	// resourceVersion (empty if unknown). If all is set, the previous version is void. It is also called when only the
+	// version advanced.
 	Tell func(kind, version string, all bool, tell func())
 
 	// StatusesPerSecond bounds what Write writes. Default 10.
@@ -63,7 +65,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Reader follows the policies of one cluster.
+// Reader watches the policies of one cluster.
 type Reader struct {
 	config  Config
 	clients []*rest.RESTClient // of versions
@@ -72,7 +74,7 @@ type Reader struct {
 	limit   *limiter
 }
 
-// New makes a reader. It asks the API server nothing before Run.
+// New returns a Reader. It does not contact the API server before Run.
 func New(c Config) (*Reader, error) {
 	scheme := runtime.NewScheme()
 	cfg := rest.CopyConfig(c.REST)
@@ -97,7 +99,7 @@ func New(c Config) (*Reader, error) {
 	return r, nil
 }
 
-// Run follows until ctx ends.
+// Run watches until ctx is canceled.
 func (r *Reader) Run(ctx context.Context) error {
 	var g sync.WaitGroup
 	for _, f := range r.feeds {
@@ -107,7 +109,7 @@ func (r *Reader) Run(ctx context.Context) error {
 	return nil
 }
 
-// Whole says whether each kind was read once.
+// Whole reports whether every kind has synced once.
 func (r *Reader) Whole() bool {
 	return !slices.ContainsFunc(r.feeds, func(f *feed) bool {
 		f.mu.Lock()
@@ -116,7 +118,7 @@ func (r *Reader) Whole() bool {
 	})
 }
 
-// Trouble says what cannot be read now, and could not for so long, in order; nothing if all can.
+// Trouble describes the kinds that have been unreadable for at least long.
 func (r *Reader) Trouble(long time.Duration) (all []string) {
 	for _, f := range r.feeds {
 		if why := f.trouble(long); why != "" {
@@ -189,10 +191,10 @@ func (f *feed) run(ctx context.Context) {
 			return
 		case err == errAbsent:
 			f.miss()
-			pause = lookForDefinitions
+			pause = crdPollInterval
 		case err != nil:
 			f.note(hint(err))
-			pause = askAgain
+			pause = crdRetryDelay
 		default:
 			f.follow(ctx, client)
 		}
@@ -203,14 +205,14 @@ func (f *feed) run(ctx context.Context) {
 	}
 }
 
-// errAbsent: the API server does not serve a kind, in no version.
+// errAbsent means that the API server serves a kind in no version.
 var errAbsent = errors.New("no such kind")
 
-// served returns a client of the first version that the cluster serves. The error is errAbsent only if it serves none: policies that another version
-// has should not be taken for none.
+// served returns a client for the first version that the cluster serves. It returns errAbsent only if there is none, so
+// that policies in another version are not missed.
 func (f *feed) served(ctx context.Context) (client *rest.RESTClient, err error) {
 	for _, client = range f.r.clients {
-		asking, cancel := context.WithTimeout(ctx, patience)
+		asking, cancel := context.WithTimeout(ctx, requestTimeout)
 		err = client.Get().Resource(f.resource).VersionedParams(&metav1.ListOptions{Limit: 1}, f.r.params).Do(asking).Error()
 		cancel()
 		if !apierrors.IsNotFound(err) {
@@ -220,10 +222,10 @@ func (f *feed) served(ctx context.Context) (client *rest.RESTClient, err error) 
 	return nil, f.listed(ctx)
 }
 
-// listed returns errAbsent if the API server itself says what it serves, and this kind is not among it: whatever is in front of one answers that nothing
-// is found as well, and nobody should be let in by that.
+// listed returns errAbsent only if API discovery confirms that the kind is not served. A proxy in front of the API
+// server can also return 404, and that must not remove policies.
 func (f *feed) listed(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	discover := func(path string, kind string, into any) error {
 		body, err := f.r.clients[0].Get().AbsPath(path).SetHeader("Accept", runtime.ContentTypeJSON).Do(ctx).Raw()
@@ -258,7 +260,7 @@ func (f *feed) listed(ctx context.Context) error {
 	return errAbsent
 }
 
-// miss takes that the cluster has no such definition, and so no objects of it.
+// miss records that the cluster has no CRD for the kind, and so no objects.
 func (f *feed) miss() {
 	f.mu.Lock()
 	first := !f.absent
@@ -344,7 +346,7 @@ func (f *feed) version(version string, listed bool) {
 	f.tell(version, false, func() {})
 }
 
-// tell has somebody told, who is told how far that is.
+// tell runs a callback through Config.Tell, if that is set.
 func (f *feed) tell(version string, all bool, tell func()) {
 	if f.r.config.Tell == nil {
 		tell()
@@ -368,7 +370,7 @@ func (f *feed) put(x runtime.Object) {
 			f.r.config.Put(r)
 		}
 	})
-	// Only now: who sees the new version here finds that everybody was told of it.
+	// Record the version only now, so that anyone who sees it knows that the callbacks have run.
 	f.mu.Lock()
 	if was != nil {
 		e.written = was.written // not earlier: the write that made this version may have been noted meanwhile

@@ -78,9 +78,9 @@ func newLimiter(perSecond int) *limiter {
 	return rate.NewLimiter(rate.Limit(perSecond), perSecond)
 }
 
-// Write writes the statuses of objects of this cluster that are not as they should be, within the rate. Only the server with the lease calls it, and
-// again after a while. outcomes is asked after it was noted which version of each object there is, so that nothing is said of a version that it is not
-// of; those of other clusters' objects and files are passed over. The error is of the first that could not be written; the others are tried.
+// Write updates the outdated statuses of this cluster's objects, within the rate limit. Only the leader calls it,
+// periodically. It calls outcomes after recording each object's version, so that no status is written to a version that
+// it does not describe. Outcomes from other sources are skipped. It tries every object and returns the first error.
 func (r *Reader) Write(ctx context.Context, outcomes func() []Outcome) error {
 	noted := map[policy.Ref]entry{}
 	clients := map[string]*rest.RESTClient{}
@@ -128,7 +128,7 @@ func (r *Reader) patch(ctx context.Context, client *rest.RESTClient, ref policy.
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	err = client.Patch(types.MergePatchType).Namespace(ref.Namespace).Resource(resources[ref.Kind]).Name(ref.Name).SubResource("status").Body(body).Do(ctx).Error()
 	switch {

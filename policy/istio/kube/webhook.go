@@ -25,7 +25,9 @@ const (
 	maxCauses   = 20
 )
 
-// Webhook answers an API server's admission reviews: whether a policy may be stored. It has no effects of its own.
+// Webhook answers an API server's admission reviews for policies. It has no side effects. It is deployed with
+// failurePolicy Ignore: an invalid object fails closed anyway, and an outage must not stop an operator from tightening
+// a policy.
 type Webhook struct {
 	Options istio.Options
 	// Check, if there is one, says more of an object that is valid: what is an error here, and what people should know of it.

@@ -1,7 +1,8 @@
-// Package mesh owns the reading of Istio's mesh configuration, as far as policies depend on it: the root namespace, the trust domain with its
-// aliases, how paths are normalised, and the external authorizers.
+// Package mesh parses the parts of Istio's mesh config that affect policies: the root namespace, the trust domain and
+// its aliases, path normalization, and external authorizers.
 //
-// It refuses to know the rest of it, which it names and passes over. An authorizer that cannot be asked is kept as such, so that what asks it is denied.
+// Other fields are reported and ignored. An unusable authorizer is kept and marked invalid, so that requests which need
+// it are denied.
 package mesh
 
 import (

@@ -33,15 +33,14 @@ type client struct {
 
 func newClient(c Config) *client {
 	dialer := &net.Dialer{
-		// Asked for each address that is really called, after the name was resolved: so a name that resolves to something else the second time
-		// gains nothing.
+		// The SSRF guard runs at dial time, on each resolved address, so DNS rebinding cannot bypass it.
 		Control: func(_, address string, _ syscall.RawConn) error { return checkAddress(address, c.AllowAddresses) },
 	}
 	cl := &client{allowHTTP: c.AllowHTTP}
 	cl.http = &http.Client{
 		Transport: &http.Transport{
 			TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: c.Roots},
-			// Fetches are minutes apart. There is no proxy: it would call for us whom we may not call.
+			// Fetches are minutes apart. No proxy is used, because it could reach addresses that the guard forbids.
 			DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: maxHeader, DialContext: dialer.DialContext, ForceAttemptHTTP2: true,
 		},
 		CheckRedirect: func(r *http.Request, via []*http.Request) error {

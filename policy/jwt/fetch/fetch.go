@@ -1,8 +1,7 @@
-// Package fetch owns the key sets of JWT issuers that are fetched: where they lie, when they are asked for, and what was last good of them.
+// Package fetch fetches, refreshes and caches the key sets of JWT issuers.
 //
-// It refuses to take what is no key set for one, to call addresses that are none of a public service (the machine's own, link-local
-// ones such as those of cloud metadata) unless they are allowed by name, to follow an issuer to plain HTTP, to take a secret that anybody
-// can fetch for a key, and to let a rule whose keys it never had verify anything.
+// It does not connect to local, link-local or cloud metadata addresses unless they are explicitly allowed, does not
+// follow an issuer to plain HTTP, and drops symmetric keys. A rule whose keys were never fetched verifies nothing.
 package fetch
 
 import (

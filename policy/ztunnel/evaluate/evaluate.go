@@ -1,6 +1,5 @@
-// Package evaluate decides as ztunnel does, by what it is told: for tests and comparisons. It was written from ztunnel's behaviour.
-//
-// It refuses to share any code with the compiler or with policy's own decisions, so that an error in one of them shows.
+// Package evaluate decides connections as ztunnel does, from its configuration, for tests and comparisons. It is
+// written from ztunnel's behavior and shares no code with the compiler or Decide, so that a bug in either shows.
 package evaluate
 
 import (

@@ -1,6 +1,5 @@
-// Package kube owns reading a cluster once for `chancery policy`: its policies and its pods, as the API server has them.
-//
-// It refuses to write, to watch, and to read anything else. A cluster without Istio's definitions has no policies, which is no error.
+// Package kube lists a cluster's policies and pods once, for `chancery policy`. A cluster without Istio's CRDs has no
+// policies, which is not an error.
 package kube
 
 import (
@@ -47,7 +46,7 @@ func List(ctx context.Context, kubeconfig string) (*Cluster, error) {
 	return r.cluster(ctx)
 }
 
-// reader reads from one API server, so many objects at a time.
+// reader lists objects from one API server, a page at a time.
 type reader struct {
 	client *http.Client
 	host   string
@@ -69,7 +68,7 @@ func (r *reader) cluster(ctx context.Context) (out *Cluster, err error) {
 	return out, nil
 }
 
-// list reads all pages of one kind. Objects of lists need not say what they are: kind and version do.
+// list reads all pages of one kind. List items may omit their kind and version, so it fills them in.
 func (r *reader) list(ctx context.Context, path, kind, version string) ([][]byte, error) {
 	var all [][]byte
 	for next := ""; ; {

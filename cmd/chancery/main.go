@@ -1,8 +1,8 @@
-// Command chancery is a certificate authority and identity service for service meshes: server, node agent and the
-// commands around them in one binary.
+// Command chancery is a certificate authority and identity service for service meshes. One binary holds the server, the
+// node agent and the admin commands.
 //
-// This package owns the root command, the exit code and the version; each command lives in a room of its own below it.
-// It refuses any decision: what is issued, to whom and when is decided in the packages that the rooms put together.
+// This package builds the root command and applies what all commands share: server discovery, shell completion and exit
+// codes. Each top-level command has its own package, which holds flags and printing.
 package main
 
 import (
@@ -40,12 +40,12 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // a second signal ends a process that takes too long to stop
+	context.AfterFunc(ctx, stop) // a second signal kills a process that is slow to stop
 	os.Exit(run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
 }
 
-// run executes one command line and returns the exit code: 0 done, or ended as told where a command runs until then; 1
-// failed, or interrupted before it was done.
+// run executes one command line and returns its exit code: 0 on success, including a long-running command stopped by a
+// signal; 1 on failure or interruption; or the code of a cli.ExitError.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	cmd := newRoot()
 	cmd.SetArgs(args)

@@ -7,11 +7,11 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 )
 
-// noteEvery is how often an actor who reads the same again and again gets a line in the audit log.
+// noteEvery is the minimum interval between audit records for the same actor and read.
 const noteEvery = time.Hour
 
-// Notes takes down in the audit log who reads what that is asked for all day, by monitoring and by who watches: once an hour for each
-// actor, and without waiting, since a log that cannot be written is among what should be told.
+// Notes records frequent reads, such as those by monitoring, in the audit log: once an hour for each actor and read. It
+// appends asynchronously, so that status can still report an audit log that cannot be written.
 type Notes struct {
 	log *audit.Log
 
@@ -19,18 +19,18 @@ type Notes struct {
 	noted map[[2]string]time.Time
 }
 
-// NewNotes takes down who reads in a log.
+// NewNotes returns Notes that append to log.
 func NewNotes(log *audit.Log) *Notes { return &Notes{log: log, noted: map[[2]string]time.Time{}} }
 
-// Note takes down that an actor reads something, unless that was done within the hour. What fails shows elsewhere: the log says itself
-// why it cannot be written.
+// Note records a read, unless it was recorded within the last hour. The audit log reports its own write errors.
 func (n *Notes) Note(actor, what string) {
 	if n.due(actor, what) {
 		_ = n.log.Note(audit.Record{Event: audit.Admin, Actor: actor, Detail: what + " (noted once an hour)"})
 	}
 }
 
-// due reports whether an actor should be noted, and takes it down. Actors are few: root and the server's own user.
+// due reports whether a read should be recorded, and remembers it. The map stays small: the only actors are root and
+// the server's user.
 func (n *Notes) due(actor, what string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

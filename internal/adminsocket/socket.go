@@ -1,7 +1,5 @@
-// Package adminsocket owns both ends of the admin socket (decision D14): who may open it, who is at the other end, and how a
-// command reaches a server.
-//
-// It refuses everybody but root and the server's own user.
+// Package adminsocket implements both ends of the server's admin socket. Only root and the server's own user may use
+// it; callers are identified by their Unix peer credentials.
 package adminsocket
 
 import (
@@ -25,13 +23,13 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// Listen opens the admin socket, for root and the server's own user (decision D14).
+// Listen opens the admin socket, for root and the server's own user.
 func Listen(path string) (net.Listener, error) {
 	l, err := socket.Listen(path)
 	if err != nil {
 		return nil, fmt.Errorf("admin socket: %w", err)
 	}
-	// Between Listen and here others could connect; each call checks the peer all the same.
+	// Other users can connect until this chmod, but each call checks the peer anyway.
 	if err := os.Chmod(path, 0o600); err != nil {
 		l.Close()
 		return nil, fmt.Errorf("admin socket: %w", err)
@@ -39,7 +37,7 @@ func Listen(path string) (net.Listener, error) {
 	return l, nil
 }
 
-// Serve serves the admin API until ctx ends.
+// Serve serves the admin API until ctx is canceled.
 func Serve(ctx context.Context, l net.Listener, admin chanceryv1.AdminServer) error {
 	g := grpc.NewServer(grpc.Creds(socket.Credentials{}), grpc.MaxRecvMsgSize(maxRequest))
 	chanceryv1.RegisterAdminServer(g, admin)
@@ -54,7 +52,7 @@ func Serve(ctx context.Context, l net.Listener, admin chanceryv1.AdminServer) er
 	return nil
 }
 
-// ActorOf names the Unix user at the other end, if it is root or our own.
+// ActorOf returns the name of the calling Unix user. It fails unless that is root or the server's user.
 func ActorOf(ctx context.Context) (string, error) {
 	p, ok := socket.PeerOf(ctx)
 	if !ok || p.UID != 0 && int(p.UID) != os.Getuid() {
@@ -63,10 +61,11 @@ func ActorOf(ctx context.Context) (string, error) {
 	return process.UserName(p.UID), nil
 }
 
-// ErrDown: nobody listens on the socket.
+// ErrDown means that nothing is listening on the socket.
 var ErrDown = errors.New("no server is listening")
 
-// Probe looks whether a server listens: it tells one that is down (ErrDown) from one that must not be asked, which gRPC does not.
+// Probe checks whether a server is listening. Unlike gRPC, it distinguishes a stopped server (ErrDown) from a
+// permission error.
 func Probe(ctx context.Context, path string) error {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
 	switch {
@@ -78,16 +77,16 @@ func Probe(ctx context.Context, path string) error {
 	return err
 }
 
-// With calls f with a connection to a running server, and explains what went wrong.
-func With(ctx context.Context, path string, patience time.Duration, f func(context.Context, chanceryv1.AdminClient) error) error {
-	return WithConn(ctx, path, patience, func(ctx context.Context, conn *grpc.ClientConn) error { return f(ctx, chanceryv1.NewAdminClient(conn)) })
+// With calls f with a client for a running server, and makes gRPC errors readable.
+func With(ctx context.Context, path string, timeout time.Duration, f func(context.Context, chanceryv1.AdminClient) error) error {
+	return WithConn(ctx, path, timeout, func(ctx context.Context, conn *grpc.ClientConn) error { return f(ctx, chanceryv1.NewAdminClient(conn)) })
 }
 
 // WithConn is With for any service on the socket.
 func WithConn(ctx context.Context, path string, timeout time.Duration, f func(context.Context, *grpc.ClientConn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	conn, err := grpc.NewClient("unix:"+path, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)))
+	conn, err := grpc.NewClient("unix:"+path, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponse)))
 	if err != nil {
 		return fmt.Errorf("connecting to admin socket %s: %w", path, err)
 	}
@@ -95,7 +94,7 @@ func WithConn(ctx context.Context, path string, timeout time.Duration, f func(co
 	return explain(path, f(ctx, conn))
 }
 
-// explain says in words what a call to the server on a socket gave: that it refused, in its own words.
+// explain converts a gRPC error to a message for the user. A refusal keeps the server's message.
 func explain(path string, err error) error {
 	st, known := status.FromError(err)
 	if err == nil {
@@ -118,7 +117,7 @@ func explain(path string, err error) error {
 				return fmt.Errorf("no server is listening on admin socket %s; check that the server is running (%s)",
 					path, st.Message())
 			}
-			return errors.New(st.Message()) // the server says so itself
+			return errors.New(st.Message()) // sent by the server, not by the transport
 		case codes.InvalidArgument, codes.FailedPrecondition, codes.PermissionDenied:
 			return errors.New(st.Message())
 		case codes.Unimplemented:
@@ -130,8 +129,8 @@ func explain(path string, err error) error {
 	return fmt.Errorf("querying the server on admin socket %s: %w", path, err)
 }
 
-// maxRequest bounds a request: the bundle of a trust domain has 1 MiB at most.
+// maxRequest bounds a request; a trust domain's bundle is at most 1 MiB.
 const maxRequest = 1<<20 + 64<<10
 
-// maxAnswer bounds an answer of the admin API: what is kept of the SVIDs that agents serve has 48 MiB at most.
-const maxAnswer = 64 << 20
+// maxResponse bounds a response; the list of SVIDs that agents serve is at most 48 MiB.
+const maxResponse = 64 << 20

@@ -39,8 +39,8 @@ func ReadConfig(path string) ([]byte, error) {
 	return data, nil
 }
 
-// DecodeConfig reads YAML into a struct with json tags, strictly: a field that is unknown, also by its case alone, or
-// that occurs twice is an error. Errors name the field by its path, such as clusters[0].issuer, and what would be right.
+// DecodeConfig strictly decodes YAML into a struct with json tags. Field names are case-sensitive, and unknown or
+// duplicate fields are errors. Errors give the field's path, such as clusters[0].issuer, and the expected value.
 func DecodeConfig(data []byte, into any) error {
 	doc, err := yamldoc.One(data)
 	if err != nil {
@@ -49,14 +49,14 @@ func DecodeConfig(data []byte, into any) error {
 	return yamldoc.DecodingError(json.Unmarshal(doc, into, json.RejectUnknownMembers(true)))
 }
 
-// SetDefault sets a string that is empty.
+// SetDefault sets *s to def if it is empty.
 func SetDefault(s *string, def string) {
 	if *s == "" {
 		*s = def
 	}
 }
 
-// Absolute makes paths absolute that are set: relative ones count from the folder of the config file.
+// Absolute resolves non-empty relative paths against the directory of the config file.
 func Absolute(file string, paths ...*string) error {
 	dir, err := filepath.Abs(filepath.Dir(file))
 	if err != nil {
@@ -70,10 +70,10 @@ func Absolute(file string, paths ...*string) error {
 	return nil
 }
 
-// File is a field of a config file that names a file or folder, and its value.
+// File is a config field that names a file or directory, and its value.
 type File struct{ Field, Path string }
 
-// CheckDistinct refuses a file that is written and has another use besides: each would destroy the other's content.
+// CheckDistinct fails if a file that is written has another use, because one would overwrite the other.
 func CheckDistinct(written, read []File) error {
 	taken := map[string]string{}
 	for _, f := range written {
@@ -95,7 +95,7 @@ func CheckDistinct(written, read []File) error {
 	return nil
 }
 
-// Duration reads a field that holds a duration which is not negative; empty gives 0.
+// Duration parses a config field that holds a non-negative duration (see ParseDuration). An empty value is 0.
 func Duration(field, s string) (time.Duration, error) {
 	if s == "" {
 		return 0, nil

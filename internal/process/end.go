@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// SayStopping logs once ctx ends, so that a log tells a process that was told to end from one that was killed. The caller
-// calls what it returns at its own end: the line is in the log then.
+// SayStopping logs when ctx is canceled, which distinguishes a graceful shutdown from a kill. Call the returned
+// function before exiting: it waits until the line is logged.
 func SayStopping(ctx context.Context, logger *slog.Logger) (end func()) {
 	said := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
@@ -26,8 +26,8 @@ func SayStopping(ctx context.Context, logger *slog.Logger) (end func()) {
 	}
 }
 
-// Ended returns the error of a command that runs until ctx ends: once that is so, errors that only say that it was
-// ended, or that it listens no more, are none.
+// Ended filters the error of a command that runs until ctx is canceled: after cancellation, errors that only report the
+// shutdown become nil.
 func Ended(ctx context.Context, err error) error {
 	if ctx.Err() == nil {
 		return err

@@ -14,30 +14,30 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// NewRegistry returns a registry of metrics that has those of the Go runtime and the process.
+// NewRegistry returns a metrics registry with the Go runtime and process collectors.
 func NewRegistry() *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return r
 }
 
-// HTTP is what a process shows over HTTP, without authentication.
+// HTTP is a process's unauthenticated metrics and health endpoint.
 type HTTP struct {
 	Metrics prometheus.Gatherer // at /metrics
-	Ready   func() error        // for /readyz: what the process lacks to do its work, or nil
+	Ready   func() error        // for /readyz: why the process is not ready, or nil
 
-	Texts map[string]func() string // more pages of plain text, by path; nil = none
+	Texts map[string]func() string // additional plain text pages, by path
 }
 
-// Bounds on what anybody who can connect may do.
+// Limits for unauthenticated clients.
 const (
 	maxHeader    = 16 << 10
 	readTimeout  = 10 * time.Second // of a whole request
-	writeTimeout = 2 * time.Minute  // profiles take their time; readers that do not read must not hold the places for ever
+	writeTimeout = 2 * time.Minute  // long enough for profiles; stalled clients must not hold a slot forever
 )
 
-// Run serves until ctx ends. /healthz says that the process runs, /readyz that it can do its work. On a loopback
-// address /readyz also says what is missing, and Go's profiles are served: others should not see so much.
+// Run serves until ctx is canceled. /healthz reports liveness and /readyz readiness. Only on a loopback address does
+// /readyz give the reason and are Go's profiles served, because both reveal internals.
 func (h HTTP) Run(ctx context.Context, l net.Listener) error {
 	s := &http.Server{
 		Handler: h.handler(l.Addr()), ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: time.Minute, MaxHeaderBytes: maxHeader,
@@ -78,10 +78,10 @@ func (h HTTP) handler(addr net.Addr) http.Handler {
 	return mux
 }
 
-// Expiries is a collector of the seconds that certificates have left, read at each scrape.
+// Expiries collects the seconds until certificates expire, read at each scrape.
 type Expiries struct {
 	Name, Help string
-	Read       func() map[string]time.Time // certificate -> its end
+	Read       func() map[string]time.Time // expiry by certificate name
 }
 
 func (e Expiries) desc() *prometheus.Desc {

@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// Listen opens the address in a field of a config file.
+// Listen listens on the TCP address from a config field.
 func Listen(field, address string) (net.Listener, error) {
 	l, err := net.Listen("tcp", address)
 	if errors.Is(err, syscall.EADDRINUSE) {

@@ -27,7 +27,7 @@ func WriteJSON(out io.Writer, v any) error {
 	return enc.Encode(v)
 }
 
-// Printable replaces what could steer a terminal in text that others wrote, such as the names in a certificate.
+// Printable replaces non-printable characters, such as terminal escapes, in untrusted text.
 func Printable(s string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {
@@ -37,7 +37,7 @@ func Printable(s string) string {
 	}, s)
 }
 
-// WriteAddrFile writes where a process listens; see ReplaceFile. An empty path writes nothing.
+// WriteAddrFile atomically writes the addresses that a process listens on. An empty path writes nothing.
 func WriteAddrFile(path, content string) error {
 	if path == "" {
 		return nil
@@ -48,7 +48,7 @@ func WriteAddrFile(path, content string) error {
 	return nil
 }
 
-// ReplaceFile writes a file of the given mode, whatever the umask, complete or not at all.
+// ReplaceFile atomically writes a file with the given mode, regardless of the umask.
 func ReplaceFile(path string, data []byte, mode os.FileMode) error {
 	if err := durable.Replace(path, data, mode); err != nil {
 		return fmt.Errorf("writing %s: %w", path, err)

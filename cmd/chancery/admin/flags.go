@@ -1,7 +1,5 @@
-// Package admin owns how a command names the running server that it speaks to over the admin socket (decision D14).
-//
-// It refuses to guess: the socket is given, or the config file of the server that has it. Only where a command says so, and neither
-// is given, the server of a `chancery dev` is asked if one runs.
+// Package admin provides the -c and --admin flags, which select a running server, and calls that server over its admin
+// socket. The root command fills in the flags from CHANCERY_CONFIG or the dev server if neither is given.
 package admin
 
 import (
@@ -18,11 +16,11 @@ import (
 	"github.com/chancery-project/chancery/internal/server"
 )
 
-// Flags name a running server.
+// Flags select a running server.
 type Flags struct {
-	Config string // file of the server's config
+	Config string // path of the server's config file
 	Socket string
-	Dev    string // admin socket of `chancery dev`, for a command that may fall back to it; empty: it may not
+	Dev    string // admin socket of `chancery dev`, used if no server is selected; optional
 
 	cmd *cobra.Command // the command that has the flags, if any
 }
@@ -33,14 +31,15 @@ func (f *Flags) Add(cmd *cobra.Command) {
 	f.AddSocket(cmd)
 }
 
-// AddSocket adds --admin to a command that has a -c of its own, which goes into Config.
+// AddSocket adds only --admin, for a command that defines its own -c and copies it to Config.
 func (f *Flags) AddSocket(cmd *cobra.Command) {
 	f.cmd = cmd
 	cmd.Flags().StringVar(&f.Socket, "admin", "",
 		"admin socket of the server (default: admin.sock in its state directory)")
 }
 
-// Again returns the flags as another command needs them to ask the same server, with a space before them; empty if none was given.
+// Again returns the flags that select the same server in a suggested command, with a leading space. It is empty if none
+// was given.
 func (f *Flags) Again() string {
 	switch {
 	case f.cmd != nil && f.cmd.Flags().Parsed() && !f.cmd.Flags().Changed("admin") && !f.cmd.Flags().Changed("config"):
@@ -53,13 +52,13 @@ func (f *Flags) Again() string {
 	return ""
 }
 
-// Call calls f with a connection to the server, and explains what went wrong.
-func (f *Flags) Call(ctx context.Context, patience time.Duration, do func(context.Context, chanceryv1.AdminClient) error) error {
+// Call calls do with a client for the server, and makes gRPC errors readable.
+func (f *Flags) Call(ctx context.Context, timeout time.Duration, do func(context.Context, chanceryv1.AdminClient) error) error {
 	socket, err := f.Path(ctx)
 	if err != nil {
 		return err
 	}
-	return adminsocket.With(ctx, socket, patience, do)
+	return adminsocket.With(ctx, socket, timeout, do)
 }
 
 // Path returns the path of the server's admin socket.

@@ -16,7 +16,7 @@ import (
 // flags are the flags of `chancery dev`.
 type flags struct {
 	dir, listen, metrics string
-	policies             string // folder or file; empty: none
+	policies             string // file or directory; optional
 	ttl                  time.Duration
 	verbose              bool
 }
@@ -59,7 +59,7 @@ func Command() *cobra.Command {
 	return cmd
 }
 
-// defaultDir is where `chancery dev` keeps its state if no folder is named.
+// defaultDir returns the default of --dir.
 func defaultDir() string {
 	if state := os.Getenv("XDG_STATE_HOME"); filepath.IsAbs(state) {
 		return filepath.Join(state, "chancery-dev")

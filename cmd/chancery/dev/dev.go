@@ -40,20 +40,20 @@ type dev struct {
 	flags                   flags
 	out                     io.Writer
 	logger                  *slog.Logger
-	pickListen, pickMetrics bool // the user named no port: any will do
+	pickListen, pickMetrics bool // the flag was not given, so any port is acceptable
 }
 
 func (d *dev) say(format string, args ...any) { fmt.Fprintf(d.out, format+"\n", args...) }
 
 func (d *dev) path(name string) string { return filepath.Join(d.flags.dir, name) }
 
-// run sets up the folder, then runs server and agent until ctx ends.
+// run sets up the directory, then runs the server and the agent until ctx is canceled.
 func (d *dev) run(ctx context.Context) error {
 	begun := time.Now()
 	if d.flags.ttl < ca.MinTTL || d.flags.ttl > ca.DefaultMaxTTL {
 		return fmt.Errorf("--svid-ttl %s is out of range (%s to %s)", d.flags.ttl, ca.MinTTL, ca.DefaultMaxTTL)
 	}
-	if d.flags.dir == "" { // such as from a variable that is not set; it would mean the current folder
+	if d.flags.dir == "" { // probably an unset variable; it would mean the current directory
 		return errors.New("--dir must not be empty")
 	}
 	abs, err := filepath.Abs(d.flags.dir)
@@ -67,7 +67,7 @@ func (d *dev) run(ctx context.Context) error {
 	if err := os.MkdirAll(abs, 0o755); err != nil { // other users must reach the socket; files are 0600
 		return fmt.Errorf("--dir: %w", err)
 	}
-	lock, err := hold(abs)
+	lock, err := lockDir(abs)
 	if err != nil {
 		return err
 	}
@@ -79,8 +79,8 @@ func (d *dev) run(ctx context.Context) error {
 	}
 	d.say("Token issuer ready: it signs Kubernetes-style service account tokens.")
 	s, settings, err := d.open(ctx)
-	if errors.Is(err, store.ErrLocked) { // such as by `chancery server` on our config
-		return held(abs, err)
+	if errors.Is(err, store.ErrLocked) { // for example, `chancery server` is running with this config
+		return inUse(abs, err)
 	} else if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (d *dev) run(ctx context.Context) error {
 	return d.serve(ctx, s, settings, tokens, begun)
 }
 
-// open makes the authorities on the first run, and the server.
+// open opens the server, and creates the CA on the first run.
 func (d *dev) open(ctx context.Context) (*server.Server, *server.Settings, error) {
 	settings, err := d.settings()
 	if err != nil {
@@ -113,7 +113,7 @@ func (d *dev) settings() (*server.Settings, error) {
 		Policy:      d.policyConfig(),
 		TrustDomain: domainName, Listen: d.pick(d.flags.listen, d.pickListen), Metrics: d.pick(d.flags.metrics, d.pickMetrics),
 		State: stores.Config{SQLite: "state.db"}, AuditLog: "audit.jsonl", IssuanceLog: "log",
-		// No certificate lives longer than was asked for: a rotation waits as long as one can.
+		// A rotation waits for up to the maximum TTL, so keep that short too.
 		Profile: ca.ProfileConfig{DefaultTTL: d.flags.ttl.String(), MaxTTL: d.flags.ttl.String()},
 		Clusters: []clusters.Config{{
 			Name: clusterName, Issuer: tokenIssuer, Audiences: []string{"istio-ca", "chancery"}, JWKSFile: "jwks.json",
@@ -129,13 +129,13 @@ func (d *dev) settings() (*server.Settings, error) {
 	return server.Load(file)
 }
 
-// pick returns the address, or one with a port that the system picks, if it is in use and the user did not ask for it.
-func (d *dev) pick(addr string, any bool) string {
+// pick returns addr, or an address with port 0 if addr is in use and anyPort is set.
+func (d *dev) pick(addr string, anyPort bool) string {
 	l, err := net.Listen("tcp", addr)
 	if err == nil {
 		l.Close()
 	}
-	if !any || !errors.Is(err, syscall.EADDRINUSE) {
+	if !anyPort || !errors.Is(err, syscall.EADDRINUSE) {
 		return addr
 	}
 	d.say("Address %s is in use; choosing another port.", addr)
@@ -159,7 +159,7 @@ func (d *dev) serve(ctx context.Context, s *server.Server, settings *server.Sett
 		}
 		d.say("Server listens on %s (gRPC, TLS 1.3) and serves metrics on http://%s/metrics.", listen, metrics)
 		return d.agent(ctx, s, settings, newUsers(usersConfig{
-			tokens: tokens, files: d.path(socketName), onChange: d.sayRenewed, logger: d.logger, observe: agent.CountRenewals(s.Registry()),
+			tokens: tokens, files: d.path(socketName), onChange: d.printRenewed, logger: d.logger, observe: agent.CountRenewals(s.Registry()),
 			client: client.Config{
 				Servers: []string{listen.String()}, Roots: rootsOf(s), Cluster: clusterName, TTL: d.flags.ttl, Metrics: client.NewMetrics(s.Registry()),
 			},
@@ -169,7 +169,7 @@ func (d *dev) serve(ctx context.Context, s *server.Server, settings *server.Sett
 	return g.Wait()
 }
 
-// rootsOf gives the roots of the server in this process, whatever became of roots.pem.
+// rootsOf returns the roots of the in-process server, without depending on roots.pem.
 func rootsOf(s *server.Server) func() ([]*x509.Certificate, error) {
 	return func() ([]*x509.Certificate, error) {
 		bundle, err := s.Bundle()
@@ -180,7 +180,7 @@ func rootsOf(s *server.Server) func() ([]*x509.Certificate, error) {
 	}
 }
 
-// agent serves the socket; each Unix user gets a keeper of its own when it first connects.
+// agent serves the agent socket. Each Unix user gets an identity on first connection.
 func (d *dev) agent(ctx context.Context, s *server.Server, settings *server.Settings, u *users, begun time.Time) error {
 	also, err := agent.RuleServices(agent.RulesConfig{Of: u.rules, Tell: true, Logger: u.logger, Metrics: s.Registry()})
 	if err != nil {
@@ -205,18 +205,18 @@ func (d *dev) agent(ctx context.Context, s *server.Server, settings *server.Sett
 	g.Go(func() error {
 		ready, err := u.wait(ctx, self)
 		if ready {
-			d.sayReady(settings, time.Since(begun))
+			d.printReady(settings, time.Since(begun))
 		}
 		return err
 	})
 	return g.Wait()
 }
 
-func (d *dev) sayRenewed(id *trust.Identity) {
+func (d *dev) printRenewed(id *trust.Identity) {
 	d.say("SVID of %s: serial %s, expires %s.", id.ID, id.Serial(), id.NotAfter().Local().Format(time.TimeOnly))
 }
 
-func (d *dev) sayReady(settings *server.Settings, took time.Duration) {
+func (d *dev) printReady(settings *server.Settings, took time.Duration) {
 	hint, admin := "", ""
 	if !d.isFound() {
 		hint = " --socket " + d.path(socketName)
@@ -226,7 +226,7 @@ func (d *dev) sayReady(settings *server.Settings, took time.Duration) {
 	}
 	d.say("Agent serves SDS and the SPIFFE Workload API on %s.", d.path(socketName))
 	d.say("Ready after %.1f s. Try, in another shell:", took.Seconds())
-	// Each line can be pasted into a shell as it is: the words behind it are a comment, and we are called as dev was.
+	// Each line can be pasted into a shell: it uses the program name as invoked, and the explanation is a comment.
 	name := os.Args[0]
 	d.say("  %s svid fetch%s               # show your identity", name, hint)
 	d.say("  %s svid watch%s               # watch renewals", name, hint)

@@ -44,15 +44,15 @@ func TestUsersAreBounded(t *testing.T) {
 
 func TestHold(t *testing.T) {
 	dir := t.TempDir()
-	first, err := hold(dir)
+	first, err := lockDir(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := hold(dir); err == nil || !strings.Contains(err.Error(), "(pid ") || !strings.Contains(err.Error(), "--dir") {
+	if _, err := lockDir(dir); err == nil || !strings.Contains(err.Error(), "(pid ") || !strings.Contains(err.Error(), "--dir") {
 		t.Errorf("got %v", err)
 	}
 	first.Close()
-	again, err := hold(dir)
+	again, err := lockDir(dir)
 	if err != nil {
 		t.Fatalf("the folder is still held: %v", err)
 	}

@@ -1,7 +1,6 @@
-// Package dev owns `chancery dev`: a server, an agent and a token issuer in one process, with all state in one folder,
-// to see the whole thing work on one machine.
+// Package dev implements `chancery dev`: a server, an agent and a token issuer in one process, with all state in one
+// locked directory.
 //
-// It wires the very parts that `chancery server` and `chancery agent` run; its own are the token issuer and the
-// attestation of callers by Unix user. It refuses a folder that another process works in, and is not for production:
-// its token issuer vouches for whatever this process asks.
+// It runs the same components as `chancery server` and `chancery agent`, and adds the token issuer and attestation by
+// Unix user. It is not for production: the token issuer signs any token that this process requests.
 package dev

@@ -11,9 +11,8 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
-// hold keeps other dev processes out of a folder, before anything in it is touched. The kernel lets go of it with the
-// process.
-func hold(dir string) (*os.File, error) {
+// lockDir locks the directory against other dev processes. The kernel releases the lock when the process exits.
+func lockDir(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, "dev.lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("locking the directory: %w", err)
@@ -23,7 +22,7 @@ func hold(dir string) (*os.File, error) {
 		owner := make([]byte, 20)
 		n, _ := f.Read(owner)
 		f.Close()
-		return nil, held(dir, fmt.Errorf("another `chancery dev` is running there (pid %s)",
+		return nil, inUse(dir, fmt.Errorf("another `chancery dev` is running there (pid %s)",
 			strings.TrimSpace(string(owner[:n]))))
 	}
 	if err == nil {
@@ -39,8 +38,8 @@ func hold(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// held says what to do about a folder that another process works in.
-func held(dir string, why error) error {
+// inUse returns the error for a directory that another process is using.
+func inUse(dir string, why error) error {
 	return fmt.Errorf(
 		"directory %s is in use: %w. Use that instance (chancery svid fetch --socket %s), stop it, or choose "+
 			"another directory with --dir",

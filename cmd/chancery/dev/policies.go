@@ -28,7 +28,7 @@ func (d *dev) findPolicies() error {
 	return nil
 }
 
-// policyConfig is the group of the server's config.
+// policyConfig returns the policy section of the server config.
 func (d *dev) policyConfig() *config.Config {
 	if d.flags.policies == "" {
 		return nil
@@ -36,7 +36,7 @@ func (d *dev) policyConfig() *config.Config {
 	return &config.Config{Files: []string{d.flags.policies}, DefaultNamespace: namespace}
 }
 
-// enforce returns the policies of a user. What was kept counts at once.
+// enforce returns the policies of a user. Cached policies apply immediately.
 func (u *users) enforce(uid uint32, account string) *agent.Rules {
 	file := ""
 	if u.files != "" {

@@ -24,14 +24,14 @@ import (
 
 const (
 	tokenIssuer = "https://chancery.dev.local"
-	tokenLife   = 10 * time.Minute
+	tokenTTL    = 10 * time.Minute
 )
 
-// tokens signs tokens of the shape that Kubernetes gives its service accounts. The server verifies them as it does
-// those of a real cluster: by the JWKS file.
+// tokens signs Kubernetes-style service account tokens. The server verifies them with a JWKS file, as for a real
+// cluster.
 type tokens struct{ signer jose.Signer }
 
-// openTokens reads the signing key, or makes it, and writes its public half as a JWKS.
+// openTokens reads or generates the signing key, and writes its public key as a JWKS.
 func openTokens(keyFile, jwksFile string) (*tokens, error) {
 	key, err := tokenKey(keyFile)
 	if err != nil {
@@ -109,7 +109,7 @@ func (t *tokens) token(account string) (string, error) {
 	c := claims{
 		Claims: jwt.Claims{
 			Issuer: tokenIssuer, Subject: "system:serviceaccount:" + namespace + ":" + account, Audience: jwt.Audience{"istio-ca", "chancery"},
-			IssuedAt: jwt.NewNumericDate(now), NotBefore: jwt.NewNumericDate(now), Expiry: jwt.NewNumericDate(now.Add(tokenLife)), ID: rand.Text(),
+			IssuedAt: jwt.NewNumericDate(now), NotBefore: jwt.NewNumericDate(now), Expiry: jwt.NewNumericDate(now.Add(tokenTTL)), ID: rand.Text(),
 		},
 		Kubernetes: kubernetesClaim{Namespace: namespace, ServiceAccount: accountClaim{Name: account, UID: "dev-" + account}},
 	}
@@ -120,10 +120,10 @@ func (t *tokens) token(account string) (string, error) {
 	return signed, nil
 }
 
-// keepFile keeps a valid token in a file, for other clients to try the server with. Only the first must succeed: a disk
-// that is full later is no reason to end server and agent, which do not need the file.
+// keepFile keeps a valid token in a file, for trying other clients. Only the first write must succeed: the server and
+// the agent do not need the file, so a full disk should not stop them.
 func (t *tokens) keepFile(ctx context.Context, path, account string, logger *slog.Logger) error {
-	ticker := time.NewTicker(tokenLife / 10)
+	ticker := time.NewTicker(tokenTTL / 10)
 	defer ticker.Stop()
 	if err := t.writeFile(path, account); err != nil {
 		return err

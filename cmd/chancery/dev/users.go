@@ -21,23 +21,23 @@ import (
 // maxUsers bounds the identities that one dev process keeps.
 const maxUsers = 100
 
-// usersConfig is what users needs.
+// usersConfig configures users.
 type usersConfig struct {
 	tokens  *tokens
-	client  client.Config // but for domain, ID and token, which are each user's own
+	client  client.Config // domain, ID and token are set per user
 	logger  *slog.Logger
-	observe func(error) // told the outcome of each renewal
-	// notEnforcing tells which consumers of the agent take no notice of CRLs.
+	observe func(error) // called with the result of each renewal
+	// notEnforcing lists the agent's consumers that ignore CRLs.
 	notEnforcing func() []string
-	onChange     func(*trust.Identity) // told of each new SVID
-	policies     bool                  // those of each user's workload are served
-	files        string                // where what is kept of each user lies, less its ending; empty: in memory alone
+	onChange     func(*trust.Identity) // called with each new SVID
+	policies     bool                  // serve the policies of each user's workload
+	files        string                // path prefix of the per-user cache files; empty for memory only
 }
 
 // users gives each Unix user that connects an identity of its own.
 type users struct {
 	usersConfig
-	added chan *member // what run has yet to start; room for maxUsers
+	added chan *member // members that run has not started yet; capacity maxUsers
 
 	mu  sync.Mutex // guards all
 	all map[uint32]*member
@@ -51,11 +51,11 @@ func newUsers(c usersConfig) *users {
 type member struct {
 	keeper *agent.Keeper
 	source sds.Source
-	table  *consumers.Table // nil: none is kept
+	table  *consumers.Table // nil without cache files
 	rules  *agent.Rules     // nil: no policies are served
 }
 
-// run keeps the identities fresh until ctx ends.
+// run renews the identities until ctx is canceled.
 func (u *users) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for {
@@ -127,13 +127,13 @@ func (u *users) member(uid uint32) (*member, error) {
 	m.keeper = agent.NewKeeper(agent.KeeperConfig{Client: c, Logger: u.logger, Observe: u.observe, NotEnforcing: u.notEnforcing, Table: m.table})
 	m.source = agent.SourceOf(m.keeper, nil)
 	u.all[uid] = m
-	u.added <- m // never blocks: there is room for all
+	u.added <- m // never blocks: the capacity is maxUsers
 	return m, nil
 }
 
-// report tells onChange of each SVID that a keeper gets.
+// report calls onChange with each new SVID.
 func (u *users) report(ctx context.Context, k *agent.Keeper) {
-	for last := ""; ; { // what changes may be roots or CRLs alone
+	for last := ""; ; { // an update may change only the roots or CRLs
 		id, changed := k.Current()
 		if id != nil && id.Serial() != last {
 			last = id.Serial()
@@ -147,7 +147,7 @@ func (u *users) report(ctx context.Context, k *agent.Keeper) {
 	}
 }
 
-// wait returns true once the user has an SVID, false if ctx ends before.
+// wait returns true once the user has an SVID, or false if ctx is canceled first.
 func (u *users) wait(ctx context.Context, uid uint32) (bool, error) {
 	m, err := u.member(uid)
 	if err != nil {
@@ -176,7 +176,7 @@ func (u *users) keepers() []*agent.Keeper {
 	return out
 }
 
-// accountOf returns a user's name as the name of a service account: DNS-1123, or uid-N where it cannot be.
+// accountOf returns the service account name of a user.
 func accountOf(uid uint32) string {
 	n := strconv.FormatUint(uint64(uid), 10)
 	u, err := user.LookupId(n)
@@ -186,7 +186,7 @@ func accountOf(uid uint32) string {
 	return accountName(u.Username, n)
 }
 
-// accountName makes the name of a service account; two users must not get the same one.
+// accountName returns the user name if it is a DNS-1123 label, and otherwise uid-N. No two users get the same name.
 func accountName(username, uid string) string {
 	if username == "" || len(username) > 63 || strings.Trim(username, "abcdefghijklmnopqrstuvwxyz0123456789-") != "" ||
 		username[0] == '-' || username[len(username)-1] == '-' || strings.HasPrefix(username, "uid-") {

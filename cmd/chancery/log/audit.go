@@ -60,16 +60,16 @@ func auditCommand() *cobra.Command {
 	return cmd
 }
 
-// inUse is a certificate that an agent says it serves.
+// inUse is a certificate that an agent reports serving.
 type inUse struct {
 	Serial   string    `json:"serial"`
 	SPIFFEID string    `json:"spiffeId"`
 	NotAfter time.Time `json:"notAfter"`
-	Agents   []string  `json:"agents"`  // who serve it
-	Problem  string    `json:"problem"` // why it is not the log's
+	Agents   []string  `json:"agents"`  // the agents that serve it
+	Problem  string    `json:"problem"` // how it differs from the log
 
 	hash   string // of the certificate; hex
-	logged bool   // the log has an intent of it
+	logged bool   // the log has an intent for it
 }
 
 // audited is the outcome of an audit.
@@ -77,13 +77,13 @@ type audited struct {
 	Agents       int      `json:"agents"`
 	Certificates int      `json:"certificates"`
 	NotLogged    []*inUse `json:"notLogged"`
-	Omitted      uint64   `json:"omitted"` // reported, and not looked up
+	Omitted      uint64   `json:"omitted"` // reported but not checked
 }
 
-// lag is how long an entry may take from the signature into the tree.
+// lag is how long an entry may take to reach the tree after signing.
 const lag = 2 * time.Second
 
-// audit looks up what agents serve. What is not found is looked for once more a moment later: it may be new.
+// audit looks up the certificates that agents serve. Missing ones may be new, so they are looked up again after lag.
 func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedResponse, format string, out io.Writer) error {
 	certs := collect(served)
 	var missing []error
@@ -142,7 +142,7 @@ func (c *inUse) fault() string {
 	return ""
 }
 
-// collect joins what several agents serve.
+// collect merges the reports of all agents.
 func collect(served *chanceryv1.ListServedResponse) []*inUse {
 	var all []*inUse
 	known := map[string]*inUse{}
@@ -166,7 +166,7 @@ func collect(served *chanceryv1.ListServedResponse) []*inUse {
 
 var serialMark = []byte(`"serial":"`)
 
-// lookUp reads a log once and marks what it has.
+// lookUp reads a log once and marks the certificates that it contains.
 func lookUp(ctx context.Context, r *verify.Reader, certs []*inUse) error {
 	wanted := map[string][]*inUse{}
 	for _, c := range certs {

@@ -1,7 +1,6 @@
-// Package log owns `chancery log`: verifying issuance logs, proving that a certificate is in one, and searching them.
+// Package log implements `chancery log`, which verifies and searches issuance logs and proves inclusion in them.
 //
-// It refuses to write to a log, and to pass off a part for the whole: what could not be read is named, as INCOMPLETE, and
-// the exit code is 2.
+// It never writes to a log. If a log cannot be read, the result is reported as INCOMPLETE with exit code 2.
 package log
 
 import (
@@ -73,7 +72,7 @@ func verifyCommand() *cobra.Command {
 	return cmd
 }
 
-// readKey reads a file with a public key; no file gives no key.
+// readKey reads a public key file. An empty path returns an empty key.
 func readKey(file string) (string, error) {
 	if file == "" {
 		return "", nil

@@ -50,7 +50,7 @@ func printer(out io.Writer, format string) func(*verify.Reader, verify.Found) er
 	}
 }
 
-// describe says in a line what an entry says.
+// describe formats an entry as one line.
 func describe(f verify.Found) string {
 	e := f.Entry
 	words := []string{e.Time.UTC().Format(time.RFC3339), fmt.Sprintf("%-6s", e.Event), e.Serial, e.SPIFFEID}
@@ -74,7 +74,7 @@ func describe(f verify.Found) string {
 	return process.Printable(strings.Join(words, " "))
 }
 
-// printProof verifies a proof and says what it proves.
+// printProof verifies a proof and prints the entries that it proves.
 func printProof(out io.Writer, format string, p *verify.Proof, publicKey string, certificate []byte) error {
 	c, found, err := p.Check(publicKey, certificate)
 	if err != nil {
@@ -99,7 +99,7 @@ func printProof(out io.Writer, format string, p *verify.Proof, publicKey string,
 	return nil
 }
 
-// readCertificate returns the first certificate in a PEM file as DER; no file gives none.
+// readCertificate returns the first certificate in a PEM file as DER, or nil for an empty path.
 func readCertificate(file string) ([]byte, error) {
 	if file == "" {
 		return nil, nil

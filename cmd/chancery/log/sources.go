@@ -25,7 +25,7 @@ func (s *sources) add(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&s.config, "config", "c", "", "config file of a server whose log to read, instead of --log")
 }
 
-// incomplete is an error that says which logs were not read.
+// incomplete returns an error that lists the unread logs, or nil if there are none.
 func incomplete(missing []error) error {
 	if len(missing) == 0 {
 		return nil
@@ -37,9 +37,9 @@ func incomplete(missing []error) error {
 	return &cli.ExitError{Code: 2, Err: fmt.Errorf("INCOMPLETE: not all logs could be read: %s", strings.Join(words, "; "))}
 }
 
-// open returns a reader for each log, and why others could not be opened.
+// open returns a reader for each readable log, and an error for each of the others.
 func (s *sources) open(ctx context.Context) (readers []*verify.Reader, missing []error, err error) {
-	keys := map[string]string{} // by folder; those of a config are the ones that the authority document lists
+	keys := map[string]string{} // by directory; with -c, the keys come from the authority document
 	dirs := s.dirs
 	switch {
 	case s.config != "" && len(dirs) > 0:
@@ -62,7 +62,8 @@ func (s *sources) open(ctx context.Context) (readers []*verify.Reader, missing [
 	return readers, missing, nil
 }
 
-// listed returns the folder of a config's log. Logs of other replicas that the authority document lists are missing.
+// listed returns the directory of the configured log. Other replicas' logs in the authority document are reported as
+// missing.
 func (s *sources) listed(ctx context.Context, keys map[string]string) (dirs []string, missing []error, err error) {
 	settings, err := server.Load(s.config)
 	if err != nil {
@@ -113,7 +114,7 @@ func (s *sources) prove(ctx context.Context, serial string) (*verify.Proof, *ver
 	return nil, nil, errors.Join(absent...)
 }
 
-// search gives what each log has, in its order.
+// search calls each for the matching entries of every log, in log order.
 func (s *sources) search(ctx context.Context, q verify.Query, each func(*verify.Reader, verify.Found) error) error {
 	readers, missing, err := s.open(ctx)
 	if err != nil {

@@ -1,6 +1,5 @@
-// Package naming owns `chancery naming`: what an admin asks a running server about who may serve which service.
-//
-// It refuses to let an unknown service pass for one that nobody may serve.
+// Package naming implements `chancery naming`, which shows the identities that may serve each service. An unknown
+// service is an error, so that it is not mistaken for one that no identity may serve.
 package naming
 
 import (
@@ -19,8 +18,8 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
-// patience is how long the server may take.
-const patience = 30 * time.Second
+// timeout bounds a call to the server.
+const timeout = 30 * time.Second
 
 // Command returns `chancery naming`.
 func Command() *cobra.Command {
@@ -44,12 +43,12 @@ func (c *common) add(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&c.format, "output", "o", "text", "text or json")
 }
 
-// ask asks the server, and names the subcommand in what goes wrong.
+// ask queries the server, and prefixes errors with the subcommand.
 func (c *common) ask(ctx context.Context, name, service string) (resp *chanceryv1.ShowNamingResponse, err error) {
 	if err := process.CheckFormat(c.format, "text", "json"); err != nil {
 		return nil, err
 	}
-	err = c.server.Call(ctx, patience, func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
+	err = c.server.Call(ctx, timeout, func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
 		resp, err = a.ShowNaming(ctx, &chanceryv1.ShowNamingRequest{Service: service})
 		return err
 	})

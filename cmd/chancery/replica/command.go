@@ -1,6 +1,5 @@
-// Package replica owns `chancery replica`: the servers that share a store, and telling that one of them is gone for good.
-//
-// It refuses to guess which one is meant: the name is given whole, and is the confirmation.
+// Package replica implements `chancery replica`, which lists the servers that share a store and declares one dead. The
+// full replica name is required, and serves as the confirmation.
 package replica
 
 import (
@@ -78,10 +77,10 @@ func Command() *cobra.Command {
 	return cmd
 }
 
-// quietFor is for how long a server that is gone has not been heard of.
+// quietFor is how long a replica must be unseen before it is assumed to have stopped.
 const quietFor = 90 * time.Second
 
-// list asks the server that runs here, or, while none does, reads the store (decision D14).
+// list queries the local server, or reads the store if none is running.
 func list(ctx context.Context, s *server.Settings) (resp *chanceryv1.ListReplicasResponse, err error) {
 	err = s.EitherWay(ctx, func() error {
 		return s.Direct(ctx, func(st *server.Stored, log *audit.Log) error {

@@ -1,8 +1,7 @@
-// Package revoke owns `chancery revoke` and `chancery restore`: what an admin asks a running server to revoke, and how the
-// answer is said.
+// Package revoke implements `chancery revoke` and `chancery restore`.
 //
-// It refuses to make the answer look better than it is: what could not be looked up, agents that are behind and consumers
-// that do not look at CRLs are named each time.
+// The output always lists what limits a revocation: logs that could not be read, agents that lag, and consumers that
+// ignore CRLs.
 package revoke
 
 import (
@@ -24,13 +23,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// patience is how long the server may take, besides its wait for agents: it may have to read all of a log.
-const patience = 2 * time.Minute
+// timeout bounds a call to the server, which may have to read a whole log and then wait for agents.
+const timeout = 2 * time.Minute
 
 // Command returns `chancery revoke`.
 func Command() *cobra.Command {
 	var server admin.Flags
-	var ask asked
+	var ask options
 	var format string
 	cmd := &cobra.Command{
 		Use:   "revoke SERIAL|SPIFFE-ID|--issued-before T|--node N [--dry-run] -c FILE|--admin SOCKET",
@@ -61,7 +60,7 @@ func Command() *cobra.Command {
 				return fmt.Errorf("revoke: %w", err)
 			}
 			var resp *chanceryv1.RevokeResponse
-			err = server.Call(cmd.Context(), patience, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
+			err = server.Call(cmd.Context(), timeout, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
 				resp, err = c.Revoke(ctx, req)
 				return err
 			})
@@ -86,15 +85,15 @@ func Command() *cobra.Command {
 	return cmd
 }
 
-// asked is what the flags say.
-type asked struct {
+// options holds the flags of `chancery revoke`.
+type options struct {
 	before, node, reason string
 	wait                 time.Duration
 	dryRun               bool
 }
 
-// request checks what was asked for.
-func (a *asked) request(args []string, now time.Time) (*chanceryv1.RevokeRequest, error) {
+// request validates the arguments and flags, and builds the request.
+func (a *options) request(args []string, now time.Time) (*chanceryv1.RevokeRequest, error) {
 	p := new(chanceryv1.Predicate)
 	switch {
 	case len(args) > 0 && (a.before != "" || a.node != ""):
@@ -144,7 +143,7 @@ func listCommand() *cobra.Command {
 				return err
 			}
 			var resp *chanceryv1.ListRevocationsResponse
-			err := server.Call(cmd.Context(), patience, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
+			err := server.Call(cmd.Context(), timeout, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
 				resp, err = c.ListRevocations(ctx, new(chanceryv1.ListRevocationsRequest))
 				return err
 			})
@@ -173,7 +172,7 @@ func RestoreCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
-			err = server.Call(cmd.Context(), patience, func(ctx context.Context, c chanceryv1.AdminClient) error {
+			err = server.Call(cmd.Context(), timeout, func(ctx context.Context, c chanceryv1.AdminClient) error {
 				_, err := c.Restore(ctx, &chanceryv1.RestoreRequest{SpiffeId: id.String()})
 				return err
 			})

@@ -67,7 +67,7 @@ type revokedJSON struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// audienceJSON says who has it.
+// audienceJSON describes delivery to agents and enforcement.
 type audienceJSON struct {
 	Agents       uint32   `json:"agents"`
 	Acknowledged uint32   `json:"acknowledged"`
@@ -148,7 +148,7 @@ func certificates(n uint64) string {
 	return fmt.Sprintf("%d certificates", n)
 }
 
-// print says who has it, and who does not act on it.
+// print prints how many agents have the CRLs, and which consumers ignore them.
 func (a audienceJSON) print(out io.Writer) {
 	fmt.Fprintf(out, "Agents: %d connected to this server, %d of them have the latest CRLs.\n",
 		a.Agents, a.Acknowledged)
@@ -166,7 +166,7 @@ func (a audienceJSON) print(out io.Writer) {
 			"revoked and they use the policy filters.")
 }
 
-// incomplete is the error with exit code 2, if something was left out.
+// incomplete returns an error with exit code 2 if logs were missing or the CRLs are delayed.
 func (a audienceJSON) incomplete(delayed string) error {
 	var words []string
 	if len(a.MissingLogs) > 0 {

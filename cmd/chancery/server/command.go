@@ -1,4 +1,4 @@
-// Package server implements the commands `chancery server` and `chancery authority`.
+// Package server implements `chancery server`, `chancery authority` and `chancery bootstrap`.
 package server
 
 import (

@@ -1,8 +1,7 @@
-// Package state owns `chancery state`: exports of the authority document, and restoring one.
+// Package state implements `chancery state`, which exports, imports and reseals the authority document.
 //
-// It refuses to restore without a named admin and the trust domain's name as a confirmation, over a store that servers work on,
-// and an export that is not of this authority (decision D9). It never makes a sealing key: what is restored needs the one that
-// it was sealed with.
+// An import requires an administrator's name, the trust domain as confirmation, an export of the same CA, and a store
+// that no server is using. It never creates a sealing key: an export needs the key that sealed it.
 package state
 
 import (
@@ -71,7 +70,7 @@ func exportCommand() *cobra.Command {
 	return cmd
 }
 
-// take returns an export: that of a server that runs here, or, while none does, one made from the store (decision D14).
+// take gets an export from the local server, or creates one from the store if no server is running.
 func take(ctx context.Context, s *server.Settings, actor string) (out []byte, err error) {
 	err = s.EitherWay(ctx, func() error {
 		return s.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
@@ -89,7 +88,7 @@ func take(ctx context.Context, s *server.Settings, actor string) (out []byte, er
 	return out, err
 }
 
-// export writes an export, and says what it is.
+// export writes an export and prints a description of it.
 func export(ctx context.Context, s *server.Settings, path string, stdout, stderr io.Writer) error {
 	say := stdout
 	if path == "-" {
@@ -105,7 +104,7 @@ func export(ctx context.Context, s *server.Settings, path string, stdout, stderr
 	if err != nil {
 		return err
 	}
-	e, _, err := document.OpenExport(data, sealer) // what came from the server, and can be restored with the key that is configured here
+	e, _, err := document.OpenExport(data, sealer) // check that the configured key can restore it
 	if err != nil {
 		return fmt.Errorf("the export would not be restorable: %w", err)
 	}

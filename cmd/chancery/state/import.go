@@ -29,8 +29,8 @@ import (
 	"github.com/chancery-project/chancery/internal/server"
 )
 
-// asked is what the flags of an import say.
-type asked struct {
+// options holds the flags of `state import`.
+type options struct {
 	as, confirm string
 	above       uint64
 	stopped     []string
@@ -40,7 +40,7 @@ type asked struct {
 
 func importCommand() *cobra.Command {
 	var file string
-	var ask asked
+	var ask options
 	cmd := &cobra.Command{
 		Use: "import -c FILE IN --as NAME --confirm TRUST-DOMAIN", Short: "Restore the state of a server from an export", Args: cli.OneArg,
 		Long: "Restores an exported authority document into the configured store, which must be empty or hold a " +
@@ -81,7 +81,7 @@ func importCommand() *cobra.Command {
 // maxAs bounds the admin's name.
 const maxAs = 100
 
-func (a *asked) check(td string) error {
+func (a *options) check(td string) error {
 	odd := func(r rune) bool { return !unicode.IsPrint(r) }
 	switch {
 	case a.as == "" && !a.dryRun:
@@ -96,22 +96,22 @@ func (a *asked) check(td string) error {
 	return nil
 }
 
-// restoring is an import on its way.
+// restoring is an import in progress.
 type restoring struct {
 	settings *server.Settings
-	ask      asked
+	ask      options
 	export   *document.Export
 	from     *document.Document // of the export
 	sealer   *keys.Sealer
 	store    store.Store        // nil in a dry run
 	holder   string             // of the lease
-	data     []byte             // what the store has; nil for nothing
-	version  uint64             // likewise
-	present  *document.Document // likewise
+	data     []byte             // the stored document; nil if the store is empty
+	version  uint64             // of data
+	present  *document.Document // of data
 }
 
 // restore restores an export.
-func restore(ctx context.Context, s *server.Settings, path string, ask asked, out io.Writer) error {
+func restore(ctx context.Context, s *server.Settings, path string, ask options, out io.Writer) error {
 	if err := ask.check(s.TrustDomain); err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func restore(ctx context.Context, s *server.Settings, path string, ask asked, ou
 		return err
 	}
 	defer r.close()
-	if err := r.look(ctx); err != nil {
+	if err := r.openStore(ctx); err != nil {
 		return err
 	}
 	seen, err := r.seen()
@@ -164,7 +164,7 @@ func (r *restoring) read(path string) (err error) {
 	if r.sealer, err = keys.LoadSealer(r.settings.State.SealingKey); err != nil {
 		return fmt.Errorf("%w; restoring an export requires the sealing key that it was created with", err)
 	}
-	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a pipe would be waited for
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // do not block on a FIFO
 	if err != nil {
 		return fmt.Errorf("reading the export: %w", err)
 	}
@@ -188,8 +188,8 @@ func (r *restoring) read(path string) (err error) {
 	return nil
 }
 
-// look opens the store, reads what it has, and refuses it while servers work on it.
-func (r *restoring) look(ctx context.Context) (err error) {
+// openStore opens and reads the store. It fails if servers are using the store.
+func (r *restoring) openStore(ctx context.Context) (err error) {
 	place := r.settings.Place()
 	r.data, r.version, err = r.load(ctx)
 	if errors.Is(err, store.ErrMissing) {
@@ -228,14 +228,14 @@ func (r *restoring) load(ctx context.Context) (data []byte, version uint64, err 
 	return st.Load(ctx)
 }
 
-// importName leads the name under which an import has the lease.
+// importName is the prefix of the lease holder's name during an import.
 const importName = "state-import-"
 
-// leaseTime is how long others are kept from driving; an import takes a moment.
+// leaseTime is how long an import keeps replicas from becoming the leader.
 const leaseTime = 30 * time.Second
 
-// checkStopped refuses a store that servers work on. What it does not see is no danger, since the store changes by
-// compare-and-swap; but a server would go on for some seconds by what is being replaced.
+// checkStopped fails if servers are using the store. Missing one is safe, because writes use compare-and-swap, but that
+// server would keep using the replaced document for a few seconds.
 func (r *restoring) checkStopped(ctx context.Context) error {
 	place := r.settings.Place()
 	if r.ask.dryRun || !place.Shared() { // SQLite has a lock
@@ -267,7 +267,7 @@ func (r *restoring) checkStopped(ctx context.Context) error {
 	return nil
 }
 
-// close gives back what look took.
+// close releases the lease and closes the store.
 func (r *restoring) close() {
 	if r.store == nil {
 		return
@@ -275,12 +275,12 @@ func (r *restoring) close() {
 	if r.holder != "" {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		_ = r.store.GiveUp(ctx, r.holder) // it ends by itself
+		_ = r.store.GiveUp(ctx, r.holder) // the lease expires anyway
 	}
 	r.store.Close()
 }
 
-// seen returns the highest version that anybody may know.
+// seen returns the highest version that any server or agent is known to have seen.
 func (r *restoring) seen() (uint64, error) {
 	marked, err := r.marked()
 	if err != nil {
@@ -312,9 +312,9 @@ func (r *restoring) write(ctx context.Context, next *document.Document, actor st
 	if err != nil {
 		if got, version, loadErr := r.store.Load(ctx); loadErr != nil || version != next.Version || string(got) != string(data) {
 			return err
-		} // else it happened all the same
+		} // otherwise the write succeeded despite the error
 	}
-	// This server has seen the document now; it would refuse to start without a mark that says so.
+	// The server does not start without a high-water mark for this document.
 	sum := sha256.Sum256(data)
 	if err := replica.WriteMark(r.settings.Place().Mark(), r.settings.Domain(), r.sealer, replica.Mark{Version: next.Version, Hash: hex.EncodeToString(sum[:])}); err != nil {
 		return fmt.Errorf("the state was restored as version %d, but writing the high-water mark failed: %w",

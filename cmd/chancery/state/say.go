@@ -97,7 +97,7 @@ func (r *restoring) printReport(out io.Writer, report *importReport) {
 	}
 }
 
-// lost lists what a document has and another lacks.
+// lost lists what is in has but not in gets.
 func lost(has, gets *document.Document) (all []string) {
 	for _, name := range slices.Sorted(maps.Keys(has.Domains)) {
 		old, now := has.Domains[name], gets.Domains[name]
@@ -129,7 +129,7 @@ func lost(has, gets *document.Document) (all []string) {
 	return all
 }
 
-// keyTime bounds the look for keys in a key store.
+// keyTime bounds the key store lookups.
 const keyTime = 20 * time.Second
 
 // checkKeys looks up the keys that the document refers to in the key store.

@@ -16,9 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// This file finds out whether servers work on a store that several may work on.
-
-// askServer refuses while a server runs here.
+// askServer fails if a local server is running.
 func (r *restoring) askServer(ctx context.Context) error {
 	socket := r.settings.AdminSocket()
 	if err := adminsocket.Probe(ctx, socket); err == nil {
@@ -29,10 +27,10 @@ func (r *restoring) askServer(ctx context.Context) error {
 	return nil
 }
 
-// quiet is for how long a replica must not have been seen: they write each minute.
+// quiet is how long a replica must be unseen to count as stopped: the heartbeat interval plus a margin.
 const quiet = board.Beat + 30*time.Second
 
-// readBoard refuses while replicas write notes.
+// readBoard fails if a replica has recently written its status record.
 func (r *restoring) readBoard(ctx context.Context) error {
 	b := board.Open(board.Config{
 		Store: r.store, Sealer: r.sealer, Domain: r.settings.Domain(), Replica: "state-import", Format: document.Format, Logger: slog.New(slog.DiscardHandler),
@@ -51,7 +49,7 @@ func (r *restoring) readBoard(ctx context.Context) error {
 	return nil
 }
 
-// marked returns the highest version that this server has seen; 0 if it keeps no mark.
+// marked returns the version in this server's high-water mark, or 0 if it has none.
 func (r *restoring) marked() (uint64, error) {
 	m, err := replica.ReadMark(r.settings.Place().Mark(), r.settings.Domain(), r.sealer)
 	if errors.Is(err, fs.ErrNotExist) {

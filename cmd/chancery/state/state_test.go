@@ -82,20 +82,20 @@ func stored(t *testing.T, s *server.Settings) *server.Stored {
 	return st
 }
 
-var sure = asked{as: "Alice", confirm: "cluster.local"}
+var sure = options{as: "Alice", confirm: "cluster.local"}
 
 // TestD9ImportNeedsANamedAdmin, and the trust domain's name.
 func TestD9ImportNeedsANamedAdmin(t *testing.T) {
 	s, exported := made(t)
 	for _, c := range []struct {
-		ask  asked
+		ask  options
 		want string
 	}{
-		{asked{confirm: "cluster.local"}, "who restores? Use --as NAME"},
-		{asked{as: "Alice"}, "confirm it with --confirm cluster.local"},
-		{asked{as: "Alice", confirm: "other.local"}, "confirm it with --confirm cluster.local"},
-		{asked{as: "A\x1b[2J", confirm: "cluster.local"}, "can be printed"},
-		{asked{as: strings.Repeat("a", 101), confirm: "cluster.local"}, "at most 100 bytes"},
+		{options{confirm: "cluster.local"}, "who restores? Use --as NAME"},
+		{options{as: "Alice"}, "confirm it with --confirm cluster.local"},
+		{options{as: "Alice", confirm: "other.local"}, "confirm it with --confirm cluster.local"},
+		{options{as: "A\x1b[2J", confirm: "cluster.local"}, "can be printed"},
+		{options{as: strings.Repeat("a", 101), confirm: "cluster.local"}, "at most 100 bytes"},
 	} {
 		if err := restore(t.Context(), s, exported, c.ask, t.Output()); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: %v; want %q", c.ask, err, c.want)
@@ -129,7 +129,7 @@ func TestD9ImportAfterAMigration(t *testing.T) {
 	}
 	for _, name := range []string{"new.example", "cluster.local"} {
 		as := load(t, filepath.Dir(filepath.Dir(s.State.SQLite)), strings.Replace(config, "cluster.local", name, 1))
-		if err := restore(t.Context(), as, exported, asked{as: "Alice", confirm: name}, t.Output()); err != nil {
+		if err := restore(t.Context(), as, exported, options{as: "Alice", confirm: name}, t.Output()); err != nil {
 			t.Fatalf("by %s: %v", name, err)
 		}
 		if m, err := replica.ReadMark(as.Place().Mark(), s.Domain(), st.Sealer); err != nil || m.Version < 1<<32 {
@@ -142,7 +142,7 @@ func TestD9ImportAfterAMigration(t *testing.T) {
 		now.Store.Close()
 	}
 	as := load(t, filepath.Dir(filepath.Dir(s.State.SQLite)), strings.Replace(config, "cluster.local", "new.example", 1))
-	if err := restore(t.Context(), as, before, asked{as: "Alice", confirm: "new.example"}, t.Output()); err == nil || !strings.Contains(err.Error(), "it is of trust domain cluster.local") {
+	if err := restore(t.Context(), as, before, options{as: "Alice", confirm: "new.example"}, t.Output()); err == nil || !strings.Contains(err.Error(), "it is of trust domain cluster.local") {
 		t.Errorf("an export of before, under the new name: %v", err)
 	}
 }
@@ -271,7 +271,7 @@ func TestD9ImportOverAnotherDocument(t *testing.T) {
 	st.Store.Close()
 
 	var out bytes.Buffer
-	look := asked{dryRun: true}
+	look := options{dryRun: true}
 	if err := restore(t.Context(), s, exported, look, &out); err != nil {
 		t.Fatal(err)
 	}
@@ -409,7 +409,7 @@ func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	st := stored(t, s)
-	try := func(ask asked) error { return restore(t.Context(), s, exported, ask, t.Output()) }
+	try := func(ask options) error { return restore(t.Context(), s, exported, ask, t.Output()) }
 
 	if held, _, err := st.Store.Hold(t.Context(), "ca-2", time.Minute); err != nil || !held {
 		t.Fatal(err)

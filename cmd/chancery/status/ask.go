@@ -22,15 +22,15 @@ import (
 // askTimeout bounds a call to a server.
 const askTimeout = 10 * time.Second
 
-// Errors that callers tell apart.
+// Errors returned by Ask.
 var (
-	// ErrDown: nobody listens on the socket.
+	// ErrDown means that nothing is listening on the socket.
 	ErrDown = adminsocket.ErrDown
-	// ErrSilent: somebody listens, and does not answer.
+	// ErrSilent means that the server is listening but did not respond in time.
 	ErrSilent = errors.New("the server did not respond")
 )
 
-// Ask returns what a running server says of its health on its admin socket.
+// Ask queries the health of a running server over its admin socket.
 func Ask(ctx context.Context, socket string) (*checkup.State, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -55,7 +55,7 @@ func Ask(ctx context.Context, socket string) (*checkup.State, error) {
 	return stateOf(resp)
 }
 
-// stateOf reads an answer.
+// stateOf converts a status response.
 func stateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 	s := &checkup.State{
 		Running: true, Time: r.GetTime().AsTime(), Started: timeOf(r.GetStarted()), TrustDomain: r.GetTrustDomain(), NotReady: r.GetNotReady(), WasReady: r.GetWasReady(),
@@ -172,7 +172,7 @@ func storeOf(r *chanceryv1.GetStatusResponse_Store) *checkup.Store {
 	return s
 }
 
-// ReplicaOf reads what a server says of a replica.
+// ReplicaOf converts a replica in a server's response.
 func ReplicaOf(r *chanceryv1.Replica) checkup.Replica {
 	one := checkup.Replica{
 		Name: r.GetName(), LogID: r.GetLogId(), LogKey: r.GetLogKey(), Own: r.GetOwn(), Drives: r.GetDrives(), Seen: timeOf(r.GetSeen()),

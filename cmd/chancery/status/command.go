@@ -1,7 +1,6 @@
-// Package status owns `chancery status`: what a running server says of its health, and what is wrong with it.
+// Package status implements `chancery status`, and the report that it shares with `chancery doctor`.
 //
-// It looks at nothing but the server's answer; `chancery doctor` looks at files and the machine, too. It refuses to judge by
-// itself: that is ca/checkup's.
+// It uses only the server's response. The findings come from ca/checkup.
 package status
 
 import (
@@ -18,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// ExitCodes is what the help of status and doctor says of them.
+// ExitCodes describes the exit codes in the help of status and doctor.
 const ExitCodes = "Exit codes: 0 healthy, 2 warnings, 3 critical findings, 1 the command failed (for example, an " +
 	"invalid flag or\n" +
 	"config). docs/operations.md lists all findings."
@@ -68,7 +67,7 @@ func run(ctx context.Context, socket, format string, out io.Writer) error {
 	return r.Err("status")
 }
 
-// FindingOf turns an error of Ask that says something of the server into a finding.
+// FindingOf converts an error from Ask to a finding, if it describes the server's health.
 func FindingOf(err error, socket string) (checkup.Finding, bool) {
 	switch {
 	case errors.Is(err, ErrDown):

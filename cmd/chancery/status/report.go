@@ -13,9 +13,9 @@ import (
 type Report struct {
 	Severity checkup.Severity  `json:"severity"` // the worst of the findings
 	Findings []checkup.Finding `json:"findings"`
-	Checked  []string          `json:"checked,omitempty"` // what doctor looked at
-	CA       *checkup.State    `json:"ca,omitempty"`      // absent where it is not known
-	Agent    any               `json:"agent,omitempty"`   // in `doctor` of an agent
+	Checked  []string          `json:"checked,omitempty"` // the checks that doctor ran
+	CA       *checkup.State    `json:"ca,omitempty"`      // absent if unknown
+	Agent    any               `json:"agent,omitempty"`   // set by doctor for an agent
 }
 
 // NewReport sorts the findings, the worst first.
@@ -27,7 +27,7 @@ func NewReport(findings []checkup.Finding) *Report {
 	return &Report{Severity: checkup.Worst(findings), Findings: findings}
 }
 
-// Err returns what makes the command end with the severity's exit code; nil if all is well.
+// Err returns an error with the exit code of the worst finding, or nil if the severity is OK.
 func (r *Report) Err(command string) error {
 	if r.Severity == checkup.OK {
 		return nil
@@ -48,7 +48,7 @@ func (r *Report) PrintSummary(out io.Writer) {
 	}
 }
 
-// PrintFindings prints each finding with what it means and what to do.
+// PrintFindings prints each finding with its meaning and remedy.
 func (r *Report) PrintFindings(out io.Writer) {
 	for _, f := range r.Findings {
 		fmt.Fprintf(out, "%-8s  %s  %s %s\n", f.Severity, f.ID, process.Printable(f.Subject), process.Printable(f.Problem))

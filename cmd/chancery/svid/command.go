@@ -26,7 +26,7 @@ import (
 // fetchTimeout bounds `svid fetch`.
 const fetchTimeout = 15 * time.Second
 
-// Command returns `chancery svid`, which looks for an agent at the usual sockets, in this order, if none is named.
+// Command returns `chancery svid`. If no socket is specified, it tries the given default sockets in order.
 func Command(usual ...string) *cobra.Command {
 	cmd := &cobra.Command{Use: "svid", Short: "Fetch X.509-SVIDs from an agent's SPIFFE Workload API", Args: cli.Group, RunE: cli.Help}
 	f := flags{usual: usual}
@@ -58,10 +58,10 @@ type flags struct {
 	usual                 []string
 	socket, format, write string
 
-	crls crls // of the answer that is shown
+	crls crls // of the current response
 }
 
-// check looks at the flags before anything is fetched.
+// check validates the flags before anything is fetched.
 func (f *flags) check(*cobra.Command, []string) error {
 	return process.CheckFormat(f.format, "text", "json", "pem")
 }
@@ -89,7 +89,7 @@ func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
 	defer client.Close()
 	err = client.WatchX509Context(ctx, &watcher{f, out, stderr, addr})
 	if ctx.Err() != nil {
-		return nil // interrupted: that is how watching ends
+		return nil // an interrupt is the normal way to stop watching
 	}
 	return explain(addr, err)
 }
@@ -109,14 +109,14 @@ func (w *watcher) OnX509ContextUpdate(c *workloadapi.X509Context) {
 	}
 }
 
-// OnX509ContextWatchError implements workloadapi.X509ContextWatcher; the client tries again by itself.
+// OnX509ContextWatchError implements workloadapi.X509ContextWatcher. The client retries by itself.
 func (w *watcher) OnX509ContextWatchError(err error) {
 	if status.Code(err) != codes.Canceled {
 		fmt.Fprintf(w.stderr, "chancery: %v; retrying\n", explain(w.addr, err))
 	}
 }
 
-// connect finds the socket and makes a client for it, which connects when it is used.
+// connect finds the socket and creates a client, which connects on first use.
 func (f *flags) connect(ctx context.Context) (*workloadapi.Client, string, error) {
 	addr, from, err := f.address()
 	if err != nil {
@@ -138,7 +138,7 @@ func (f *flags) declareKeyUse(ctx context.Context, desc *grpc.StreamDesc, conn *
 	return next(ctx, desc, conn, method, opts...)
 }
 
-// address returns where the agent is, by the flag, the environment, or what answers; and which of these said so.
+// address returns the agent's address and its source: the flag, the environment, or a default socket that is listening.
 func (f *flags) address() (addr, from string, err error) {
 	if f.socket != "" {
 		if scheme, _, ok := strings.Cut(f.socket, "://"); ok && scheme != "unix" {
@@ -164,7 +164,7 @@ func (f *flags) address() (addr, from string, err error) {
 			"--socket", strings.Join(f.usual, " or "))
 }
 
-// explain says what a user can do about an error of the Workload API.
+// explain adds a remedy to a Workload API error.
 func explain(addr string, err error) error {
 	message := status.Convert(err).Message()
 	switch {

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc"
 )
 
-// crls keeps the CRLs of each answer. go-spiffe reads answers and leaves the CRLs out, so they are taken from the message
-// on its way to go-spiffe, which hands on what it has read before it reads the next: they belong to the same answer.
+// crls holds the CRLs of the latest response. go-spiffe drops them, so an interceptor takes them from the message.
+// go-spiffe delivers each response before it reads the next, so the CRLs match the delivered one.
 type crls struct{ ders [][]byte }
 
 // intercept is a stream interceptor.
@@ -34,7 +34,7 @@ func (s *crlStream) RecvMsg(m any) error {
 	return err
 }
 
-// pem returns the CRLs as concatenated PEM blocks; of none it is empty.
+// pem returns the CRLs as concatenated PEM blocks.
 func (c *crls) pem() []byte {
 	out := []byte{}
 	for _, der := range c.ders {

@@ -1,6 +1,6 @@
-// Package svid owns `chancery svid`: it fetches X.509-SVIDs from the SPIFFE Workload API of an agent, and prints them
-// or writes them as files.
+// Package svid implements `chancery svid`, which fetches X.509-SVIDs from an agent's SPIFFE Workload API and prints
+// them or writes them to files.
 //
-// Files are replaced as a set, so that no reader sees a key beside a certificate of another one. It refuses to touch
-// files that it did not make, and prints private keys only as PEM, which one has to ask for.
+// Files are replaced as a set, so that a reader never sees a key with the wrong certificate, and files that this
+// command did not create are never overwritten. Private keys are printed only with -o pem.
 package svid

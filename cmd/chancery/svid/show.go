@@ -33,14 +33,14 @@ type crlJSON struct {
 	Revoked    []string  `json:"revoked"` // serials, hex
 }
 
-// svidsJSON is the whole answer in JSON; bundles hold PEM certificates by trust domain.
+// svidsJSON is the whole response in JSON; bundles hold PEM certificates by trust domain.
 type svidsJSON struct {
 	SVIDs   []svidJSON          `json:"svids"`
 	Bundles map[string][]string `json:"bundles"`
 	CRLs    []crlJSON           `json:"crls"`
 }
 
-// show writes and prints one answer; again means that more follow.
+// show writes and prints one response; again means that more follow.
 func (f *flags) show(out io.Writer, c *workloadapi.X509Context, again bool) error {
 	lists, err := f.crls.parse()
 	if err != nil {
@@ -51,7 +51,7 @@ func (f *flags) show(out io.Writer, c *workloadapi.X509Context, again bool) erro
 			return fmt.Errorf("--write %s: %w", f.write, err)
 		}
 	}
-	var text bytes.Buffer // written at once, so that what cannot be written is an error
+	var text bytes.Buffer // buffered, so that a write error is reported
 	switch {
 	case f.format == "json" && again:
 		return json.NewEncoder(out).Encode(toJSON(c, lists))
@@ -126,7 +126,8 @@ func showPEM(out io.Writer, c *workloadapi.X509Context) error {
 	return err
 }
 
-// ownRoots returns the roots of the default SVID's trust domain, in PEM: in one flat pool there is no other (decision D24).
+// ownRoots returns the PEM roots of the default SVID's trust domain only: in a flat pool, a federated root could issue
+// certificates for any trust domain.
 func ownRoots(c *workloadapi.X509Context) ([]byte, error) {
 	bundle, err := c.Bundles.GetX509BundleForTrustDomain(c.DefaultSVID().ID.TrustDomain())
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 
 const (
 	current   = "..data" // link to the set in use
-	setPrefix = "..set-" // of the folders that hold sets
+	setPrefix = "..set-" // of the directories that hold sets
 )
 
 // writeSVID writes the default SVID as files, with CRLs.
@@ -39,10 +39,9 @@ func writeSVID(dir string, c *workloadapi.X509Context, crl []byte) error {
 	})
 }
 
-// writeSet replaces a set of files at one stroke, as kubelet does: the files lie in a folder of their own, to which the
-// symbolic link ..data points; what readers open are links through it. A crash before the link is swapped leaves the
-// old set, and the new folder to be swept up by the next call. Whatever the umask, files have mode 0600 and folders
-// that are made 0700.
+// writeSet replaces a set of files atomically, as the kubelet does. The files are in their own directory, the symlink
+// ..data points to it, and readers open symlinks that go through ..data. A crash before the swap leaves the old set,
+// and the next call removes the new directory. Files get mode 0600 and new directories 0700, regardless of the umask.
 func writeSet(dir string, files map[string][]byte) error {
 	if err := makeDir(dir); err != nil {
 		return explainAccess(err)
@@ -74,7 +73,7 @@ func writeSet(dir string, files map[string][]byte) error {
 	return sweep(dir, name)
 }
 
-// explainAccess adds to an error what to do about it.
+// explainAccess adds a remedy to a file system error.
 func explainAccess(err error) error {
 	switch {
 	case errors.Is(err, fs.ErrPermission):
@@ -87,7 +86,7 @@ func explainAccess(err error) error {
 	return err
 }
 
-// makeDir makes a folder if it is missing. One that exists keeps its mode: files in it are 0600 anyway.
+// makeDir creates a missing directory. An existing one keeps its mode, since the files are 0600 anyway.
 func makeDir(dir string) error {
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -98,7 +97,7 @@ func makeDir(dir string) error {
 	return os.Chmod(dir, 0o700)
 }
 
-// lockDir holds off other writers of the folder, whose sets this one would sweep up, until the file is closed.
+// lockDir locks the directory until the file is closed, so that concurrent writers do not remove each other's sets.
 func lockDir(dir string) (*os.File, error) {
 	f, err := os.OpenFile(dir, os.O_RDONLY|sys.OpenDirectory, 0)
 	if err != nil {
@@ -111,7 +110,7 @@ func lockDir(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// checkForeign refuses, before anything is written, a folder in which something else lies under our names.
+// checkForeign fails if one of the names is taken by a file that this command did not create.
 func checkForeign(dir string, files []string) error {
 	inTheWay := func(path string) error {
 		return fmt.Errorf("%s already exists and was not created by this command; remove it or choose another directory", path)
@@ -129,8 +128,7 @@ func checkForeign(dir string, files []string) error {
 	return nil
 }
 
-// newSet writes the files into a folder of their own, durably, and returns its name. Where it fails, such as on a full
-// disk, nothing of it stays.
+// newSet durably writes the files to a new directory and returns its name. On failure it removes the directory.
 func newSet(dir string, files map[string][]byte) (name string, err error) {
 	name = setPrefix + time.Now().UTC().Format("20060102T150405.000000000")
 	path := filepath.Join(dir, name)
@@ -183,7 +181,7 @@ func swapLink(target, link string) error {
 	return os.Rename(tmp, link)
 }
 
-// linkOnce makes a link that does not exist yet; checkForeign has seen to it that one that does is ours.
+// linkOnce creates a symlink unless it exists; checkForeign has verified that an existing one is ours.
 func linkOnce(target, link string) error {
 	if have, err := os.Readlink(link); err == nil && have == target {
 		return nil

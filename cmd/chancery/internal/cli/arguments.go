@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// CleanSerial accepts a serial as tools print it: hex, maybe in upper case, with colons, or with a zero in front.
+// CleanSerial normalizes a hex serial as tools print it: in either case, with colons or with leading zeros.
 func CleanSerial(s string) (string, error) {
 	clean := strings.ToLower(strings.ReplaceAll(s, ":", ""))
 	if len(clean)%2 == 1 {
@@ -25,7 +25,7 @@ func CleanSerial(s string) (string, error) {
 	return hex.EncodeToString(b), nil
 }
 
-// TimeOrAgo reads a flag that holds a time, or how long ago it was.
+// TimeOrAgo parses a flag that holds a time, a date, or a duration before now.
 func TimeOrAgo(flag, s string, now time.Time) (time.Time, error) {
 	if ago, err := process.ParseDuration(s); err == nil && ago >= 0 {
 		return now.Add(-ago), nil

@@ -1,13 +1,13 @@
 package cli
 
-// ExitError is an error for which a command ends with a code other than 1, which the command's help names.
+// ExitError is an error with an exit code other than 1. The command's help documents the code.
 type ExitError struct {
 	Code int
 	Err  error
 }
 
-// Error is what went wrong.
+// Error returns the message of Err.
 func (e *ExitError) Error() string { return e.Err.Error() }
 
-// Unwrap returns what went wrong.
+// Unwrap returns Err.
 func (e *ExitError) Unwrap() error { return e.Err }

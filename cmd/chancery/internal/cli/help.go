@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// Help is the RunE of a command that only has others below it, together with Args: Group: without arguments it prints the
-// help, and a misspelt sub-command is an error instead of a help text and exit code 0.
+// Help is the RunE of a command that only has subcommands. Use it with Args: Group, so that a misspelled subcommand is
+// an error instead of help text and exit code 0.
 func Help(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 
 // Group is the Args of such a command.
@@ -59,12 +59,12 @@ func between(cmd *cobra.Command, args []string, least, most int) error {
 	return nil
 }
 
-// FlagError says where the flags of a command are listed.
+// FlagError adds the command name and a pointer to --help to a flag error.
 func FlagError(cmd *cobra.Command, err error) error {
 	return fmt.Errorf("%s%w; see --help", prefix(cmd), err)
 }
 
-// prefix names a command in front of an error, as its own errors do: without the program's name, which comes first anyway.
+// prefix returns the command's path as an error prefix, without the program name, which main adds.
 func prefix(cmd *cobra.Command) string {
 	if !cmd.HasParent() {
 		return ""

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// LogFlags are the flags of commands that keep running.
+// LogFlags are the logging flags of long-running commands.
 type LogFlags struct{ level, format string }
 
 // Add adds the flags to a command.
@@ -17,7 +17,7 @@ func (f *LogFlags) Add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.format, "log-format", "text", "text or json")
 }
 
-// Logger returns a logger as the flags say.
+// Logger returns the logger that the flags configure.
 func (f *LogFlags) Logger(w io.Writer) (*slog.Logger, error) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(f.level)); err != nil {

@@ -78,15 +78,21 @@ func Probe(ctx context.Context, path string) error {
 }
 
 // With calls f with a client for a running server, and makes gRPC errors readable.
-func With(ctx context.Context, path string, timeout time.Duration, f func(context.Context, chanceryv1.AdminClient) error) error {
-	return WithConn(ctx, path, timeout, func(ctx context.Context, conn *grpc.ClientConn) error { return f(ctx, chanceryv1.NewAdminClient(conn)) })
+func With(ctx context.Context, path string, timeout time.Duration,
+	f func(context.Context, chanceryv1.AdminClient) error) error {
+	return WithConn(ctx, path, timeout, func(ctx context.Context,
+		conn *grpc.ClientConn) error {
+		return f(ctx, chanceryv1.NewAdminClient(conn))
+	})
 }
 
 // WithConn is With for any service on the socket.
-func WithConn(ctx context.Context, path string, timeout time.Duration, f func(context.Context, *grpc.ClientConn) error) error {
+func WithConn(ctx context.Context, path string, timeout time.Duration,
+	f func(context.Context, *grpc.ClientConn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	conn, err := grpc.NewClient("unix:"+path, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponse)))
+	conn, err := grpc.NewClient("unix:"+path, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponse)))
 	if err != nil {
 		return fmt.Errorf("connecting to admin socket %s: %w", path, err)
 	}
@@ -110,8 +116,8 @@ func explain(path string, err error) error {
 			}
 			if strings.Contains(st.Message(), "error reading from server") {
 				return fmt.Errorf(
-					"the server on %s exited or restarted during the request, so its outcome is unknown; retry once the "+
-						"server is running (%s)", path, st.Message())
+					"the server on %s exited or restarted during the request, so its outcome is unknown; "+
+						"retry once the server is running (%s)", path, st.Message())
 			}
 			if strings.Contains(st.Message(), "connection error:") {
 				return fmt.Errorf("no server is listening on admin socket %s; check that the server is running (%s)",

@@ -40,7 +40,8 @@ const (
 // /readyz give the reason and are Go's profiles served, because both reveal internals.
 func (h HTTP) Run(ctx context.Context, l net.Listener) error {
 	s := &http.Server{
-		Handler: h.handler(l.Addr()), ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: time.Minute, MaxHeaderBytes: maxHeader,
+		Handler: h.handler(l.Addr()), ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: time.Minute,
+		MaxHeaderBytes: maxHeader,
 	}
 	stop := context.AfterFunc(ctx, func() { s.Close() })
 	defer stop()
@@ -55,7 +56,8 @@ func (h HTTP) handler(addr net.Addr) http.Handler {
 	local := ok && a.IP.IsLoopback()
 	mux := http.NewServeMux()
 	// A gzip writer costs 2 to 3 MB of heap at each scrape, as much as a fifth of an agent, for a page of a few kB.
-	mux.Handle("GET /metrics", promhttp.HandlerFor(h.Metrics, promhttp.HandlerOpts{MaxRequestsInFlight: 4, DisableCompression: true}))
+	mux.Handle("GET /metrics", promhttp.HandlerFor(h.Metrics,
+		promhttp.HandlerOpts{MaxRequestsInFlight: 4, DisableCompression: true}))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		switch err := h.Ready(); {

@@ -53,7 +53,8 @@ func (f *Flags) Again() string {
 }
 
 // Call calls do with a client for the server, and makes gRPC errors readable.
-func (f *Flags) Call(ctx context.Context, timeout time.Duration, do func(context.Context, chanceryv1.AdminClient) error) error {
+func (f *Flags) Call(ctx context.Context, timeout time.Duration,
+	do func(context.Context, chanceryv1.AdminClient) error) error {
 	socket, err := f.Path(ctx)
 	if err != nil {
 		return err

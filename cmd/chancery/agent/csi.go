@@ -30,7 +30,8 @@ func CSICommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&c.Node, "node", "", "name of this node")
-	cmd.Flags().StringVar(&c.SocketDir, "socket-dir", filepath.Dir(agent.DefaultSocket), "directory of the agent's socket")
+	cmd.Flags().StringVar(&c.SocketDir, "socket-dir", filepath.Dir(agent.DefaultSocket),
+		"directory of the agent's socket")
 	cmd.Flags().StringVar(&c.KubeletDir, "kubelet-dir", "/var/lib/kubelet", "root directory of the kubelet")
 	logs.Add(cmd)
 	return cmd

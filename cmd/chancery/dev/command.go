@@ -37,8 +37,9 @@ func Command() *cobra.Command {
 				level = slog.LevelInfo
 			}
 			d := &dev{
-				flags: f, out: cmd.OutOrStdout(), pickListen: !cmd.Flags().Changed("listen"), pickMetrics: !cmd.Flags().Changed("metrics"),
-				logger: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level})),
+				flags: f, out: cmd.OutOrStdout(), pickListen: !cmd.Flags().Changed("listen"),
+				pickMetrics: !cmd.Flags().Changed("metrics"),
+				logger:      slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level})),
 			}
 			if err := process.Ended(cmd.Context(), d.run(cmd.Context())); err != nil {
 				return fmt.Errorf("dev: %w", err)

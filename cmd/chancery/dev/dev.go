@@ -111,8 +111,9 @@ func (d *dev) open(ctx context.Context) (*server.Server, *server.Settings, error
 func (d *dev) settings() (*server.Settings, error) {
 	data, err := yaml.Marshal(&server.Config{
 		Policy:      d.policyConfig(),
-		TrustDomain: domainName, Listen: d.pick(d.flags.listen, d.pickListen), Metrics: d.pick(d.flags.metrics, d.pickMetrics),
-		State: stores.Config{SQLite: "state.db"}, AuditLog: "audit.jsonl", IssuanceLog: "log",
+		TrustDomain: domainName, Listen: d.pick(d.flags.listen, d.pickListen),
+		Metrics: d.pick(d.flags.metrics, d.pickMetrics),
+		State:   stores.Config{SQLite: "state.db"}, AuditLog: "audit.jsonl", IssuanceLog: "log",
 		// A rotation waits for up to the maximum TTL, so keep that short too.
 		Profile: ca.ProfileConfig{DefaultTTL: d.flags.ttl.String(), MaxTTL: d.flags.ttl.String()},
 		Clusters: []clusters.Config{{
@@ -143,7 +144,8 @@ func (d *dev) pick(addr string, anyPort bool) string {
 }
 
 // serve runs the server and, once that is ready, the agent.
-func (d *dev) serve(ctx context.Context, s *server.Server, settings *server.Settings, tokens *tokens, begun time.Time) error {
+func (d *dev) serve(ctx context.Context, s *server.Server, settings *server.Settings, tokens *tokens,
+	begun time.Time) error {
 	listen, metrics, err := s.Listen()
 	if err != nil {
 		return err
@@ -159,9 +161,11 @@ func (d *dev) serve(ctx context.Context, s *server.Server, settings *server.Sett
 		}
 		d.say("Server listens on %s (gRPC, TLS 1.3) and serves metrics on http://%s/metrics.", listen, metrics)
 		return d.agent(ctx, s, settings, newUsers(usersConfig{
-			tokens: tokens, files: d.path(socketName), onChange: d.printRenewed, logger: d.logger, observe: agent.CountRenewals(s.Registry()),
+			tokens: tokens, files: d.path(socketName), onChange: d.printRenewed, logger: d.logger,
+			observe: agent.CountRenewals(s.Registry()),
 			client: client.Config{
-				Servers: []string{listen.String()}, Roots: rootsOf(s), Cluster: clusterName, TTL: d.flags.ttl, Metrics: client.NewMetrics(s.Registry()),
+				Servers: []string{listen.String()}, Roots: rootsOf(s), Cluster: clusterName, TTL: d.flags.ttl,
+				Metrics: client.NewMetrics(s.Registry()),
 			},
 			policies: d.flags.policies != "",
 		}), begun)
@@ -186,7 +190,8 @@ func (d *dev) agent(ctx context.Context, s *server.Server, settings *server.Sett
 	if err != nil {
 		return err
 	}
-	a, err := sds.NewServer(sds.Config{Logger: d.logger, Metrics: sds.NewMetrics(s.Registry()), Attest: u.attest, Consumers: u.consumers, Also: also})
+	a, err := sds.NewServer(sds.Config{Logger: d.logger, Metrics: sds.NewMetrics(s.Registry()), Attest: u.attest,
+		Consumers: u.consumers, Also: also})
 	if err != nil {
 		return err
 	}

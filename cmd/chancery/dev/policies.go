@@ -42,7 +42,8 @@ func (u *users) enforce(uid uint32, account string) *agent.Rules {
 	if u.files != "" {
 		file = fmt.Sprintf("%s.bundle.%d.policies", u.files, uid)
 	}
-	w := policy.Workload{Namespace: namespace, ServiceAccount: account, Name: account, Labels: map[string]string{"app": account}}
+	w := policy.Workload{Namespace: namespace, ServiceAccount: account, Name: account,
+		Labels: map[string]string{"app": account}}
 	return agent.NewRules(file, w, u.logger)
 }
 

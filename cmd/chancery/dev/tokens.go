@@ -108,10 +108,13 @@ func (t *tokens) token(account string) (string, error) {
 	now := time.Now()
 	c := claims{
 		Claims: jwt.Claims{
-			Issuer: tokenIssuer, Subject: "system:serviceaccount:" + namespace + ":" + account, Audience: jwt.Audience{"istio-ca", "chancery"},
-			IssuedAt: jwt.NewNumericDate(now), NotBefore: jwt.NewNumericDate(now), Expiry: jwt.NewNumericDate(now.Add(tokenTTL)), ID: rand.Text(),
+			Issuer: tokenIssuer, Subject: "system:serviceaccount:" + namespace + ":" + account,
+			Audience: jwt.Audience{"istio-ca", "chancery"},
+			IssuedAt: jwt.NewNumericDate(now), NotBefore: jwt.NewNumericDate(now),
+			Expiry: jwt.NewNumericDate(now.Add(tokenTTL)), ID: rand.Text(),
 		},
-		Kubernetes: kubernetesClaim{Namespace: namespace, ServiceAccount: accountClaim{Name: account, UID: "dev-" + account}},
+		Kubernetes: kubernetesClaim{Namespace: namespace,
+			ServiceAccount: accountClaim{Name: account, UID: "dev-" + account}},
 	}
 	signed, err := jwt.Signed(t.signer).Claims(c).Serialize()
 	if err != nil {

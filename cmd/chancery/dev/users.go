@@ -113,10 +113,12 @@ func (u *users) member(uid uint32) (*member, error) {
 	c.Token = func(context.Context) (string, error) { return u.tokens.token(account) }
 	m := new(member)
 	if u.files != "" {
-		if c.Anchor, err = client.OpenAnchor(client.AnchorConfig{File: fmt.Sprintf("%s.bundle.%d", u.files, uid), Domain: domain, Logger: u.logger}); err != nil {
+		if c.Anchor, err = client.OpenAnchor(client.AnchorConfig{File: fmt.Sprintf("%s.bundle.%d", u.files, uid),
+			Domain: domain, Logger: u.logger}); err != nil {
 			return nil, err
 		}
-		if m.table, err = consumers.Open(consumers.Config{File: fmt.Sprintf("%s.consumers.%d", u.files, uid), Logger: u.logger}); err != nil {
+		if m.table, err = consumers.Open(consumers.Config{File: fmt.Sprintf("%s.consumers.%d", u.files, uid),
+			Logger: u.logger}); err != nil {
 			return nil, err
 		}
 	}
@@ -124,7 +126,8 @@ func (u *users) member(uid uint32) (*member, error) {
 		m.rules = u.enforce(uid, account)
 		c.Policies = m.rules.Table
 	}
-	m.keeper = agent.NewKeeper(agent.KeeperConfig{Client: c, Logger: u.logger, Observe: u.observe, NotEnforcing: u.notEnforcing, Table: m.table})
+	m.keeper = agent.NewKeeper(agent.KeeperConfig{Client: c, Logger: u.logger, Observe: u.observe,
+		NotEnforcing: u.notEnforcing, Table: m.table})
 	m.source = agent.SourceOf(m.keeper, nil)
 	u.all[uid] = m
 	u.added <- m // never blocks: the capacity is maxUsers

@@ -43,10 +43,11 @@ func auditCommand() *cobra.Command {
 			}
 			server.Config = where.config
 			var resp *chanceryv1.ListServedResponse
-			err := server.Call(cmd.Context(), time.Minute, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
-				resp, err = c.ListServed(ctx, new(chanceryv1.ListServedRequest))
-				return err
-			})
+			err := server.Call(cmd.Context(), time.Minute,
+				func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
+					resp, err = c.ListServed(ctx, new(chanceryv1.ListServedRequest))
+					return err
+				})
 			if err != nil {
 				return fmt.Errorf("log audit: %w", err)
 			}
@@ -84,7 +85,8 @@ type audited struct {
 const lag = 2 * time.Second
 
 // audit looks up the certificates that agents serve. Missing ones may be new, so they are looked up again after lag.
-func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedResponse, format string, out io.Writer) error {
+func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedResponse, format string,
+	out io.Writer) error {
 	certs := collect(served)
 	var missing []error
 	for try := range 2 {
@@ -107,7 +109,8 @@ func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedRespon
 		case <-time.After(lag):
 		}
 	}
-	v := audited{Agents: len(served.GetAgents()), Certificates: len(certs), NotLogged: []*inUse{}, Omitted: served.GetOmitted()}
+	v := audited{Agents: len(served.GetAgents()), Certificates: len(certs), NotLogged: []*inUse{},
+		Omitted: served.GetOmitted()}
 	for _, c := range certs {
 		if c.Problem = c.fault(); c.Problem != "" {
 			v.NotLogged = append(v.NotLogged, c)
@@ -160,7 +163,10 @@ func collect(served *chanceryv1.ListServedResponse) []*inUse {
 			c.Agents = append(c.Agents, who)
 		}
 	}
-	slices.SortFunc(all, func(a, b *inUse) int { return bytes.Compare([]byte(a.SPIFFEID+a.Serial), []byte(b.SPIFFEID+b.Serial)) })
+	slices.SortFunc(all, func(a, b *inUse) int {
+		return bytes.Compare([]byte(a.SPIFFEID+a.Serial),
+			[]byte(b.SPIFFEID+b.Serial))
+	})
 	return all
 }
 

@@ -88,7 +88,8 @@ func printReport(out io.Writer, format, dir string, r *verify.Report) error {
 	} else if len(r.Findings) == 0 {
 		fmt.Fprintf(out, "%s: clean\n", r.Origin)
 		fmt.Fprintf(out, "tree size %d, root %v\n", r.Size, r.Root)
-		fmt.Fprintf(out, "%d intents, %d certificates, %d failed, %d intents without a result (count them as issued)\n", r.Intents, r.Certificates, r.Failed, r.Open)
+		fmt.Fprintf(out, "%d intents, %d certificates, %d failed, %d intents without a result (count them as issued)\n",
+			r.Intents, r.Certificates, r.Failed, r.Open)
 		if r.Pruned > 0 {
 			fmt.Fprintf(out, "%d expired entries were pruned; only their hashes were checked\n", r.Pruned)
 		}

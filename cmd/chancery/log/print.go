@@ -43,7 +43,8 @@ func printer(out io.Writer, format string) func(*verify.Reader, verify.Found) er
 	enc.SetEscapeHTML(false)
 	return func(r *verify.Reader, f verify.Found) error {
 		if format == "json" {
-			return enc.Encode(map[string]any{"log": r.Checkpoint.Origin, "index": f.Index, "entry": json.RawMessage(f.Raw)})
+			return enc.Encode(map[string]any{"log": r.Checkpoint.Origin, "index": f.Index,
+				"entry": json.RawMessage(f.Raw)})
 		}
 		_, err := fmt.Fprintf(out, "%d  %s\n", f.Index, describe(f))
 		return err
@@ -57,7 +58,8 @@ func describe(f verify.Found) string {
 	if e.Event == audit.Intent {
 		q := e.Requester
 		for _, w := range [][2]string{
-			{"profile", e.Profile}, {"issuer", e.Issuer}, {"by", q.Method}, {"user", q.User}, {"as", q.SPIFFEID}, {"cluster", q.Cluster}, {"pod", q.Pod},
+			{"profile", e.Profile}, {"issuer", e.Issuer}, {"by", q.Method}, {"user", q.User}, {"as", q.SPIFFEID},
+			{"cluster", q.Cluster}, {"pod", q.Pod},
 			{"pod_uid", q.PodUID}, {"node", q.Node}, {"credential_id", q.CredentialID}, {"remote", q.Remote},
 		} {
 			if w[1] != "" && w[1] != e.SPIFFEID {
@@ -86,7 +88,8 @@ func printProof(out io.Writer, format string, p *verify.Proof, publicKey string,
 			entries = append(entries, map[string]any{"index": f.Index, "entry": json.RawMessage(f.Raw)})
 		}
 		return process.WriteJSON(out, map[string]any{
-			"log": c.Origin, "size": c.Size, "root": c.Root, "entries": entries, "certificateChecked": certificate != nil,
+			"log": c.Origin, "size": c.Size, "root": c.Root, "entries": entries,
+			"certificateChecked": certificate != nil,
 		})
 	}
 	fmt.Fprintf(out, "%s signed a tree of size %d, root %v, that contains:\n", c.Origin, c.Size, c.Root)

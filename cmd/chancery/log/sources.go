@@ -34,7 +34,8 @@ func incomplete(missing []error) error {
 	for _, err := range missing {
 		words = append(words, err.Error())
 	}
-	return &cli.ExitError{Code: 2, Err: fmt.Errorf("INCOMPLETE: not all logs could be read: %s", strings.Join(words, "; "))}
+	return &cli.ExitError{Code: 2, Err: fmt.Errorf("INCOMPLETE: not all logs could be read: %s",
+		strings.Join(words, "; "))}
 }
 
 // open returns a reader for each readable log, and an error for each of the others.
@@ -84,7 +85,8 @@ func (s *sources) listed(ctx context.Context, keys map[string]string) (dirs []st
 		case key == "":
 			missing = append(missing, errors.New("the authority document lists a replica without an issuance log"))
 		default:
-			missing = append(missing, fmt.Errorf("log %s, which the authority document lists, is not at %s", key, settings.IssuanceLog))
+			missing = append(missing, fmt.Errorf("log %s, which the authority document lists, is not at %s", key,
+				settings.IssuanceLog))
 		}
 	}
 	return dirs, missing, nil

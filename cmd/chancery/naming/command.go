@@ -62,8 +62,9 @@ func showCommand() *cobra.Command {
 	c := new(common)
 	why := false
 	cmd := &cobra.Command{
-		Use: "show NAMESPACE/NAME [--why] -c FILE|--admin SOCKET", Short: "Show the identities that may serve a service",
-		Args: cli.OneArg,
+		Use:   "show NAMESPACE/NAME [--why] -c FILE|--admin SOCKET",
+		Short: "Show the identities that may serve a service",
+		Args:  cli.OneArg,
 		Long: "Prints the identities that may serve a service, one per line. --why adds the objects that grant each " +
 			"identity, and\n" +
 			"any problems in objects that refer to the service. An unknown service is an error; a known service " +

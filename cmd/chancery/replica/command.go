@@ -87,11 +87,13 @@ func list(ctx context.Context, s *server.Settings) (resp *chanceryv1.ListReplica
 			if err := log.Append(audit.Record{Event: audit.Admin, Actor: actor(), Detail: "replica list"}); err != nil {
 				return err
 			}
-			b := board.Open(board.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Domain(), Replica: "nobody", Logger: slog.New(slog.DiscardHandler)})
+			b := board.Open(board.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Domain(), Replica: "nobody",
+				Logger: slog.New(slog.DiscardHandler)})
 			if err := b.Read(ctx); err != nil {
 				return err
 			}
-			resp = &chanceryv1.ListReplicasResponse{Version: st.Document.Version, Replicas: admin.ListReplicas(st.Document, "", b.Others(), b.Trouble())}
+			resp = &chanceryv1.ListReplicasResponse{Version: st.Document.Version,
+				Replicas: admin.ListReplicas(st.Document, "", b.Others(), b.Trouble())}
 			return nil
 		})
 	}, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {

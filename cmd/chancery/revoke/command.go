@@ -124,7 +124,8 @@ func (a *options) request(args []string, now time.Time) (*chanceryv1.RevokeReque
 	if a.wait < 0 {
 		return nil, fmt.Errorf("--wait %s is negative; use 0s to 30s", a.wait)
 	}
-	return &chanceryv1.RevokeRequest{Predicate: p, Reason: a.reason, DryRun: a.dryRun, Wait: durationpb.New(a.wait)}, nil
+	return &chanceryv1.RevokeRequest{Predicate: p, Reason: a.reason, DryRun: a.dryRun,
+		Wait: durationpb.New(a.wait)}, nil
 }
 
 func listCommand() *cobra.Command {

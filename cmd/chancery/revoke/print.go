@@ -77,12 +77,15 @@ type audienceJSON struct {
 
 func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *chanceryv1.RevokeResponse) error {
 	v := revokedJSON{
-		Revocation: r.GetRevocation(), DryRun: q.GetDryRun(), Predicate: predicateOf(q.GetPredicate()), Count: r.GetCount(), Certificates: []certificateJSON{},
-		audienceJSON: audienceJSON{r.GetAgents(), r.GetAcknowledged(), orEmpty(r.GetNotEnforcing()), orEmpty(r.GetMissingLogs())}, Delayed: r.GetDelayed(),
+		Revocation: r.GetRevocation(), DryRun: q.GetDryRun(), Predicate: predicateOf(q.GetPredicate()),
+		Count: r.GetCount(), Certificates: []certificateJSON{},
+		audienceJSON: audienceJSON{r.GetAgents(), r.GetAcknowledged(), orEmpty(r.GetNotEnforcing()),
+			orEmpty(r.GetMissingLogs())}, Delayed: r.GetDelayed(),
 		Warnings: r.GetWarnings(),
 	}
 	for _, c := range r.GetCertificates() {
-		v.Certificates = append(v.Certificates, certificateJSON{c.GetSerial(), c.GetSpiffeId(), c.GetNode(), c.GetNotAfter().AsTime()})
+		v.Certificates = append(v.Certificates,
+			certificateJSON{c.GetSerial(), c.GetSpiffeId(), c.GetNode(), c.GetNotAfter().AsTime()})
 	}
 	if format == "json" {
 		if err := process.WriteJSON(out, v); err != nil {
@@ -101,7 +104,8 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 		if c.Node != "" {
 			node = "  node " + c.Node
 		}
-		fmt.Fprintf(out, "  %s  %s  until %s\n", c.Serial, process.Printable(c.SPIFFEID+node), c.NotAfter.Format(time.RFC3339))
+		fmt.Fprintf(out, "  %s  %s  until %s\n", c.Serial, process.Printable(c.SPIFFEID+node),
+			c.NotAfter.Format(time.RFC3339))
 	}
 	if n := v.Count - uint64(len(v.Certificates)); n > 0 {
 		fmt.Fprintf(out, "  and %d more\n", n)
@@ -112,9 +116,11 @@ func printRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *
 			"No log on this server has an unexpired certificate with this serial. The serial is added to every "+
 				"CRL anyway.")
 	case v.DryRun && v.Count > 0 && v.Predicate.Serial == "" && v.Predicate.SPIFFEID == "":
-		fmt.Fprintf(out, "WARNING: workloads that use these certificates fail new connections for several seconds, until they have renewed.\n"+
-			"To avoid that, replace the certificates first: run `chancery rotate start --issuer --now` and `chancery rotate status -w`,\n"+
-			"then revoke with --issued-before %s.\n", cmp.Or(v.Predicate.IssuedBefore, new(time.Now())).UTC().Format(time.RFC3339))
+		fmt.Fprintf(out, "WARNING: workloads that use these certificates fail new connections for several "+
+			"seconds, until they have\nrenewed. To avoid that, replace the certificates first: run\n"+
+			"`chancery rotate start --issuer --now` and `chancery rotate status -w`,\n"+
+			"then revoke with --issued-before %s.\n", cmp.Or(v.Predicate.IssuedBefore,
+			new(time.Now())).UTC().Format(time.RFC3339))
 	case v.Predicate.SPIFFEID != "" && !v.DryRun:
 		fmt.Fprintf(out, "%s gets no new certificate until `chancery restore %s`.\n", v.Predicate, v.Predicate)
 	}
@@ -204,9 +210,11 @@ func printList(out io.Writer, format string, r *chanceryv1.ListRevocationsRespon
 		Revocations []revocationJSON `json:"revocations"`
 		audienceJSON
 		Delayed string `json:"delayed,omitempty"`
-	}{[]revocationJSON{}, audienceJSON{r.GetAgents(), r.GetAcknowledged(), orEmpty(r.GetNotEnforcing()), orEmpty(r.GetMissingLogs())}, r.GetDelayed()}
+	}{[]revocationJSON{}, audienceJSON{r.GetAgents(), r.GetAcknowledged(), orEmpty(r.GetNotEnforcing()),
+		orEmpty(r.GetMissingLogs())}, r.GetDelayed()}
 	for _, x := range r.GetRevocations() {
-		one := revocationJSON{x.GetId(), predicateOf(x.GetPredicate()), x.GetReason(), x.GetTime().AsTime(), x.GetActor(), nil, x.GetCount()}
+		one := revocationJSON{x.GetId(), predicateOf(x.GetPredicate()), x.GetReason(), x.GetTime().AsTime(),
+			x.GetActor(), nil, x.GetCount()}
 		if t := x.GetRestored(); t != nil {
 			at := t.AsTime()
 			one.Restored = &at
@@ -223,7 +231,8 @@ func printList(out io.Writer, format string, r *chanceryv1.ListRevocationsRespon
 		fmt.Fprintln(out, "Nothing is revoked.")
 	}
 	for _, x := range v.Revocations {
-		words := []string{x.ID, x.Time.Format(time.RFC3339), x.Predicate.String(), certificates(x.Count), "by " + x.Actor}
+		words := []string{x.ID, x.Time.Format(time.RFC3339), x.Predicate.String(), certificates(x.Count),
+			"by " + x.Actor}
 		if x.Reason != "" {
 			words = append(words, "reason "+x.Reason)
 		}

@@ -29,7 +29,8 @@ import (
 
 // Command returns `chancery state`.
 func Command() *cobra.Command {
-	cmd := &cobra.Command{Use: "state", Short: "Export and restore the state of a server", Args: cli.Group, RunE: cli.Help}
+	cmd := &cobra.Command{Use: "state", Short: "Export and restore the state of a server", Args: cli.Group,
+		RunE: cli.Help}
 	cmd.AddCommand(exportCommand(), importCommand(), resealCommand())
 	return cmd
 }
@@ -56,8 +57,9 @@ func exportCommand() *cobra.Command {
 				return err
 			}
 			if out == "json" || out == "yaml" || out == "text" {
-				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: -o takes a file name here, not a format: the export goes to a "+
-					"file named %q. Use `-o -` for standard output.\n", out)
+				fmt.Fprintf(cmd.ErrOrStderr(),
+					"Warning: -o takes a file name here, not a format: the export "+
+						"goes to a file named %q. Use `-o -` for standard output.\n", out)
 			}
 			if err := export(cmd.Context(), s, out, cmd.OutOrStdout(), cmd.ErrOrStderr()); err != nil {
 				return fmt.Errorf("state export: %w", err)
@@ -77,7 +79,8 @@ func take(ctx context.Context, s *server.Settings, actor string) (out []byte, er
 			if err := log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "state export"}); err != nil {
 				return err
 			}
-			out, _, err = document.MakeExport(st.Data, st.Document.Version, st.Sealer, s.Place().Replica(), document.ExportFromStore, time.Now())
+			out, _, err = document.MakeExport(st.Data, st.Document.Version, st.Sealer, s.Place().Replica(),
+				document.ExportFromStore, time.Now())
 			return err
 		})
 	}, func(ctx context.Context, c chanceryv1.AdminClient) error {
@@ -116,7 +119,8 @@ func export(ctx context.Context, s *server.Settings, path string, stdout, stderr
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(say, "Exported version %d of the authority document of %s.\n", e.Version, strings.Join(e.TrustDomains, ", "))
+	fmt.Fprintf(say, "Exported version %d of the authority document of %s.\n", e.Version,
+		strings.Join(e.TrustDomains, ", "))
 	if e.Source == document.ExportFromServer {
 		fmt.Fprintln(say, "The store did not return the latest document; this is the version that the server is using.")
 	}
@@ -127,7 +131,8 @@ func export(ctx context.Context, s *server.Settings, path string, stdout, stderr
 	for _, ref := range e.KeyRefs {
 		fmt.Fprintf(say, "  key %s\n", process.Printable(ref))
 	}
-	if dir, err := filepath.Abs(filepath.Dir(path)); path != "-" && err == nil && dir == filepath.Dir(s.State.SealingKey) {
+	if dir, err := filepath.Abs(filepath.Dir(path)); path != "-" && err == nil &&
+		dir == filepath.Dir(s.State.SealingKey) {
 		fmt.Fprintf(stderr,
 			"Warning: the sealing key %s is in the same directory. Anyone with both files controls the CA.\n",
 			s.State.SealingKey)

@@ -42,7 +42,8 @@ func importCommand() *cobra.Command {
 	var file string
 	var ask options
 	cmd := &cobra.Command{
-		Use: "import -c FILE IN --as NAME --confirm TRUST-DOMAIN", Short: "Restore the state of a server from an export", Args: cli.OneArg,
+		Use:   "import -c FILE IN --as NAME --confirm TRUST-DOMAIN",
+		Short: "Restore the state of a server from an export", Args: cli.OneArg,
 		Long: "Restores an exported authority document into the configured store, which must be empty or hold a " +
 			"document of the\n" +
 			"same CA. The restored document, its CRLs and its bundles get higher versions than any seen before, " +
@@ -128,7 +129,8 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 		return err
 	}
 	actor := fmt.Sprintf("%s (%s)", cmp.Or(ask.as, "nobody"), process.UserName(uint32(os.Getuid())))
-	next, err := r.from.ReissueBy(seen, document.Import{Time: time.Now().UTC().Truncate(time.Second), Actor: actor, Exported: r.export.Time})
+	next, err := r.from.ReissueBy(seen, document.Import{Time: time.Now().UTC().Truncate(time.Second), Actor: actor,
+		Exported: r.export.Time})
 	if err != nil {
 		return err
 	}
@@ -300,8 +302,9 @@ func (r *restoring) write(ctx context.Context, next *document.Document, actor st
 		return err
 	}
 	defer log.Close()
-	if err := log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: fmt.Sprintf("state import of version %d, exported by replica %s at %s, as version %d",
-		r.export.Version, r.export.Replica, r.export.Time.Format(time.RFC3339), next.Version)}); err != nil {
+	if err := log.Append(audit.Record{Event: audit.Admin, Actor: actor,
+		Detail: fmt.Sprintf("state import of version %d, exported by replica %s at %s, as version %d",
+			r.export.Version, r.export.Replica, r.export.Time.Format(time.RFC3339), next.Version)}); err != nil {
 		return err
 	}
 	if r.data == nil {
@@ -310,13 +313,15 @@ func (r *restoring) write(ctx context.Context, next *document.Document, actor st
 		err = r.store.Replace(ctx, r.version, next.Version, data)
 	}
 	if err != nil {
-		if got, version, loadErr := r.store.Load(ctx); loadErr != nil || version != next.Version || string(got) != string(data) {
+		if got, version, loadErr := r.store.Load(ctx); loadErr != nil || version != next.Version ||
+			string(got) != string(data) {
 			return err
 		} // otherwise the write succeeded despite the error
 	}
 	// The server does not start without a high-water mark for this document.
 	sum := sha256.Sum256(data)
-	if err := replica.WriteMark(r.settings.Place().Mark(), r.settings.Domain(), r.sealer, replica.Mark{Version: next.Version, Hash: hex.EncodeToString(sum[:])}); err != nil {
+	if err := replica.WriteMark(r.settings.Place().Mark(), r.settings.Domain(), r.sealer,
+		replica.Mark{Version: next.Version, Hash: hex.EncodeToString(sum[:])}); err != nil {
 		return fmt.Errorf("the state was restored as version %d, but writing the high-water mark failed: %w",
 			next.Version, err)
 	}

@@ -111,7 +111,8 @@ func lost(has, gets *document.Document) (all []string) {
 				all = append(all, fmt.Sprintf("%s %s (%s) of %s", a.Kind, a.ID, a.State, name))
 			}
 		}
-		if had, gets := old.PublicBundleKey(), now.PublicBundleKey(); had != nil && gets != nil && !bytes.Equal(had, gets) {
+		if had, gets := old.PublicBundleKey(), now.PublicBundleKey(); had != nil && gets != nil &&
+			!bytes.Equal(had, gets) {
 			all = append(all, fmt.Sprintf("the bundle key %s: agents that pinned it reject roots and CRLs signed by %s",
 				trust.KeyFingerprint(had), trust.KeyFingerprint(gets)))
 		}
@@ -120,7 +121,8 @@ func lost(has, gets *document.Document) (all []string) {
 			at := slices.IndexFunc(now.Revocations, func(b document.Revocation) bool { return v.ID == b.ID })
 			switch {
 			case at < 0 && v.Restored == nil:
-				all = append(all, fmt.Sprintf("the revocation of %s by %s at %s: revoke it again", v.Predicate.String(), v.Actor, v.Time.UTC().Format(time.RFC3339)))
+				all = append(all, fmt.Sprintf("the revocation of %s by %s at %s: revoke it again", v.Predicate.String(),
+					v.Actor, v.Time.UTC().Format(time.RFC3339)))
 			case at >= 0 && v.Restored != nil && now.Revocations[at].Restored == nil:
 				all = append(all, fmt.Sprintf("the restoration of %s: restore it again", v.Predicate.String()))
 			}

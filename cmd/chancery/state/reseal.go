@@ -53,7 +53,8 @@ func printResealed(out io.Writer, format string, remaining []string) error {
 			return err
 		}
 	} else if len(remaining) == 0 {
-		fmt.Fprintln(out, "The state is sealed with the first key. Create a new export: earlier exports need the old key.")
+		fmt.Fprintln(out, "The state is sealed with the first key. "+
+			"Create a new export: earlier exports need the old key.")
 	}
 	if len(remaining) > 0 {
 		return fmt.Errorf("state reseal: keep the old sealing key: the keys %q in Secrets still need it. "+

@@ -179,7 +179,8 @@ func (w summary) clusters(s *checkup.State) {
 			p.Objects, p.Invalid, p.Rejected, orError(p.Error))
 	}
 	k := s.Kubernetes
-	for _, part := range [][2]string{{"signing", k.Signing}, {"publishing", k.Publishing}, {"secure naming", k.Naming}} {
+	parts := [][2]string{{"signing", k.Signing}, {"publishing", k.Publishing}, {"secure naming", k.Naming}}
+	for _, part := range parts {
 		if part[1] != "" {
 			w.row("Kubernetes", "%s%s", part[0], orError(part[1]))
 		}

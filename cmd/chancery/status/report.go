@@ -51,7 +51,8 @@ func (r *Report) PrintSummary(out io.Writer) {
 // PrintFindings prints each finding with its meaning and remedy.
 func (r *Report) PrintFindings(out io.Writer) {
 	for _, f := range r.Findings {
-		fmt.Fprintf(out, "%-8s  %s  %s %s\n", f.Severity, f.ID, process.Printable(f.Subject), process.Printable(f.Problem))
+		fmt.Fprintf(out, "%-8s  %s  %s %s\n", f.Severity, f.ID, process.Printable(f.Subject),
+			process.Printable(f.Problem))
 		fmt.Fprintf(out, "          means: %s\n", f.Meaning)
 		fmt.Fprintf(out, "          do:    %s\n", f.Remedy)
 	}

@@ -28,7 +28,8 @@ const fetchTimeout = 15 * time.Second
 
 // Command returns `chancery svid`. If no socket is specified, it tries the given default sockets in order.
 func Command(usual ...string) *cobra.Command {
-	cmd := &cobra.Command{Use: "svid", Short: "Fetch X.509-SVIDs from an agent's SPIFFE Workload API", Args: cli.Group, RunE: cli.Help}
+	cmd := &cobra.Command{Use: "svid", Short: "Fetch X.509-SVIDs from an agent's SPIFFE Workload API", Args: cli.Group,
+		RunE: cli.Help}
 	f := flags{usual: usual}
 	fetch := &cobra.Command{
 		Use: "fetch", Short: "Print the caller's SVIDs and bundles once", Args: cli.NoArgs, PreRunE: f.check,
@@ -43,7 +44,8 @@ func Command(usual ...string) *cobra.Command {
 	}
 	for _, sub := range []*cobra.Command{fetch, watch} {
 		sub.Flags().StringVar(&f.socket, "socket", "",
-			"agent socket; default: $SPIFFE_ENDPOINT_SOCKET, else the first that is listening of "+strings.Join(usual, ", "))
+			"agent socket; default: $SPIFFE_ENDPOINT_SOCKET, else the first that is listening of "+strings.Join(usual,
+				", "))
 		sub.Flags().StringVarP(&f.format, "output", "o", "text",
 			"text, json (watch: one object per line) or pem (includes the private key)")
 		sub.Flags().StringVar(&f.write, "write", "",
@@ -122,7 +124,8 @@ func (f *flags) connect(ctx context.Context) (*workloadapi.Client, string, error
 	if err != nil {
 		return nil, "", err
 	}
-	client, err := workloadapi.New(ctx, workloadapi.WithAddr(addr), workloadapi.WithDialOptions(grpc.WithChainStreamInterceptor(f.declareKeyUse, f.crls.intercept)))
+	client, err := workloadapi.New(ctx, workloadapi.WithAddr(addr),
+		workloadapi.WithDialOptions(grpc.WithChainStreamInterceptor(f.declareKeyUse, f.crls.intercept)))
 	if err != nil {
 		return nil, "", fmt.Errorf("%s: invalid agent address %q (example: unix:///run/chancery/agent.sock): %w",
 			from, addr, err)
@@ -131,7 +134,8 @@ func (f *flags) connect(ctx context.Context) (*workloadapi.Client, string, error
 }
 
 // declareKeyUse tells the agent if the key is neither printed nor written, so that no rotation waits for this process.
-func (f *flags) declareKeyUse(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (f *flags) declareKeyUse(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,
+	next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	if f.format != "pem" && f.write == "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, sds.HeaderKeysInMemory, "true")
 	}

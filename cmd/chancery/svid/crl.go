@@ -15,7 +15,8 @@ import (
 type crls struct{ ders [][]byte }
 
 // intercept is a stream interceptor.
-func (c *crls) intercept(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c *crls) intercept(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,
+	next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	stream, err := next(ctx, desc, conn, method, opts...)
 	return &crlStream{stream, c}, err
 }

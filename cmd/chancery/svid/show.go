@@ -73,7 +73,8 @@ func toJSON(c *workloadapi.X509Context, crls []*x509.RevocationList) svidsJSON {
 	for _, s := range c.SVIDs {
 		leaf := s.Certificates[0]
 		j.SVIDs = append(j.SVIDs, svidJSON{
-			s.ID.String(), fmt.Sprintf("%x", leaf.SerialNumber.Bytes()), leaf.NotBefore.UTC(), leaf.NotAfter.UTC(), leaf.Issuer.String(), s.Hint,
+			s.ID.String(), fmt.Sprintf("%x", leaf.SerialNumber.Bytes()), leaf.NotBefore.UTC(), leaf.NotAfter.UTC(),
+			leaf.Issuer.String(), s.Hint,
 		})
 	}
 	for _, b := range c.Bundles.Bundles() {
@@ -102,11 +103,13 @@ func showText(out io.Writer, c *workloadapi.X509Context, crls []*x509.Revocation
 	}
 	for _, b := range c.Bundles.Bundles() {
 		for _, r := range b.X509Authorities() {
-			fmt.Fprintf(out, "trusts %s by %s until %s\n", b.TrustDomain().Name(), process.Printable(r.Subject.String()), r.NotAfter.UTC().Format(time.RFC3339))
+			fmt.Fprintf(out, "trusts %s by %s until %s\n", b.TrustDomain().Name(),
+				process.Printable(r.Subject.String()), r.NotAfter.UTC().Format(time.RFC3339))
 		}
 	}
 	for _, l := range crls {
-		fmt.Fprintf(out, "CRL %s of %s revokes %d, until %s\n", l.Number, process.Printable(l.Issuer.String()), len(l.RevokedCertificateEntries), l.NextUpdate.UTC().Format(time.RFC3339))
+		fmt.Fprintf(out, "CRL %s of %s revokes %d, until %s\n", l.Number, process.Printable(l.Issuer.String()),
+			len(l.RevokedCertificateEntries), l.NextUpdate.UTC().Format(time.RFC3339))
 	}
 }
 

@@ -35,7 +35,8 @@ func writeSVID(dir string, c *workloadapi.X509Context, crl []byte) error {
 		return err
 	}
 	return writeSet(dir, map[string][]byte{
-		"svid.pem": trust.EncodeCertificates(s.Certificates...), "svid_key.pem": key, "bundle.pem": roots, "crl.pem": crl,
+		"svid.pem": trust.EncodeCertificates(s.Certificates...), "svid_key.pem": key, "bundle.pem": roots,
+		"crl.pem": crl,
 	})
 }
 
@@ -113,15 +114,18 @@ func lockDir(dir string) (*os.File, error) {
 // checkForeign fails if one of the names is taken by a file that this command did not create.
 func checkForeign(dir string, files []string) error {
 	inTheWay := func(path string) error {
-		return fmt.Errorf("%s already exists and was not created by this command; remove it or choose another directory", path)
+		return fmt.Errorf("%s already exists and was not created by this command; "+
+			"remove it or choose another directory", path)
 	}
 	path := filepath.Join(dir, current)
-	if target, err := os.Readlink(path); err == nil && !strings.HasPrefix(target, setPrefix) || err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if target, err := os.Readlink(path); err == nil && !strings.HasPrefix(target, setPrefix) ||
+		err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return inTheWay(path)
 	}
 	for _, file := range files {
 		path := filepath.Join(dir, file)
-		if target, err := os.Readlink(path); err == nil && target != filepath.Join(current, file) || err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if target, err := os.Readlink(path); err == nil && target != filepath.Join(current, file) ||
+			err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return inTheWay(path)
 		}
 	}

@@ -17,13 +17,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Lifetimes of what Create makes.
+// Default lifetimes of roots and issuers.
 const (
 	DefaultRootTTL   = 10 * 365 * 24 * time.Hour
 	DefaultIssuerTTL = 7 * 24 * time.Hour
 )
 
-// CreateConfig says what Create shall make.
+// CreateConfig configures Create.
 type CreateConfig struct {
 	Domain    trust.Domain
 	KeyType   KeyType       // of both keys; default p256. Below an mldsa65 root the issuer is p256
@@ -42,8 +42,8 @@ type Created struct {
 	RootKey, IssuerKey crypto.Signer
 }
 
-// Create makes a self-signed root and an issuer under it. It is called by explicit commands only, never because a
-// store was found empty (invariant 11, decision D11). Both go through Prepare and Issue as every certificate does.
+// Create creates a self-signed root and an issuer under it. Both go through Prepare and Issue, like every certificate.
+// A root is created only on request, never because a store is empty.
 func Create(ctx context.Context, c CreateConfig) (*Created, error) {
 	if c.KeyType == "" {
 		c.KeyType = P256
@@ -91,7 +91,7 @@ func keyOr(key crypto.Signer, kt KeyType) (crypto.Signer, error) {
 	return GenerateKey(kt)
 }
 
-// SelfConfig says what the root shall be that does not exist yet.
+// SelfConfig describes a root that does not exist yet.
 type SelfConfig struct {
 	Domain              trust.Domain
 	Key                 crypto.Signer
@@ -125,8 +125,8 @@ func NewSelfIssuer(c SelfConfig) (*Issuer, error) {
 	}, nil
 }
 
-// IssuerType returns the type of key for an issuer under a root: the same, but P-256 under ML-DSA, since each handshake
-// carries a signature of the issuer, and one of ML-DSA has 3,309 bytes.
+// IssuerType returns the key type for an issuer under a root. It is the root's type, except P-256 under ML-DSA: every
+// handshake carries the issuer's signature, and an ML-DSA signature has 3,309 bytes.
 func IssuerType(root KeyType) KeyType {
 	if root == MLDSA65 {
 		return P256
@@ -151,14 +151,14 @@ func (i *Issuer) NewIssuer(ctx context.Context, ttl time.Duration, who audit.Req
 	return cert, key, nil
 }
 
-// SignIssuer makes the certificate of an issuer under i, which is a root, for a key that lies elsewhere. It signs leaves only.
+// SignIssuer certifies an existing key as an issuer under the root i. The issuer can sign only leaves.
 func (i *Issuer) SignIssuer(ctx context.Context, pub crypto.PublicKey, ttl time.Duration, who audit.Requester) (*x509.Certificate, error) {
 	return i.SignSubordinate(ctx, pub, IssuerTerms{TTL: ttl}, who)
 }
 
-// IssuerTerms say what an issuer gets.
+// IssuerTerms are the limits of a new issuer.
 type IssuerTerms struct {
-	TTL     time.Duration // cut to the end of the signer's chain
+	TTL     time.Duration // clamped to the expiry of the signer's chain
 	PathLen int           // how many CAs may follow; 0 = it signs leaves only
 }
 
@@ -197,7 +197,7 @@ func signing(t *tbs.Template, r *CARequest) (err error) {
 	return err
 }
 
-// within returns the dates that were asked for, if they lie within the issuer's.
+// within returns the requested validity period, or an error if it exceeds the issuer's.
 func (r *CARequest) within(i *Issuer, notBefore time.Time) (time.Time, time.Time, error) {
 	if !r.NotBefore.IsZero() {
 		notBefore = r.NotBefore
@@ -214,7 +214,7 @@ func (r *CARequest) within(i *Issuer, notBefore time.Time) (time.Time, time.Time
 	return notBefore, r.NotAfter, nil
 }
 
-// crossable says why an existing authority cannot be certified by another one.
+// crossable returns an error if an existing authority cannot be cross-certified.
 func (r *CARequest) crossable() error {
 	c := r.Existing
 	if err := pki.CheckCA(c, c.NotBefore); err != nil {

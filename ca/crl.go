@@ -17,11 +17,11 @@ import (
 
 // CRLRequest asks for one CRL.
 type CRLRequest struct {
-	Number     *big.Int // above that of every earlier CRL of the issuer (RFC 5280 section 5.2.3); the caller sees to it
+	Number     *big.Int // must exceed the issuer's earlier CRL numbers (RFC 5280 section 5.2.3)
 	ThisUpdate time.Time
 	NextUpdate time.Time
 	Revoked    []x509.RevocationListEntry // serial, time and reason are used; none makes an empty CRL
-	// UserCertsOnly says so in the CRL (critical, RFC 5280 section 5.2.5): for an issuer below which there are leaves only.
+	// UserCertsOnly adds a critical issuing distribution point with onlyContainsUserCerts (RFC 5280 section 5.2.5).
 	// rustls refuses to load such a CRL.
 	UserCertsOnly bool
 	Requester     audit.Requester
@@ -71,7 +71,7 @@ func (i *Issuer) DraftCRL(r CRLRequest) (*Draft, error) {
 	return &Draft{issuer: i, message: message, crl: crl, intent: intent, notAfter: crl.NextUpdate, made: now}, nil
 }
 
-// IssueCRL redeems the token of a CRL's draft, as Issue does that of a certificate's, and returns the CRL in DER.
+// IssueCRL is like Issue for a CRL's token, and returns the CRL in DER.
 func (i *Issuer) IssueCRL(_ context.Context, t *Token) ([]byte, error) {
 	if !t.crl {
 		return nil, errors.New("the token is for a certificate")

@@ -16,8 +16,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Draft is a certificate or CRL that was validated, written and linted, and neither logged nor signed yet: what a
-// ceremony shows before anything happens. It is good for one Prepare, within a minute.
+// Draft is a certificate or CRL that is validated, encoded and linted, but neither logged nor signed. Ceremonies show
+// it for review. It can be prepared once, within a minute.
 type Draft struct {
 	issuer   *Issuer
 	message  []byte            // the to-be-signed bytes
@@ -29,7 +29,7 @@ type Draft struct {
 	used     atomic.Bool
 }
 
-// Draft does what Prepare does, but for the log: nothing can be signed with a draft alone.
+// Draft is like Prepare, but does not write to the log. A draft alone cannot be signed.
 func (i *Issuer) Draft(p *Profile, r Request) (*Draft, error) {
 	d, err := i.draft(p, &r)
 	if err != nil {
@@ -60,7 +60,7 @@ func (i *Issuer) draft(p *Profile, r *Request) (*Draft, error) {
 	return &Draft{issuer: i, message: message, intent: intent, notAfter: c.NotAfter, made: now}, nil
 }
 
-// Prepare writes the intent to the audit log, durably, and gives the token for the signature.
+// Prepare durably writes the intent to the audit log, and returns the token for signing.
 func (d *Draft) Prepare() (*Token, error) {
 	switch {
 	case d.used.Swap(true):
@@ -77,15 +77,15 @@ func (d *Draft) Prepare() (*Token, error) {
 	return &Token{issuer: d.issuer, message: d.message, intent: d.intent, notAfter: d.notAfter, made: d.made, crl: d.crl != nil}, nil
 }
 
-// Certificate returns the certificate as it will be, but for the signature; nil if the draft is of a CRL.
+// Certificate returns the unsigned certificate, or nil if the draft is a CRL.
 func (d *Draft) Certificate() *x509.Certificate { return d.cert }
 
-// CRL returns the CRL as it will be, but for the signature; nil if the draft is of a certificate.
+// CRL returns the unsigned CRL, or nil if the draft is a certificate.
 func (d *Draft) CRL() *x509.RevocationList { return d.crl }
 
 // Zlint runs zlint's RFC lints on the draft; our own ran when it was made.
 func (d *Draft) Zlint() error {
-	// zlint looks at the signature's length only, so one without a meaning does.
+	// zlint checks only the signature's length, so a dummy will do.
 	der, err := tbs.Assemble(d.message, d.issuer.algorithm.ID, make([]byte, 64))
 	if err != nil {
 		return err
@@ -96,8 +96,8 @@ func (d *Draft) Zlint() error {
 	return zlint.Certificate(der)
 }
 
-// Issuer returns the issuer that the drafted signing certificate makes of a key, so that what it shall sign can be
-// drafted before it exists.
+// Issuer returns an issuer for a drafted CA certificate and its key, so that the certificates under it can be drafted
+// before it is signed.
 func (d *Draft) Issuer(key crypto.Signer) (*Issuer, error) {
 	if d.cert == nil || !d.cert.IsCA {
 		return nil, errors.New("the draft is not a CA certificate")

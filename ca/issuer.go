@@ -26,17 +26,18 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Errors that callers tell apart. All others are faults of ours.
+// Errors that callers distinguish. All others are internal errors.
 var (
-	// ErrKey: the public key is of a kind that is not certified.
+	// ErrKey means that the public key's type is not accepted.
 	ErrKey = errors.New("key refused")
-	// ErrName: the identity may not be issued under this profile or by this issuer.
+	// ErrName means that this profile or issuer does not issue the identity.
 	ErrName = errors.New("name refused")
-	// ErrNotReady: nothing can be issued at the moment, because the issuer has expired or the log cannot be written.
+	// ErrNotReady means that nothing can be issued now, for example because the issuer has expired or the log cannot be
+	// written.
 	ErrNotReady = errors.New("not ready to issue")
 )
 
-// Log IDs are 31 bits with the top byte in use, so that every serial has exactly 20 octets (decision D13).
+// Log IDs are 31 bits with a non-zero top byte, so that every serial has exactly 20 octets.
 const (
 	MinLogID = 1 << 24
 	MaxLogID = 1<<31 - 1
@@ -56,19 +57,19 @@ type Issuer struct {
 	chain     []*x509.Certificate
 	bundle    *trust.Bundle
 	notBefore time.Time
-	notAfter  time.Time // the earliest end in the chain, root included (invariant 3)
-	pathLen   int       // how many signing certificates may stand between it and a leaf; below 0: no bound
+	notAfter  time.Time // the earliest expiry in the chain, root included
+	pathLen   int       // how many CAs may follow it; negative for no limit
 	logID     uint32
 	log       *audit.Log
 }
 
-// IssuerConfig holds what an issuer is made of.
+// IssuerConfig configures NewIssuer.
 type IssuerConfig struct {
 	Domain trust.Domain
 	Key    crypto.Signer
 	Chain  []*x509.Certificate // the issuing certificate first, then others up to the root, which may be left out
 	Bundle *trust.Bundle       // the roots that verifiers have
-	LogID  uint32              // MinLogID to MaxLogID, leads every serial
+	LogID  uint32              // MinLogID to MaxLogID; the prefix of every serial
 	Log    *audit.Log
 }
 
@@ -93,7 +94,7 @@ func NewIssuer(c IssuerConfig) (*Issuer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if of := c.Bundle.Of(c.Domain); of == nil || !slices.ContainsFunc(of.Roots(), path[len(path)-1].Equal) { // nobody would take its leaves (decision D10)
+	if of := c.Bundle.Of(c.Domain); of == nil || !slices.ContainsFunc(of.Roots(), path[len(path)-1].Equal) { // verifiers would reject its leaves
 		return nil, fmt.Errorf("issuing certificate %q: its root %q does not belong to trust domain %s",
 			cert.Subject, path[len(path)-1].Subject, c.Domain)
 	}
@@ -115,8 +116,8 @@ func NewIssuer(c IssuerConfig) (*Issuer, error) {
 // Domain returns the trust domain whose identities the issuer signs.
 func (i *Issuer) Domain() trust.Domain { return i.domain }
 
-// Chain returns the issuing certificate and its intermediates, without the root; empty if the root itself issues.
-// Together with Bundle it is what a client needs next to its leaf, of one snapshot (invariant 6).
+// Chain returns the issuing certificate and its intermediates, without the root. It is empty if the root issues
+// directly. Chain and Bundle are always from the same snapshot.
 func (i *Issuer) Chain() []*x509.Certificate { return i.chain }
 
 // Certificate returns the issuing certificate, also where it is a root.
@@ -125,10 +126,10 @@ func (i *Issuer) Certificate() *x509.Certificate { return i.cert }
 // Bundle returns the roots that verify what the issuer signs.
 func (i *Issuer) Bundle() *trust.Bundle { return i.bundle }
 
-// NotAfter returns the earliest end in the issuer's chain, root included.
+// NotAfter returns the earliest expiry in the issuer's chain, root included.
 func (i *Issuer) NotAfter() time.Time { return i.notAfter }
 
-// Until returns an issuer that is i in all but that what it signs ends by a time, if its chain does not end before.
+// Until returns a copy of i whose certificates expire by end at the latest.
 func (i *Issuer) Until(end time.Time) *Issuer {
 	bounded := *i
 	if end = end.Truncate(time.Second); end.Before(i.notAfter) {
@@ -152,7 +153,7 @@ type Token struct {
 	used     atomic.Bool
 }
 
-// NotAfter returns when the certificate ends that the token is for.
+// NotAfter returns the expiry of the token's certificate.
 func (t *Token) NotAfter() time.Time { return t.notAfter }
 
 // check verifies a certificate against its issuer, as a peer would.
@@ -172,8 +173,8 @@ type Certificate struct {
 	Issuer   *Issuer
 }
 
-// Prepare validates the request, builds and lints the certificate and writes the intent to the audit log, durably.
-// Errors wrap ErrKey, ErrName or ErrNotReady where the cause is the request's or the moment's.
+// Prepare validates the request, builds and lints the certificate, and durably writes the intent to the audit log.
+// Errors that are not internal wrap ErrKey, ErrName or ErrNotReady.
 func (i *Issuer) Prepare(p *Profile, r Request) (*Token, error) {
 	d, err := i.draft(p, &r)
 	if err != nil {
@@ -182,8 +183,8 @@ func (i *Issuer) Prepare(p *Profile, r Request) (*Token, error) {
 	return d.Prepare()
 }
 
-// Issue redeems a token: it signs the very bytes that Prepare linted and logs the result. A crash between the
-// signature and the log of the result leaves an intent alone: readers must count it as issued.
+// Issue redeems a token: it signs the exact bytes that Prepare linted, and logs the result without waiting for a sync.
+// A crash can therefore leave an intent without a result, which readers must count as issued.
 func (i *Issuer) Issue(_ context.Context, t *Token) (*Certificate, error) {
 	if t.crl {
 		return nil, errors.New("the token is for a CRL")
@@ -195,7 +196,7 @@ func (i *Issuer) Issue(_ context.Context, t *Token) (*Certificate, error) {
 	return &Certificate{DER: der, Serial: t.intent.Serial, NotAfter: t.notAfter, Issuer: i}, nil
 }
 
-// redeem makes the one signature that a token is the right to.
+// redeem uses up a token and signs its bytes.
 func (i *Issuer) redeem(t *Token) ([]byte, error) {
 	switch {
 	case t.issuer != i:
@@ -239,10 +240,9 @@ func (i *Issuer) sign(message []byte) ([]byte, error) {
 	return tbs.Assemble(message, i.algorithm.ID, sig)
 }
 
-// inProcess reports whether a key is one of Go's own in this process's memory, also behind a type that hides it (package
-// keys). Their signatures are checked on a sample in the background (Sampler), and by every agent before use: a check of
-// each would cost a fifth of the whole request.
-// What another program or device signs is checked each time, before anybody sees it.
+// inProcess reports whether a key is a standard library key in this process's memory, possibly wrapped by package keys.
+// Verifying each of its signatures would add a fifth to a request, so only the Sampler and the agents do. Signatures
+// from another program or device are always verified before they are returned.
 func inProcess(key crypto.Signer) bool {
 	switch k := key.(type) {
 	case *ecdsa.PrivateKey, ed25519.PrivateKey, *rsa.PrivateKey, *mldsa.PrivateKey:
@@ -253,7 +253,7 @@ func inProcess(key crypto.Signer) bool {
 	return false
 }
 
-// build returns the to-be-signed bytes for a request, what they say, linted, and the key's type.
+// build encodes and lints a certificate. It returns the to-be-signed bytes, their parsed contents and the key's type.
 func (i *Issuer) build(p *Profile, r *Request, now time.Time) ([]byte, *lint.Contents, KeyType, error) {
 	kt, err := TypeOf(r.PublicKey)
 	if err != nil {
@@ -277,7 +277,7 @@ func (i *Issuer) build(p *Profile, r *Request, now time.Time) ([]byte, *lint.Con
 	return message, contents, kt, nil
 }
 
-// subject says what our lints hold a certificate against.
+// subject returns the input of the lints.
 func (i *Issuer) subject(c *lint.Contents, p *Profile, r *Request, spki []byte, now time.Time) *lint.Subject {
 	s := &lint.Subject{
 		Contents: c, Now: now, CA: p.ca, MaxTTL: p.maxTTL, IssuerName: i.name, IssuerSKI: i.ski, IssuerAlgorithm: i.algorithm.ID,
@@ -326,8 +326,8 @@ func (i *Issuer) template(p *Profile, r *Request, kt KeyType, now time.Time) (*t
 	return t, err
 }
 
-// validity returns when a certificate begins and ends: cut to the issuer's chain for those whose lifetime was asked for,
-// exact for signing certificates whose dates were.
+// validity returns a certificate's validity period. A requested lifetime is clamped to the issuer's chain. The explicit
+// dates of a CA certificate are used exactly or rejected.
 func (i *Issuer) validity(p *Profile, r *Request, now time.Time) (notBefore, notAfter time.Time, err error) {
 	notBefore = now.Add(-p.backdate).Truncate(time.Second)
 	notAfter = now.Add(p.Lifetime(r.TTL)).Truncate(time.Second)
@@ -349,7 +349,7 @@ func (i *Issuer) validity(p *Profile, r *Request, now time.Time) (notBefore, not
 	return notBefore, notAfter, err
 }
 
-// serial returns 31 bits of log ID and 128 random bits (decision D13).
+// serial returns 31 bits of log ID and 128 random bits.
 func (i *Issuer) serial() []byte {
 	s := binary.BigEndian.AppendUint32(make([]byte, 0, 20), i.logID)
 	s = s[:20]

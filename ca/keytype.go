@@ -16,8 +16,8 @@ import (
 // KeyType names a kind of key as profiles and configs do.
 type KeyType string
 
-// The key types. RSA stands for every size from 2,048 to 8,192 bits. MLDSA65 is post-quantum (FIPS 204, RFC 9881), and for
-// roots and issuers only: Envoy 1.40 verifies them there, but does no handshake with such a leaf.
+// The key types. RSA covers every size from 2,048 to 8,192 bits. MLDSA65 is post-quantum (FIPS 204, RFC 9881) and only
+// for roots and issuers: Envoy 1.40 verifies those, but cannot use such a leaf in a handshake.
 const (
 	P256    KeyType = "p256"
 	P384    KeyType = "p384"

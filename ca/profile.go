@@ -18,7 +18,7 @@ const (
 	DefaultTTL      = time.Hour
 	DefaultMaxTTL   = 24 * time.Hour
 	DefaultBackdate = time.Minute
-	MinTTL          = 5 * time.Second      // below it, renewal at half life outruns a slow network
+	MinTTL          = 5 * time.Second      // below it, renewal at half of the lifetime is too late on a slow network
 	LeafTTLLimit    = 90 * 24 * time.Hour  // of a leaf, in any profile
 	backdateLimit   = time.Hour            // of NotBefore
 	maxNames        = 64                   // DNS names or IPs in one certificate
@@ -27,20 +27,25 @@ const (
 
 // ProfileConfig is a certificate profile as written in a config file. Every field has a usable zero value.
 type ProfileConfig struct {
-	// DefaultTTL is the lifetime of a certificate whose request names none, as a Go duration. Default 1h, or
-	// MaxTTL if that is shorter.
+	// DefaultTTL is the lifetime of a certificate whose request does not specify one. It must be at least `5s`.
+	// Default: `1h`, or `maxTTL` if that is shorter.
 	DefaultTTL string `json:"defaultTTL,omitempty"`
-	// MaxTTL is the longest lifetime; longer requests are clamped to it (decision D20). Default 24h, at most 2160h.
+	// MaxTTL is the longest lifetime; longer requests are clamped to it. It must be at most `2160h`. No certificate
+	// outlives its issuer, which, unless it is plugged in, has between half and all of `lifetimes.issuer` left.
+	// Default: `24h`.
 	MaxTTL string `json:"maxTTL,omitempty"`
-	// Backdate is how far NotBefore lies before signing, for clocks that run behind. Default 1m, at most 1h.
-	// A leaf is backdated by at most a tenth of its lifetime.
+	// Backdate is how far NotBefore is set before the time of signing, to allow for slow clocks; `0s` disables it. It
+	// must be at most `1h`, or `3m` if Kubernetes pod certificates are signed. A leaf is backdated by at most a tenth
+	// of its lifetime. Default: `1m`.
 	Backdate string `json:"backdate,omitempty"`
-	// KeyTypes lists the accepted types of the subject's key: p256, p384, ed25519, rsa. Default all.
+	// KeyTypes lists the accepted types of the subject's key: `p256`, `p384`, `ed25519` and `rsa` (2048 to 8192 bits).
+	// Default: all four.
 	KeyTypes []string `json:"keyTypes,omitempty"`
-	// IDPaths lists patterns of SPIFFE ID paths that may be issued, matched segment by segment; a segment "*" matches
-	// any one segment. Default: /ns/*/sa/*.
+	// IDPaths lists patterns of the SPIFFE ID paths that may be issued. They are matched segment by segment, and a
+	// segment `*` matches any one segment. Default: `[/ns/*/sa/*]`.
 	IDPaths []string `json:"idPaths,omitempty"`
-	// KeyEncipherment adds that usage to RSA certificates, for TLS 1.2 peers with RSA key exchange. Default false.
+	// KeyEncipherment adds the keyEncipherment usage to RSA certificates, for TLS 1.2 peers that use RSA key exchange.
+	// Default: `false`.
 	KeyEncipherment bool `json:"keyEncipherment,omitempty"`
 }
 
@@ -89,7 +94,7 @@ func NewProfile(name string, c ProfileConfig) (*Profile, error) {
 }
 
 // ServerProfile returns the profile of Chancery's own server certificate: the ID spiffe://TD/chancery/server with the
-// DNS names and IPs under which clients reach it (decision D15).
+// DNS names and IPs that clients use to reach it.
 func ServerProfile() *Profile {
 	return &Profile{
 		name: "server", defaultTTL: DefaultMaxTTL, maxTTL: DefaultMaxTTL, backdate: DefaultBackdate,
@@ -130,7 +135,7 @@ func (p *Profile) DefaultTTL() time.Duration { return p.defaultTTL }
 // MaxTTL returns the longest lifetime that the profile gives.
 func (p *Profile) MaxTTL() time.Duration { return p.maxTTL }
 
-// Backdate returns how far NotBefore lies before signing, at most.
+// Backdate returns the maximum time between NotBefore and signing.
 func (p *Profile) Backdate() time.Duration { return p.backdate }
 
 // backdateDivisor caps a leaf's backdate at a tenth of its lifetime. Clients such as ztunnel renew midway between
@@ -143,8 +148,8 @@ func LeafLifetime(notBefore, notAfter time.Time) time.Duration {
 	return validity - min(DefaultBackdate, validity/(backdateDivisor+1))
 }
 
-// Lifetime returns the lifetime for a requested one: the default for none, the maximum for too much (decision D20), and
-// MinTTL for what would be over before it arrives.
+// Lifetime clamps a requested lifetime between MinTTL and the profile's maximum. It returns the default if none is
+// requested.
 func (p *Profile) Lifetime(asked time.Duration) time.Duration {
 	if asked <= 0 {
 		return p.defaultTTL
@@ -152,7 +157,7 @@ func (p *Profile) Lifetime(asked time.Duration) time.Duration {
 	return min(max(asked, MinTTL), p.maxTTL)
 }
 
-// Seconds converts a requested lifetime in seconds; what overflows is an error (decision D20).
+// Seconds converts a requested lifetime in seconds, and returns an error on overflow.
 func Seconds(n int64) (time.Duration, error) {
 	if n > maxTTLSeconds {
 		return 0, fmt.Errorf("lifetime of %d seconds is out of range", n)
@@ -160,7 +165,7 @@ func Seconds(n int64) (time.Duration, error) {
 	return time.Duration(max(n, 0)) * time.Second, nil
 }
 
-// allows says why the profile does not give what is asked for a key of this type, as ErrKey or ErrName; nil if it does.
+// allows returns an ErrKey or ErrName error if the profile does not permit the request.
 func (p *Profile) allows(r *Request, kt KeyType) error {
 	if p.ca != (r.CA != nil) {
 		return fmt.Errorf("%w: profile %s cannot be used for this kind of certificate", ErrName, p.name)
@@ -277,7 +282,7 @@ type Request struct {
 	IPs      []netip.Addr // only under the server profile
 	CA       *CARequest   // set for signing certificates, under the root and issuer profiles
 
-	Attestation *Attestation    // copied into the certificate (decision D16); nil for none
+	Attestation *Attestation    // copied into the certificate; nil for none
 	Requester   audit.Requester // who asked, for the audit log
 }
 
@@ -287,10 +292,10 @@ type CARequest struct {
 	CommonName string       // made unique with the key's hash
 	PathLen    int          // how many CA certificates may follow; 0 = only leaves, below 0 = no bound
 
-	// Of ceremonies, which fix what others leave to the profile:
+	// For ceremonies, which set these explicitly:
 	NotBefore time.Time         // zero: the profile's backdate before now
-	NotAfter  time.Time         // not cut, but refused if the issuer's chain ends before; zero: the profile's lifetime, cut
-	Existing  *x509.Certificate // of an authority that gets a cross-certificate: its subject and key, whose ID is kept
+	NotAfter  time.Time         // must be within the issuer's chain; zero: the profile's lifetime, clamped
+	Existing  *x509.Certificate // the CA to cross-certify; its subject, key and key ID are kept
 }
 
 // Requiring returns a copy of p for which SelfCheck also requires the issuer's name constraints to permit these names.

@@ -38,8 +38,8 @@ func (i *Issuer) SelfCheck(profiles ...*Profile) error {
 	return nil
 }
 
-// CheckDomain returns why no certificate could be issued for identities of a trust domain, by its name alone: the SPIFFE standard allows names
-// that crypto/x509 does not read as the host of a URI, those with an empty label. It is asked before there is an authority for it.
+// CheckDomain returns an error if a trust domain's name cannot be used in certificates. SPIFFE allows empty labels, but
+// crypto/x509 rejects them in the host of a URI. Call it before creating an authority.
 func CheckDomain(td trust.Domain) error {
 	key, err := GenerateKey(P256)
 	if err != nil {
@@ -93,19 +93,18 @@ func (i *Issuer) selfCheck(p *Profile, kt KeyType) error {
 	if err != nil {
 		return err
 	}
-	// zlint looks at the signature's length only, so a certificate without a real one does.
+	// zlint checks only the signature's length, so a dummy will do.
 	der, err := tbs.Assemble(signed, i.algorithm.ID, make([]byte, 64))
 	if err != nil {
 		return err
 	}
-	if _, err := x509.ParseCertificate(der); err != nil { // what peers in Go do with it
+	if _, err := x509.ParseCertificate(der); err != nil { // as Go peers do
 		return err
 	}
 	return zlint.Certificate(der)
 }
 
-// Sampler lints one in Every issued certificates with zlint, and verifies its signature, in the background and never in
-// anybody's way.
+// Sampler lints one in Every issued certificates with zlint and verifies its signature, in the background.
 type Sampler struct {
 	Every  int          // 0 = 1,000; 1 = all that there is time for
 	Logger *slog.Logger // a finding is an error with the certificate's serial
@@ -134,7 +133,7 @@ func (s *Sampler) Offer(c *Certificate) {
 
 func (s *Sampler) init() { s.once.Do(func() { s.queue = make(chan *Certificate, 1) }) }
 
-// Run lints what is offered until ctx ends.
+// Run checks offered certificates until ctx is canceled.
 func (s *Sampler) Run(ctx context.Context) error {
 	s.init()
 	for {

@@ -1,14 +1,11 @@
-// Package audit owns the audit log: one JSON object a line, appended to a file, durable before the effect that it
-// announces (invariant 10).
+// Package audit writes the audit log: a file of JSON lines, each durable before the action that it announces.
 //
-// Append returns only after its line has been written and synced to disk. Callers share syncs (group commit): those
-// that arrive while one is under way, and under load those of a whole millisecond, wait for the next one together, so
-// the price of durability is paid once for many, and a lone caller waits for nobody. Note queues a line for the next
-// commit without waiting, for records of what has already happened.
+// Append returns once its line is synced to disk. Concurrent callers share a sync (group commit), and syncs are at
+// least a millisecond apart, so a lone caller does not wait and the cost under load is shared. Note queues a line for
+// the next commit without waiting, for events that have already happened.
 //
-// Once a write or sync has failed, nothing counts as written any more: Append fails for everybody waiting, and the
-// next call reopens the file and tries again. It refuses to lose a line in silence, and to hold secrets: tokens and
-// keys are never part of a Record.
+// If a write or sync fails, every waiting Append fails, and the next call reopens the file. A Record never contains
+// tokens or keys.
 package audit
 
 import (
@@ -57,10 +54,10 @@ type batch struct {
 }
 
 const (
-	// commitSpacing is the least time from one sync to the next: at thousands of records a second it makes one sync out
-	// of several, whose cost for processor and disk is the same.
+	// commitSpacing is the minimum time between syncs. Under load it merges several syncs, which cost the same whatever
+	// their size.
 	commitSpacing = time.Millisecond
-	// noteDelay is how long a record that nobody waits for may wait for company.
+	// noteDelay is how long a record from Note may wait to share a commit.
 	noteDelay = 5 * time.Millisecond
 	// hangs is how long a commit may take before the log counts as failed.
 	hangs = 5 * time.Second
@@ -72,8 +69,8 @@ const maxSpare = 64 << 10
 // maxPending bounds the memory of lines that wait for a slow disk.
 const maxPending = 16 << 20
 
-// Open opens or creates the log at path with mode 0600. A line that a crash cut off is ended, so that the next line
-// stands on its own; readers find the torn one by its failing to parse.
+// Open opens or creates the log at path with mode 0600. It terminates a line that a crash truncated, so that only that
+// line fails to parse.
 func Open(path string) (*Log, error) {
 	l := &Log{path: path, pending: newBatch(), closing: make(chan struct{})}
 	if err := l.open(); err != nil {
@@ -84,8 +81,8 @@ func Open(path string) (*Log, error) {
 
 func newBatch() *batch { return &batch{done: make(chan struct{}), urgent: make(chan struct{})} }
 
-// Mirror has every later record also written by a second log, in the same groups, one group after the other: Append
-// returns once both have it, and fails if one of them failed. It is called before the first record.
+// Mirror also sends every batch to a second log, in order. Append returns once both logs have the record, and fails if
+// either fails. Call it before the first record.
 func (l *Log) Mirror(write func([]Record) error) { l.mirror = write }
 
 // Restrict makes Append and Note fail for the records that reject returns an error for. Nil accepts all again.
@@ -95,8 +92,8 @@ func (l *Log) Restrict(reject func(Record) error) {
 	l.reject = reject
 }
 
-// Append writes a record and returns once it is durable. After an error nothing may be done that the record
-// announces: the line may or may not be in the file.
+// Append writes a record and returns once it is durable. After an error the line may or may not be in the file, and the
+// caller must not perform the action that it announces.
 func (l *Log) Append(r Record) error {
 	b, err := l.add(r, true)
 	if err != nil {
@@ -201,9 +198,8 @@ func (l *Log) rest(begun time.Time, written *batch) (idle bool) {
 	return !l.flushing
 }
 
-// commit writes and syncs the lines of a batch and gives them to the mirror, side by side. A crash before the sync
-// returns leaves any prefix of the lines in the file: their callers
-// were not told that they are durable, so nothing was signed on their account.
+// commit writes and syncs a batch, and mirrors it concurrently. A crash may leave any prefix of the lines in the file.
+// Those were never confirmed, so nothing was signed for them.
 func (l *Log) commit(b *batch) error {
 	l.mu.Lock()
 	l.begun = time.Now()
@@ -264,7 +260,8 @@ func (l *Log) open() error {
 	return nil
 }
 
-// endsTorn reports whether the last line is not whole. A file that is no audit log, such as one with a key, is an error.
+// endsTorn reports whether the last line is incomplete. It returns an error if the file is not an audit log, for
+// example a key file.
 func endsTorn(f *durable.File) (bool, error) {
 	info, err := f.Stat()
 	if err != nil || !info.Mode().IsRegular() || info.Size() == 0 {
@@ -274,7 +271,7 @@ func endsTorn(f *durable.File) (bool, error) {
 	if _, err := f.ReadAt(first[:], 0); err != nil && !errors.Is(err, io.EOF) {
 		return false, err
 	}
-	if !strings.ContainsRune("{\n\x00", rune(first[0])) { // zeros are what a failing machine leaves
+	if !strings.ContainsRune("{\n\x00", rune(first[0])) { // a machine crash can leave zeros
 		return false, errors.New("the file is not an audit log, and appending would corrupt it; choose another path")
 	}
 	if _, err := f.ReadAt(last[:], info.Size()-1); err != nil && !errors.Is(err, io.EOF) {
@@ -295,8 +292,8 @@ func (l *Log) Err() error {
 	return l.failed
 }
 
-// Moved reports whether the file at the log's path is not the one that lines are written to, as after a tool has moved
-// it away and did not have it reopened. While a write is under way it is not known, and the answer is no.
+// Moved reports whether the open file is no longer at the log's path, as after a rotation without Reopen. It returns
+// false during a write.
 func (l *Log) Moved() bool {
 	if !l.io.TryLock() {
 		return false
@@ -323,8 +320,8 @@ func (l *Log) Reopen() {
 	}
 }
 
-// Close commits what is pending and closes the file; later calls of Append and Note fail. If the last commit failed
-// it says so: nobody may have waited for those records.
+// Close commits pending records and closes the file; later calls of Append and Note fail. It returns the error of the
+// last commit, which may have had no waiter.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	if !l.closed {

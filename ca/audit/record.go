@@ -58,8 +58,8 @@ const (
 	Started Event = "started" // a server began to use this log
 )
 
-// AppendJSON writes the record as JSON, the same that encoding/json gives for the tags above (a test holds them together):
-// two records a certificate make reflection cost as much as a hash of the certificate.
+// AppendJSON appends the record as encoding/json would, which a test verifies. It avoids reflection, which would cost
+// as much as hashing the certificate.
 func (r *Record) AppendJSON(b []byte) []byte {
 	b = append(b, `{"time":"`...)
 	b = r.Time.AppendFormat(b, time.RFC3339Nano)

@@ -24,18 +24,18 @@ import (
 )
 
 const (
-	// Beat is how often a note is written though nothing in it has changed, so that others see that its replica lives.
+	// Beat is the heartbeat interval: how often an unchanged note is rewritten to show that its replica is alive.
 	Beat = time.Minute
-	// writeEvery is how far apart writes are at least; what changes meanwhile goes into one.
+	// writeEvery is the minimum time between writes.
 	writeEvery = time.Second
-	// checkpointEvery is how often a note is written of which only the checkpoint has changed, where there are others to read it.
+	// checkpointEvery is the write interval if only the checkpoint has changed and there are other replicas.
 	checkpointEvery = 10 * time.Second
-	// evidenceEvery is the same for a note of which only those have changed that have not reached the goal; the last of them need not wait.
+	// evidenceEvery is the write interval if only the set of lagging consumers has changed. See Hurry.
 	evidenceEvery = 10 * time.Second
-	// readEvery is how often notes are read though nobody woke us; readApart how far apart that is at least.
+	// readEvery is the polling interval, and readApart the minimum time between reads after Wake.
 	readEvery = 10 * time.Second
 	readApart = 100 * time.Millisecond
-	// maxBackoff bounds the time between tries while the store fails.
+	// maxBackoff is the longest delay between retries while the store fails.
 	maxBackoff = 30 * time.Second
 	// storeTime bounds one call of the store.
 	storeTime = 10 * time.Second
@@ -43,7 +43,7 @@ const (
 	twinTime = 3 * Beat
 )
 
-// Config is what a Board is made of.
+// Config configures a Board.
 type Config struct {
 	Store   store.Notes
 	Sealer  *keys.Sealer
@@ -53,21 +53,21 @@ type Config struct {
 	Logger  *slog.Logger
 }
 
-// Board is one replica's place among the others. All methods are safe for concurrent use.
+// Board writes this replica's note and reads those of the others. All methods are safe for concurrent use.
 type Board struct {
 	config    Config
 	started   time.Time
-	wake      chan struct{} // something was asked of Run
+	wake      chan struct{} // wakes Run
 	calls     sync.Mutex    // held over reads and writes, so that none is overtaken by a later one
 	announced atomic.Int64  // see Announced
 
 	mu      sync.Mutex        // guards all below
-	own     Note              // what it should say,
-	ready   bool              // once somebody has said so
-	stored  *Note             // what was written last; nil: nothing yet, or it does not lie there any more
-	written Note              // what was written last,
-	wrote   time.Time         // and when
-	news    bool              // somebody called Wake
+	own     Note              // what this replica's note should contain
+	ready   bool              // Own was called
+	stored  *Note             // the last note written; nil if the store no longer has it
+	written Note              // the last note written, as trimmed to fit
+	wrote   time.Time         // when it was written
+	news    bool              // Wake was called
 	others  map[string]*other // by replica
 	list    []Note            // of others
 	listed  func(string) bool // see Keep; nil: not known yet
@@ -75,10 +75,10 @@ type Board struct {
 	read    time.Time         // when all notes were read last; zero: never
 	failing [2]error          // why the last write and the last read failed
 	since   time.Time         // when the first of these failed
-	loud    bool              // the log has it as an error
-	beat    time.Duration     // after wrote, when the same is written again
-	former  *Note             // what our last run left; see Former
-	looked  bool              // for it
+	loud    bool              // the failure was logged as an error
+	beat    time.Duration     // the current heartbeat interval
+	former  *Note             // the previous process's note; see Former
+	looked  bool              // former was loaded
 	hurry   bool              // the next write need not wait for evidenceEvery
 	last    func()            // see Last
 	twin    time.Time         // when another process's note was found in place of ours; zero: never
@@ -87,13 +87,13 @@ type Board struct {
 
 // other is what is known of another replica's note.
 type other struct {
-	sum     [sha256.Size]byte // of what lies in the store; zero: it is gone
+	sum     [sha256.Size]byte // of the stored bytes; zero if the note is missing
 	note    *Note             // the last good one; nil: none yet
-	raw     []byte            // as it lay in the store
-	trouble string            // why what lies in the store is not taken; empty: it is
+	raw     []byte            // its stored bytes
+	trouble string            // why the stored note is rejected, if it is
 }
 
-// Open returns a board that nobody has read or written yet.
+// Open returns a Board. It does not access the store.
 func Open(c Config) *Board {
 	var b [8]byte
 	rand.Read(b[:])
@@ -103,12 +103,12 @@ func Open(c Config) *Board {
 	}
 }
 
-// Replica returns the own name.
+// Replica returns this replica's name.
 func (b *Board) Replica() string { return b.config.Replica }
 
-// Own changes what the own note says; it is written soon. Before the first call nothing is written: the note of the run before stands, which
-// knows more than we do at first. change must not keep the note, and what it puts into it must not
-// change later. Instance, Sequence and Seen are the board's own.
+// Own changes this replica's note, which is written soon. Nothing is written before the first call, because the
+// previous process's note knows more until then. change must not retain the note or later modify what it puts there.
+// The Board sets Instance, Sequence and Seen.
 func (b *Board) Own(change func(*Note)) {
 	b.mu.Lock()
 	before := b.own
@@ -122,7 +122,7 @@ func (b *Board) Own(change func(*Note)) {
 	}
 }
 
-// Vouch changes what the own note says of consumers. Before the first call of Own it is not written.
+// Vouch changes the evidence in this replica's note. It is not written before the first call of Own.
 func (b *Board) Vouch(change func(*Evidence)) {
 	b.mu.Lock()
 	before := b.own.Evidence
@@ -134,7 +134,7 @@ func (b *Board) Vouch(change func(*Evidence)) {
 	}
 }
 
-// Hurry has a change of the own evidence written without waiting for others to come along.
+// Hurry writes changed evidence without waiting for evidenceEvery.
 func (b *Board) Hurry() {
 	b.mu.Lock()
 	b.hurry = true
@@ -142,25 +142,25 @@ func (b *Board) Hurry() {
 	b.poke()
 }
 
-// Announced returns up to when certificates may end according to the own note as it lies in the store (see Evidence.Ahead), in Unix
-// seconds; 0 before the first. It costs nothing: each certificate asks.
+// Announced returns the stored Evidence.Ahead in Unix seconds, or 0 before the first write. It is cheap enough to call
+// for every certificate.
 func (b *Board) Announced() int64 { return b.announced.Load() }
 
-// Former returns the note that the last process of this replica left; nil if there is none. known is false until the store was asked.
+// Former returns the note of this replica's previous process, or nil. known is false until the store has been read.
 func (b *Board) Former() (n *Note, known bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.former, b.looked
 }
 
-// Last sets what is called before Run writes the own note the last time.
+// Last sets a function that is called before Run's final write.
 func (b *Board) Last(f func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.last = f
 }
 
-// All returns the notes of all replicas: the own one as it was written last, if it was, and those of Others, dead ones among them.
+// All returns Others, including dead replicas, plus this replica's last written note, if any.
 func (b *Board) All() []Note {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -171,22 +171,22 @@ func (b *Board) All() []Note {
 	return append(out, b.written)
 }
 
-// Mine returns the own note, as it is to be.
+// Mine returns this replica's note, including unwritten changes.
 func (b *Board) Mine() Note {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.own
 }
 
-// Others returns the last good note of each other replica, by name. Notes that are gone from the store are among them until
-// Keep. Callers must not change them.
+// Others returns the last valid note of each other replica, sorted by name. Notes that are missing from the store stay
+// until Keep drops them. Callers must not change them.
 func (b *Board) Others() []Note {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.list
 }
 
-// Changed is closed at the next change of what Others, Trouble or Err return. Ask for it before those.
+// Changed returns a channel that is closed when Others, Trouble or Err next change. Call it before those.
 func (b *Board) Changed() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -208,7 +208,7 @@ func (b *Board) poke() {
 	}
 }
 
-// Err says why this replica must not serve: another live process writes under its name.
+// Err returns an error if another live process writes under this replica's name. The replica must not serve then.
 func (b *Board) Err() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -220,14 +220,14 @@ func (b *Board) Err() error {
 			"name (`state.replica`) and its own log directory", b.config.Replica, text.Time(b.twin))
 }
 
-// Fresh returns when the notes were read last (zero: never), and why they could not be written or read at the last try.
+// Fresh returns when the notes were last read, or zero, and the errors of the last write and read.
 func (b *Board) Fresh() (read time.Time, why error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.read, errors.Join(b.failing[:]...)
 }
 
-// Trouble returns why the note of a replica that lies in the store is not taken, by replica. What it said before stands.
+// Trouble returns, by replica, why its stored note is rejected. Its previous note stays in effect.
 func (b *Board) Trouble() map[string]string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -240,8 +240,8 @@ func (b *Board) Trouble() map[string]string {
 	return out
 }
 
-// Keep says which replicas the document lists. The notes of others are forgotten; a note of one of these that is gone from the store
-// is put back by whoever has it, since a replica that starts now would take what it said for unsaid.
+// Keep sets which replicas the document lists. Missing notes of unlisted replicas are forgotten. Those of listed
+// replicas are restored, because a replica that starts now would not otherwise learn their content.
 func (b *Board) Keep(listed func(note string) bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -255,14 +255,14 @@ func (b *Board) Keep(listed func(note string) bool) {
 	}
 }
 
-// mend puts back notes that are gone from the store.
+// mend restores missing notes and deletes obsolete ones.
 func (b *Board) mend(ctx context.Context) error {
 	lost := map[string][]byte{}
 	var over []string
 	b.mu.Lock()
 	for name, o := range b.others {
 		if n := o.note; n != nil && b.listed != nil && !b.listed(name) && name != b.config.Replica && time.Since(n.Seen) > ca.LeafTTLLimit+time.Hour {
-			over = append(over, name) // nobody writes under that name any more, and all that it speaks of has ended
+			over = append(over, name) // the name is unused, and all of its certificates have expired
 		}
 		if o.note != nil && o.sum == [sha256.Size]byte{} && b.listed != nil && b.listed(name) {
 			lost[name] = o.raw
@@ -289,20 +289,20 @@ func (b *Board) put(ctx context.Context, name string, data []byte) error {
 	return b.config.Store.PutNote(ctx, name, data)
 }
 
-// HeirName is where the last note of a replica stays whose log was lost, while another log goes on under its name.
+// HeirName returns the name under which a replica's last note is kept after its log was replaced.
 func HeirName(replica string, logID uint32) string {
 	id := fmt.Sprintf(".%d", logID)
 	return replica[:min(len(replica), store.MaxName-len(id))] + id
 }
 
-// remember takes over what our last run left, once; until somebody says more, its evidence stands. Caller holds mu.
+// remember loads the previous process's note, once. Its evidence applies until Vouch replaces it. Caller holds mu.
 func (b *Board) remember(raw []byte) {
 	if b.looked {
 		return
 	}
 	b.looked = true
 	n, err := decode(raw, b.config.Sealer, b.config.Domain, b.config.Replica)
-	if err != nil { // there is none, or none that can be told from a forged one
+	if err != nil { // missing or not authentic
 		return
 	}
 	b.former = n
@@ -311,7 +311,8 @@ func (b *Board) remember(raw []byte) {
 	}
 }
 
-// bequeath keeps the note that lies under the own name, if it is about another log than ours: what was revoked in that stays revoked.
+// bequeath preserves the note under this replica's name if it is about a previous log, so that its certificates stay
+// revoked.
 func (b *Board) bequeath(ctx context.Context, logID uint32) error {
 	all, err := b.config.Store.Notes(ctx)
 	if err != nil {
@@ -321,12 +322,12 @@ func (b *Board) bequeath(ctx context.Context, logID uint32) error {
 	b.remember(all[b.config.Replica])
 	former := b.former
 	b.mu.Unlock()
-	if former == nil || former.LogID == logID || len(former.Revoked) == 0 { // there is none, or none that says anything
+	if former == nil || former.LogID == logID || len(former.Revoked) == 0 { // nothing to preserve
 		return nil
 	}
 	old := *former
 	old.Replica = HeirName(b.config.Replica, old.LogID)
-	old.Evidence = Evidence{} // the own note has it
+	old.Evidence = Evidence{} // this replica's note carries it on
 	data, err := old.encode(b.config.Sealer, b.config.Domain)
 	if err != nil {
 		return err
@@ -336,7 +337,7 @@ func (b *Board) bequeath(ctx context.Context, logID uint32) error {
 	return b.put(ctx, old.Replica, data)
 }
 
-// tell makes the list anew and wakes who waits for changes. Caller holds mu.
+// tell rebuilds the list and signals Changed. Caller holds mu.
 func (b *Board) tell() {
 	b.list = nil
 	for _, name := range slices.Sorted(maps.Keys(b.others)) {
@@ -348,7 +349,7 @@ func (b *Board) tell() {
 	b.changed = make(chan struct{})
 }
 
-// Read reads the notes now. What it returned without an error is at least as new as the call.
+// Read reads the notes now. On success they are at least as new as the call.
 func (b *Board) Read(ctx context.Context) error {
 	b.calls.Lock()
 	defer b.calls.Unlock()
@@ -365,7 +366,7 @@ func (b *Board) Read(ctx context.Context) error {
 	return err
 }
 
-// take takes over what the store has.
+// take processes the notes read from the store.
 func (b *Board) take(all map[string][]byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -408,7 +409,7 @@ func (b *Board) take(all map[string][]byte) {
 	}
 }
 
-// adopt takes over the note of another replica, if it is good and no older than what we have. Caller holds mu.
+// adopt accepts another replica's note if it is valid and not older than the known one. Caller holds mu.
 func (b *Board) adopt(name string, o *other, raw []byte) {
 	n, err := decode(raw, b.config.Sealer, b.config.Domain, name)
 	if err == nil && o.note != nil && n.Instance == o.note.Instance && n.Sequence < o.note.Sequence {
@@ -424,8 +425,8 @@ func (b *Board) adopt(name string, o *other, raw []byte) {
 	}
 }
 
-// look looks at the own note as it lies in the store: one of another process that came after ours was written by a twin. What lay
-// there before us is from our last run. It reports whether Err changes. Caller holds mu.
+// look checks the stored note under this replica's name. A newer one from another process means that two share the
+// name; an older one is from the previous run. It reports whether Err changes. Caller holds mu.
 func (b *Board) look(raw []byte) bool {
 	if b.stored == nil {
 		return false
@@ -434,7 +435,7 @@ func (b *Board) look(raw []byte) bool {
 	switch {
 	case err == nil && n.Instance == b.own.Instance && n.Sequence >= b.stored.Sequence:
 		return false
-	case err != nil || n.Instance == b.own.Instance || n.Seen.Before(b.started): // spoilt, or put back: it is to be written again
+	case err != nil || n.Instance == b.own.Instance || n.Seen.Before(b.started): // corrupt or rolled back: rewrite it
 		b.stored = nil
 		return false
 	}
@@ -450,7 +451,7 @@ func (b *Board) look(raw []byte) bool {
 	return first
 }
 
-// Write writes the own note now, if the store does not have it as it is to be.
+// Write writes this replica's note now, unless the store is up to date.
 func (b *Board) Write(ctx context.Context) error { return b.write(ctx, false) }
 
 func (b *Board) write(ctx context.Context, beat bool) error {
@@ -481,7 +482,7 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 	}
 	if err = b.put(ctx, b.config.Replica, data); err == nil {
 		b.mu.Lock()
-		b.stored, b.written, b.wrote, b.beat = &n, *shown, time.Now(), Beat-mrand.N(Beat/10) // two under one name are soon out of step
+		b.stored, b.written, b.wrote, b.beat = &n, *shown, time.Now(), Beat-mrand.N(Beat/10) // jitter lets two processes with one name detect each other
 		b.announced.Store(int64(seconds(n.Evidence.Ahead)))
 		b.mu.Unlock()
 	}
@@ -489,7 +490,7 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 	return err
 }
 
-// encode returns a note's bytes, and what they say: of the evidence as much as there is room for.
+// encode returns a note's bytes and the note that they hold, with the evidence trimmed to fit.
 func (b *Board) encode(n *Note) (data []byte, shown *Note, err error) {
 	most := store.NoteRoom(b.config.Store)
 	if data, err = n.encode(b.config.Sealer, b.config.Domain); err != nil || len(data) <= most {
@@ -505,10 +506,10 @@ func (b *Board) encode(n *Note) (data []byte, shown *Note, err error) {
 	return data, &less, err
 }
 
-// downAfter is for how long a failure is a warning in the log: a store that is away for a moment is nobody's work.
+// downAfter is how long a failure is only a warning, because a brief store outage needs no action.
 const downAfter = 5 * time.Minute
 
-// result notes how a write (0) or a read (1) ended. One that was called off says nothing of the store.
+// result records the outcome of a write (0) or a read (1). It ignores canceled calls.
 func (b *Board) result(ctx context.Context, which int, err error) {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return
@@ -531,7 +532,7 @@ func (b *Board) result(ctx context.Context, which int, err error) {
 	}
 }
 
-// Run writes the own note and reads the others' until ctx ends; then the own one is written a last time.
+// Run writes this replica's note and reads the others until ctx is canceled, and then writes a last time.
 func (b *Board) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()

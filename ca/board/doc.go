@@ -1,11 +1,11 @@
-// Package board owns what the replicas of one authority tell each other: each writes one note into the store, and reads those of
-// all others. A note says what its replica has taken over of the authority document, what its own issuance log has, and which
-// of the certificates in it are revoked.
+// Package board exchanges status records, called notes, between the replicas of a CA. Each replica writes one note to
+// the store and reads all others. A note holds a heartbeat, the acknowledged document version, the issuance log's
+// checkpoint, the revoked certificates in that log, and rotation evidence.
 //
-// Notes are authenticated under the sealing key, and bound to trust domain and replica: who can write the store alone
-// can take one away, or put an older one back, and no more. What was read once is kept though the note goes: a revoked
-// certificate must not come back because a replica, or its note, is gone (decision D2).
+// Notes are authenticated with the sealing key and bound to the trust domain and replica, so write access to the store
+// allows only deleting a note or replaying an old one. Notes outlive their replicas: the others keep and restore them,
+// so that a revoked certificate never becomes valid again.
 //
-// It refuses notes that it cannot authenticate or does not understand to the last byte, and to pass over a second process that
-// writes under this replica's name.
+// Notes that fail authentication or strict decoding are rejected. A second process that writes under this replica's
+// name is reported as an error.
 package board

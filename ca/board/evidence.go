@@ -13,36 +13,41 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// Evidence is what a replica knows of the consumers that it serves: agents, and clients without one of ours. It says who has not done
-// yet what the document asks for, never how many have (decision D2): sets of two replicas can be joined, sums cannot.
+// Evidence is what a replica knows of the consumers that it serves: agents and direct clients. It lists the consumers
+// that have not reached the goal, not a count of those that have, because sets from two replicas can be merged and
+// counts cannot.
+//
+// Evidence never becomes false: a consumer that is served later gets what the acknowledged version requires. So any
+// leader can pass a gate on old evidence, and a crash loses nothing.
 type Evidence struct {
-	// Goal is what the sets are about, as the document of version Acknowledged says: what was learnt before that version was taken
-	// over is in them, and whoever was served later got what that version has.
+	// Goal is the goal of document version Acknowledged. The sets are meaningless for any other goal.
 	Goal document.Goal
-	// Behind are the consumers that were served by this replica and have not reached the goal, by Consumer.
+	// Behind lists the consumers of this replica that have not reached the goal, sorted by Consumer.
 	Behind []Behind
-	// Settled are consumers that other replicas have as behind, and that reached the goal here after those said so, in order.
+	// Settled lists, in order, consumers that other replicas report as behind and that have since reached the goal
+	// here.
 	Settled []uint64
-	// Ahead is announced before it comes true: no certificate that this process may have signed ends later. It counts once the process is
-	// gone, for any goal but that of its sets: those have everybody for theirs, but those that Lost speaks of.
+	// Ahead is an upper bound, announced in advance, on the NotAfter of every certificate that this process signs. Once
+	// the process is gone, it blocks any goal other than Goal until that time.
 	Ahead time.Time
-	// Lost is until when somebody counts who is not in the sets, and whom nobody can name: served by a former process of this replica,
-	// or one too many for the sets. It counts for a replica that lives, too. Zero: the sets have everybody.
+	// Lost is until when unknown consumers may be behind: those of a previous process of this replica, or those that
+	// did not fit in the sets. It also applies while the replica is alive. It is zero if the sets are complete.
 	Lost  time.Time
-	Total uint64 // consumers known here, for people
-	// Sample are some of those behind, with words for people; at most MaxSample, by Consumer.
+	Total uint64 // number of known consumers, for display
+	// Sample describes at most MaxSample of the consumers in Behind, for display, sorted by Consumer.
 	Sample []Laggard
 }
 
 // Behind is a consumer that has not reached the goal.
 type Behind struct {
-	Consumer uint64    // beginning of a hash of its name
-	Until    time.Time // when the last certificate ends that it may hold; it does not count after that. Whole seconds
-	// Here: it is connected to this replica, and said so itself. Then what others have as settled is older, while this replica lives.
+	Consumer uint64    // prefix of a hash of its name
+	Until    time.Time // when its last certificate expires, in whole seconds; it is ignored after that
+	// Here is set if the consumer is connected to this replica and reported its own state. While this replica is alive,
+	// that overrides Settled entries of others.
 	Here bool
 }
 
-// Laggard says who a consumer is and why it is behind.
+// Laggard names a consumer and explains why it is behind.
 type Laggard struct {
 	Consumer uint64
 	Name     string // at most MaxName bytes
@@ -52,7 +57,7 @@ type Laggard struct {
 // NeedsAction starts the Why of a consumer that will not catch up by itself, so that its Until keeps moving.
 const NeedsAction = "needs action: "
 
-// Bounds of what a note says of consumers.
+// Limits on evidence.
 const (
 	MaxBehind = 20_000
 	MaxSample = 20
@@ -62,8 +67,8 @@ const (
 	MaxLeave = 64
 )
 
-// Stragglers returns until when somebody may count whom the sets do not name, once the process that wrote this is gone; zero: nobody. It
-// is no answer for a replica that lives: of that Lost counts alone, for the goal of its sets.
+// Stragglers returns until when consumers outside the sets may be behind, or zero, once the process that wrote the
+// evidence is gone. For a live replica only Lost applies, and only to its own Goal.
 func (e *Evidence) Stragglers(goal document.Goal) time.Time {
 	if e.Goal.Equal(goal) || e.Lost.After(e.Ahead) {
 		return e.Lost
@@ -71,18 +76,18 @@ func (e *Evidence) Stragglers(goal document.Goal) time.Time {
 	return e.Ahead
 }
 
-// says reports whether two say the same of everybody.
+// says reports whether e and o are equal.
 func (e *Evidence) says(o *Evidence) bool {
 	return e.Ahead.Equal(o.Ahead) && e.Total == o.Total && slices.Equal(e.Sample, o.Sample) && e.sets(o)
 }
 
-// sets is says of what gates go by; e.Ahead has its own ways into the store.
+// sets is like says, but compares only what gates use. Changes of Ahead are written separately.
 func (e *Evidence) sets(o *Evidence) bool {
 	return e.Goal.Equal(o.Goal) && e.Lost.Equal(o.Lost) && slices.Equal(e.Settled, o.Settled) &&
 		slices.EqualFunc(e.Behind, o.Behind, func(a, b Behind) bool { return a.Consumer == b.Consumer && a.Here == b.Here && a.Until.Equal(b.Until) })
 }
 
-// trim leaves out what does not fit into a number of bytes. Who is left out is lost until the last of them ends, which is as safe.
+// trim shrinks the evidence to fit into room bytes. That is safe, because Lost covers the omitted consumers.
 func (e Evidence) trim(room int) Evidence {
 	over := func() int {
 		return len(e.Sample)*(12+MaxName+MaxWhy) + len(e.Settled)*8 + len(e.Behind)*14 + 40 + len(e.Goal.Leave)*(1+maxIssuer) - room
@@ -99,7 +104,7 @@ func (e Evidence) trim(room int) Evidence {
 	return e
 }
 
-// cut keeps the first of those behind.
+// cut keeps the first n consumers of Behind.
 func (e Evidence) cut(n int) Evidence {
 	for _, b := range e.Behind[n:] {
 		if b.Until.After(e.Lost) {
@@ -110,8 +115,8 @@ func (e Evidence) cut(n int) Evidence {
 	return e
 }
 
-// append writes the evidence: goal, times in seconds, total, those behind (how many, their earliest end, each 8 bytes and a number that
-// has the time after that and whether it is here), those settled, the sample.
+// append encodes the evidence: the goal, times in seconds, Total, Behind, Settled and Sample. Behind is a count, the
+// earliest expiry, and for each consumer 8 bytes and a number that holds its expiry offset and Here.
 func (e *Evidence) append(b []byte) ([]byte, error) {
 	if err := e.check(); err != nil {
 		return nil, err
@@ -150,7 +155,7 @@ func (e *Evidence) append(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-// check reports what a reader would refuse.
+// check returns an error for evidence that a reader would reject.
 func (e *Evidence) check() error {
 	if len(e.Behind) > MaxBehind || len(e.Settled) > MaxBehind || len(e.Sample) > MaxSample || len(e.Goal.Leave) > MaxLeave {
 		return fmt.Errorf(
@@ -186,7 +191,7 @@ func (e *Evidence) check() error {
 	return nil
 }
 
-// ascend reports whether a list is in order, and has nobody twice.
+// ascend reports whether a list is strictly ascending.
 func ascend[T any](all []T, of func(T) uint64) bool {
 	for i := range all {
 		if i > 0 && of(all[i]) <= of(all[i-1]) {
@@ -196,7 +201,7 @@ func ascend[T any](all []T, of func(T) uint64) bool {
 	return true
 }
 
-// first returns the earliest end of those behind, of which there are some.
+// first returns the earliest expiry in Behind, which must not be empty.
 func (e *Evidence) first() int64 {
 	least := int64(math.MaxInt64)
 	for _, x := range e.Behind {

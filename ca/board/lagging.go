@@ -2,8 +2,8 @@ package board
 
 import "slices"
 
-// Lagging returns those of the replicas that do not say that they read a format of the document: what is written in it would shut them out.
-// One that nobody has heard of is among them. All are the names of those that live.
+// Lagging returns the replicas in all that have not reported that they can read a document format, including those
+// without a note. Writing that format would lock them out.
 func Lagging(all []string, notes []Note, format int) []string {
 	var less []string
 	for _, name := range all {

@@ -16,11 +16,12 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Bounds of what a note says.
+// Limits on a note.
 const (
-	// MaxRevoked bounds the revoked certificates. As many of one log fit into a note of store.MaxNote bytes; some stores take less.
+	// MaxRevoked limits the revoked certificates. That many from one log fit in store.MaxNote bytes; some stores hold
+	// less.
 	MaxRevoked = 50_000
-	// MaxCheckpoint is what agents read of one, in bytes.
+	// MaxCheckpoint is the largest checkpoint that agents read, in bytes.
 	MaxCheckpoint = 4 << 10
 
 	maxSerial = 20 // bytes (RFC 5280 section 4.1.2.2)
@@ -28,18 +29,18 @@ const (
 	revBytes  = 8  // of a revocation's ID
 )
 
-// Note is what a replica says of itself.
+// Note is a replica's status record.
 type Note struct {
-	Replica  string    // whose it is: the name that it lies under
-	Instance uint64    // drawn by each process
+	Replica  string    // the name that it is stored under
+	Instance uint64    // random for each process
 	Sequence uint64    // counts what that process wrote
 	Seen     time.Time // when it was written, by the writer's clock
 	Format   int       // highest format of the document that the replica reads
-	LogID    uint32    // leads the serials that it issues
+	LogID    uint32    // the prefix of its serials
 	// Checkpoint is the last one of its issuance log, as signed; empty without a log.
 	Checkpoint string
-	// Acknowledged is the version of the document that the replica works by: it can open the key of the issuer which waits to
-	// sign, if any, and has published CRLs of all issuers to its own agents.
+	// Acknowledged is the document version that the replica uses. It can open any prepared issuer of that version, and
+	// has published the CRLs of all issuers to its agents.
 	Acknowledged uint64
 	// Resolved is the version of the document whose revocations it has looked for in its own log.
 	Resolved uint64
@@ -48,7 +49,7 @@ type Note struct {
 	Evidence Evidence  // what it knows of the consumers that it serves
 }
 
-// Revoked is a certificate that a revocation in the document means.
+// Revoked is a certificate that matches a revocation in the document.
 type Revoked struct {
 	Serial     string    // hex, as in the document
 	NotAfter   time.Time // in whole seconds
@@ -61,23 +62,23 @@ func compare(a, b Revoked) int {
 	return cmp.Or(cmp.Compare(a.Revocation, b.Revocation), cmp.Compare(a.Issuer, b.Issuer), cmp.Compare(a.Serial, b.Serial))
 }
 
-// says reports whether two notes say the same, but for when they were written.
+// says reports whether two notes are equal, apart from when they were written.
 func (n *Note) says(o *Note) bool {
 	return n.Checkpoint == o.Checkpoint && n.means(o) && n.Evidence.says(&o.Evidence)
 }
 
-// means is says without what changes each second on a busy server: the checkpoint, and who has reached the goal.
+// means is like says, but ignores what changes every second on a busy server: the checkpoint and the consumer sets.
 func (n *Note) means(o *Note) bool {
 	return n.Format == o.Format && n.LogID == o.LogID && n.Acknowledged == o.Acknowledged && n.Resolved == o.Resolved && n.Omitted == o.Omitted &&
 		n.Evidence.Goal.Equal(o.Evidence.Goal) && slices.Equal(n.Revoked, o.Revoked)
 }
 
-// version of the encoding. The first had no evidence; it is read as such that vouches for nobody.
+// version of the encoding. Version 1 had no evidence, and is read as empty evidence.
 const version = 2
 
 const macBytes = 32
 
-// bound returns what a note's authentication code is over. The document's codes are over JSON, which never begins like this.
+// bound returns the input of a note's MAC. The prefix separates it from documents, which are JSON.
 func bound(td trust.Domain, replica string, body []byte) []byte {
 	b := []byte("chancery note\x00")
 	for _, name := range []string{td.String(), replica} {
@@ -93,9 +94,9 @@ func unhex(s string) ([]byte, bool) {
 	return b, err == nil && hex.EncodeToString(b) == s
 }
 
-// encode returns a note's bytes for the store: version, fields in order, and the code. Numbers are uvarints. Certificates are
-// grouped by revocation and issuer; of a serial that begins as the one before only the rest is written, so that 20 bytes each
-// do for all of a log.
+// encode returns a note's stored form: the version, the fields in order, and the MAC. Numbers are uvarints.
+// Certificates are grouped by revocation and issuer, and a serial omits the prefix that it shares with the previous
+// one, so that each takes about 20 bytes.
 func (n *Note) encode(s *keys.Sealer, td trust.Domain) ([]byte, error) {
 	for i := range n.Revoked {
 		if i > 0 && compare(n.Revoked[i-1], n.Revoked[i]) >= 0 {
@@ -130,8 +131,8 @@ func (n *Note) encode(s *keys.Sealer, td trust.Domain) ([]byte, error) {
 	return append(b, s.MAC(bound(td, n.Replica, b))...), nil
 }
 
-// Fit puts certificates into the order of a note, without doubles, and returns those that fit into one of this board's store, and
-// how many do not. Of two entries with one serial and revocation the later in all is left out.
+// Fit sorts and deduplicates certificates, and returns those that fit in a note in this store and the number that do
+// not. Of duplicates it keeps the first.
 func (b *Board) Fit(all []Revoked) (fit []Revoked, omitted int) {
 	return fitInto(all, store.NoteRoom(b.config.Store))
 }
@@ -152,10 +153,10 @@ func fitInto(all []Revoked, room int) (fit []Revoked, omitted int) {
 	}
 }
 
-// restOfNote is more than the rest of a note has whose evidence names nobody.
+// restOfNote is an upper bound on the rest of a note whose evidence lists no consumers.
 const restOfNote = MaxCheckpoint + 512 + MaxLeave*(1+maxIssuer)
 
-// base returns the earliest end, from which the others are counted.
+// base returns the earliest expiry. The others are stored as offsets from it.
 func base(all []Revoked) int64 {
 	least := int64(math.MaxInt64)
 	for _, r := range all {
@@ -222,7 +223,7 @@ func shared(a, b []byte) int {
 	return n
 }
 
-// decode reads the note of a replica and authenticates it. Each note has one encoding: another is refused.
+// decode authenticates and decodes a replica's note. It rejects non-canonical encodings.
 func decode(data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Note, error) {
 	if len(data) > store.MaxNote || len(data) < 1+macBytes {
 		return nil, fmt.Errorf("it has %d bytes; expected %d to %d", len(data), 1+macBytes, store.MaxNote)
@@ -262,7 +263,7 @@ func decode(data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Note
 // maxTime is the last second of the year 9999, as certificates have it.
 const maxTime = 253402300799
 
-// reader reads the parts of a note. After what does not fit, bad is set and all else is zero.
+// reader reads the parts of a note. After invalid input, bad is set and all further values are zero.
 type reader struct {
 	rest []byte
 	bad  bool

@@ -1,7 +1,8 @@
-// Package durable owns the few steps by which files change so that a crash leaves them right: write, sync, rename, sync the
-// folder. Logs, key files and stores take them from here, so that a test can come between any two of them (Inject).
+// Package durable provides crash-safe file operations: write, sync, rename and directory sync.
 //
-// It refuses to decide what is to be durable, and when: that is its callers' invariant. It does not read.
+// Logs, key files and stores change files only through this package. Tests can therefore intercept every step (Inject)
+// to fail it, or to reconstruct what a machine crash would leave behind. Without a hook, that costs one atomic load per
+// step.
 package durable
 
 import (
@@ -31,8 +32,8 @@ const (
 	Link     Kind = "link"     // of Path as To, too
 	Remove   Kind = "remove"
 	Mkdir    Kind = "mkdir"
-	SyncDir  Kind = "syncdir" // of the names in a folder
-	Commit   Kind = "commit"  // of a change to a database; the rest is its own
+	SyncDir  Kind = "syncdir" // of the names in a directory
+	Commit   Kind = "commit"  // of a database transaction, whose inner steps are not visible
 )
 
 // Step is one step.
@@ -42,15 +43,15 @@ type Step struct {
 	Data     []byte
 }
 
-// Around stands around a step: do does it and returns its error, of a write the first n bytes, or all if n is negative.
+// Around wraps a step. Calling do performs it; for a write, only the first n bytes, or all if n is negative.
 type Around func(s Step, do func(n int) error) error
 
-// injected are the folders with an Around; nil almost always, and in every program that is not a test.
+// injected holds the hooks by directory. It is nil outside of tests.
 var injected atomic.Pointer[map[string]Around]
 
 var injecting sync.Mutex // held while injected is exchanged
 
-// Inject puts a function around each step below a folder, until remove is called. It is for tests of faults alone.
+// Inject wraps each step under a directory until remove is called. It is only for fault injection tests.
 func Inject(dir string, a Around) (remove func()) {
 	set := func(a Around) {
 		injecting.Lock()
@@ -72,7 +73,7 @@ func Inject(dir string, a Around) (remove func()) {
 	return func() { set(nil) }
 }
 
-// Do does a step that only its caller knows how to do.
+// Do performs a step that the caller implements.
 func Do(s Step, do func(n int) error) error {
 	all := injected.Load()
 	if all == nil {
@@ -111,7 +112,7 @@ func OpenFile(path string, flag int, mode os.FileMode) (f *File, err error) {
 
 // Write writes all of data or returns an error.
 func (f *File) Write(data []byte) (n int, err error) {
-	if injected.Load() == nil { // every group of both logs comes this way
+	if injected.Load() == nil { // fast path for every commit of both logs
 		return f.File.Write(data)
 	}
 	err = Do(Step{Kind: Write, Path: f.Name(), Data: data}, func(most int) error {
@@ -130,7 +131,7 @@ func (f *File) Write(data []byte) (n int, err error) {
 // Sync makes the file's content durable, not its name.
 func (f *File) Sync() error { return step(Sync, f.Name(), f.File.Sync) }
 
-// SyncData is Sync without the time of the last change.
+// SyncData is like Sync, but skips metadata such as the modification time.
 func (f *File) SyncData() error {
 	if injected.Load() == nil {
 		return sys.SyncData(f.File)
@@ -138,10 +139,10 @@ func (f *File) SyncData() error {
 	return step(Sync, f.Name(), func() error { return sys.SyncData(f.File) })
 }
 
-// Empty cuts the file to nothing.
+// Empty truncates the file.
 func (f *File) Empty() error { return step(Truncate, f.Name(), func() error { return f.Truncate(0) }) }
 
-// SyncDirectory makes the names in a folder durable.
+// SyncDirectory makes the names in a directory durable.
 func SyncDirectory(dir string) error {
 	return step(SyncDir, dir, func() error {
 		d, err := os.Open(dir)
@@ -152,7 +153,7 @@ func SyncDirectory(dir string) error {
 	})
 }
 
-// RenameFile gives a file another name, at one stroke.
+// RenameFile renames a file atomically.
 func RenameFile(from, to string) error {
 	return Do(Step{Kind: Rename, Path: from, To: to}, func(int) error { return os.Rename(from, to) })
 }
@@ -164,32 +165,32 @@ func RenameFree(from, to string) error {
 	})
 }
 
-// LinkFile gives a file a further name, which must be free.
+// LinkFile creates a hard link under a name that must be free.
 func LinkFile(from, to string) error {
 	return Do(Step{Kind: Link, Path: from, To: to}, func(int) error { return os.Link(from, to) })
 }
 
-// RemoveFile removes a file or an empty folder. One that is not there is fs.ErrNotExist.
+// RemoveFile removes a file or an empty directory. It returns fs.ErrNotExist if there is none.
 func RemoveFile(path string) error {
 	return step(Remove, path, func() error { return os.Remove(path) })
 }
 
-// RemoveTree removes a file or folder and all in it, if it is there.
+// RemoveTree removes a file or directory recursively, if it exists.
 func RemoveTree(path string) error {
 	return step(Remove, path, func() error { return os.RemoveAll(path) })
 }
 
-// MakeDir makes a folder with mode 0700. Its name is not durable yet.
+// MakeDir creates a directory with mode 0700. Its name is not durable yet.
 func MakeDir(path string) error {
 	return step(Mkdir, path, func() error { return os.Mkdir(path, 0o700) })
 }
 
-// MakeDirs makes a folder with mode 0700, and those above it that are missing, durably.
+// MakeDirs durably creates a directory and any missing parents, with mode 0700.
 func MakeDirs(path string) error {
 	return makeDirs(path, func(made string) error { return SyncDirectory(filepath.Dir(made)) })
 }
 
-// MakeDirsUnsynced is MakeDirs for a caller that syncs the folders above by itself, later.
+// MakeDirsUnsynced is like MakeDirs, for a caller that syncs the parent directories later.
 func MakeDirsUnsynced(path string) error { return makeDirs(path, func(string) error { return nil }) }
 
 func makeDirs(path string, then func(made string) error) error {
@@ -211,11 +212,10 @@ func makeDirs(path string, then func(made string) error) error {
 	return then(path)
 }
 
-// Replace writes a file whole or not at all, whatever was there under its name. After an error it is the old one or the
-// new one.
+// Replace writes a file atomically, replacing any existing one. After an error the file has the old or the new content.
 func Replace(path string, data []byte, mode os.FileMode) error {
 	tmp := path + ".new"
-	if err := RemoveFile(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) { // of a crash, maybe with another mode
+	if err := RemoveFile(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) { // left by a crash, maybe with another mode
 		return err
 	}
 	if err := WriteNew(tmp, data, mode); err != nil {
@@ -227,7 +227,7 @@ func Replace(path string, data []byte, mode os.FileMode) error {
 	return SyncDirectory(filepath.Dir(path))
 }
 
-// Place writes a file whole or not at all, under a name that must be free: what is there is never replaced.
+// Place creates a file atomically. It never replaces an existing one.
 func Place(path string, data []byte, mode os.FileMode) error {
 	tmp := path + ".new-" + rand.Text() // another process may do the same
 	err := WriteNew(tmp, data, mode)
@@ -240,13 +240,14 @@ func Place(path string, data []byte, mode os.FileMode) error {
 	return SyncDirectory(filepath.Dir(path))
 }
 
-// WriteNew makes a file that must not exist, with a mode whatever the umask, and syncs its content. Its name is not durable yet.
+// WriteNew creates a file that must not exist, with the given mode regardless of the umask, and syncs its content. Its
+// name is not durable yet.
 func WriteNew(path string, data []byte, mode os.FileMode) error {
-	f, err := OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode) // EXCL: never through a link that others put there
+	f, err := OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode) // O_EXCL: never follow a planted symlink
 	if err != nil {
 		return err
 	}
-	err = f.Chmod(mode) // roots are public also where the umask says that nothing is
+	err = f.Chmod(mode) // roots must be readable whatever the umask
 	if err == nil {
 		_, err = f.Write(data)
 	}

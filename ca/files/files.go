@@ -25,7 +25,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Layout names the files of a folder.
+// Layout names the files in a directory.
 type Layout struct {
 	cert, key, chain, roots string // chain may be empty: then cert holds the whole chain
 }
@@ -38,10 +38,10 @@ var (
 	TLS = Layout{"tls.crt", "tls.key", "", "ca.crt"}
 )
 
-// pollEvery is how often a folder is read.
+// pollEvery is how often the directory is read.
 const pollEvery = 5 * time.Second
 
-// Set is what a folder held at one moment.
+// Set is a snapshot of a directory's issuer files.
 type Set struct {
 	Key   crypto.Signer
 	Chain []*x509.Certificate // the issuing certificate first; no root
@@ -154,18 +154,18 @@ func (s *Set) arrange(chain, roots []*x509.Certificate, now time.Time) {
 	}
 }
 
-// Watcher reads a folder again and again and hands over each new set.
+// Watcher polls a directory and applies each new set.
 type Watcher struct {
 	Dir    string
 	Layout Layout
 	Last   *Set             // what is in use
-	Apply  func(*Set) error // takes a set into use, or says why not
+	Apply  func(*Set) error // starts using a set, or returns why not
 	Logger *slog.Logger
 	Report func(error) // receives the result of each check; optional
 }
 
-// Run watches until ctx ends. A set that cannot be read or applied is tried again each time, and reported when the reason
-// changes.
+// Run watches until ctx is canceled. A set that cannot be read or applied is retried at each poll, and logged when the
+// reason changes.
 func (w *Watcher) Run(ctx context.Context) error {
 	ticker := time.NewTicker(pollEvery)
 	defer ticker.Stop()

@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// CRL is a CRL, and what it is held against.
+// CRL is a CRL with the values to check it against.
 type CRL struct {
 	CRL *x509.RevocationList
 	Now time.Time
@@ -71,8 +71,8 @@ func (l *CRL) Run() error {
 	return nil
 }
 
-// distributionPoint holds the CRL's issuing distribution point to what was asked: none, or one that says "leaves only". Any
-// other would make verifiers pass the CRL over.
+// distributionPoint checks that the issuing distribution point is as requested: absent, or only onlyContainsUserCerts.
+// Any other would make verifiers ignore the CRL.
 func (l *CRL) distributionPoint() error {
 	found := 0
 	for _, e := range l.CRL.Extensions {

@@ -1,10 +1,8 @@
-// Package lint owns our own lints: the rules that a certificate or CRL must meet before it is signed.
+// Package lint has the rules that every certificate and CRL must meet before it is signed.
 //
-// They see what the to-be-signed bytes say (Read), not the template that those were made from, so that a fault in our own
-// encoder is caught too. They run before the key is used, on every single one (invariant 1); zlint's lints are in package
-// ca/zlint, and crypto/x509 reads a sample of what was signed.
-//
-// It refuses to know issuers and profiles: what a rule holds the certificate against comes in as values.
+// The lints check the parsed to-be-signed bytes (Read), not the template, so they also catch encoder bugs. Fuzz tests
+// verify that Read agrees with crypto/x509, which also parses a sample of what is signed. The lints of the zlint
+// project are in package ca/zlint.
 package lint
 
 import (
@@ -22,11 +20,11 @@ import (
 // Lint is one rule.
 type Lint struct {
 	Name    string
-	Section string // where the rule stands
+	Section string // the source of the rule
 	Check   func(*Subject) error
 }
 
-// Subject is a certificate, and what it is held against.
+// Subject is a certificate with the values to check it against.
 type Subject struct {
 	*Contents
 	Now time.Time
@@ -38,7 +36,7 @@ type Subject struct {
 	// Of the issuer.
 	IssuerName, IssuerSKI []byte
 	IssuerAlgorithm       []byte    // DER, with which it signs
-	IssuerNotAfter        time.Time // the earliest end in its chain
+	IssuerNotAfter        time.Time // the earliest expiry in its chain
 	IssuerPathLen         int       // below 0: no bound
 
 	// As asked for.

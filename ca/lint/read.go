@@ -59,8 +59,8 @@ var (
 	serverAuth, clientAuth = tbs.Octets(tbs.OIDServerAuth), tbs.Octets(tbs.OIDClientAuth)
 )
 
-// Read reads to-be-signed bytes, strictly: DER that a certificate of ours cannot have is an error, though crypto/x509, at
-// five times the price, might take it. It is a reader of its own, and not the inverse of package tbs, which writes them.
+// Read parses to-be-signed bytes strictly. It rejects DER that Chancery never writes, even if crypto/x509, which is
+// five times slower, would accept it. It is deliberately independent of the encoder in package tbs.
 func Read(message []byte) (*Contents, error) {
 	in := cryptobyte.String(message)
 	c := &Contents{Version: 1, PathLen: -1, Extensions: make([]Extension, 0, 8)}

@@ -9,7 +9,8 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// AttachLog lists a new issuance log in a document that has none for a replica. It must bear the replica's log ID.
+// AttachLog records a new issuance log for a replica that has none in the document. The log must have the replica's log
+// ID.
 func AttachLog(ctx context.Context, st store.Store, s *keys.Sealer, name string, have document.LogState) error {
 	return Change(ctx, st, s, func(next *document.Document) error {
 		own := next.Own(name, "")

@@ -11,9 +11,9 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// Forget declares another replica dead, whose absence holds up others: nobody waits for it any more. What it issued stays valid. It
-// leaves the document once all of that has ended; if it comes back before, with its log, it is as before. Who asked goes into the
-// audit log first.
+// Forget writes the actor to the audit log and declares another replica dead, so that no one waits for it. Its
+// certificates stay valid, and its entry is removed once they have expired. If it returns earlier with its log, it is
+// revived.
 func (h *Hold) Forget(ctx context.Context, actor, name string) error {
 	if name == h.config.Name {
 		return fmt.Errorf("replica %s is this server, which is running", name)
@@ -24,7 +24,7 @@ func (h *Hold) Forget(ctx context.Context, actor, name string) error {
 	return h.Change(ctx, func(next *document.Document) error { return forget(next, name) })
 }
 
-// Forget is Hold.Forget for who has no hold: where no server runs, it may be the one that is forgotten.
+// Forget is like Hold.Forget, for use without a running server. It can forget any replica.
 func Forget(ctx context.Context, st store.Store, s *keys.Sealer, log *audit.Log, actor, name string) error {
 	if err := noteForget(log, actor, name); err != nil {
 		return err
@@ -44,7 +44,8 @@ func forget(next *document.Document, name string) error {
 	return err
 }
 
-// DropDead drops replicas that were declared dead, once what they issued has ended, and their notes. It is for the driver.
+// DropDead removes dead replicas and their status records once their certificates have expired. Only the leader calls
+// it.
 func (h *Hold) DropDead(ctx context.Context, now time.Time) {
 	doc := h.Document()
 	if probe := (&document.Document{Logs: doc.Logs}); len(probe.DropDead(now)) == 0 && len(probe.Logs) == len(doc.Logs) {

@@ -1,9 +1,8 @@
-// Package replica owns one server's hold on the authority document: the newest version that it knows, changes by
-// compare-and-swap, the mark of what it has seen, its own entry among the replicas, and the lease of the one that drives.
+// Package replica maintains one server's copy of the authority document. It watches the store, applies changes by
+// compare-and-swap, registers the replica, and takes part in leader election.
 //
-// It refuses a document that goes back behind one that was seen (decision D9), and to drive without the lease. What is in a
-// document it leaves to its owner, package authority. It is called when the document changes, never when a certificate is
-// issued.
+// A high-water mark outside the store detects a document that was rolled back. The package does not interpret the
+// authorities; that is package authority. Issuing a certificate never calls the store.
 package replica
 
 import (
@@ -24,29 +23,30 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// How often a replica does what, and how long it waits.
+// Intervals and timeouts.
 const (
-	pollEvery    = 10 * time.Second // the store is asked, though no watch has said anything
+	pollEvery    = 10 * time.Second // in case a watch event is missed
 	loadTimeout  = 10 * time.Second
 	writeTimeout = 20 * time.Second
-	stopTime     = 5 * time.Second // that a write still has when who asked for it does not wait any more
-	maxTries     = 30              // of a change that others come in between of
+	stopTime     = 5 * time.Second // left for a write after its caller cancels, so a server can stop while its store hangs
+	maxTries     = 30              // of a change that conflicts with others
 	firstPause   = 5 * time.Millisecond
 	maxPause     = 500 * time.Millisecond
-	downAfter    = 5 * time.Minute // without the store, an outage is an error in the log; until then a warning
+	downAfter    = 5 * time.Minute // a longer store outage is logged as an error
 )
 
-// Errors that callers tell apart.
+// Errors that callers distinguish.
 var (
-	// ErrUnchanged is what a change returns that finds nothing to change: nothing is written, and that is no error.
+	// ErrUnchanged is returned by a change function that has nothing to change. Nothing is written, and Change
+	// succeeds.
 	ErrUnchanged = errors.New("nothing to change")
-	// ErrNotDriver: another replica drives, or none does at the moment.
+	// ErrNotDriver means that another replica, or none, is the leader.
 	ErrNotDriver = errors.New("this replica is not the leader")
-	// ErrRolledBack: the store has a document that is older than one that was seen, or another one in its place (decision D9).
+	// ErrRolledBack means that the stored document is older than one seen before, or from a different history.
 	ErrRolledBack = errors.New("the authority document was rolled back or replaced")
 )
 
-// Config says whose hold it is, and on what.
+// Config configures a Hold.
 type Config struct {
 	Name     string // of this replica
 	Domain   trust.Domain
@@ -54,32 +54,32 @@ type Config struct {
 	Sealer   *keys.Sealer
 	Logger   *slog.Logger
 	Log      *audit.Log        // for Forget
-	Mark     string            // file of the mark; empty: none is kept
+	Mark     string            // high-water mark file; empty for none
 	Issuance document.LogState // its issuance log; zero without one
 }
 
-// Hold is a replica's hold on the document.
+// Hold is a replica's copy of the document, with write access to it.
 type Hold struct {
 	config   Config
-	by       string // the name, and a word of this process: what two under one name write must differ, too
+	by       string // name and a random process ID, so that no two processes write the same bytes
 	snapshot atomic.Pointer[document.Document]
 	fresh    atomic.Pointer[freshness]
 	told     atomic.Pointer[told]
 	stamp    atomic.Pointer[stamp] // see Mark
 	lease    atomic.Pointer[lease]
 	logID    atomic.Uint32
-	beat     atomic.Int64  // when this process was last known to run, and
-	woke     atomic.Int64  // since when it has slept and not asked the store; 0: it did not. In Unix nanoseconds; see awake
+	beat     atomic.Int64  // when this process last ran, in Unix nanoseconds
+	woke     atomic.Int64  // when it resumed, until it checks the store; otherwise 0. See awake
 	changed  chan struct{} // see Changed
 	wake     chan struct{} // see Wake
 	driving  chan struct{} // see Driving
 
 	unfit func() error // see OnDrive
-	term  uint64       // in which this process drove last; 0: none. Of who calls TakeLease, as is
-	rest  time.Time    // until which it does not try to drive
+	term  uint64       // this process's last term as leader, or 0; owned by TakeLease
+	rest  time.Time    // no attempt to lead before this time; owned by TakeLease
 
-	// lock is held by who sends to it. It guards all below, and changes of snapshot; it is held over store calls, so that changes
-	// come one after the other.
+	// lock is the change lock, held by sending to it so that waiting can be canceled. It guards the fields below and
+	// writes to snapshot, and is held during store calls.
 	lock   chan struct{}
 	data   []byte // stored form of the document
 	marked uint64 // version that the mark has
@@ -91,12 +91,12 @@ type Hold struct {
 // freshness says when the store last confirmed the document.
 type freshness struct {
 	confirmed time.Time
-	why       error // of the last try; nil if it did
+	why       error // error of the last attempt
 	back      error // ErrRolledBack, from when that was found until the store confirms the document
-	loud      bool  // the log has it as an error
+	loud      bool  // why was logged as an error
 }
 
-// Open loads the document, holds it to the mark, and registers this replica in it if it is not there yet.
+// Open loads the document, checks it against the high-water mark, and registers this replica if necessary.
 func Open(ctx context.Context, c Config) (*Hold, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -112,7 +112,7 @@ func Open(ctx context.Context, c Config) (*Hold, error) {
 	if err != nil {
 		return nil, err
 	}
-	h.config.Domain, _ = doc.Line(c.Domain) // what is authenticated by its name has that for ever
+	h.config.Domain, _ = doc.Line(c.Domain) // MACs are bound to the lineage's first name
 	if err := h.checkMark(doc, data); err != nil {
 		return nil, err
 	}
@@ -128,41 +128,41 @@ func Open(ctx context.Context, c Config) (*Hold, error) {
 	return h, nil
 }
 
-// OnTake sets what is called with each document that comes into use, one after the other, and with the one in use each time that
-// the store confirmed it. The lock of changes is held meanwhile. It is called before Run.
+// OnTake sets a function that is called, under the change lock, with each newly adopted document, and with the current
+// one after each poll. Call it before Run.
 func (h *Hold) OnTake(f func(context.Context, *document.Document)) { h.take = f }
 
-// OnWrite sets what is called after each change of this replica's. It is called before Run.
+// OnWrite sets a function that is called after each change by this replica. Call it before Run.
 func (h *Hold) OnWrite(f func(ctx context.Context, before, after *document.Document)) { h.wrote = f }
 
-// First reports whether no process of this replica has worked by a document before this one, as its mark says: then it has signed nothing
-// for anybody. Without a mark that is not known.
+// First reports whether the high-water mark shows that this is the replica's first process, so that it has signed
+// nothing before. It is false without a mark.
 func (h *Hold) First() bool { return h.first }
 
 // Replica returns this replica's name.
 func (h *Hold) Replica() string { return h.config.Name }
 
-// LogID returns the log ID that leads every serial of this replica.
+// LogID returns the log ID, which is the prefix of this replica's serials.
 func (h *Hold) LogID() uint32 { return h.logID.Load() }
 
 // Document returns the document in use. Callers must not change it.
 func (h *Hold) Document() *document.Document { return h.snapshot.Load() }
 
-// Domain returns the name of the line of trust domains that was opened, by whichever of its names.
+// Domain returns the key of the configured trust domain's lineage.
 func (h *Hold) Domain() trust.Domain { return h.config.Domain }
 
-// Changed is signalled after each change of the document, but for quiet ones of this replica.
+// Changed is signaled after each change of the document, except those by ChangeQuietly.
 func (h *Hold) Changed() <-chan struct{} { return h.changed }
 
-// Fresh returns when the store last confirmed the document in use, and why it did not since; nil if the last try did. While it
-// does not, issuing goes on, and nothing is changed.
+// Fresh returns when the store last confirmed the current document, and the error of the last attempt. While that
+// fails, issuing continues and changes are blocked.
 func (h *Hold) Fresh() (confirmed time.Time, why error) {
 	f := h.fresh.Load()
 	return f.confirmed, f.why
 }
 
-// Err returns why this replica should not serve, whatever its issuer can do: its document may be an older one than others have
-// seen, or its log is that of another server. A store that is down is no reason: see Fresh.
+// Err returns an error if this replica must not serve: its document may be older than one that others have seen, or
+// another server uses its log. A store outage is not such an error; see Fresh.
 func (h *Hold) Err() error {
 	if back := h.fresh.Load().back; back != nil {
 		return back
@@ -176,8 +176,8 @@ func (h *Hold) Err() error {
 	return h.Ours(h.Document())
 }
 
-// Ours returns an error if a document has this replica's log under another name: then two servers have copies of it, and their
-// serials and logs are not told apart.
+// Ours returns an error if the document lists this replica's log under another name. Two servers then have copies of
+// the log, and their serials are indistinguishable.
 func (h *Hold) Ours(d *document.Document) error {
 	own := d.Own(h.config.Name, h.config.Issuance.Key)
 	if own != nil && own.Replica != h.config.Name && own.Replica != "" {
@@ -188,7 +188,7 @@ func (h *Hold) Ours(d *document.Document) error {
 	return nil
 }
 
-// register sees to it that the document lists this replica as alive, under its name.
+// register ensures that the document lists this replica as live, under its name.
 func (h *Hold) register(ctx context.Context) error {
 	doc, c := h.snapshot.Load(), h.config
 	own := doc.Own(c.Name, c.Issuance.Key)
@@ -215,8 +215,8 @@ func (h *Hold) register(ctx context.Context) error {
 	return nil
 }
 
-// Change has f change a copy of the newest document, and stores it as the next version. If somebody else was faster, f is called
-// again with what they stored: it must do nothing but change the copy. It takes the lock of changes.
+// Change applies f to a copy of the newest document and stores it as the next version. After a conflict f runs again on
+// the newer document, so it must have no other effects. It takes the change lock.
 func (h *Hold) Change(ctx context.Context, f func(next *document.Document) error) error {
 	if err := h.acquire(ctx); err != nil {
 		return err
@@ -225,7 +225,7 @@ func (h *Hold) Change(ctx context.Context, f func(next *document.Document) error
 	return h.change(ctx, false, f)
 }
 
-// ChangeQuietly is Change for what only its maker needs to know of: Changed is not signalled.
+// ChangeQuietly is like Change, but does not signal Changed.
 func (h *Hold) ChangeQuietly(ctx context.Context, f func(next *document.Document) error) error {
 	if err := h.acquire(ctx); err != nil {
 		return err
@@ -234,7 +234,7 @@ func (h *Hold) ChangeQuietly(ctx context.Context, f func(next *document.Document
 	return h.change(ctx, true, f)
 }
 
-// acquire takes the lock of changes, unless ctx ends before.
+// acquire takes the change lock, unless ctx is canceled first.
 func (h *Hold) acquire(ctx context.Context) error {
 	select {
 	case h.lock <- struct{}{}:
@@ -246,7 +246,7 @@ func (h *Hold) acquire(ctx context.Context) error {
 
 func (h *Hold) release() { <-h.lock }
 
-// change is Change for who holds the lock or is alone.
+// change is Change for a caller that holds the lock or has exclusive access.
 func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Document) error) error {
 	retry := backoff.Backoff{Initial: firstPause / 2, Max: maxPause / 2, Jitter: 1} // uniform between 0 and the pause
 	for n := 1; ; n++ {
@@ -258,7 +258,7 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 		next.By = h.by
 		if err := f(next); err != nil {
 			if n < maxTries && h.reload(ctx) == nil && h.snapshot.Load().Version > before.Version {
-				continue // it may think otherwise of what is there now
+				continue // f may succeed on the newer document
 			}
 			if errors.Is(err, ErrUnchanged) {
 				return nil
@@ -281,7 +281,7 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 	}
 }
 
-// Change is Hold.Change for who has no hold, and needs none: no mark is asked, and nobody is registered.
+// Change is like Hold.Change without a Hold. It checks no high-water mark and registers no replica.
 func Change(ctx context.Context, st store.Store, s *keys.Sealer, f func(next *document.Document) error) error {
 	for n := 1; ; n++ {
 		data, version, err := st.Load(ctx)
@@ -312,7 +312,7 @@ func Change(ctx context.Context, st store.Store, s *keys.Sealer, f func(next *do
 	}
 }
 
-// lasting returns a context that ends after a time, and, where parent ends before, a while after that.
+// lasting returns a context that times out after long, or stopTime after parent is canceled.
 func lasting(parent context.Context, long time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(parent), long)
 	stop := context.AfterFunc(parent, func() {
@@ -325,13 +325,14 @@ func lasting(parent context.Context, long time.Duration) (context.Context, conte
 	}
 }
 
-// write replaces the stored document by next, which follows the one in use. It is not cut off as soon as ctx ends: nobody would know
-// whether it happened. If it fails, it looks. Caller holds the lock or is alone.
+// write stores next as the following version. It outlasts a canceled ctx, because the outcome would otherwise be
+// unknown. After an error it reloads the document to find out whether the write happened. Caller holds the lock or has
+// exclusive access.
 func (h *Hold) write(ctx context.Context, next *document.Document, quiet bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	lasts, end := lasting(ctx, writeTimeout+loadTimeout+time.Second) // no less than what it does
+	lasts, end := lasting(ctx, writeTimeout+loadTimeout+time.Second) // covers the write and the reload
 	defer end()
 	ctx = context.WithoutCancel(ctx)
 	data, err := next.Encode(h.config.Sealer)
@@ -359,10 +360,10 @@ func (h *Hold) write(ctx context.Context, next *document.Document, quiet bool) e
 	return err
 }
 
-// hidden is an error that is no conflict to those who would try again at once.
+// hidden hides a wrapped error from errors.Is, so that a write with an unknown outcome is not retried as a conflict.
 type hidden struct{ error }
 
-// adopt makes a document the one in use. Caller holds the lock or is alone.
+// adopt makes a document the current one. Caller holds the lock or has exclusive access.
 func (h *Hold) adopt(ctx context.Context, next *document.Document, data []byte, quiet bool) {
 	h.data = data
 	h.snapshot.Store(next)
@@ -370,7 +371,7 @@ func (h *Hold) adopt(ctx context.Context, next *document.Document, data []byte, 
 	if h.take != nil {
 		h.take(ctx, next)
 	}
-	if err := h.putMark(); err != nil { // tried again at the next look at the store
+	if err := h.putMark(); err != nil { // retried at the next poll
 		h.config.Logger.Error(
 			"failed to write the high-water mark; a rollback of the authority document would go undetected after "+
 				"a restart", "reason", err.Error())
@@ -380,7 +381,7 @@ func (h *Hold) adopt(ctx context.Context, next *document.Document, data []byte, 
 	}
 }
 
-// signal is for channels that hold one signal: who is told will see what comes until then, too.
+// signal sends on a channel of capacity one without blocking.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -388,14 +389,14 @@ func signal(c chan struct{}) {
 	}
 }
 
-// reload takes the stored document over, if it is newer. Caller holds the lock or is alone.
+// reload adopts the stored document if it is newer. Caller holds the lock or has exclusive access.
 func (h *Hold) reload(ctx context.Context) error {
 	timed, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
 	begun := time.Now()
 	data, version, err := h.config.Store.Load(timed)
 	if ctx.Err() != nil && err != nil {
-		return err // the server stops: that says nothing of the store
+		return err // canceled by the caller, not a store failure
 	}
 	var next *document.Document
 	answered := err == nil
@@ -409,7 +410,8 @@ func (h *Hold) reload(ctx context.Context) error {
 	return err
 }
 
-// newer returns the document that the store has; nil if it is the one in use. One that cannot follow is refused (decision D9).
+// newer decodes the stored document, or returns nil if it is the current one. It rejects one that does not descend from
+// the current one.
 func (h *Hold) newer(data []byte, version uint64) (*document.Document, error) {
 	have := h.snapshot.Load()
 	switch {
@@ -431,7 +433,7 @@ func (h *Hold) newer(data []byte, version uint64) (*document.Document, error) {
 	return next, nil
 }
 
-// CheckStored returns why what the store has cannot be the document in use, or follow it; nil if it can.
+// CheckStored returns an error unless the stored document is the current one or descends from it.
 func (h *Hold) CheckStored(ctx context.Context, data []byte, version uint64) error {
 	if err := h.acquire(ctx); err != nil {
 		return err
@@ -448,10 +450,10 @@ func rolledBack(format string, args ...any) error {
 		ErrRolledBack, fmt.Sprintf(format, args...))
 }
 
-// confirm notes what a look at the store gave that began at a time. A store that is away for a moment is a warning: nobody has to do anything. One that stays
-// away is an error, as is at once what the store answered and we refuse.
+// confirm records the result of a store call that started at begun. A brief outage is a warning, because it needs no
+// action. A long outage or a rejected document is an error.
 func (h *Hold) confirm(begun time.Time, err error, answered bool) {
-	defer h.asked(begun) // what is signed from then on is by what it gave
+	defer h.asked(begun) // last, so that signing resumes with the new state
 	was := h.fresh.Load()
 	now := &freshness{confirmed: was.confirmed, why: err, back: was.back, loud: was.loud && err != nil}
 	level := slog.LevelWarn

@@ -16,16 +16,17 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file is about marks (decision D9): what shows that the store was rolled back. One lies in a file of the replica's own; the
-// other the agents carry from server to server.
+// High-water marks detect a rollback of the store. Each replica keeps one in a file, and agents carry an opaque one
+// from server to server. The file is written before the document lists the replica, so a missing file is always an
+// error.
 
-// Mark is the highest version that was seen.
+// Mark is the highest document version seen.
 type Mark struct {
 	Version uint64
 	Hash    string // of that version's stored form, in hex; empty with version 0
 }
 
-// markFile is how a mark lies in a file.
+// markFile is the file format of a mark.
 type markFile struct {
 	Format      int    `json:"format"`
 	TrustDomain string `json:"trustDomain"`
@@ -40,7 +41,7 @@ func (m *markFile) text() []byte {
 	return fmt.Appendf(nil, "chancery mark file v1\n%s\n%d\n%s\n", m.TrustDomain, m.Version, m.Hash)
 }
 
-// ReadMark reads a mark. An error is fs.ErrNotExist if there is none.
+// ReadMark reads a mark. It returns fs.ErrNotExist if there is none.
 func ReadMark(path string, td trust.Domain, s *keys.Sealer) (Mark, error) {
 	data, err := strictjson.Read(path, maxMarkFile)
 	if err != nil {
@@ -65,11 +66,11 @@ func ReadMark(path string, td trust.Domain, s *keys.Sealer) (Mark, error) {
 	return Mark{m.Version, m.Hash}, nil
 }
 
-// CheckUnseen refuses to make the first document where one was seen: a store that has none lost it, and another authority in its place
-// would be an older document like any other, with a root that nobody trusts. The mark of an `authority init` that was cut off tells
-// of none; one that this sealing key did not make, or that comes without one, may tell of any.
+// CheckUnseen returns an error if the mark shows that a document existed. An empty store has then lost it, and a new
+// authority would have a root that no client trusts. The mark of an interrupted `authority init` passes. One that
+// cannot be authenticated does not.
 func CheckUnseen(path string, td trust.Domain, sealingKey string) error {
-	if _, err := os.Lstat(path); err != nil { // if it is for anything but that there is none, writing it will say so
+	if _, err := os.Lstat(path); err != nil { // any error other than a missing file recurs on writing
 		return nil
 	}
 	s, err := keys.LoadSealer(sealingKey)
@@ -90,7 +91,7 @@ func CheckUnseen(path string, td trust.Domain, sealingKey string) error {
 			"%s away", seen, path)
 }
 
-// WriteMark writes a mark, whole or not at all.
+// WriteMark writes a mark atomically.
 func WriteMark(path string, td trust.Domain, s *keys.Sealer, m Mark) error {
 	f := markFile{Format: 1, TrustDomain: td.String(), Version: m.Version, Hash: m.Hash}
 	f.MAC = s.MAC(f.text())
@@ -104,7 +105,7 @@ func WriteMark(path string, td trust.Domain, s *keys.Sealer, m Mark) error {
 	return nil
 }
 
-// checkMark holds a document that was loaded at start to the mark.
+// checkMark checks the document loaded at startup against the mark.
 func (h *Hold) checkMark(d *document.Document, data []byte) error {
 	c := h.config
 	if c.Mark == "" {
@@ -153,7 +154,7 @@ func (h *Hold) mayLackMark(d *document.Document) error {
 			"registers again", c.Mark, own.Replica, own.Replica)
 }
 
-// putMark writes the mark for the document in use. Caller holds the lock or is alone.
+// putMark writes the mark for the current document. Caller holds the lock or has exclusive access.
 func (h *Hold) putMark() error {
 	d := h.snapshot.Load()
 	if h.config.Mark == "" || h.marked == d.Version {
@@ -166,18 +167,18 @@ func (h *Hold) putMark() error {
 	return nil
 }
 
-// told is what agents know of documents that this replica has not.
+// told holds the newest document versions that agents have reported.
 type told struct {
 	version uint64
 	tainted uint64    // version that tainted an authority
-	since   time.Time // when we last caught up with what we were told
+	since   time.Time // since when this replica is behind without progress
 }
 
-// behindFor is how long a replica may lack a document that an agent knows of: it is loaded at once, where the store is sound.
+// behindFor is how long a replica may lack a version that an agent has seen. A healthy store supplies it at once.
 const behindFor = 30 * time.Second
 
-// markText is what a mark's code is over. Servers that know of no taint write and read the first form, so that one without says the same
-// to all.
+// markText returns the input of a mark's MAC. A mark without a taint uses the first form, which older servers also
+// read.
 func (h *Hold) markText(version, tainted uint64) []byte {
 	if tainted == 0 {
 		return fmt.Appendf(nil, "chancery document mark v1\n%s\n%d\n", h.config.Domain, version)
@@ -185,12 +186,12 @@ func (h *Hold) markText(version, tainted uint64) []byte {
 	return fmt.Appendf(nil, "chancery document mark v2\n%s\n%d\n%d\n", h.config.Domain, version, tainted)
 }
 
-// Mark returns what agents are told of the document in use, and bring back: to another server, maybe. Tainted is the version that last
-// tainted an authority, 0 if none did.
+// Mark returns the authenticated mark of the current document, which agents present to their next server. tainted is
+// the version that last tainted an authority, or 0.
 func (h *Hold) Mark() (version, tainted uint64, mac []byte) {
 	d := h.Document()
 	m := h.stamp.Load()
-	if m == nil || m.of != d { // each message to an agent takes it: it is made once for each document
+	if m == nil || m.of != d { // cached, because every message to an agent includes it
 		version, tainted = d.Version, d.TaintedAt(h.config.Domain)
 		m = &stamp{d, version, tainted, h.config.Sealer.MAC(h.markText(version, tainted))}
 		h.stamp.Store(m)
@@ -198,15 +199,15 @@ func (h *Hold) Mark() (version, tainted uint64, mac []byte) {
 	return m.version, m.tainted, slices.Clone(m.mac)
 }
 
-// stamp is the mark of a document, which never changes.
+// stamp is the cached mark of one document.
 type stamp struct {
 	of               *document.Document
 	version, tainted uint64
 	mac              []byte
 }
 
-// CheckMark takes a mark that an agent brings. If it tells of a newer document, that is looked for at once; see Err. If it tells of a
-// taint that is newer, MaySign is an error from here on. An error says that the mark is not one of ours.
+// CheckMark processes a mark from an agent, and returns an error if it is not authentic. A newer version triggers a
+// reload; see Err. A newer taint also makes MaySign fail.
 func (h *Hold) CheckMark(version, tainted uint64, mac []byte) error {
 	if !h.config.Sealer.CheckMAC(h.markText(version, tainted), mac) {
 		return fmt.Errorf("the high-water mark for document version %d was not created with this sealing key", version)
@@ -236,11 +237,11 @@ func (h *Hold) CheckMark(version, tainted uint64, mac []byte) error {
 	}
 }
 
-// ErrTainted: another replica has tainted an authority, and this one has no document yet that says which.
+// ErrTainted means that another replica tainted an authority in a document version that this one has not loaded.
 var ErrTainted = errors.New("an authority was tainted, and this server does not know yet which one")
 
-// MaySign returns an error if this replica was told of a taint that its document does not have: what it would sign with may be just
-// that (decision D4); also while it has slept and not asked the store since. It is over once it has that document, and not before.
+// MaySign returns an error while this replica lacks a document version with a reported taint, because its own issuer
+// may be the tainted one. It also fails after a suspension, until the store has been checked.
 func (h *Hold) MaySign() error {
 	if err := h.awake(time.Now()); err != nil {
 		return err
@@ -258,14 +259,14 @@ func (h *Hold) MaySign() error {
 	return nil
 }
 
-// caughtUp gives a replica that gets ahead more time to load the rest.
+// caughtUp gives a replica that makes progress more time to load the rest.
 func (h *Hold) caughtUp() {
 	if was := h.told.Load(); was != nil && was.version > h.Document().Version {
 		h.told.CompareAndSwap(was, &told{was.version, was.tainted, time.Now()})
 	}
 }
 
-// behind returns an error if an agent knows of a document that we could not get.
+// behind returns an error if an agent has seen a version that this replica cannot load.
 func (h *Hold) behind(now time.Time) error {
 	t, have := h.told.Load(), h.Document().Version
 	if t == nil || t.version <= have || now.Sub(t.since) < behindFor {

@@ -10,15 +10,14 @@ import (
 	"github.com/chancery-project/chancery/internal/backoff"
 )
 
-// This file follows the store, and keeps the lease. The lease keeps two replicas from doing the same work. What keeps a holder
-// from writing that was paused, and does not know that another took over, is the document: who takes the lease writes itself into
-// it as the driver, with a term of its own, and whoever drives changes that very document, or learns by the conflict.
+// The lease keeps two replicas from doing the same work. The document fences out a paused leader: a new leader writes
+// its name and a new term into it, and every leader-only change checks both in the version that it replaces.
 
 const (
 	leaseLife  = 15 * time.Second
 	leaseEvery = 5 * time.Second
-	// standBack is for how long a replica leaves the lease to others that could make use of it, and twinRest for how long it does so
-	// for another process that drives under its name.
+	// standBack is how long a replica that cannot lead leaves the lease to others. twinRest is how long it yields to
+	// another process with its name.
 	standBack = time.Minute
 	twinRest  = 3 * time.Minute
 )
@@ -26,10 +25,10 @@ const (
 // lease is what this replica knows of its lease.
 type lease struct {
 	until time.Time
-	term  uint64 // in which it drives; 0: it has not taken a term yet
+	term  uint64 // its term as leader; 0 if it has not started one
 }
 
-// Run follows the store and tries to have the lease, until ctx ends. Then it gives the lease up.
+// Run watches the store and competes for the lease until ctx is canceled. It then releases the lease.
 func (h *Hold) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { h.keepLease(ctx) })
@@ -49,13 +48,13 @@ func (h *Hold) Run(ctx context.Context) error {
 	}
 }
 
-// about returns a duration near d, so that replicas do not do the same in step.
+// about adds jitter to d, so that replicas do not act in step.
 func about(d time.Duration) time.Duration { return backoff.Jitter(d, 0.1) }
 
-// Wake has Run look at the store soon.
+// Wake makes Run check the store soon.
 func (h *Hold) Wake() { signal(h.wake) }
 
-// Follow looks at the store once and takes over what is new. What is wrong Fresh and Err tell.
+// Follow checks the store once and adopts a newer document. Fresh and Err report failures.
 func (h *Hold) Follow(ctx context.Context) {
 	if h.acquire(ctx) != nil {
 		return
@@ -64,23 +63,23 @@ func (h *Hold) Follow(ctx context.Context) {
 	was := h.snapshot.Load()
 	failed := h.reload(ctx)
 	if h.snapshot.Load() == was && h.take != nil {
-		h.take(ctx, was) // what did not work then may work now, store or not
+		h.take(ctx, was) // retry what failed earlier, even if the store is down
 	}
 	if failed != nil {
 		return
 	}
 	if err := h.putMark(); err == nil && h.Ours(h.snapshot.Load()) == nil {
-		err = h.register(ctx) // somebody may have declared us dead
+		err = h.register(ctx) // this replica may have been declared dead
 		if err != nil {
 			h.config.Logger.Error("this replica is not registered in the authority document", "reason", err.Error())
 		}
 	}
 }
 
-// Driving is signalled when this replica begins to drive.
+// Driving is signaled when this replica becomes the leader.
 func (h *Hold) Driving() <-chan struct{} { return h.driving }
 
-// Drives reports whether this replica drives changes now. Drive holds each change to it again.
+// Drives reports whether this replica is the leader. Drive checks that again for each change.
 func (h *Hold) Drives() bool { return h.mayDrive(h.Document()) == nil }
 
 func (h *Hold) mayDrive(d *document.Document) error {
@@ -96,8 +95,8 @@ func (h *Hold) mayDrive(d *document.Document) error {
 	return nil
 }
 
-// Drive is Change for changes that only the driver makes: ErrNotDriver if the document that f would change, or the lease, is
-// another's.
+// Drive is like Change, for changes that only the leader may make. It returns ErrNotDriver unless this replica has the
+// lease and the document names it as leader.
 func (h *Hold) Drive(ctx context.Context, f func(next *document.Document) error) error {
 	return h.Change(ctx, func(next *document.Document) error {
 		if err := h.mayDrive(next); err != nil {
@@ -121,11 +120,12 @@ func (h *Hold) keepLease(ctx context.Context) {
 	}
 }
 
-// OnDrive sets what says why this replica could do nothing if it drove, as where it cannot open a key; nil if it could. Where there are
-// others, it leaves the lease to them for a while. It is called before Run.
+// OnDrive sets a function that returns an error if this replica cannot act as leader, for example because a key does
+// not open. It then leaves the lease to other replicas for a while, if there are any. Call it before Run.
 func (h *Hold) OnDrive(unfit func() error) { h.unfit = unfit }
 
-// TakeLease tries once to have the lease, or to keep it, and reports whether this replica drives. Run calls it again and again.
+// TakeLease tries once to acquire or renew the lease, and reports whether this replica is the leader. Run calls it
+// periodically.
 func (h *Hold) TakeLease(ctx context.Context) bool {
 	if h.Err() != nil { // it could change nothing, and others may
 		h.giveUp(ctx)
@@ -140,7 +140,7 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 	held, by, err := h.config.Store.Hold(timed, h.config.Name, leaseLife)
 	was := h.lease.Load()
 	switch {
-	case err != nil: // the lease ends by itself
+	case err != nil: // the lease expires on its own
 		h.config.Logger.Debug("failed to acquire the lease", "reason", err.Error())
 		return h.Drives()
 	case !held:
@@ -155,7 +155,7 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 			h.leaveToTwin()
 			return false
 		}
-		now.term = h.term // nobody has driven since, whoever had the lease
+		now.term = h.term // no other leader has started a term since
 	}
 	if h.lease.Store(now); h.Drives() {
 		if was == nil {
@@ -171,7 +171,7 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 	return h.Drives()
 }
 
-// mayTry reports whether to try to have the lease: not while it is left to others.
+// mayTry reports whether this replica should compete for the lease now.
 func (h *Hold) mayTry(ctx context.Context) bool {
 	if time.Now().Before(h.rest) {
 		return false
@@ -188,8 +188,8 @@ func (h *Hold) mayTry(ctx context.Context) bool {
 	return why == nil
 }
 
-// leaveToTwin is for when another process drives under this replica's name, as one that was started while this one was paused: each
-// would take the term from the other. The lease in the store is its own, too.
+// leaveToTwin yields to another process that leads under this replica's name, such as one started while this one was
+// paused. Otherwise they would take terms from each other. The lease is not released, because they share it.
 func (h *Hold) leaveToTwin() {
 	h.lease.Store(nil)
 	h.term, h.rest = 0, time.Now().Add(twinRest)
@@ -198,7 +198,7 @@ func (h *Hold) leaveToTwin() {
 		"replica", h.config.Name)
 }
 
-// beginTerm writes this replica into the document as the driver, if it still has the lease by then.
+// beginTerm writes this replica into the document as leader, if it still has the lease.
 func (h *Hold) beginTerm(ctx context.Context, until time.Time) error {
 	var term uint64
 	err := h.Change(ctx, func(next *document.Document) error {
@@ -222,7 +222,7 @@ func (h *Hold) beginTerm(ctx context.Context, until time.Time) error {
 	return nil
 }
 
-// giveUp lets another drive at once.
+// giveUp releases the lease, so that another replica can lead at once.
 func (h *Hold) giveUp(ctx context.Context) {
 	if h.lease.Swap(nil) == nil {
 		return

@@ -22,7 +22,7 @@ type CRL struct {
 	ThisUpdate, NextUpdate time.Time
 	Number                 *big.Int // from 0
 	AKI                    []byte
-	UserCertsOnly          bool // adds an issuing distribution point that says so, and nothing else (decision D22)
+	UserCertsOnly          bool // adds an issuing distribution point with only onlyContainsUserCerts
 	Entries                []CRLEntry
 }
 

@@ -1,10 +1,8 @@
-// Package tbs owns the to-be-signed bytes: of certificates (RFC 5280 section 4.1) and of CRLs (section 5.1), the algorithm
-// identifiers that go with each kind of key, and putting bytes and signature together.
+// Package tbs encodes the to-be-signed bytes of certificates (RFC 5280 section 4.1) and CRLs (section 5.1), and
+// assembles them with a signature. It does not validate them; see package lint.
 //
-// Chancery writes these bytes itself, and not with x509.CreateCertificate, so that they exist, and can be linted and
-// logged, before the key is used; what is signed is then exactly what was linted (invariant 1).
-//
-// It refuses to judge: it writes what a Template or CRL says, and package ca lints what was written.
+// x509.CreateCertificate encodes and signs in one step. Encoding separately lets the bytes be linted and logged before
+// the key is used, so what is signed is exactly what was linted.
 package tbs
 
 import (
@@ -64,7 +62,7 @@ type Algorithm struct {
 	Hash crypto.Hash // 0 for keys that take the whole message
 }
 
-// AlgorithmOf returns how a key signs, or an error for a kind of key that signs nothing here.
+// AlgorithmOf returns a key's signature algorithm, or an error for an unsupported key type.
 func AlgorithmOf(pub crypto.PublicKey) (Algorithm, error) {
 	var id pkix.AlgorithmIdentifier
 	var hash crypto.Hash
@@ -95,7 +93,7 @@ func AlgorithmOf(pub crypto.PublicKey) (Algorithm, error) {
 	return Algorithm{der, hash}, err
 }
 
-// Check verifies what a key returned, before anybody sees it: a key in hardware, or with a fault, may err.
+// Check verifies a signature before it is released, because a hardware key may be faulty.
 func (a Algorithm) Check(pub crypto.PublicKey, message, sig []byte) error {
 	digest := message
 	if a.Hash != 0 {
@@ -287,8 +285,7 @@ func Assemble(tbs, algorithm, signature []byte) ([]byte, error) {
 // EmptyName is a name without any part, in DER.
 var EmptyName = []byte{0x30, 0x00}
 
-// Key returns a public key's SubjectPublicKeyInfo in DER. That of P-256, which nearly all keys are, is written here, at a
-// tenth of the price.
+// Key returns a public key's SubjectPublicKeyInfo in DER. P-256, the usual case, has a path that is ten times faster.
 func Key(pub crypto.PublicKey) ([]byte, error) {
 	k, ok := pub.(*ecdsa.PublicKey)
 	if !ok || k.Curve != elliptic.P256() {

@@ -1,9 +1,7 @@
-// Package zlint owns the RFC lints of the zlint project: which of them count, and what a finding reads like.
+// Package zlint runs the RFC lints of the zlint project. Every finding is an error, including warnings and notices.
 //
-// They cost as much as an issuance does, so nothing here runs between a request and its answer (invariant 1): package ca
-// runs them when profiles and issuers are loaded, on a sample of what is issued, and before a ceremony.
-//
-// It refuses to fix anything: each finding, a warning or notice too, is an error.
+// The lints cost as much as issuing a certificate, so they never run on the request path. Package ca runs them when
+// profiles and issuers are loaded, on a sample of issued certificates, and before a ceremony.
 package zlint
 
 import (
@@ -21,9 +19,9 @@ import (
 var rfcLints = sync.OnceValues(func() (lint.Registry, error) {
 	return lint.GlobalRegistry().Filter(lint.FilterOptions{
 		IncludeSources: lint.SourceList{lint.RFC5280, lint.RFC5480, lint.RFC5891, lint.RFC8813},
-		// RFC 5280 wants the host of a URI to be a fully qualified domain name or an address (section 4.2.1.6). A trust domain stands there, which SPIFFE-ID
-		// (section 2.1) lets be any name, such as "prod"; and nobody looks it up. Package ca/lint holds it to that standard.
-		// The issuer name must repeat the subject of an existing CA, however that is encoded.
+		// RFC 5280 section 4.2.1.6 requires a URI's host to be an FQDN or an address, but SPIFFE-ID section 2.1 allows
+		// any trust domain name, such as "prod"; package ca/lint checks that instead. The issuer name must repeat the
+		// subject of an existing CA, however that is encoded.
 		ExcludeNames: []string{"e_ext_san_uri_host_not_fqdn_or_ip", "e_issuer_dn_country_not_printable_string"},
 	})
 })

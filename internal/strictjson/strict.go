@@ -1,5 +1,4 @@
-// Package strictjson owns how JSON that was stored is read and decoded. It refuses fields that nobody knows, what follows a value, and to read on for
-// ever.
+// Package strictjson reads stored JSON strictly. It rejects unknown fields and trailing data, and limits file sizes.
 package strictjson
 
 import (
@@ -11,20 +10,20 @@ import (
 	"os"
 )
 
-// Unmarshal decodes one JSON value, and refuses fields that v does not have and what follows the value.
+// Unmarshal decodes one JSON value. It rejects unknown fields and trailing data.
 func Unmarshal(data []byte, v any) error {
 	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(v); err != nil {
 		return err
 	}
-	if _, err := dec.Token(); !errors.Is(err, io.EOF) { // More takes a brace too many for the end
+	if _, err := dec.Token(); !errors.Is(err, io.EOF) { // Decoder.More would miss an extra closing brace
 		return errors.New("there is more than one JSON value")
 	}
 	return nil
 }
 
-// Read returns what a file holds, as far as one byte beyond most: whoever parses it says that it is too large.
+// Read reads at most most+1 bytes of a file, so that the caller can detect one that is too large.
 func Read(path string, most int) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -34,7 +33,7 @@ func Read(path string, most int) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, int64(most)+1))
 }
 
-// Kept decodes a file that a process keeps for its next start: at most so many bytes, and of one format, which v has in *has.
+// Kept decodes a state file of at most most bytes into v, and checks its format. has must point to v's format field.
 func Kept(data []byte, most, format int, v any, has *int) error {
 	if len(data) > most {
 		return fmt.Errorf("it is larger than %d bytes", most)

@@ -123,7 +123,7 @@ const (
 
 const noIntent = "no intent precedes it: it was signed without being logged, or the log was modified"
 
-// enter holds an entry to those before it and returns what does not fit.
+// enter checks an entry against the earlier ones, and returns any problem.
 func (l ledger) enter(f *fact, r *Report) (problem string) {
 	sum := sha256.Sum256([]byte(f.serial))
 	key := [16]byte(sum[:16])

@@ -24,17 +24,17 @@ type Found struct {
 	Entry *issuelog.Entry
 }
 
-// Query says which entries Search looks for; what is empty does not matter.
+// Query selects the entries that Search returns. Empty fields match everything.
 type Query struct {
 	Serial   string // hex
 	SPIFFEID string
 	Since    time.Time
 	From     int64                 // index of the first entry that matters
-	Keep     func(raw []byte) bool // whether an entry may matter, before it is decoded; several calls at a time
+	Keep     func(raw []byte) bool // prefilter on undecoded entries; called concurrently
 }
 
-// Search gives each entry of the tree that a query matches, in order. It reads all bundles from q.From on, and does not
-// verify them: see Log and Prove.
+// Search calls each for every matching entry, in order. It reads all bundles from q.From on, and does not verify them;
+// see Log and Prove.
 func (r *Reader) Search(ctx context.Context, q Query, each func(Found) error) error {
 	var needle []byte
 	switch {
@@ -94,8 +94,8 @@ func (r *Reader) searchBundle(n int64, needle []byte, q *Query) (found []Found, 
 	return found, nil
 }
 
-// IndexOf returns an index before which all entries are older than t, close to the first one that is not. Entries stand
-// nearly in the order of their times.
+// IndexOf returns an index before which all entries are older than t, close to the first one that is not. Entries are
+// roughly in time order.
 func (r *Reader) IndexOf(t time.Time) (int64, error) {
 	var failed error
 	n := sort.Search(int(r.bundles()), func(n int) bool {

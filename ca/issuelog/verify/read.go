@@ -15,8 +15,8 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog"
 )
 
-// Reader reads a log from its folder, also while a server writes to it. What it returns is checked only where its
-// methods say so.
+// Reader reads a log from its directory, even while a server writes to it. Its methods verify data only where they say
+// so.
 type Reader struct {
 	Dir        string
 	PublicKey  string
@@ -26,8 +26,8 @@ type Reader struct {
 	edge   map[string][]byte // partial tiles and bundle of the checkpoint: a server replaces them with every new one
 }
 
-// OpenReader reads the checkpoint of a log. An empty public key stands for the one in the folder, which whoever can
-// write to the folder can change.
+// OpenReader reads a log's checkpoint. An empty public key selects the one in the directory, which anyone with write
+// access can replace.
 func OpenReader(dir, publicKey string) (*Reader, error) {
 	if publicKey == "" {
 		var err error

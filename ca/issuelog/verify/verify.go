@@ -1,9 +1,8 @@
-// Package verify owns the reading of issuance logs: verifying all of one, proving that a serial is in it, searching it.
+// Package verify reads issuance logs: it verifies a whole log, proves that a serial is in it, and searches it. It never
+// writes or repairs a log.
 //
-// Log recomputes everything from the entries and names what does not fit. Prove makes a proof that an entry is in
-// the tree, which Proof.Check verifies without the log. They need only the folder, or the proof, and the public key.
-//
-// It refuses to write: a log that does not fit is shown, never mended.
+// Log recomputes everything from the entries and reports inconsistencies. Prove creates an inclusion proof, which
+// Proof.Check verifies without the log. Both need only the public key and the directory or proof.
 package verify
 
 import (
@@ -18,11 +17,11 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog"
 )
 
-// Config says what Log holds a log to.
+// Config configures Log.
 type Config struct {
 	Dir       string
-	PublicKey string // empty: the one in the folder
-	// Earlier, if set, is a checkpoint of the same log that somebody kept: the log should still begin with its entries.
+	PublicKey string // empty for the one in the directory
+	// Earlier is an optional earlier checkpoint of the same log. The log must still start with its entries.
 	Earlier     []byte
 	EarlierName string // of its file, for messages
 }
@@ -42,7 +41,7 @@ type Report struct {
 	More         int       `json:"moreFindings,omitempty"` // that were left out
 }
 
-// Finding is something that does not fit.
+// Finding is an inconsistency in a log.
 type Finding struct {
 	File    string `json:"file"`
 	Index   int64  `json:"index"` // of the entry, -1 for none
@@ -91,9 +90,9 @@ type difference struct {
 	unread       bool   // it is not known: the tree of entries went on with the hash in the tile
 }
 
-// Log reads all of a log and recomputes everything: the signature of the checkpoint, its root from the entries, each
-// tile, consistency with an earlier checkpoint, and what entries say of each other. An error says that it could not; what is
-// wrong with the log is in the report.
+// Log verifies a whole log: the checkpoint's signature and root, every tile, consistency with an earlier checkpoint,
+// and that each result matches its intent. Problems in the log go into the report. An error means that verification
+// could not run.
 func Log(ctx context.Context, c Config) (*Report, error) {
 	r, err := OpenReader(c.Dir, c.PublicKey)
 	if err != nil {
@@ -222,7 +221,7 @@ func (v *verifier) take(n int64, b bundle) {
 	v.checkUpper(upperE, upperH)
 }
 
-// judge holds an entry to those before it.
+// judge checks an entry against the earlier ones.
 func (v *verifier) judge(index int64, file string, f *fact) {
 	problem := f.problem
 	if problem == "" {
@@ -288,7 +287,7 @@ func (v *verifier) checkEdge() {
 	v.checkUpper(e, h)
 }
 
-// checkRoot compares both trees with the checkpoint, and says of each difference whose fault it is.
+// checkRoot compares both trees with the checkpoint, and attributes each difference to a file.
 func (v *verifier) checkRoot() {
 	want := v.r.Checkpoint.Root
 	entriesRight, hashesRight := v.entries.Root() == want, v.hashes.Root() == want
@@ -329,7 +328,7 @@ func (v *verifier) noteEarlier() {
 	}
 }
 
-// checkEarlier names a fork: two checkpoints under one key, neither of which continues the other (decision D21).
+// checkEarlier detects a fork: two checkpoints under one key, neither of which extends the other.
 func (v *verifier) checkEarlier(name string) {
 	e := v.earlier
 	switch {

@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -282,13 +283,7 @@ func (s *Service) denied(c caller, asked string, d *Denial) {
 }
 
 // shorten bounds text that came from the network before it goes into a log.
-func shorten(s string) string {
-	const most = 500
-	if len(s) <= most {
-		return s
-	}
-	return s[:most] + "..."
-}
+func shorten(s string) string { return text.Shorten(s, 500) }
 
 // outcome is the metric label of a result.
 func outcome(d *Denial) string {

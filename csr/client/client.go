@@ -29,6 +29,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -172,7 +173,7 @@ func (c *Client) token(ctx context.Context, haveSVID bool) (string, error) {
 	token, err := c.config.Token(ctx)
 	if err == nil {
 		if end, ok := TokenExpiry(token); ok && time.Now().After(end) {
-			err = fmt.Errorf("token expired at %s; check that it is being refreshed", end.UTC().Format(time.RFC3339))
+			err = fmt.Errorf("token expired at %s; check that it is being refreshed", text.Time(end))
 		}
 	}
 	if err != nil && haveSVID {

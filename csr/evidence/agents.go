@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Bounds of what an agent says.
@@ -38,7 +39,7 @@ func Check(m *chanceryv1.ConsumersState, now time.Time) error {
 	most := now.Add(ca.LeafTTLLimit + time.Hour)
 	if t := m.GetUntil(); t != nil && (t.CheckValid() != nil || t.AsTime().After(most) || t.GetSeconds() < 0) {
 		return fmt.Errorf("consumers: invalid latest SVID expiry %v; no SVID from this server expires after %s",
-			t, most.UTC().Format(time.RFC3339))
+			t, text.Time(most))
 	}
 	for _, h := range m.GetHeld() {
 		if n := len(h.GetIssuer()); n == 0 || n > maxIssuer {
@@ -47,7 +48,7 @@ func Check(m *chanceryv1.ConsumersState, now time.Time) error {
 		if t := h.GetUntil(); t == nil || t.CheckValid() != nil || t.AsTime().After(most) || t.GetSeconds() < 0 {
 			return fmt.Errorf(
 				"consumers: SVIDs of issuer %x have invalid expiry %v; no SVID from this server expires after %s",
-				h.GetIssuer(), t, most.UTC().Format(time.RFC3339))
+				h.GetIssuer(), t, text.Time(most))
 		}
 	}
 	for _, x := range m.GetLagging() {

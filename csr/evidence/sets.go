@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // aim is a goal as entries are held against it.
@@ -58,9 +59,9 @@ type verdict struct {
 	why    string
 }
 
-func stamp(end uint32) string { return time.Unix(int64(end), 0).UTC().Format(time.RFC3339) }
+func stamp(end uint32) string { return text.Time(time.Unix(int64(end), 0)) }
 
-func moment(at int64) string { return time.UnixMilli(at).UTC().Format(time.RFC3339) }
+func moment(at int64) string { return text.Time(time.UnixMilli(at)) }
 
 // judge holds a consumer against a goal. The words are made for those asked for only: ten thousand need none.
 func (e *entry) judge(a *aim, words bool) (v verdict) {

@@ -6,16 +6,17 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
+
 	"golang.org/x/sync/singleflight"
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/backoff"
 )
 
 const (
@@ -48,11 +49,10 @@ func (r *keyring) run(ctx context.Context) {
 		if err := r.reload(ctx, r.last.Load()); err != nil {
 			wait = min(wait, minReload)
 		}
-		jitter := time.Duration(rand.Int64N(int64(wait) / 5))
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(wait - jitter):
+		case <-time.After(backoff.Jitter(wait*9/10, 1.0/9)): // 80% to 100% of wait
 		}
 	}
 }

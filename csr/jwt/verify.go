@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 const (
@@ -277,11 +278,11 @@ func (v *Verifier) checkTimes(t *verdict, now time.Time) error {
 			t.audiences, v.audiences)
 	}
 	if !now.Before(t.expires) {
-		return refuse(csr.ReasonTokenExpired, "the token expired at %s", t.expires.UTC().Format(time.RFC3339))
+		return refuse(csr.ReasonTokenExpired, "the token expired at %s", text.Time(t.expires))
 	}
 	if now.Add(leeway).Before(t.notBefore) {
 		return refuse(csr.ReasonTokenExpired, "the token is not valid before %s; check for clock skew",
-			t.notBefore.UTC().Format(time.RFC3339))
+			text.Time(t.notBefore))
 	}
 	return nil
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"strings"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -19,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -212,7 +212,7 @@ func (s *Signer) draft(i *ca.Issuer, o order, id trust.ID) (*ca.Draft, error) {
 
 func tooShort(i *ca.Issuer, least time.Duration) error {
 	return fmt.Errorf("%w: the issuer's chain expires at %s, and pod certificates must be valid for at least %s",
-		ca.ErrNotReady, i.NotAfter().UTC().Format(time.RFC3339), least)
+		ca.ErrNotReady, text.Time(i.NotAfter()), least)
 }
 
 func (s *Signer) answer(o order, id trust.ID, cert *ca.Certificate, leaf *x509.Certificate, i *ca.Issuer) *Signed {
@@ -256,11 +256,7 @@ func (s *Signer) denied(r *Refusal, asked string, who audit.Requester) {
 	if !s.denials.Allow() {
 		return
 	}
-	const most = 500
-	detail := r.Detail
-	if len(detail) > most {
-		detail = strings.ToValidUTF8(detail[:most], "") + "..."
-	}
+	detail := text.Shorten(r.Detail, 500)
 	err := s.config.Log.Note(audit.Record{Event: audit.Denied, SPIFFEID: asked, Reason: r.Reason, Detail: detail, Requester: who})
 	if err != nil {
 		s.config.Logger.Error("refusal not written to the audit log", "reason", err.Error())

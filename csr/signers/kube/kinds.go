@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	certificatesv1 "k8s.io/api/certificates/v1"
@@ -13,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/chancery-project/chancery/csr/signers"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // pods are PodCertificateRequests.
@@ -132,10 +132,4 @@ func sameObject(m metav1.ObjectMeta) metav1.ObjectMeta {
 }
 
 // message bounds what goes into a condition.
-func message(s string) string {
-	const most = 1000
-	if len(s) > most {
-		return strings.ToValidUTF8(s[:most], "") + "..." // a letter may have been cut
-	}
-	return s
-}
+func message(s string) string { return text.Shorten(s, 1000) }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/csr/signers"
+	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/kube"
 )
 
@@ -298,9 +298,9 @@ func (l *line) done(ctx context.Context, r *request, err error) {
 		level("certificate request failed; will retry",
 			"resource", l.kind.resource(), "request", r.key(), "reason", err.Error())
 	}
-	pause := min(backoffFirst<<min(r.tries, 10), backoffMost)
+	pause := backoff.Backoff{Initial: backoffFirst, Max: backoffMost, Jitter: 0.5}.Delay(r.tries)
 	r.tries++
-	r.again = time.AfterFunc(pause/2+rand.N(pause), func() {
+	r.again = time.AfterFunc(pause, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if ctx.Err() == nil && l.requests[r.key()] == r && r.at == nil && !r.working {

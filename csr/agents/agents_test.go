@@ -345,8 +345,8 @@ func TestBounds(t *testing.T) {
 	for _, s := range streams {
 		report(s, 2048)
 	}
-	if _, omitted := h.Served(); omitted == 0 || h.bytes > maxPlaceBytes+200 || h.bytes < maxPlaceBytes-5000 || h.byPlace["one"] > maxPlaceBytes {
-		t.Errorf("long names of one place: %d bytes kept, %d omitted", h.bytes, omitted)
+	if _, omitted := h.Served(); omitted == 0 || h.reportBytes.used > maxPlaceBytes+200 || h.reportBytes.used < maxPlaceBytes-5000 || h.reportBytes.byPlace["one"] > maxPlaceBytes {
+		t.Errorf("long names of one place: %d bytes kept, %d omitted", h.reportBytes.used, omitted)
 	}
 	for _, s := range streams {
 		h.leave(s)
@@ -366,14 +366,14 @@ func TestBounds(t *testing.T) {
 	for _, s := range streams {
 		report(s, 2048)
 	}
-	if _, omitted := h.Served(); omitted == 0 || h.bytes > maxKeptBytes || h.bytes < maxKeptBytes-5000 {
-		t.Errorf("long names everywhere: %d bytes kept, %d omitted", h.bytes, omitted)
+	if _, omitted := h.Served(); omitted == 0 || h.reportBytes.used > maxKeptBytes || h.reportBytes.used < maxKeptBytes-5000 {
+		t.Errorf("long names everywhere: %d bytes kept, %d omitted", h.reportBytes.used, omitted)
 	}
 	for _, s := range streams {
 		h.leave(s)
 	}
-	if _, omitted := h.Served(); omitted != 0 || h.kept != 1 || h.places["one"] != 0 || len(h.byPlace) != 1 {
-		t.Errorf("after all left: %d kept, %d omitted, places %v, bytes %v", h.kept, omitted, h.places, h.byPlace)
+	if _, omitted := h.Served(); omitted != 0 || h.kept != 1 || h.slots.byPlace["one"] != 0 || len(h.reportBytes.byPlace) != 1 {
+		t.Errorf("after all left: %d kept, %d omitted, places %v, bytes %v", h.kept, omitted, h.slots.byPlace, h.reportBytes.byPlace)
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/time/rate"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/evidence"
@@ -61,29 +60,28 @@ type Config struct {
 
 // Hub sends updates to agents. Its methods are safe for concurrent use.
 type Hub struct {
-	config Config
-	start  time.Time
-	gone   prometheus.Counter
-	ending chan struct{} // closed by Close
-	end    sync.Once     // of ending
-	naming naming
-	desk   *PolicyRegistry
-	told   atomic.Pointer[func(trust.Domain)] // of unknown authorities; nil for nobody
+	config   Config
+	start    time.Time
+	gone     prometheus.Counter
+	ending   chan struct{} // closed by Close
+	end      sync.Once     // of ending
+	naming   naming
+	policies *PolicyRegistry
+	told     atomic.Pointer[func(trust.Domain)] // of unknown authorities; nil for nobody
 
-	mu      sync.Mutex // guards all below
-	current *update    // nil before the first Publish
-	news    time.Time  // when it was called last
-	changed chan struct{}
-	streams map[*stream]struct{}
-	places  map[string]int
-	kept    int            // SVIDs in reports
-	bytes   int            // of these
-	byPlace map[string]int // of these, by place
-	pushed  time.Time      // when the checkpoints below were pushed,
-	last    []string       // the last ones that all were woken for,
-	marked  uint64         // and the version of the mark
-	again   bool           // agents are to say again how they are
-	former  int            // bytes of the names of former domains, of all streams
+	mu          sync.Mutex // guards all below
+	current     *update    // nil before the first Publish
+	news        time.Time  // when it was called last
+	changed     chan struct{}
+	streams     map[*stream]struct{}
+	slots       quota     // one per stream
+	kept        int       // SVIDs in reports
+	reportBytes quota     // of these SVIDs
+	pushed      time.Time // when the checkpoints below were pushed,
+	last        []string  // the last ones that all were woken for,
+	marked      uint64    // and the version of the mark
+	again       bool      // agents are to say again how they are
+	former      int       // bytes of the names of former domains, of all streams
 
 	issuedMu sync.Mutex           // guards issued; apart from mu, since each certificate takes it
 	issued   map[holder]time.Time // when the last certificate of a holder ends
@@ -112,15 +110,12 @@ type stream struct {
 	notEnforcing       []string
 	turn               turn
 	former             []string    // names of former domains that are asked for
-	look               *time.Timer // wakes the stream
-	named              bool        // there is something to say of naming or policies,
-	paused             time.Time   // but not before
+	timer              *time.Timer // wakes the stream
+	pending            bool        // a subscriber may have resources to send
+	paused             time.Time   // no resources are sent before this time
 
-	services []*service            // that are asked for, in order; this and the next ones belong to naming's lock
-	untold   map[*service]struct{} // of these, those of which there is something new to say
-	left     bool
-
-	policies *PolicyStream
+	subscribers []subscriber  // one per resource type; immutable after join
+	policies    *PolicyStream // also in subscribers
 
 	node Node
 	pods *chanceryv1.NodePods // waiting to be sent
@@ -141,12 +136,13 @@ func New(c Config) *Hub {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	h := &Hub{
-		config: c, start: time.Now(), ending: make(chan struct{}), changed: make(chan struct{}), streams: map[*stream]struct{}{}, places: map[string]int{},
-		byPlace: map[string]int{}, issued: map[holder]time.Time{},
-		naming: naming{
-			of: c.Naming, warn: c.Logger.Warn, seldom: rate.Sometimes{Interval: time.Minute}, all: map[string]*service{}, byPlace: map[string]int{},
-		},
-		desk: NewPolicyRegistry(PolicyConfig{Follow: c.Policies.Follow, At: c.Policies.At, Logger: c.Logger}),
+		config: c, start: time.Now(), ending: make(chan struct{}), changed: make(chan struct{}),
+		streams: map[*stream]struct{}{}, issued: map[holder]time.Time{},
+		slots: newQuota(maxAgents, maxOfOnePlace), reportBytes: newQuota(maxKeptBytes, maxPlaceBytes),
+		policies: NewPolicyRegistry(PolicyConfig{Follow: c.Policies.Follow, At: c.Policies.At, Logger: c.Logger}),
+	}
+	h.naming = naming{
+		newServiceRegistry((*chanceryv1.SyncRequest).GetServices, h.naming.encodeService, c.Logger), c.Naming,
 	}
 	if c.Metrics != nil {
 		h.register(c.Metrics)
@@ -192,7 +188,7 @@ func (h *Hub) SVIDs() int {
 func (h *Hub) Ledger() *evidence.Ledger { return h.config.Ledger }
 
 // Policies returns what agents say of the policies of their workloads.
-func (h *Hub) Policies() []PolicyReport { return h.desk.Reports() }
+func (h *Hub) Policies() []PolicyReport { return h.policies.Reports() }
 
 // Again has agents say how they are, also those of which nothing has changed: they are sent what they have, and acknowledge it once
 // more. It happens with the next PushCheckpoints, as seldom as that pushes anything.

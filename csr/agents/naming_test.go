@@ -33,8 +33,14 @@ func (b *book) set(service string, ids ...string) {
 
 func newBook(h *Hub) *book {
 	b := &book{all: map[string][]string{}}
-	h.naming.of = b.of
+	h.naming.source = b.of
 	return b
+}
+
+func namingOf(s *stream) *serviceSubscriber { return s.subscribers[0].(*serviceSubscriber) }
+
+func ask(s *stream, services []string) {
+	namingOf(s).subscribe(&chanceryv1.SyncRequest{Services: services})
 }
 
 // said is what an update says of naming.
@@ -64,7 +70,7 @@ func TestNamingGoesToThoseWhoAsk(t *testing.T) {
 	}
 	send(t, web, &chanceryv1.SyncRequest{Services: []string{"foo/api", "foo/web"}})
 	send(t, other, &chanceryv1.SyncRequest{Services: []string{"foo/api"}})
-	until(t, "both ask", func() bool { h.naming.mu.Lock(); defer h.naming.mu.Unlock(); return h.naming.asked == 3 })
+	until(t, "both ask", func() bool { h.naming.mu.Lock(); defer h.naming.mu.Unlock(); return h.naming.subscriptions.used == 3 })
 	b.set("foo/web", "spiffe://td/b", "spiffe://td/a", "spiffe://td/a")
 	h.NamingChanged()
 	// Before that there was nothing to say, whatever was sent.
@@ -110,7 +116,7 @@ func TestNamingGoesToThoseWhoAsk(t *testing.T) {
 	until(t, "nothing is kept of streams that are gone", func() bool {
 		h.naming.mu.Lock()
 		defer h.naming.mu.Unlock()
-		return h.naming.asked == 0 && len(h.naming.all) == 0 && len(h.naming.byPlace) == 0
+		return h.naming.subscriptions.used == 0 && len(h.naming.all) == 0 && len(h.naming.subscriptions.byPlace) == 0
 	})
 }
 
@@ -118,7 +124,7 @@ func TestNamingGoesToThoseWhoAsk(t *testing.T) {
 func TestNamingIsEncodedOnce(t *testing.T) {
 	c := newCrowd(t, 100)
 	for _, s := range c.streams[1:] {
-		c.ask(s, []string{"foo/web"})
+		ask(s, []string{"foo/web"})
 	}
 	// A server without naming in its config says nothing: another one of the same authority may have it, and its word stands.
 	n, _, _ := c.next(c.streams[1], time.Now())
@@ -131,7 +137,7 @@ func TestNamingIsEncodedOnce(t *testing.T) {
 	for i, s := range c.streams {
 		n, changed, _ := c.next(s, time.Now().Add(time.Second))
 		if i == 0 {
-			if changed == nil || s.services != nil || n.named {
+			if changed == nil || namingOf(s).services != nil || n.resources {
 				t.Error("one who asks for nothing is told something")
 			}
 			continue
@@ -153,21 +159,21 @@ func TestNamingIsCoalesced(t *testing.T) {
 	c := newCrowd(t, 1)
 	b, s, now := newBook(c.Hub), c.streams[0], time.Now()
 	c.NamingChanged()
-	c.ask(s, []string{"foo/web"})
-	if n, _, _ := c.next(s, now); !n.named {
+	ask(s, []string{"foo/web"})
+	if n, _, _ := c.next(s, now); !n.resources {
 		t.Fatal("the first word is not told at once")
 	}
 	for i := range 10 {
 		b.set("foo/web", fmt.Sprintf("spiffe://td/%d", i))
 		c.NamingChanged("foo/web")
-		if n, _, again := c.next(s, now); n.named || !again.Equal(now.Add(namingPause)) {
+		if n, _, again := c.next(s, now); n.resources || !again.Equal(now.Add(resourceInterval)) {
 			t.Fatalf("told %v, next look at %s", n, again)
 		}
 	}
-	if n, _, _ := c.next(s, now.Add(namingPause)); !n.named || n.update != nil {
+	if n, _, _ := c.next(s, now.Add(resourceInterval)); !n.resources || n.update != nil {
 		t.Errorf("not told after the pause: %v", n)
 	}
-	if n, changed, _ := c.next(s, now.Add(time.Second)); n.named || changed == nil {
+	if n, changed, _ := c.next(s, now.Add(time.Second)); n.resources || changed == nil {
 		t.Errorf("told twice: %v", n)
 	}
 }
@@ -189,7 +195,7 @@ func TestNamingHasBounds(t *testing.T) {
 		`service "/a" is asked`:               {Services: []string{"/a"}},
 		`service "a/b/c" is asked`:            {Services: []string{"a/b/c"}},
 		`service "a/b c" is asked`:            {Services: []string{"a/b c"}},
-		"of at most 320 bytes":                {Services: []string{"a/" + strings.Repeat("x", maxService)}},
+		"of at most 320 bytes":                {Services: []string{"a/" + strings.Repeat("x", maxServiceName)}},
 		"21 trust domains":                    {UnknownAuthorities: many(maxUnknown+1, "td%d")},
 		`trust domain "TD" has the character`: {UnknownAuthorities: []string{"TD"}},
 		"21 names of former trust domains":    {FormerNames: many(maxFormer+1, "spiffe://td/%d")},
@@ -208,14 +214,17 @@ func TestNamingHasBounds(t *testing.T) {
 	b.set("foo/many", many(maxIdentities+1, "spiffe://td/%d")...)
 	c.NamingChanged()
 	s := c.come()
-	c.ask(s, []string{"foo/less", "foo/many"})
-	if got := c.parts(s); len(got) != 1 {
+	ask(s, []string{"foo/less", "foo/many"})
+	if got := namingOf(s).Parts(); len(got) != 1 {
 		t.Errorf("a list that is too long is told: %d parts", len(got))
 	}
 	for i := range 20 { // of one identity and place
-		s := &stream{id: "a", place: "a node", look: time.NewTimer(time.Hour)}
-		c.ask(s, many(maxServices, fmt.Sprintf("foo%02d/%%05d", i)))
-		if n := c.naming.byPlace[s.place]; n > maxPlaceAsked {
+		s := &stream{id: "a", place: "a node", timer: time.NewTimer(time.Hour)}
+		if err := c.join(s); err != nil {
+			t.Fatal(err)
+		}
+		ask(s, many(maxServices, fmt.Sprintf("foo%02d/%%05d", i)))
+		if n := c.naming.subscriptions.byPlace[s.place]; n > maxPlaceSubscriptions {
 			t.Fatalf("one place asks for %d services", n)
 		}
 	}
@@ -224,15 +233,15 @@ func TestNamingHasBounds(t *testing.T) {
 		b.set(name, long...)
 	}
 	s = c.come()
-	c.ask(s, many(100, "big/%03d"))
+	ask(s, many(100, "big/%03d"))
 	told, messages, now := 0, 0, time.Now()
 	for ; messages < 10; messages++ { // what does not fit into one message comes with another, and nothing twice
 		n, _, _ := c.next(s, now)
-		if !n.named {
+		if !n.resources {
 			break
 		}
-		got := c.parts(s)
-		if got.Len() > maxNaming || len(got) < 10 {
+		got := namingOf(s).Parts()
+		if got.Len() > maxBatch || len(got) < 10 {
 			t.Errorf("a message has %d bytes of %d services", got.Len(), len(got))
 		}
 		told += len(got)
@@ -297,11 +306,11 @@ func BenchmarkNamingToTenThousand(b *testing.B) {
 	now := time.Now()
 	streams := make([]*stream, 10_000)
 	for i := range streams {
-		s := &stream{id: "a", place: fmt.Sprint(i), look: time.NewTimer(time.Hour)}
+		s := &stream{id: "a", place: fmt.Sprint(i), timer: time.NewTimer(time.Hour)}
 		if err := h.join(s); err != nil {
 			b.Fatal(err)
 		}
-		h.ask(s, names)
+		ask(s, names)
 		n, _, _ := h.next(s, now)
 		if m, err := h.encode(s, n); err != nil || len(m.parts) < 20 {
 			b.Fatalf("%v, %d parts of the first word", err, len(m.parts))

@@ -37,7 +37,7 @@ func (h *Hub) sendPods(ctx context.Context, s *stream) {
 			}
 			h.mu.Lock()
 			s.pods = list
-			s.look.Reset(0)
+			s.timer.Reset(0)
 			h.mu.Unlock()
 			time.Sleep(podsInterval)
 		}

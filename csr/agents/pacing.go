@@ -67,14 +67,14 @@ type turn struct {
 
 // news is what a stream is sent.
 type news struct {
-	update  *update             // nil: naming alone
-	reissue *chanceryv1.Reissue // what it is told of SVIDs to replace
-	named   bool                // and of its services
-	pods    *chanceryv1.NodePods
+	update    *update             // nil: naming alone
+	reissue   *chanceryv1.Reissue // what it is told of SVIDs to replace
+	resources bool                // and of its services
+	pods      *chanceryv1.NodePods
 }
 
 // next returns what the stream is to be sent now; and else what is closed when there is something newer for all, and when to look
-// again, for which s.look wakes it; zero for never.
+// again, for which s.timer wakes it; zero for never.
 func (h *Hub) next(s *stream, now time.Time) (n news, changed <-chan struct{}, again time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -84,17 +84,17 @@ func (h *Hub) next(s *stream, now time.Time) (n news, changed <-chan struct{}, a
 	}
 	due, again := h.turnOf(s, u, now)
 	n.pods, s.pods = s.pods, nil
-	if n.named = s.named && !now.Before(s.paused); !due && !n.named && n.pods == nil {
-		if s.named && (again.IsZero() || s.paused.Before(again)) {
+	if n.resources = s.pending && !now.Before(s.paused); !due && !n.resources && n.pods == nil {
+		if s.pending && (again.IsZero() || s.paused.Before(again)) {
 			again = s.paused
 		}
-		if s.look.Stop(); !again.IsZero() {
-			s.look.Reset(again.Sub(now))
+		if s.timer.Stop(); !again.IsZero() {
+			s.timer.Reset(again.Sub(now))
 		}
 		return news{}, h.changed, again
 	}
-	if n.named {
-		s.named, s.paused = false, now.Add(namingPause)
+	if n.resources {
+		s.pending, s.paused = false, now.Add(resourceInterval)
 	}
 	if !due {
 		return n, nil, time.Time{}

@@ -34,7 +34,7 @@ func newCrowd(t *testing.T, n int) *crowd {
 }
 
 func (c *crowd) come() *stream {
-	s := &stream{id: "a", place: string(binary(len(c.streams))), look: time.NewTimer(time.Hour)}
+	s := &stream{id: "a", place: string(binary(len(c.streams))), timer: time.NewTimer(time.Hour)}
 	if err := c.join(s); err != nil {
 		c.t.Fatal(err)
 	}

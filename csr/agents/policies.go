@@ -30,7 +30,6 @@ const (
 	maxAll                = 100_000  // workloads of all streams,
 	maxAllBytes           = 64 << 20 // and what they and what is said of them take
 	policiesMaxPlaceBytes = maxAllBytes / 8
-	maxMessage            = 4 << 20 // and of one message
 )
 
 // PolicySubscription is what counts for one workload, change by change.
@@ -83,8 +82,7 @@ type PolicyRegistry struct {
 	entries map[string]*entry
 	streams map[*PolicyStream]struct{} // with at least one workload
 	all     int                        // workloads of all streams,
-	bytes   int                        // and what they take
-	byPlace map[string]int             // of these, by place
+	bytes   quota                      // of workloads and their reports
 	waiting bool                       // somebody looks for more to have been read
 	cache   map[uint64]weak.Pointer[policiesEncoded]
 }
@@ -133,7 +131,8 @@ func NewPolicyRegistry(c PolicyConfig) *PolicyRegistry {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	return &PolicyRegistry{
-		config: c, seldom: rate.Sometimes{Interval: time.Minute}, entries: map[string]*entry{}, streams: map[*PolicyStream]struct{}{}, byPlace: map[string]int{},
+		config: c, seldom: rate.Sometimes{Interval: time.Minute}, bytes: newQuota(maxAllBytes, policiesMaxPlaceBytes),
+		entries: map[string]*entry{}, streams: map[*PolicyStream]struct{}{},
 		cache: map[uint64]weak.Pointer[policiesEncoded]{},
 	}
 }
@@ -143,6 +142,17 @@ func NewPolicyRegistry(c PolicyConfig) *PolicyRegistry {
 func (d *PolicyRegistry) Open(agent, remote, place string, news func()) *PolicyStream {
 	return &PolicyStream{desk: d, agent: agent, remote: remote, place: place, news: news}
 }
+
+func (d *PolicyRegistry) check(m *chanceryv1.SyncRequest) error {
+	return CheckWorkloads(m.GetWorkloads())
+}
+
+func (d *PolicyRegistry) open(s *stream, wake func()) subscriber {
+	s.policies = d.Open(s.id, s.remote, s.place, wake)
+	return s.policies
+}
+
+func (s *PolicyStream) subscribe(m *chanceryv1.SyncRequest) { s.Ask(m.GetWorkloads()) }
 
 // Close forgets a stream.
 func (s *PolicyStream) Close() {
@@ -244,7 +254,7 @@ func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*it
 		return nil, err
 	}
 	it := &item{key: strings.Clone(w.GetKey()), stream: s, bytes: 2*len(name) + len(w.GetKey()) + 400}
-	if d.all >= maxAll || d.bytes+it.bytes > maxAllBytes || d.byPlace[s.place]+it.bytes > policiesMaxPlaceBytes {
+	if d.all >= maxAll || it.bytes > d.bytes.available(s.place) {
 		return nil, fmt.Errorf("subscription limit reached: %d workloads in total, and %d bytes per node or address",
 			maxAll, policiesMaxPlaceBytes)
 	}
@@ -257,20 +267,13 @@ func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*it
 	it.entry = e
 	e.items = append(e.items, it)
 	d.all++
-	d.count(s, it.bytes)
+	d.bytes.add(s.place, it.bytes)
 	d.report(it, w)
 	if e.set != nil {
 		it.untold = true
 		s.news()
 	}
 	return it, nil
-}
-
-func (d *PolicyRegistry) count(s *PolicyStream, more int) {
-	d.bytes += more
-	if d.byPlace[s.place] += more; d.byPlace[s.place] == 0 {
-		delete(d.byPlace, s.place)
-	}
 }
 
 // release forgets one workload of a stream. Caller holds mu.
@@ -281,7 +284,7 @@ func (d *PolicyRegistry) release(it *item) {
 		close(e.gone)
 	}
 	d.all--
-	d.count(it.stream, -it.bytes)
+	d.bytes.add(it.stream.place, -it.bytes)
 }
 
 // report takes over what became of a set. Caller holds mu.
@@ -298,13 +301,13 @@ func (d *PolicyRegistry) report(it *item, w *chanceryv1.PolicyWorkload) {
 		size -= 100 + len(r.GetResource()) + len(r.GetConsumer()) + len(r.GetWhy())
 	}
 	size += policiesSizeOf(w.GetNewer()) - policiesSizeOf(it.newer)
-	if d.bytes+size > maxAllBytes || d.byPlace[it.stream.place]+size > policiesMaxPlaceBytes {
+	if size > d.bytes.available(it.stream.place) {
 		return
 	}
 	it.rejections, it.newer = w.GetRejections(), w.GetNewer()
 	d.await(it)
 	it.bytes += size
-	d.count(it.stream, size)
+	d.bytes.add(it.stream.place, size)
 }
 
 // watch follows a workload until nobody asks for it any more.
@@ -346,8 +349,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 	d := s.desk
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	var out mem.BufferSlice
-	size := 0
+	var b batch
 	read := d.current(s.items)
 	readings := encodeReadings(read)
 	for _, it := range s.items {
@@ -363,15 +365,13 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 			})
 			continue
 		}
-		head := headOf(it.key, set, readings)
-		if size += len(head) + len(set.data); size > maxMessage {
+		if !b.add(mem.SliceBuffer(headOf(it.key, set, readings)), mem.SliceBuffer(set.data)) {
 			s.news()
-			return out
+			break
 		}
 		it.untold, it.trouble, it.sent, it.read = false, "", it.entry.set, read
-		out = append(out, mem.SliceBuffer(head), mem.SliceBuffer(set.data))
 	}
-	return out
+	return b.parts
 }
 
 // Fields of the messages that are written by hand, so that streams share the bytes of a set.

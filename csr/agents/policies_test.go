@@ -16,7 +16,7 @@ import (
 func TestPoliciesGoToThoseWhoAsk(t *testing.T) {
 	h, connect := start(t)
 	a := attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files")
-	h.desk = NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription { return a.Follow(w) }})
+	h.policies = NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription { return a.Follow(w) }})
 	a.Ready("files")
 	publish(t, h, crl("1"))
 	one, none := connect("spiffe://td/ns/foo/sa/web"), connect("none")

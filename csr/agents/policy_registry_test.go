@@ -137,8 +137,8 @@ func TestD26SilenceUntilAllIsRead(t *testing.T) {
 		a.Ask([]*chanceryv1.PolicyWorkload{workload("1", "api", "web-1")}) // what was on its way
 		synctest.Wait()
 		eq(t, "followed after all", len(w.attacher.Workloads()), 0)
-		if d := w.desk; len(d.entries)+len(d.streams)+d.all+d.bytes+len(d.byPlace) != 0 {
-			t.Errorf("of streams that are gone there is %d, %d, %d, %d, %v", len(d.entries), len(d.streams), d.all, d.bytes, d.byPlace)
+		if d := w.desk; len(d.entries)+len(d.streams)+d.all+d.bytes.used+len(d.bytes.byPlace) != 0 {
+			t.Errorf("of streams that are gone there is %d, %d, %d, %d, %v", len(d.entries), len(d.streams), d.all, d.bytes.used, d.bytes.byPlace)
 		}
 	})
 }
@@ -290,7 +290,7 @@ func TestPoliciesBounds(t *testing.T) {
 			if len(parts) == 0 {
 				break
 			}
-			if n := parts.Len(); n > maxMessage+1<<10 {
+			if n := parts.Len(); n > maxBatch+1<<10 {
 				t.Errorf("a message has %d bytes", n)
 			}
 			messages, sets = messages+1, sets+len(parts)/2
@@ -331,14 +331,14 @@ func TestPoliciesBounds(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute) // warnings are seldom
 		b := heavy(0)
-		if n := w.desk.byPlace["crowded"]; n > policiesMaxPlaceBytes || n < policiesMaxPlaceBytes/2 {
+		if n := w.desk.bytes.byPlace["crowded"]; n > policiesMaxPlaceBytes || n < policiesMaxPlaceBytes/2 {
 			t.Errorf("one place has %d bytes", n)
 		}
 		if !strings.Contains(w.log.String(), "there is room for") {
 			t.Errorf("the log has %s", &w.log)
 		}
 		b.Close()
-		eq(t, "after it is gone", w.desk.byPlace["crowded"], 0)
+		eq(t, "after it is gone", w.desk.bytes.byPlace["crowded"], 0)
 	})
 }
 

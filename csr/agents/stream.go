@@ -1,7 +1,6 @@
 package agents
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Caller is who opened a stream.
@@ -46,8 +46,9 @@ var ErrBusy = errors.New("too many Sync streams")
 
 // Serve serves one stream until it ends, at the latest a while after the caller's credential.
 func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
-	s := &stream{id: c.ID, node: c.Node, remote: c.Remote, place: c.ID + " " + c.Place, look: time.NewTimer(time.Hour)} // set where there is something to come
-	defer s.look.Stop()
+	s := &stream{id: c.ID, node: c.Node, remote: c.Remote, place: c.ID + " " + c.Place}
+	s.timer = time.NewTimer(time.Hour) // reset whenever something is due
+	defer s.timer.Stop()
 	if err := h.join(s); err != nil {
 		return err
 	}
@@ -85,7 +86,7 @@ func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
 		case <-over.C:
 			return &moved{"the stream reached its maximum age; reconnect", moveSpread}
 		case <-changed:
-		case <-s.look.C:
+		case <-s.timer.C:
 		}
 	}
 }
@@ -109,11 +110,11 @@ func (h *Hub) encode(s *stream, n news) (*encoded, error) {
 		}
 		m.parts = append(m.parts, mem.SliceBuffer(pods))
 	}
-	if !n.named {
+	if !n.resources {
 		return m, nil
 	}
-	for _, parts := range []mem.BufferSlice{h.parts(s), s.policies.Parts()} {
-		if m.parts == nil {
+	for _, sub := range s.subscribers {
+		if parts := sub.Parts(); m.parts == nil {
 			m.parts = parts
 		} else {
 			m.parts = append(m.parts, parts...)
@@ -125,26 +126,28 @@ func (h *Hub) encode(s *stream, n news) (*encoded, error) {
 func (h *Hub) join(s *stream) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if len(h.streams) >= maxAgents || h.places[s.place] >= maxOfOnePlace {
+	if h.slots.available(s.place) < 1 {
 		return ErrBusy
 	}
-	s.policies = h.desk.Open(s.id, s.remote, s.place, func() { h.byName(s) })
+	wake := func() { h.wake(s) }
+	for _, t := range h.resourceTypes() {
+		s.subscribers = append(s.subscribers, t.open(s, wake))
+	}
 	h.streams[s] = struct{}{}
-	h.places[s.place]++
+	h.slots.add(s.place, 1)
 	return nil
 }
 
 func (h *Hub) leave(s *stream) {
-	h.naming.leave(s)
-	s.policies.Close()
+	for _, sub := range s.subscribers {
+		sub.Close()
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.streams, s)
 	h.keep(s, nil)
 	h.keepFormer(s, nil)
-	if h.places[s.place]--; h.places[s.place] == 0 {
-		delete(h.places, s.place)
-	}
+	h.slots.add(s.place, -1)
 }
 
 // receive takes what the agent says until the stream ends.
@@ -168,8 +171,9 @@ func (h *Hub) receive(s *stream, consumers *evidence.Stream, g grpc.ServerStream
 			sendingPods = true
 			go h.sendPods(g.Context(), s)
 		}
-		h.ask(s, m.GetServices())
-		s.policies.Ask(m.GetWorkloads())
+		for _, sub := range s.subscribers {
+			sub.subscribe(m)
+		}
 		unknown = h.unknown(m.GetUnknownAuthorities(), unknown)
 		consumers.Reads(m.GetReads())
 		if err := consumers.Say(m.GetConsumers()); err != nil {
@@ -199,7 +203,12 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	if err := evidence.Check(m.GetConsumers(), time.Now()); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
-	if err := cmp.Or(checkServices(m.GetServices()), checkDomains(m), CheckWorkloads(m.GetWorkloads())); err != nil {
+	for _, t := range h.resourceTypes() {
+		if err := t.check(m); err != nil {
+			return err
+		}
+	}
+	if err := checkDomains(m); err != nil {
 		return err
 	}
 	words := m.GetNotEnforcing()
@@ -207,7 +216,7 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 		words = words[:maxWords]
 	}
 	for i := range words {
-		words[i] = shorten(words[i])
+		words[i] = text.Shorten(words[i], maxWord)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -220,7 +229,7 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	if m.GetRefused() != "" && s.refused == "" && h.gone != nil {
 		h.gone.Inc()
 	}
-	s.refused, s.notEnforcing = shorten(m.GetRefused()), words
+	s.refused, s.notEnforcing = text.Shorten(m.GetRefused(), maxWord), words
 	h.keep(s, m.GetServed())
 	h.keepFormer(s, m.GetFormerNames())
 	return nil
@@ -234,9 +243,8 @@ func sizeOf(x *chanceryv1.ServedSvid) int {
 // keep replaces the report of a stream, as far as there is room. Caller holds mu.
 func (h *Hub) keep(s *stream, served []*chanceryv1.ServedSvid) {
 	h.kept -= len(s.served)
-	h.bytes -= s.bytes
-	h.byPlace[s.place] -= s.bytes
-	room := min(maxKeptBytes-h.bytes, maxPlaceBytes-h.byPlace[s.place])
+	h.reportBytes.add(s.place, -s.bytes)
+	room := h.reportBytes.available(s.place)
 	n := 0
 	for s.bytes = 0; n < len(served) && h.kept+n < maxKept && s.bytes+sizeOf(served[n]) <= room; n++ {
 		s.bytes += sizeOf(served[n])
@@ -246,17 +254,7 @@ func (h *Hub) keep(s *stream, served []*chanceryv1.ServedSvid) {
 		s.served = slices.Clone(s.served)
 	}
 	h.kept += n
-	h.bytes += s.bytes
-	if h.byPlace[s.place] += s.bytes; h.byPlace[s.place] == 0 {
-		delete(h.byPlace, s.place)
-	}
-}
-
-func shorten(s string) string {
-	if len(s) <= maxWord {
-		return s
-	}
-	return strings.ToValidUTF8(s[:maxWord], "") + "..."
+	h.reportBytes.add(s.place, s.bytes)
 }
 
 // APIs as Issued has them.

@@ -2,7 +2,6 @@ package client
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -37,13 +36,12 @@ type FederationConfig struct {
 // Federation are the bundles of foreign trust domains. They are safe for concurrent use.
 type Federation struct {
 	config FederationConfig
-	file   *CacheFile
+	file   tableFile
 
 	mu      sync.Mutex // guards all below
 	signed  trust.SignedFederation
 	word    *word // what signed says; nil before the first
-	changed chan struct{}
-	dirty   bool // the file has not all of it
+	changed signal
 }
 
 // word is what was said, read.
@@ -67,9 +65,10 @@ func OpenFederation(c FederationConfig) *Federation {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	d := &Federation{config: c, changed: make(chan struct{})}
-	d.file = &CacheFile{
-		Path: c.File, Logger: c.Logger, Useless: "cannot load the cached federated bundles; federated trust domains are not trusted until a server " +
+	d := &Federation{config: c}
+	d.file.CacheFile = CacheFile{
+		Path: c.File, Logger: c.Logger,
+		Useless: "cannot load the cached federated bundles; federated trust domains are not trusted until a server " +
 			"sends them",
 		Lost: "cannot save the federated bundles; a restart would load the previous ones",
 	}
@@ -175,9 +174,10 @@ func (d *Federation) Take(m *chanceryv1.SignedFederation) error {
 	default:
 		return fmt.Errorf("the same key signed two different sets of federated bundles of version %d", next.version)
 	}
-	if d.signed, d.word, d.dirty = s, next, true; !same {
-		close(d.changed)
-		d.changed = make(chan struct{})
+	d.signed, d.word = s, next
+	d.file.dirty.Store(true)
+	if !same {
+		d.changed.notify()
 	}
 	d.save()
 	return nil
@@ -186,8 +186,8 @@ func (d *Federation) Take(m *chanceryv1.SignedFederation) error {
 // save writes the file if it lacks something. What cannot be written counts in memory, and is tried again with the next update that
 // comes. mu is held.
 func (d *Federation) save() {
-	d.dirty = d.dirty && !d.file.Write(func() ([]byte, error) {
-		return json.Marshal(&file{Format: foreignFormat, Federation: d.signed.Federation, Signature: d.signed.Signature, Key: d.signed.Key})
+	d.file.flush(func() (any, error) {
+		return &file{foreignFormat, d.signed.Federation, d.signed.Signature, d.signed.Key}, nil
 	})
 }
 
@@ -196,7 +196,7 @@ func (d *Federation) Bundles() ([]*trust.Bundle, <-chan struct{}) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.word == nil {
-		return nil, d.changed
+		return nil, d.changed.wait()
 	}
-	return slices.Clip(d.word.bundles), d.changed
+	return slices.Clip(d.word.bundles), d.changed.wait()
 }

@@ -27,7 +27,7 @@ func TestPacing(t *testing.T) {
 	}
 	down, unknown := errors.New("connection refused"), status.Error(codes.Unimplemented, "unknown method Sync")
 	for range 200 { // of random draws
-		p := pacing{backoff: firstBackoff}
+		var p pacing
 		step := func(what string, err error, lived, least, most time.Duration, says bool) {
 			t.Helper()
 			wait, say := p.after(err, lived)

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -45,17 +44,16 @@ type NamingConfig struct {
 // NamingTable is safe for concurrent use.
 type NamingTable struct {
 	config NamingConfig
-	file   *CacheFile
+	file   tableFile
 
 	mu      sync.Mutex // guards all below
 	all     map[string]*entry
-	leaving int           // of these, those that are forgotten with the next look of Asked
-	asked   []string      // their names in order; nil: to be made
-	asks    chan struct{} // closed when asked is another one
-	waiting bool          // that is about to be told
+	leaving int      // of these, those that are forgotten with the next look of Asked
+	asked   []string // their names in order; nil: to be made
+	asks    signal   // closed when asked is another one
+	waiting bool     // that is about to be told
 	known   map[string][]trust.ID
-	changed chan struct{} // closed when known is another one
-	dirty   bool          // the file has not all of it
+	changed signal // closed when known is another one
 	refused map[string]string
 }
 
@@ -84,11 +82,12 @@ func OpenNaming(c NamingConfig) *NamingTable {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	t := &NamingTable{
-		config: c, all: map[string]*entry{}, asks: make(chan struct{}), changed: make(chan struct{}), known: map[string][]trust.ID{}, refused: map[string]string{},
+		config: c, all: map[string]*entry{}, known: map[string][]trust.ID{}, refused: map[string]string{},
 	}
-	t.file = &CacheFile{
-		Path: c.File, Logger: c.Logger, Useless: "cannot load the cached secure naming data; proxies wait until a server sends it",
-		Lost: "cannot save the secure naming data; a restart would load the previous data",
+	t.file.CacheFile = CacheFile{
+		Path: c.File, Logger: c.Logger,
+		Useless: "cannot load the cached secure naming data; proxies wait until a server sends it",
+		Lost:    "cannot save the secure naming data; a restart would load the previous data",
 	}
 	t.file.Read(namingMaxFile, t.parse)
 	return t
@@ -220,9 +219,9 @@ func (t *NamingTable) set(known map[string][]trust.ID) {
 	if maps.EqualFunc(known, t.known, slices.Equal) {
 		return
 	}
-	t.known, t.dirty = known, true
-	close(t.changed)
-	t.changed = make(chan struct{})
+	t.known = known
+	t.file.dirty.Store(true)
+	t.changed.notify()
 }
 
 // ask has servers told, a little later, that something else is asked for. mu is held.
@@ -235,8 +234,7 @@ func (t *NamingTable) ask() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.waiting = false
-		close(t.asks)
-		t.asks = make(chan struct{})
+		t.asks.notify()
 	})
 }
 
@@ -248,7 +246,7 @@ func (t *NamingTable) Asked() ([]string, <-chan struct{}) {
 	if t.asked == nil {
 		t.look()
 	}
-	return t.asked, t.asks
+	return t.asked, t.asks.wait()
 }
 
 // look makes the list of what is asked for. mu is held.
@@ -282,7 +280,7 @@ func (t *NamingTable) look() {
 func (t *NamingTable) Known() (map[string][]trust.ID, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.known, t.changed
+	return t.known, t.changed.wait()
 }
 
 // Take takes over what a server says of some services. What is unknown nobody may serve.
@@ -347,28 +345,17 @@ func (t *NamingTable) sweep(now time.Time) {
 }
 
 // save writes the file if it lacks something.
-func (t *NamingTable) save() {
+func (t *NamingTable) save() { t.file.flush(t.snapshot) }
+
+// snapshot returns the contents of the cache file: as many subscribed services as fit its size limit.
+func (t *NamingTable) snapshot() (any, error) {
 	t.mu.Lock()
-	known, dirty := t.known, t.dirty
-	if dirty && t.leaving > 0 {
+	known := t.known
+	if t.leaving > 0 {
 		known = maps.Clone(known)
 		maps.DeleteFunc(known, func(name string, _ []trust.ID) bool { return t.all[name].gone })
 	}
-	t.dirty = false
 	t.mu.Unlock()
-	if !dirty {
-		return
-	}
-	if t.file.Write(func() ([]byte, error) { return encode(known) }) {
-		return
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.dirty = true
-}
-
-// encode writes what is known, as far as it would be read.
-func encode(known map[string][]trust.ID) ([]byte, error) {
 	c := namingFile{Format: namingFormat, Services: []service{}}
 	size := 0
 	for _, name := range slices.Sorted(maps.Keys(known)) {
@@ -382,5 +369,5 @@ func encode(known map[string][]trust.ID) ([]byte, error) {
 		}
 		c.Services = append(c.Services, s)
 	}
-	return json.Marshal(&c)
+	return &c, nil
 }

@@ -7,12 +7,17 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/internal/backoff"
 )
+
+// jitter spreads the reconnections of a fleet whose server came back.
+const jitter = 0.5
 
 // pacing spaces the tries of Sync.
 type pacing struct {
-	backoff time.Duration
-	told    bool // that the server does not know Sync
+	failures int
+	told     bool // that the server does not know Sync
 }
 
 // after returns how long to wait after a stream that has lived for a while, and what to say; nothing if it was said, or if
@@ -23,21 +28,21 @@ func (p *pacing) after(err error, lived time.Duration) (wait time.Duration, say 
 			say = "the server does not support Sync; revocations will not reach this agent"
 		}
 		p.told = true
-		return jitter(withoutSync), say
+		return backoff.Jitter(withoutSync, jitter), say
 	}
 	p.told = false
 	if lived > steady {
-		p.backoff = firstBackoff
+		p.failures = 0
 	}
 	r, refused := errors.AsType[*Refused](err)
 	if !refused || r.Code == codes.Unavailable {
-		p.backoff = min(p.backoff, outageBackoff)
+		p.failures = min(p.failures, outageFailures)
 	}
-	wait = jitter(p.backoff)
+	wait = backoff.Backoff{Initial: firstBackoff, Max: maxBackoff, Jitter: jitter}.Delay(p.failures)
 	if refused && r.After > 0 {
 		wait += min(r.After, maxBackoff)
 	}
-	p.backoff = min(2*p.backoff, maxBackoff)
+	p.failures++
 	switch {
 	case refused && r.Reason == reasonMove:
 		return wait, ""
@@ -48,6 +53,3 @@ func (p *pacing) after(err error, lived time.Duration) (wait time.Duration, say 
 	}
 	return wait, "not connected to the server; keeping the last good roots and CRLs"
 }
-
-// jitter spreads a fleet whose server came back: from a half to one and a half.
-func jitter(d time.Duration) time.Duration { return d/2 + mrand.N(d) }

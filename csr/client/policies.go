@@ -10,12 +10,12 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/strictjson"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -59,7 +59,7 @@ type PolicyConfig struct {
 // PolicyTable is safe for concurrent use.
 type PolicyTable struct {
 	config PolicyConfig
-	file   *CacheFile
+	file   tableFile
 
 	mu       sync.Mutex // guards all below
 	workload policy.Workload
@@ -69,12 +69,11 @@ type PolicyTable struct {
 	ours     bool           // it came from the server that is talked to
 	taken    uint64         // generation, of that server, that all have; 0 for none
 	refused  *PolicyRefused // what came last, if it was; nil if it was not
-	asks     chan struct{}  // closed when something else is to be said
+	asks     signal         // closed when something else is to be said
 	known    readings       // of the set, and of those before
 	older    *waits         // what came last, if it was refused as older; else nil
 	waited   time.Duration  // of olderGrace, before older.from
 	waits    chan struct{}  // full when older is something else
-	dirty    bool           // the file lacks something
 	wake     chan struct{}  // full when Run should look
 }
 
@@ -96,11 +95,12 @@ func OpenPolicies(c PolicyConfig) *PolicyTable {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	t := &PolicyTable{config: c, asks: make(chan struct{}), wake: make(chan struct{}, 1), waits: make(chan struct{}, 1)}
+	t := &PolicyTable{config: c, wake: make(chan struct{}, 1), waits: make(chan struct{}, 1)}
 	t.workload, t.key = c.Workload, keyOf(c.Workload)
-	t.file = &CacheFile{
-		Path: c.File, Logger: c.Logger, Useless: "cannot load the cached policies; all requests are denied until a server sends policies",
-		Lost: "cannot save the policies; a restart would load the previous ones",
+	t.file.CacheFile = CacheFile{
+		Path: c.File, Logger: c.Logger,
+		Useless: "cannot load the cached policies; all requests are denied until a server sends policies",
+		Lost:    "cannot save the policies; a restart would load the previous ones",
 	}
 	t.file.Read(policiesMaxFile, t.load)
 	return t
@@ -184,13 +184,7 @@ func (t *PolicyTable) Leave() {
 func (t *PolicyTable) forget() {
 	t.ours, t.taken, t.refused = false, 0, nil
 	t.stopWaiting()
-	t.tell()
-}
-
-// tell has the server told. mu is held.
-func (t *PolicyTable) tell() {
-	close(t.asks)
-	t.asks = make(chan struct{})
+	t.asks.notify()
 }
 
 // Asked returns what is asked for and what has become of it, and a channel that is closed when that is something else.
@@ -216,14 +210,17 @@ func (t *PolicyTable) Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
 		generation = t.set.Generation
 	}
 	if r := t.refused; r != nil {
-		w.Rejections = append(w.Rejections, &chanceryv1.PolicyRejection{Generation: r.Generation, Consumer: "the agent", Why: policiesClip(r.Why, maxWhy)})
+		w.Rejections = append(w.Rejections, &chanceryv1.PolicyRejection{
+			Generation: r.Generation, Consumer: "the agent", Why: text.Clip(r.Why, maxWhy),
+		})
 	}
 	for _, r := range state.Rejections[:min(len(state.Rejections), maxRejections-len(w.Rejections))] {
 		w.Rejections = append(w.Rejections, &chanceryv1.PolicyRejection{
-			Generation: generation, Resource: policiesClip(r.GetResource(), maxResource), Consumer: policiesClip(r.GetConsumer(), maxResource), Why: policiesClip(r.GetWhy(), maxWhy),
+			Generation: generation, Resource: text.Clip(r.GetResource(), maxResource),
+			Consumer: text.Clip(r.GetConsumer(), maxResource), Why: text.Clip(r.GetWhy(), maxWhy),
 		})
 	}
-	return []*chanceryv1.PolicyWorkload{w}, t.asks
+	return []*chanceryv1.PolicyWorkload{w}, t.asks.wait()
 }
 
 // settle notes which generation all who enforce policies have, and returns it. mu is held.
@@ -251,7 +248,7 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 	if s.GetKey() != t.key { // that was a while ago
 		return
 	}
-	defer t.tell()
+	defer t.asks.notify()
 	set, err := t.read(s.GetSet())
 	if err == nil && set.Generation != s.GetGeneration() {
 		err = fmt.Errorf("the policy set has generation %d, but the update declares %d",
@@ -284,15 +281,15 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 			"for", olderGrace.String(), "reason", anyway.Error())
 	}
 	known := t.known.with(said, anyway != nil)
-	t.dirty = t.dirty || news || !maps.Equal(known, t.known)
+	if news || !maps.Equal(known, t.known) {
+		t.file.dirty.Store(true)
+		t.look()
+	}
 	t.set, t.number, t.ours, t.refused, t.known = set, number, true, nil, known
 	t.stopWaiting()
 	// A server that cannot read still has what was there before a restore: its word is no sign that there was none.
 	if anyway != nil || !slices.ContainsFunc(s.GetReadings(), (*chanceryv1.PolicyReading).GetFailing) {
 		t.waited = 0
-	}
-	if t.dirty {
-		t.look()
 	}
 }
 
@@ -344,7 +341,7 @@ func (t *PolicyTable) Run(ctx context.Context) error {
 		for changed := (<-chan struct{})(nil); ctx.Err() == nil; pause(ctx, sayEvery, changed) {
 			_, changed = t.config.State() // before it is said, so that nothing falls between
 			t.mu.Lock()
-			t.tell()
+			t.asks.notify()
 			t.mu.Unlock()
 		}
 	})
@@ -359,7 +356,7 @@ func (t *PolicyTable) Run(ctx context.Context) error {
 }
 
 // pause waits for a while, and then for a signal.
-func pause(ctx context.Context, d time.Duration, signal <-chan struct{}) {
+func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 	select {
 	case <-ctx.Done():
 		return
@@ -367,23 +364,15 @@ func pause(ctx context.Context, d time.Duration, signal <-chan struct{}) {
 	}
 	select {
 	case <-ctx.Done():
-	case <-signal:
+	case <-wake:
 	}
 }
 
 // save writes the file if it lacks something. What cannot be written counts in memory, and is tried again.
 func (t *PolicyTable) save() {
-	t.mu.Lock()
-	set, known, dirty := t.set, t.known, t.dirty
-	t.dirty = false
-	t.mu.Unlock()
-	if !dirty || t.file.Write(func() ([]byte, error) { return policiesEncode(set, known) }) {
-		return
+	if !t.file.flush(t.snapshot) {
+		t.look()
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.dirty = true
-	t.look()
 }
 
 // look has Run save what there is. mu is held.
@@ -394,12 +383,14 @@ func (t *PolicyTable) look() {
 	}
 }
 
-func policiesEncode(set *policy.Set, known readings) ([]byte, error) {
+// snapshot returns the contents of the cache file.
+func (t *PolicyTable) snapshot() (any, error) {
+	t.mu.Lock()
+	set, known := t.set, t.known
+	t.mu.Unlock()
 	data, err := set.Encode()
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(&policiesFile{policiesFormat, data, known.list()})
+	return &policiesFile{policiesFormat, data, known.list()}, nil
 }
-
-func policiesClip(s string, n int) string { return strings.ToValidUTF8(s[:min(len(s), n)], "") }

@@ -24,6 +24,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -31,9 +32,9 @@ import (
 const (
 	firstBackoff = 500 * time.Millisecond
 	maxBackoff   = time.Minute
-	// outageBackoff caps the backoff while no server is available. With jitter and a dial that times out, an agent
-	// reconnects within 10 s of a server's return.
-	outageBackoff = 4 * time.Second
+	// outageFailures caps the backoff at 4 s while no server is available. With jitter and a dial that times out, an
+	// agent reconnects within 10 s of a server's return.
+	outageFailures = 3
 	// steady is how long a stream must have lived for the next try to come soon.
 	steady = 10 * time.Second
 	// withoutSync is how long Sync leaves a server alone that does not know it.
@@ -121,7 +122,7 @@ func (c *Client) Restore(u *chanceryv1.SyncUpdate) (*trust.Bundle, error) {
 // An update that fails any check is refused as a whole: the last good one stays. A server that does not know Sync is
 // asked again from time to time.
 func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
-	p := pacing{backoff: firstBackoff}
+	var p pacing
 	warnings := rate.NewLimiter(rate.Every(time.Minute), 10)
 	for ctx.Err() == nil {
 		began := time.Now()
@@ -161,6 +162,7 @@ type talk struct {
 	config SyncConfig
 	stream grpc.BidiStreamingClient[chanceryv1.SyncRequest, chanceryv1.SyncUpdate]
 	opened time.Time
+	types  []resourceType
 	known  logs // that were seen before
 
 	state, sent *chanceryv1.SyncRequest // what is to be said, and what was said last; nil before
@@ -173,6 +175,7 @@ type talk struct {
 	behind      time.Time              // since when that, or what answers have brought, is newer than what this stream brings; zero: it is not
 	patience    time.Duration          // with that
 	leave       func()                 // makes the connection unknown to other calls; nil before the first update
+	unwatch     func()                 // stops watching the subscriptions of the last request
 	looked      *trust.Bundle          // that the server's certificate was last held against; nil: none
 	foreign     string                 // what was wrong last with what was said of foreign trust domains
 	disowned    <-chan time.Time       // ends the stream, whose server is vouched for no longer; nil for none
@@ -183,15 +186,18 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	w := &talk{Client: c, config: s, known: c.seen(), opened: time.Now(), state: new(chanceryv1.SyncRequest),
-		patience: cmp.Or(c.config.behind, behindTime)}
+		types: c.config.resourceTypes(), unwatch: func() {}, patience: cmp.Or(c.config.behind, behindTime)}
 	w.patience += mrand.N(w.patience / 2) // a fleet should not leave all at once
 	w.stream, err = chanceryv1.NewIssuanceClient(conn).Sync(ctx, grpc.MaxCallRecvMsgSize(maxUpdate))
 	if err != nil {
 		return false, refusedBy(err)
 	}
-	if p := c.config.Policies; p != nil {
-		defer p.Leave()
-	}
+	defer func() {
+		w.unwatch()
+		for _, r := range w.types {
+			r.disconnected()
+		}
+	}()
 	updates, ended := receive(ctx, w.stream)
 	patience := firstUpdate
 	if !t.last {
@@ -224,8 +230,7 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 		case <-next.changed:
 			w.retry()
 		case <-next.moved:
-		case <-next.asked:
-		case <-next.ruled:
+		case <-next.subscriptions:
 		case <-next.wait:
 			if s.Pods != nil {
 				w.retry() // changes of the served SVIDs were not watched meanwhile
@@ -251,11 +256,8 @@ func (w *talk) hear(u *chanceryv1.SyncUpdate) {
 	if w.config.Pods != nil && u.GetNode() != nil {
 		w.config.Pods(u.GetNode())
 	}
-	if t := w.Client.config.Naming; t != nil {
-		t.Take(u.GetNaming())
-	}
-	if p := w.Client.config.Policies; p != nil {
-		p.Take(u.GetPolicies())
+	for _, r := range w.types {
+		r.receive(u)
 	}
 	if u.GetVersion() == 0 {
 		return
@@ -293,11 +295,10 @@ func (w *talk) takeForeign(m *chanceryv1.SignedFederation) {
 
 // cues are what to wait for before something is said.
 type cues struct {
-	changed <-chan struct{} // of what is served,
-	moved   <-chan struct{} // of consumers,
-	asked   <-chan struct{} // of the services that are asked for,
-	ruled   <-chan struct{} // and of workloads and their policies
-	wait    <-chan time.Time
+	changed       <-chan struct{} // of what is served,
+	moved         <-chan struct{} // of consumers,
+	subscriptions <-chan struct{}
+	wait          <-chan time.Time
 }
 
 // say tells the server what has changed. What is known of consumers alone is said at most once a second, but at once when the last
@@ -315,12 +316,8 @@ func (w *talk) say() (next cues, err error) {
 	if w.config.Consumers != nil {
 		w.state.Consumers, next.moved = w.config.Consumers()
 	}
-	if t := w.Client.config.Naming; t != nil {
-		w.state.Services, next.asked = t.Asked()
-	}
-	if p := w.Client.config.Policies; p != nil {
-		w.state.Workloads, next.ruled = p.Asked()
-	}
+	w.unwatch()
+	next.subscriptions, w.unwatch = subscribe(w.types, w.state)
 	if w.config.Names != nil {
 		unknown, former := w.config.Names()
 		w.state.UnknownAuthorities, w.state.FormerNames = unknown[:min(len(unknown), maxNames)], former[:min(len(former), maxNames)]
@@ -445,7 +442,7 @@ func (w *talk) take(u *chanceryv1.SyncUpdate) {
 	}
 	if err != nil {
 		again := w.open == u && w.state.GetRefused() != ""
-		w.open, w.state.Refused = u, clip(err.Error(), maxRefusal)
+		w.open, w.state.Refused = u, text.Clip(err.Error(), maxRefusal)
 		if !again || w.why != err.Error() {
 			metrics.updates.WithLabelValues("refused").Inc()
 			logger.Error("rejected roots and CRLs from the server; keeping the last good ones",
@@ -491,8 +488,8 @@ func (w *talk) look() {
 // late returns what ends the stream if its server stays behind another one; nil if it is not.
 func (w *talk) late() <-chan time.Time {
 	newest := w.Client.config.Anchor.Bundle()
-	p := w.Client.config.Policies
-	if !w.older && (p == nil || !p.Older()) && (w.newest == 0 || newest == nil || newest.Generation() <= w.newest) {
+	stale := w.older || slices.ContainsFunc(w.types, resourceType.stale)
+	if !stale && (w.newest == 0 || newest == nil || newest.Generation() <= w.newest) {
 		w.behind = time.Time{}
 		return nil
 	}
@@ -530,15 +527,7 @@ func (s *SyncConfig) notEnforcing() []string {
 	texts := s.NotEnforcing()
 	texts = texts[:min(len(texts), 20)]
 	for i, t := range texts {
-		texts[i] = clip(t, 200)
+		texts[i] = text.Clip(t, 200)
 	}
 	return texts
-}
-
-// clip bounds a text and keeps it UTF-8.
-func clip(s string, n int) string {
-	if len(s) > n {
-		s = s[:n]
-	}
-	return strings.ToValidUTF8(s, "")
 }

@@ -1,0 +1,74 @@
+package agents
+
+import (
+	"time"
+
+	"google.golang.org/grpc/mem"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+)
+
+const (
+	// maxBatch limits the bytes that one resource type contributes to an update.
+	maxBatch = 4 << 20
+	// resourceInterval is the minimum time between two updates with resources on one stream. It coalesces the many
+	// changes of a rollout.
+	resourceInterval = 50 * time.Millisecond
+)
+
+// resourceType is a kind of resource that agents subscribe to over Sync.
+//
+// Resources are sent only to their subscribers, and only when they change. They do not need a new version: an update
+// with version 0 carries resources alone, so roots and CRLs, which can be megabytes, are not resent for a rollout. An
+// agent keeps what an update does not mention. A type whose source is missing or not synced must therefore send
+// nothing, because another server may have sent good data.
+//
+// To add a type, implement this interface and list it in Hub.resourceTypes. If its resources are named after services,
+// embed a serviceRegistry, as naming does.
+type resourceType interface {
+	// check validates the type's fields of a request. An error closes the stream.
+	check(*chanceryv1.SyncRequest) error
+	// open returns the type's state for a new stream. The subscriber calls wake whenever Parts may return something.
+	// Since wake takes the hub's lock, the type's own lock is ordered before it; open is called with the hub's lock
+	// held and must take no lock.
+	open(s *stream, wake func()) subscriber
+}
+
+// subscriber tracks the subscriptions of one stream to one resource type.
+type subscriber interface {
+	// subscribe replaces the subscriptions with those of a request that has passed check.
+	subscribe(*chanceryv1.SyncRequest)
+	// Parts returns the pending resources as encoded fields of a SyncUpdate. If they exceed one batch, it calls wake.
+	Parts() mem.BufferSlice
+	// Close releases the subscriptions. Later calls of subscribe do nothing.
+	Close()
+}
+
+// resourceTypes lists the types in the order in which they appear in an update.
+func (h *Hub) resourceTypes() []resourceType { return []resourceType{&h.naming, h.policies} }
+
+// wake schedules an update with the stream's pending resources.
+func (h *Hub) wake(s *stream) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !s.pending {
+		s.pending = true
+		s.timer.Reset(max(0, time.Until(s.paused)))
+	}
+}
+
+// batch collects the resources of one type for one update. It does not copy them, so streams share the bytes.
+type batch struct {
+	parts mem.BufferSlice
+	size  int
+}
+
+// add appends the parts of one resource, or returns false if they do not fit.
+func (b *batch) add(parts ...mem.Buffer) bool {
+	size := b.size + mem.BufferSlice(parts).Len()
+	if size > maxBatch {
+		return false
+	}
+	b.parts, b.size = append(b.parts, parts...), size
+	return true
+}

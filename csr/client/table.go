@@ -1,0 +1,53 @@
+package client
+
+import (
+	"encoding/json"
+	"sync/atomic"
+)
+
+// A table holds the last good resources of one type: NamingTable, PolicyTable and Federation are tables. Its contents
+// stay in effect until a server sends valid replacements, across outages and, through a tableFile, across restarts.
+
+// tableFile is the cache file of a table. It tracks whether the table has unsaved changes.
+type tableFile struct {
+	CacheFile
+	dirty atomic.Bool // set by the table, under the same lock as the change
+}
+
+// flush writes the JSON of what snapshot returns, if there are unsaved changes. It returns false if the write failed;
+// the changes then stay in effect in memory, and the next flush tries again. Calls must not overlap.
+func (f *tableFile) flush(snapshot func() (any, error)) bool {
+	if !f.dirty.Swap(false) {
+		return true
+	}
+	saved := f.Write(func() ([]byte, error) {
+		content, err := snapshot()
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(content)
+	})
+	if !saved {
+		f.dirty.Store(true)
+	}
+	return saved
+}
+
+// signal announces the changes of a table to any number of readers. The table's lock guards it. The zero value is
+// ready to use.
+type signal struct{ next chan struct{} }
+
+// wait returns a channel that the next notify closes.
+func (s *signal) wait() <-chan struct{} {
+	if s.next == nil {
+		s.next = make(chan struct{})
+	}
+	return s.next
+}
+
+func (s *signal) notify() {
+	if s.next != nil {
+		close(s.next)
+		s.next = nil
+	}
+}

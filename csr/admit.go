@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// admit waits until a request of the caller may be worked on. Without a denial, s.admission.Release must follow.
+// admit waits for an admission slot. Unless it returns a denial, the caller must call s.admission.Release.
 func (s *Service) admit(ctx context.Context, c caller) *Denial {
 	err := s.admission.Acquire(ctx, admission.Request{Node: c.place(), Identity: s.same(c.ID).String(), Ends: c.svidEnds})
 	if err == nil {
@@ -27,7 +27,8 @@ func (s *Service) admit(ctx context.Context, c caller) *Denial {
 	return d
 }
 
-// same returns an identity in the trust domain that the line is now: in each of its domains it is the same.
+// canonical returns an identity in the CA's current trust domain. During a migration, the same path in either domain is
+// one identity.
 func (s *Service) same(id trust.ID) trust.ID {
 	if td := s.present(); id.Domain() != td && !id.IsZero() {
 		return id.WithDomain(td)

@@ -19,19 +19,19 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// DefaultMaxRenewalAge is how long after its last token an SVID may renew itself by certificate (decision D16).
+// DefaultMaxRenewalAge is how long after its last token an SVID may renew by certificate.
 const DefaultMaxRenewalAge = 24 * time.Hour
 
-// defaultRetry is when to try again where nobody knows better.
+// defaultRetry is the retry hint when no better estimate exists.
 const defaultRetry = time.Second
 
-// ClusterConfig is one cluster whose workloads may ask.
+// ClusterConfig configures a cluster whose workloads may request certificates.
 type ClusterConfig struct {
 	Cluster       Cluster
 	MaxRenewalAge time.Duration // 0 = DefaultMaxRenewalAge
 }
 
-// credentialsOf is what a call brings along.
+// credentialsOf holds the credentials that a call presents.
 type credentialsOf struct {
 	token   string
 	cluster string // metadata clusterid; empty if absent
@@ -41,7 +41,7 @@ type credentialsOf struct {
 
 func readCredentials(ctx context.Context) (credentialsOf, *Denial) {
 	var c credentialsOf
-	if p, ok := peer.FromContext(ctx); ok { // first, so that a refusal of the rest names its sender
+	if p, ok := peer.FromContext(ctx); ok { // first, so that later refusals can name the sender
 		c.remote = p.Addr.String()
 		if info, ok := p.AuthInfo.(credentials.TLSInfo); ok {
 			c.certs = info.State.PeerCertificates
@@ -69,18 +69,18 @@ func unauthenticated(reason, format string, args ...any) *Denial {
 	return &Denial{Code: codes.Unauthenticated, Reason: reason, Detail: fmt.Sprintf(format, args...)}
 }
 
-// caller is a Caller with what its new certificate will say of its last token (decision D16).
+// caller is a Caller with the attestation that its new certificate will carry.
 type caller struct {
 	Caller
 	attestation ca.Attestation
 	remote      string
-	shown       *x509.Certificate     // by which the caller authenticated; nil for a token
-	paths       [][]*x509.Certificate // from it to roots; likewise
-	svidEnds    time.Time             // as the request says, or of the certificate that the connection shows, verified or not: for admission only
+	shown       *x509.Certificate     // the certificate that the caller authenticated with; nil for a token
+	paths       [][]*x509.Certificate // its verified chains; nil for a token
+	svidEnds    time.Time             // from the request or the client certificate; unverified, and used only for admission
 }
 
-// authenticate finds out who calls. A token comes first, since it renews the attestation; where it is refused, and
-// the call also shows a valid SVID, the SVID is taken: the token of a long-lived machine may have run out.
+// authenticate identifies the caller. A token takes precedence, because it renews the attestation. If the token is
+// rejected and the call also presents a valid SVID, the SVID is used: a long-lived machine's token may have expired.
 func (s *Service) authenticate(ctx context.Context) (caller, *Denial) {
 	cred, denial := readCredentials(ctx)
 	if denial != nil {
@@ -105,15 +105,15 @@ func (s *Service) authenticate(ctx context.Context) (caller, *Denial) {
 		}
 		return c, nil
 	}
-	if denial != nil && certDenial.Code == codes.Unauthenticated { // of two final refusals the token's says more
+	if denial != nil && certDenial.Code == codes.Unauthenticated { // of two permanent denials, the token's is more informative
 		denial = &Denial{Code: denial.Code, Reason: denial.Reason, Detail: denial.Detail + "; and the client certificate: " + certDenial.Error()}
 		return caller{remote: cred.remote}, denial
 	}
 	return caller{remote: cred.remote}, certDenial
 }
 
-// authenticateApart is authenticate on a goroutine of its own. Reading tokens and certificates takes a stack many times as large as a
-// stream needs that is silent for half an hour, and a stack that has grown stays with its goroutine.
+// authenticateApart runs authenticate on a separate goroutine. Parsing tokens and certificates grows the stack to many
+// times what an idle stream needs, and a grown stack stays with its goroutine.
 func (s *Service) authenticateApart(ctx context.Context) (c caller, d *Denial) {
 	var failed any
 	done := make(chan struct{})
@@ -123,13 +123,13 @@ func (s *Service) authenticateApart(ctx context.Context) (c caller, d *Denial) {
 		c, d = s.authenticate(ctx)
 	}()
 	if <-done; failed != nil {
-		panic(failed) // of the call that met it
+		panic(failed) // in the calling goroutine
 	}
 	return c, d
 }
 
-// warnOfToken says that a certificate stood in for a token: what is wrong with the token, such as an audience that was
-// taken out of the config, would else show only once certificates alone are not enough, for a whole fleet at a time.
+// warnOfToken logs that a certificate was used in place of a rejected token. Otherwise a token problem, such as an
+// audience removed from the config, would surface only when tokens are required again, for a whole fleet at once.
 func (s *Service) warnOfToken(c caller, d *Denial) {
 	if s.denials.Allow() {
 		s.logger.Warn("token rejected; renewing by client certificate until a token is required again",
@@ -166,7 +166,8 @@ func (s *Service) byToken(ctx context.Context, cred credentialsOf) (caller, *Den
 	return c, nil
 }
 
-// cluster chooses by name; without one only if there is no choice (decision D18). The token's own issuer plays no part.
+// cluster selects a cluster by name. The name may be omitted only if there is one cluster. The token's issuer is not
+// used.
 func (s *Service) cluster(name string) (string, ClusterConfig, *Denial) {
 	if name == "" && len(s.clusters) == 1 {
 		for name, c := range s.clusters {
@@ -189,14 +190,14 @@ func (s *Service) clusterNames() []string {
 	return names
 }
 
-// byCertificate accepts a current SVID of ours for a renewal of the same identity, as long as its last token is not
-// too old and its pod, or for a VM its ServiceAccount, still exists.
+// byCertificate accepts a valid SVID from this CA to renew the same identity, as long as its last token is recent
+// enough and its pod, or for a VM its ServiceAccount, still exists.
 func (s *Service) byCertificate(ctx context.Context, cred credentialsOf) (caller, *Denial) {
 	pair, err := s.issuers()
 	if err != nil {
 		return caller{}, notReady(err)
 	}
-	id, paths, err := trust.Verify(cred.certs, trust.Only(pair.First.Bundle()), time.Now()) // of each trust domain of ours by its own roots
+	id, paths, err := trust.Verify(cred.certs, trust.Only(pair.First.Bundle()), time.Now()) // each trust domain verifies against its own roots
 	if err != nil {
 		return caller{}, unauthenticated(ReasonSVID, "%v", err)
 	}
@@ -233,14 +234,14 @@ func (s *Service) byCertificate(ctx context.Context, cred credentialsOf) (caller
 	}}, nil
 }
 
-// notRevoked refuses a certificate that is revoked, whatever for: who has it may not be who should (decision D16). A token
-// helps, unless the identity itself is revoked.
+// notRevoked rejects a revoked certificate, whatever the reason, because its key may be compromised. The caller can use
+// a token instead, unless the identity itself is revoked.
 func (s *Service) notRevoked(id trust.ID, cert *x509.Certificate) *Denial {
 	set := s.revocations()
 	switch {
 	case set.Identity(id.String()):
 		return revoked(id)
-	case cert == nil: // a token came
+	case cert == nil: // the call had a token
 		return nil
 	}
 	switch revoked, sure := set.Certificate(cert); {
@@ -253,15 +254,15 @@ func (s *Service) notRevoked(id trust.ID, cert *x509.Certificate) *Denial {
 	return nil
 }
 
-// notTainted refuses a certificate that only leads to a root by way of a key which others may have: whoever has that can make one for
-// anybody (decision D16). A token helps.
+// notTainted rejects a certificate that chains to a root only through a tainted key, whose holder could forge any
+// identity. The caller can use a token instead.
 func (s *Service) notTainted(paths [][]*x509.Certificate) *Denial {
 	for _, path := range paths {
 		if !slices.ContainsFunc(path[1:], s.tainted) {
 			return nil
 		}
 	}
-	if len(paths) == 0 { // a token came
+	if len(paths) == 0 { // the call had a token
 		return nil
 	}
 	return unauthenticated(ReasonSVIDTainted,
@@ -269,12 +270,12 @@ func (s *Service) notTainted(paths [][]*x509.Certificate) *Denial {
 		paths[0][0].SerialNumber)
 }
 
-// stillAllowed looks once more, before anything is signed: requests wait for their turn, those of a batch one after the other.
+// stillAllowed repeats the checks just before signing, because a request may have waited in the queue or in its batch.
 func (s *Service) stillAllowed(id trust.ID, c caller) *Denial {
 	if d := cmp.Or(s.notRevoked(id, c.shown), s.notTainted(c.paths)); d != nil {
 		return d
 	}
-	if _, err := s.issuers(); err != nil { // such as one that was told of a taint meanwhile (decision D4)
+	if _, err := s.issuers(); err != nil { // for example, one that has since learned of a taint
 		return notReady(err)
 	}
 	return nil

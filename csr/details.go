@@ -6,10 +6,10 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// errorDomain marks our reasons among those of other services.
+// errorDomain is the ErrorInfo domain of denial reasons.
 const errorDomain = "chancery"
 
-// details returns the machine-readable side of a refusal.
+// details returns the gRPC status details of a denial.
 func (d *Denial) details() []protoadapt.MessageV1 {
 	out := []protoadapt.MessageV1{&errdetails.ErrorInfo{Reason: d.Reason, Domain: errorDomain}}
 	if d.RetryAfter > 0 {

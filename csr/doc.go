@@ -1,12 +1,11 @@
-// Package csr owns the CSR endpoint: it finds out who asks, what they may have, and gets it issued.
+// Package csr implements the certificate signing endpoint: it authenticates callers, authorizes the requested identity,
+// and has the certificate issued.
 //
-// The story of one request, by file: authenticate.go turns a token or client certificate into a Caller; identity.go
-// derives the SPIFFE ID that the caller may have; admission.go decides when; request.go reads the CSR; issue.go
-// prepares and issues; istio.go and native.go are the two gRPC faces, method.go what
-// they share; server.go serves them.
+// A request passes through these files: authenticate.go turns a token or client certificate into a Caller; identity.go
+// derives the SPIFFE ID; admit.go waits for a slot; request.go parses the CSR; issue.go signs. istio.go, native.go and
+// downstream.go are the gRPC services, method.go is their shared code, and server.go serves them.
 //
-// It refuses to take an identity from the CSR (invariant 2): of a CSR only the public key is used, and names in it
-// that differ from the derived identity are a denial. Every refusal has a stable reason that is the same in the audit
-// log, the metrics and the status details. Kubernetes is known only to csr/kube, and the shape of its tokens to csr/jwt,
-// behind the interface Cluster.
+// The identity never comes from the CSR. Only its public key is used, and a CSR with names that differ from the derived
+// identity is denied. Every denial has a stable reason, which is the same in the audit log, the metrics and the status
+// details. Kubernetes is behind the Cluster interface, which csr/kube implements.
 package csr

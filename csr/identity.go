@@ -11,17 +11,17 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// grant is what a request gets.
+// grant is the result of authorizing a request.
 type grant struct {
 	by    *answers.Chains // of the issuer that signs it
 	id    trust.ID
 	att   *ca.Attestation
-	exact bool // it was asked for by name, and is that or nothing, whatever a migration's plan says
+	exact bool // requested by name, so a migration must not change its trust domain
 }
 
-// identity returns the ID to issue, by what, and its attestation: the caller's own, or, for a node agent, that of a pod on its
-// node (ImpersonatedIdentity, decisions D16 to D18). The caller's own comes in the trust domain that a migration's plan gives it; one that was
-// asked for by name over Istio's API, or by a node agent, as it was asked for or not at all.
+// identity returns the ID to issue, its issuer and its attestation: the caller's own or, for a node agent, that of a
+// pod on its node (ImpersonatedIdentity). The caller's own identity is issued in the trust domain that the migration
+// plan assigns. One requested by name, over Istio's API or by a node agent, is issued exactly or not at all.
 func (s *Service) identity(ctx context.Context, call *IssuerCall, c caller, a ask) (grant, *Denial) {
 	if a.identity == "" && a.pod == "" {
 		return planned(call, c.ID, &c.attestation)
@@ -56,7 +56,7 @@ func (s *Service) identity(ctx context.Context, call *IssuerCall, c caller, a as
 	return exactly(call, id, &ca.Attestation{Cluster: c.Cluster, Node: c.Node, Time: c.AttestedAt})
 }
 
-// planned returns an identity in the trust domain in which it gets its certificates now.
+// planned returns an identity in the trust domain that the migration plan currently assigns to it.
 func planned(call *IssuerCall, id trust.ID, att *ca.Attestation) (grant, *Denial) {
 	by, as, err := call.For(id)
 	if err != nil {
@@ -65,7 +65,7 @@ func planned(call *IssuerCall, id trust.ID, att *ca.Attestation) (grant, *Denial
 	return grant{by: by, id: as, att: att}, nil
 }
 
-// exactly returns an identity as it is, or a denial that says what to ask for (decision D17).
+// exactly returns an identity unchanged, or a denial that names the identity to request instead.
 func exactly(call *IssuerCall, id trust.ID, att *ca.Attestation) (grant, *Denial) {
 	by, denied, err := call.As(id)
 	switch {

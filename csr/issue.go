@@ -26,14 +26,15 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Config is what a Service is made of.
+// Config configures a Service.
 type Config struct {
 	Domain  trust.Domain
-	Present func() trust.Domain // the domain of callers by token, where a migration may change it; nil: Domain
-	// Issuers returns what signs at the moment; an error means not ready. Issuer is for who has one trust domain; one of both is set.
+	Present func() trust.Domain // the current trust domain of token callers, which a migration changes; nil means Domain
+	// Issuers returns the active issuers; an error means not ready. Issuer is the alternative for a single trust
+	// domain. Set exactly one of them.
 	Issuers   func() (*authority.Pair, error)
 	Issuer    func() (*ca.Issuer, error)
-	Aliases   []trust.Domain           // identities of which count as ours where a request names one; none is ever issued
+	Aliases   []trust.Domain           // accepted as this trust domain in a request's names, but never issued
 	Profile   *ca.Profile              // of workload certificates
 	Clusters  map[string]ClusterConfig // by name, as in the metadata clusterid
 	Admission admission.Config
@@ -41,19 +42,19 @@ type Config struct {
 	Sampler   *ca.Sampler
 	Logger    *slog.Logger
 	Metrics   *Metrics
-	// Revocations returns what is revoked at the moment; nil for nothing, ever.
+	// Revocations returns the current revocations. Optional.
 	Revocations func() *revocation.Set
-	Agents      *agents.Hub     // whom Sync serves; nil for one that never has anything to send
-	Checkpoints func() []string // of the issuance logs, sent along with native answers (decision D21); nil for none
-	// Bundles are what GetBundle answers with, and what native answers carry (decision D6); nil for none.
+	Agents      *agents.Hub     // serves Sync; nil means a hub that sends nothing
+	Checkpoints func() []string // of the issuance logs, for native responses; optional
+	// Bundles supplies the signed bundles for GetBundle and native responses. Optional.
 	Bundles *answers.Bundles
-	// Tainted reports whether the key of a root or an issuer is tainted (decision D16); nil if none ever is.
+	// Tainted reports whether the key of a root or an issuer is tainted. Optional.
 	Tainted func(*x509.Certificate) bool
-	// MaxConnectionAge is how old a connection gets before its caller is asked to open another one, give or take a tenth; Sync
-	// streams end before. 0 = agents.DefaultMaxAge.
+	// MaxConnectionAge is the age, within 10%, at which a caller is asked to reconnect. Sync streams close earlier. 0
+	// means agents.DefaultMaxAge.
 	MaxConnectionAge time.Duration
-	// DrainDelay is how long a server that is to stop serves on as before, while it says that it is not ready: so long balancers
-	// may take to notice. 0 = not at all.
+	// DrainDelay is how long a stopping server keeps serving while it reports not ready, so that load balancers can
+	// notice.
 	DrainDelay time.Duration
 	// Outgoing returns the server's certificate under a root that is being replaced, or nil if there is none. Optional.
 	Outgoing func() *trust.Identity
@@ -73,10 +74,10 @@ type Service struct {
 	sampler     *ca.Sampler
 	logger      *slog.Logger
 	metrics     *Metrics
-	denials     *rate.Limiter // of audit records on refusals of authenticated callers
-	anonymous   *rate.Limiter // of those that anybody on the network can cause
+	denials     *rate.Limiter // limits audit records of denials of authenticated callers
+	anonymous   *rate.Limiter // limits those of unauthenticated callers
 	unlogged    refusalCounts
-	faults      *rate.Limiter // of audit records on faults of ours
+	faults      *rate.Limiter // limits those of server errors
 	chains      IssuerCache
 	bundles     *answers.Bundles
 	tainted     func(*x509.Certificate) bool
@@ -127,7 +128,7 @@ func NewService(c Config) (*Service, error) {
 	return s, nil
 }
 
-// alone makes what signs of one issuer.
+// singleIssuer adapts Config.Issuer to Config.Issuers.
 func alone(issuer func() (*ca.Issuer, error)) func() (*authority.Pair, error) {
 	var last atomic.Pointer[authority.Pair]
 	return func() (*authority.Pair, error) {
@@ -144,7 +145,7 @@ func alone(issuer func() (*ca.Issuer, error)) func() (*authority.Pair, error) {
 	}
 }
 
-// requester is what the audit log says of who asked.
+// requester describes the caller for the audit log.
 func (c caller) requester() audit.Requester {
 	return audit.Requester{
 		Remote: c.remote, Method: c.Method, SPIFFEID: c.ID.String(), Cluster: c.Cluster, Namespace: c.Namespace,
@@ -152,7 +153,8 @@ func (c caller) requester() audit.Requester {
 	}
 }
 
-// place names the caller's node for admission; nodes of two clusters may have one name. Empty if the node is not known.
+// nodeKey identifies the caller's node for admission. It includes the cluster, because node names can repeat across
+// clusters. It is empty if the node is not known.
 func (c caller) place() string {
 	if c.Node == "" {
 		return ""
@@ -160,17 +162,17 @@ func (c caller) place() string {
 	return c.Cluster + "/" + c.Node
 }
 
-// ask is one certificate asked for, whatever the API.
+// certRequest is one certificate request, from any API.
 type ask struct {
 	csr      []byte // DER
 	identity string // empty: the caller's own
 	lifetime time.Duration
 	api      string
-	agent    []byte // whose table the certificate will be in; empty for a client that keeps none
+	agent    []byte // ID of the consumer table that will track the certificate; empty for a client without one
 	pod      string // UID of the pod that a node agent requests it for
 }
 
-// issue decides on one request of an authenticated caller and has it signed, by the issuer of the call.
+// issue authorizes one request of an authenticated caller and signs it with the call's issuer.
 func (s *Service) issue(ctx context.Context, call *IssuerCall, c caller, a ask) (*answers.Chains, *ca.Certificate, trust.ID, *Denial) {
 	if d := s.admit(ctx, c); d != nil {
 		return nil, nil, trust.ID{}, d
@@ -208,9 +210,10 @@ func (s *Service) issue(ctx context.Context, call *IssuerCall, c caller, a ask) 
 	return g.by, cert, id, nil
 }
 
-// reserve has other servers told of the life that a certificate will have, or returns an issuer with which it is shorter.
+// reserve announces the certificate's lifetime to the other replicas. If that fails, it returns an issuer that limits
+// the lifetime.
 func (s *Service) reserve(ctx context.Context, i *ca.Issuer, asked time.Duration) (*ca.Issuer, error) {
-	end := time.Now().Add(s.profile.Lifetime(asked) + time.Second) // it is signed in a moment
+	end := time.Now().Add(s.profile.Lifetime(asked) + time.Second) // allows for the time until signing
 	if i.NotAfter().Before(end) {
 		end = i.NotAfter()
 	}
@@ -221,7 +224,7 @@ func (s *Service) reserve(ctx context.Context, i *ca.Issuer, asked time.Duration
 	return i, err
 }
 
-// note tells the ledger who was given a certificate (decisions D1 and D3).
+// recordIssued tells the ledger who was issued a certificate.
 func (s *Service) note(ctx context.Context, c caller, g grant, agent []byte, leaf evidence.Leaf) {
 	if len(agent) > 0 {
 		s.ledger.ToAgentInPod(c.ID.String(), agent, c.attestation.PodHash, leaf)
@@ -255,9 +258,9 @@ func refusal(err error) *Denial {
 	return &Denial{Code: codes.Internal, Reason: ReasonInternal, Detail: err.Error()}
 }
 
-// denied puts a refusal into audit log and server log. Nothing was signed, so nobody waits for the disk; and since
-// anybody can cause refusals, their number in the log is bounded: the rest is summarized. Faults of ours have a
-// bound of their own, so that strangers cannot hide them.
+// denied writes a denial to the audit log and the server log. Nothing was signed, so it does not wait for the disk.
+// Anyone can cause denials, so their rate is limited and the excess is summarized. Server errors have a separate limit,
+// so that unauthenticated callers cannot hide them.
 func (s *Service) denied(c caller, asked string, d *Denial) {
 	s.recordRefusal(c, asked, d)
 	bound, level := s.denials, slog.LevelInfo
@@ -293,7 +296,7 @@ func outcome(d *Denial) string {
 	return d.Reason
 }
 
-// status makes the gRPC status of a refusal: the message, the stable reason, and when to try again.
+// status returns the gRPC status of a denial, with the message, the stable reason and the retry hint.
 func (d *Denial) status(message string) error {
 	st, err := status.New(d.Code, message).WithDetails(d.details()...)
 	if err != nil { // only for code OK, which no denial has

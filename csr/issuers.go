@@ -18,29 +18,28 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns the API by which a server signs issuers of other servers of its trust domain: chancery.v1.Issuers.
-//
-// It refuses everyone whom the config does not list, and who comes with a certificate alone: what it gives outlives the caller
-// and can sign any identity. Path length and longest lifetime are the config's; of a CSR only the key is used (invariant 2).
-
-// issuersMaxCSR bounds a CSR in DER; one of an ML-DSA-65 key has under 6 kB.
+// maxIssuerCSR limits a CSR in DER. One with an ML-DSA-65 key is under 6 kB.
 const issuersMaxCSR = 16 << 10
 
-// DownstreamGrant is what one caller may have.
+// DownstreamGrant limits the issuer certificates of one downstream CA.
 type DownstreamGrant struct {
 	MaxLifetime time.Duration
-	PathLen     int // how many CAs may stand below its issuer
+	PathLen     int // how many CAs may be below its issuer
 }
 
-// DownstreamConfig says who may have what, and who signs.
+// DownstreamConfig lists the downstream CAs and the root that signs for them.
 type DownstreamConfig struct {
 	Domain  trust.Domain
-	Present func() trust.Domain          // what the line of Domain is now; nil: that
+	Present func() trust.Domain          // the current trust domain after migrations; nil means Domain
 	Grants  map[trust.ID]DownstreamGrant // identities in Domain
 	Sign    func(context.Context, crypto.PublicKey, ca.IssuerTerms, audit.Requester) ([]*x509.Certificate, error)
 }
 
-// DownstreamService describes the API for csr.NewServer; callers are those of s.
+// DownstreamService returns the chancery.v1.Issuers service for NewServer. It signs issuer certificates for other
+// servers of the trust domain, and authenticates callers through s.
+//
+// A caller must be listed in the config and present a token: an issuer outlives its caller and can sign any identity.
+// Path length and maximum lifetime come from the config. Only the key of the CSR is used.
 func DownstreamService(s *Service, c DownstreamConfig) *grpc.ServiceDesc {
 	return &grpc.ServiceDesc{
 		ServiceName: chanceryv1.Issuers_ServiceDesc.ServiceName, Metadata: chanceryv1.Issuers_ServiceDesc.Metadata,
@@ -49,7 +48,7 @@ func DownstreamService(s *Service, c DownstreamConfig) *grpc.ServiceDesc {
 }
 
 func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *Denial) {
-	grant, ok := c.Grants[call.ID.WithDomain(c.Domain)] // the caller's identity is the same in each domain of the line
+	grant, ok := c.Grants[call.ID.WithDomain(c.Domain)] // a migration does not change the caller's grant
 	switch {
 	case !ok:
 		return nil, denied(codes.PermissionDenied, ReasonIdentity,
@@ -94,7 +93,7 @@ func denied(code codes.Code, reason, format string, args ...any) *Denial {
 	return &Denial{Code: code, Reason: reason, Detail: fmt.Sprintf(format, args...)}
 }
 
-// issuersLifetimeOf clamps what is asked for to what the caller may have; what overflows is an error (decision D20).
+// issuerLifetime clamps the requested lifetime to the grant. An overflowing value is an error.
 func issuersLifetimeOf(r *chanceryv1.SignIssuerRequest, g DownstreamGrant) (time.Duration, *Denial) {
 	l := r.GetLifetime()
 	if l == nil {
@@ -113,7 +112,8 @@ func issuersLifetimeOf(r *chanceryv1.SignIssuerRequest, g DownstreamGrant) (time
 	return g.MaxLifetime, nil
 }
 
-// issuersParseCSR returns the key of a request that proves possession of it. The subject is not looked at: issuers are named by us.
+// parseIssuerCSR returns the key of a request after verifying proof of possession. The subject is ignored, because the
+// signing CA names issuers.
 func issuersParseCSR(der []byte, td trust.Domain) (crypto.PublicKey, error) {
 	if len(der) == 0 || len(der) > issuersMaxCSR {
 		return nil, fmt.Errorf("the CSR has %d bytes of DER; expected 1 to %d", len(der), issuersMaxCSR)

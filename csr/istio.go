@@ -16,7 +16,7 @@ import (
 
 const apiIstio = agents.Istio
 
-// istioService describes the face that Istio's agents and ztunnel know: istio.v1.auth.IstioCertificateService.
+// istioService describes istio.v1.auth.IstioCertificateService, which Istio's agents and ztunnel call.
 func (s *Service) istioService() *grpc.ServiceDesc {
 	return &grpc.ServiceDesc{
 		ServiceName: istio.IstioCertificateService_ServiceDesc.ServiceName, Metadata: istio.IstioCertificateService_ServiceDesc.Metadata,
@@ -73,8 +73,8 @@ func (s *Service) istioChain(ctx context.Context, call *IssuerCall, c caller, r 
 	return shared.Istio(cert.DER), nil
 }
 
-// impersonated returns the identity asked for, empty for the caller's own. What is no string comes out as something
-// that is refused: falling back to the caller's own identity would be a substitution (decision D17).
+// impersonated returns the requested identity, or "" for the caller's own. A value that is not a string yields an
+// invalid identity, because falling back to the caller's own would issue one that was not requested.
 func impersonated(r *istio.IstioCertificateRequest) string {
 	switch v := r.GetMetadata().GetFields()["ImpersonatedIdentity"].GetKind().(type) {
 	case nil:
@@ -85,12 +85,12 @@ func impersonated(r *istio.IstioCertificateRequest) string {
 	return "(a value that is not a string)"
 }
 
-// istioError gives the messages that Istio's clients know; the reason is in the details.
+// istioError returns the messages that Istio's clients expect. The reason is in the status details.
 func istioError(c caller, asked string, d *Denial) error {
 	switch {
 	case d.Code == codes.Unauthenticated && c.ID.IsZero():
 		return d.status("request authenticate failure")
-	case asked != "" && (d.Code == codes.Unauthenticated || d.Code == codes.PermissionDenied) && d.Reason != ReasonCSRNames && d.Reason != ReasonDomain: // these say what to ask for
+	case asked != "" && (d.Code == codes.Unauthenticated || d.Code == codes.PermissionDenied) && d.Reason != ReasonCSRNames && d.Reason != ReasonDomain: // these name the identity to request
 		as := *d
 		as.Code = codes.Unauthenticated
 		return as.status("request impersonation authentication failure")

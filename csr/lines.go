@@ -12,24 +12,20 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns by which issuer a certificate is signed where one authority has two trust domains (decision D17): each call sees both
-// issuers as one document has them.
-//
-// It refuses to substitute one identity for another: who asks for an identity by name gets that, or is told which one to ask for.
-
-// IssuerCache holds what all calls by one pair of issuers share. Its zero value is empty.
+// IssuerCache caches the state that all calls with one pair of issuers share. The zero value is ready to use.
 type IssuerCache struct {
 	last          atomic.Pointer[IssuerCall]
 	first, second answers.Cache
 }
 
-// IssuerCall is what a call goes by. It is shared, and immutable.
+// IssuerCall selects the issuer for a call. During a migration there are two, one for each trust domain, and a call
+// sees both from the same document version. It is shared and immutable.
 type IssuerCall struct {
 	pair          *authority.Pair
 	first, second *answers.Chains
 }
 
-// Of returns what calls by a pair go by. The ledger counts those under way: Leave is due for each.
+// Of returns the IssuerCall for a pair. The ledger counts calls in progress, so each needs a matching Leave.
 func (c *IssuerCache) Of(p *authority.Pair, l *evidence.Ledger) (*IssuerCall, *evidence.Calls) {
 	r := c.last.Load()
 	if r == nil || r.pair != p {
@@ -45,7 +41,7 @@ func (c *IssuerCache) Of(p *authority.Pair, l *evidence.Ledger) (*IssuerCall, *e
 	return r, r.first.Calls()
 }
 
-// Leave ends a call; nil is one that found no issuer.
+// Leave ends a call. It does nothing on nil, which is a call that found no issuer.
 func (c *IssuerCall) Leave() {
 	if c == nil {
 		return
@@ -54,10 +50,10 @@ func (c *IssuerCall) Leave() {
 	c.second.Leave()
 }
 
-// Chains returns what answers have in common that are not about one certificate.
+// Chains returns the parts of a response that do not depend on the certificate.
 func (c *IssuerCall) Chains() *answers.Chains { return c.first }
 
-// For returns by what the certificate of an identity is signed in the trust domain that the plan gives it, and the identity in that.
+// For returns the issuer and the identity in the trust domain that the migration plan assigns.
 func (c *IssuerCall) For(id trust.ID) (*answers.Chains, trust.ID, error) {
 	i, as, err := c.pair.For(id)
 	if err != nil {
@@ -66,7 +62,8 @@ func (c *IssuerCall) For(id trust.ID) (*answers.Chains, trust.ID, error) {
 	return c.of(i.Domain()), as, nil
 }
 
-// As returns by what the certificate of an identity is signed exactly as it was asked for. Denied is why it is not.
+// As returns the issuer for exactly this identity, never a substitute. If the identity may not be issued, denied says
+// why and which one to request.
 func (c *IssuerCall) As(id trust.ID) (_ *answers.Chains, denied, err error) {
 	if denied := c.pair.Allows(id); denied != nil {
 		return nil, denied, nil
@@ -85,7 +82,7 @@ func (c *IssuerCall) of(td trust.Domain) *answers.Chains {
 	return c.first
 }
 
-// Check returns an error for a trust domain that is none of the line's.
+// Check returns an error if an identity is not in a current or former trust domain of this CA.
 func (c *IssuerCall) Check(id trust.ID) error {
 	if c.pair.Has(id.Domain()) {
 		return nil
@@ -102,8 +99,8 @@ func (c *IssuerCall) names() []string {
 	return names
 }
 
-// Says reports whether a name in a request says an identity: itself, or the same path in another trust domain of the line or in an alias
-// of it (decision D17).
+// Says reports whether a name in a request denotes an identity: the identity itself, or the same path in another of the
+// CA's trust domains or in an alias.
 func (c *IssuerCall) Says(name string, id trust.ID, aliases []trust.Domain) bool {
 	if name == id.String() {
 		return true

@@ -12,9 +12,9 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 )
 
-// method describes a unary call whose handler decides when the request is read. gRPC's own unary handlers are given a
-// request that was read already: anybody could make the server hold 2 MiB for each call of each connection. Ours reads
-// only what a known caller sends; a stranger is answered as soon as that is clear. On the wire the two are the same.
+// method describes a unary call whose handler decides when to read the request. gRPC reads the request before it calls
+// its own unary handlers, so anyone could make the server buffer 2 MiB per call. This handler authenticates the caller
+// first and reads nothing from an unauthenticated one. The wire protocol is the same.
 func method(name string, handle func(ctx context.Context, read func(proto.Message) error) (proto.Message, error)) grpc.StreamDesc {
 	return grpc.StreamDesc{
 		StreamName:    name,
@@ -29,8 +29,8 @@ func method(name string, handle func(ctx context.Context, read func(proto.Messag
 	}
 }
 
-// begin takes the snapshot that a call is answered from, for leaf, chain and bundle (invariant 6), and finds out who calls. What it
-// returns has to be left, also with a denial.
+// begin takes the one snapshot that supplies a call's leaf, chain and bundle, and authenticates the caller. The result
+// must be released with Leave, even after a denial.
 func (s *Service) begin(ctx context.Context) (*IssuerCall, caller, *Denial) {
 	var err error
 	r := evidence.Enter(s.ledger, func() (*IssuerCall, *evidence.Calls) {
@@ -47,7 +47,7 @@ func (s *Service) begin(ctx context.Context) (*IssuerCall, caller, *Denial) {
 	return r, c, d
 }
 
-// known finds out who calls, and refuses those whose identity is revoked.
+// known authenticates the caller and denies revoked identities.
 func (s *Service) known(ctx context.Context) (caller, *Denial) {
 	c, d := s.authenticate(ctx)
 	if d == nil && s.revocations().Identity(c.ID.String()) {
@@ -56,15 +56,15 @@ func (s *Service) known(ctx context.Context) (caller, *Denial) {
 	return c, d
 }
 
-// Call is a call of an API that stands beside issuance, by a caller who is known.
+// Call is an authenticated call of an additional API.
 type Call struct {
 	Caller
 	Requester audit.Requester
 	Read      func(proto.Message) error // reads the request
 }
 
-// Method describes a unary call of another API with the same callers: they authenticate, wait for a slot, and are refused,
-// counted and logged as those who ask for certificates.
+// Method describes a unary call of an additional API. Its callers are authenticated, admitted, counted and logged like
+// those that request certificates.
 func (s *Service) Method(api, name string, handle func(context.Context, Call) (proto.Message, *Denial)) grpc.StreamDesc {
 	return method(name, func(ctx context.Context, read func(proto.Message) error) (proto.Message, error) {
 		start := time.Now()

@@ -37,10 +37,10 @@ func (s *Service) nativeService() *grpc.ServiceDesc {
 	}
 }
 
-// retrySync is when an agent that there was no room for should come again.
+// retrySync is the retry hint for an agent when there are too many streams.
 const retrySync = 30 * time.Second
 
-// sync serves one agent's stream, also one whose identity is revoked. Nothing of a stranger's is read.
+// sync serves one agent's stream, even if its identity is revoked. It reads nothing from an unauthenticated caller.
 func (s *Service) sync(g grpc.ServerStream) error {
 	start := time.Now()
 	c, d := s.authenticateApart(g.Context())
@@ -62,7 +62,9 @@ func (s *Service) sync(g grpc.ServerStream) error {
 	return s.refuse(c, d, start)
 }
 
-// getBundle answers anybody, whether anything can be issued or not. Nothing that a stranger sends is read; package others bounds them.
+// getBundle needs no authentication, and works even when nothing can be issued: an agent that missed a root rotation
+// cannot verify the server, presents no credentials, and relies on the bundle's signature. The request is not read, and
+// LimitPublicCalls bounds the calls.
 func (s *Service) getBundle(g grpc.ServerStream) error {
 	m, err := s.bundles.Newest()
 	if err != nil {
@@ -72,7 +74,7 @@ func (s *Service) getBundle(g grpc.ServerStream) error {
 	return g.SendMsg(m)
 }
 
-// issueBatch signs a batch. It fails as a whole only for its caller or its size; each request has a result of its own.
+// issueBatch signs a batch. Only an invalid caller or batch size fails the whole call; each request has its own result.
 func (s *Service) issueBatch(ctx context.Context, read func(proto.Message) error) (proto.Message, error) {
 	start := time.Now()
 	call, c, d := s.begin(ctx)
@@ -92,7 +94,7 @@ func (s *Service) issueBatch(ctx context.Context, read func(proto.Message) error
 	}
 	shared := call.Chains()
 	resp := &chanceryv1.IssueResponse{Bundle: shared.Bundle(), Checkpoints: s.checkpoints()}
-	resp.SignedBundle, _ = s.bundles.Signed(shared.Issuer().Bundle()) // of the same snapshot; why there is none, the log says
+	resp.SignedBundle, _ = s.bundles.Signed(shared.Issuer().Bundle()) // from the same snapshot; a failure is logged
 	for _, one := range r.GetRequests() {
 		begun := time.Now()
 		result, d := s.result(ctx, call, c, r.GetAgent(), one)
@@ -112,7 +114,7 @@ func (s *Service) refuse(c caller, d *Denial, start time.Time) error {
 }
 
 func (s *Service) result(ctx context.Context, call *IssuerCall, c caller, agent []byte, r *chanceryv1.CertificateRequest) (*chanceryv1.Result, *Denial) {
-	if t := r.GetReplacesUntil(); t != nil { // a connection may show an older SVID, or none
+	if t := r.GetReplacesUntil(); t != nil { // the connection may present an older SVID, or none
 		c.svidEnds = t.AsTime()
 	}
 	ttl, d := lifetimeOf(r)
@@ -134,7 +136,7 @@ func (s *Service) result(ctx context.Context, call *IssuerCall, c caller, agent 
 	}}}, nil
 }
 
-// lifetimeOf reads the lifetime; one beyond what a Go duration holds is an error, not a wrap-around (decision D20).
+// lifetimeOf returns the requested lifetime. A value that overflows time.Duration is an error.
 func lifetimeOf(r *chanceryv1.CertificateRequest) (time.Duration, *Denial) {
 	l := r.GetLifetime()
 	if l == nil {
@@ -150,8 +152,8 @@ func lifetimeOf(r *chanceryv1.CertificateRequest) (time.Duration, *Denial) {
 	return l.AsDuration(), nil
 }
 
-// message is what a caller is told: of our own faults only that there is one, and the detail only once it is known who
-// asks. Details of faults name our files and the API server's address.
+// message returns the text for the caller. Only an authenticated caller gets the detail, and never that of a server
+// error, which can name files and the API server's address.
 func (d *Denial) message(c caller) string {
 	switch {
 	case d.Code == codes.Internal:

@@ -10,16 +10,13 @@ import (
 	"google.golang.org/grpc/tap"
 )
 
-// This file owns the bound on calls that are for anybody: of gRPC's own services, health and reflection, and of methods that do
-// not exist, whose messages gRPC reads before it asks us, or without asking; and of those methods of ours that are open.
-//
-// It refuses nothing of our other methods: who calls them is known before a message is read.
-
-// MaxPublicCalls is how many such calls may be under way in a server, and how many of open methods.
+// MaxPublicCalls limits the concurrent unauthenticated calls in each of the two groups of LimitPublicCalls.
 const MaxPublicCalls = 64
 
-// LimitPublicCalls bounds all calls but those of our services, and among these those of the methods that are open to anybody. The latter are
-// counted apart, so that neither keeps the other out.
+// LimitPublicCalls limits the concurrent calls that need no authentication. One group is the methods in open. The other
+// is everything outside the services in ours: health, reflection and unknown methods, whose messages gRPC reads itself.
+// The groups are counted separately, so that neither can starve the other. The remaining methods authenticate before
+// they read a message.
 func LimitPublicCalls(open []string, ours ...string) tap.ServerInHandle {
 	slots, opened := make(chan struct{}, MaxPublicCalls), make(chan struct{}, MaxPublicCalls)
 	return func(ctx context.Context, info *tap.Info) (context.Context, error) {
@@ -35,7 +32,7 @@ func LimitPublicCalls(open []string, ours ...string) tap.ServerInHandle {
 	}
 }
 
-// take takes a slot until the call ends.
+// takeSlot holds a slot until the call ends.
 func take(ctx context.Context, slots chan struct{}, full string) (context.Context, error) {
 	select {
 	case slots <- struct{}{}:

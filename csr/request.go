@@ -21,7 +21,7 @@ const maxCSR = 16 << 10
 
 // decodePEM returns the DER of a PEM request.
 func decodePEM(s string) ([]byte, *Denial) {
-	if len(s) > 2*maxCSR { // before the decoder works on it
+	if len(s) > 2*maxCSR { // before decoding
 		return nil, badCSR("the CSR has %d bytes of PEM; the limit is %d", len(s), 2*maxCSR)
 	}
 	block, rest := pem.Decode([]byte(s))
@@ -36,9 +36,8 @@ func decodePEM(s string) ([]byte, *Denial) {
 	return block.Bytes, nil
 }
 
-// parseCSR checks a request in DER and returns the public key, the one thing that is taken from it (invariant 2). The
-// key is judged before the signature, whose cost grows with it. Names must say id, in this or another trust
-// domain of ours (decision D17).
+// parseCSR validates a DER request and returns its public key, the only part that is used. The key is checked before
+// the signature, whose cost grows with the key's size. Any names must denote id, in one of the CA's trust domains.
 func parseCSR(der []byte, id trust.ID, says func(name string) bool) (crypto.PublicKey, *Denial) {
 	if len(der) == 0 || len(der) > maxCSR {
 		return nil, badCSR("the CSR has %d bytes of DER; expected 1 to %d", len(der), maxCSR)
@@ -63,8 +62,8 @@ func badCSR(format string, args ...any) *Denial {
 	return &Denial{Code: codes.InvalidArgument, Reason: ReasonCSR, Detail: fmt.Sprintf(format, args...)}
 }
 
-// checkNames accepts no names, or those that say the identity: as the only URI SAN, and as the common name. Istio's agents send
-// an organisation with an empty value, which names nobody.
+// checkNames accepts a request without names, or with the identity as the only URI SAN or as the common name. It
+// ignores the empty organization that Istio's agents send.
 func checkNames(req *pkcs10.Request, id trust.ID, says func(name string) bool) error {
 	for _, a := range req.Subject {
 		if len(a.Value) > 0 && (a.Tag != cbasn1.UTF8String && a.Tag != cbasn1.PrintableString && a.Tag != cbasn1.IA5String || !says(string(a.Value))) {
@@ -77,7 +76,7 @@ func checkNames(req *pkcs10.Request, id trust.ID, says func(name string) bool) e
 	return onlyURI(req.SAN, id, says)
 }
 
-// dotted writes an OID as people know it.
+// dotted formats an OID for messages.
 func dotted(octets []byte) string {
 	b := cryptobyte.NewBuilder(nil)
 	b.AddASN1(cbasn1.OBJECT_IDENTIFIER, func(b *cryptobyte.Builder) { b.AddBytes(octets) })
@@ -88,8 +87,8 @@ func dotted(octets []byte) string {
 	return oid.String()
 }
 
-// onlyURI reads subject alternative names itself: crypto/x509 skips some types of names in silence, and what it returns
-// as a URI has lost an empty fragment and the case of its scheme.
+// onlyURI parses the subject alternative names itself, because crypto/x509 silently skips some name types, and drops an
+// empty fragment and the scheme's case from URIs.
 func onlyURI(value []byte, id trust.ID, says func(name string) bool) error {
 	der, names := cryptobyte.String(value), cryptobyte.String(nil)
 	if !der.ReadASN1(&names, cbasn1.SEQUENCE) || !der.Empty() {

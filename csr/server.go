@@ -23,22 +23,23 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Bounds on what a connection may do.
+// Limits per connection.
 const (
-	maxMessage = 2 << 20  // of a known caller; so that a CSR that is too large gets an answer that says so
-	maxHeaders = 64 << 10 // of one call, read before anybody is known: the largest token has 16 kB
+	maxMessage = 2 << 20  // from an authenticated caller; large enough that an oversized CSR gets a clear error
+	maxHeaders = 64 << 10 // per call, read before authentication; the largest token is 16 kB
 	maxStreams = 250      // concurrent calls of one connection
 	drainTime  = 10 * time.Second
 	ageGrace   = 30 * time.Second // for calls of a connection that has reached its age
-	// streamWorkers are goroutines that stay, with stacks grown already; calls beyond them get goroutines of their own.
+	// streamWorkers is the number of long-lived goroutines, whose stacks are already grown. Further calls get new
+	// goroutines.
 	streamWorkers = 32
-	// readBuffer and writeBuffer are of each connection: nearly all are silent, and with gRPC's 32 kB each ten thousand agents would hold
-	// 320 MB of either. Reads are buffered by TLS already. Buffers for writes are shared, but when all agents are sent something, nearly
-	// all connections write at one moment.
+	// readBuffer and writeBuffer are per connection. Most connections are idle, and with gRPC's 32 kB default, 10,000
+	// agents would take 320 MB for each. TLS already buffers reads. Write buffers are pooled, but a broadcast makes
+	// nearly all connections write at once.
 	readBuffer  = 1 << 10
 	writeBuffer = 4 << 10
-	// window is what a connection, and each of its calls, may send unread; more where a message is larger. gRPC's own grows by a measure
-	// for which it sends a ping of its own along with nearly each message.
+	// window is the static flow-control window of a connection and of each call. gRPC's dynamic window would send a
+	// ping with nearly every message.
 	window = 64 << 10
 )
 
@@ -52,8 +53,8 @@ type Server struct {
 	stopping atomic.Bool
 }
 
-// NewServer returns a server that presents own's certificate, and serves more APIs (see Service.Method) beside its own.
-// Health says NOT_SERVING until SetReady.
+// NewServer returns a server that presents the certificate from own and also serves the additional APIs (see
+// Service.Method). Health is NOT_SERVING until SetReady.
 func NewServer(s *Service, own func() *trust.Identity, more ...*grpc.ServiceDesc) *Server {
 	g := grpc.NewServer(
 		grpc.Creds(admission.LimitHandshakes(s.credentials(own), admission.HandshakeConfig{Refused: s.metrics.handshakes.Inc})),
@@ -82,7 +83,7 @@ func NewServer(s *Service, own func() *trust.Identity, more ...*grpc.ServiceDesc
 	return &Server{grpc: g, health: h, agents: s.agents, delay: s.drainDelay}
 }
 
-// SetReady sets what the health service says.
+// SetReady sets the status of the health service.
 func (s *Server) SetReady(ready bool) {
 	st := healthpb.HealthCheckResponse_NOT_SERVING
 	if ready {
@@ -91,12 +92,12 @@ func (s *Server) SetReady(ready bool) {
 	s.health.SetServingStatus("", st)
 }
 
-// Stopping reports whether the server has been told to stop. It may serve for some time yet, but should get nothing new.
+// Stopping reports whether shutdown has begun. The server may still be serving, but should get no new traffic.
 func (s *Server) Stopping() bool { return s.stopping.Load() }
 
-// Run serves on l until ctx ends. Then it is not ready, at once; serves on for the drain delay, so that balancers can take
-// notice; and ends in order: agents with a stream are told to open another one elsewhere, all connections get a GOAWAY,
-// calls under way finish within drainTime.
+// Run serves on l until ctx is canceled. It then reports not ready and keeps serving for the drain delay, so that load
+// balancers can notice. Finally it tells agents to reconnect elsewhere, sends GOAWAY, and gives calls in progress
+// drainTime to finish.
 func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	stop := context.AfterFunc(ctx, func() {
 		s.stopping.Store(true)
@@ -114,7 +115,7 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	return nil
 }
 
-// recoverPanic turns a bug met by one request into an error of that request.
+// recoverPanic turns a panic into an error of the request that caused it.
 func (s *Service) recoverPanic(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) (err error) {
 	defer func() {
 		if p := recover(); p != nil {

@@ -5,23 +5,19 @@ import (
 	"time"
 )
 
-// This file owns counts of the recent past: how often each of a few outcomes was met in the last minute, in the last hour
-// and in all.
-//
-// It refuses to be a time series: what is older than an hour is known as a total only. For more there are the metrics.
-
 // slots is the number of parts of a window: seconds of a minute, minutes of an hour.
 const slots = 60
 
-// Tally counts outcomes. Its names should be few, since none is forgotten. All methods are safe for concurrent use.
+// Tally counts outcomes over the last minute, the last hour and in total. Outcome names are never forgotten, so there
+// should be few. All methods are safe for concurrent use.
 type Tally struct {
-	begun time.Time // of the monotonic clock, which does not jump
+	begun time.Time // has a monotonic clock reading
 
 	mu     sync.Mutex // guards counts and what is in it
 	counts map[string]*count
 }
 
-// TallyCount is how often an outcome was met.
+// TallyCount is how often an outcome occurred.
 type TallyCount struct {
 	Minute, Hour, Total uint64 // the minute is exact to a second, the hour to a minute
 }
@@ -37,7 +33,7 @@ type tallyWindow struct {
 	newest int64 // unit of time that was counted last
 }
 
-// NewTally returns a tally that has counted nothing.
+// NewTally returns an empty tally.
 func NewTally() *Tally { return &Tally{begun: time.Now(), counts: map[string]*count{}} }
 
 // Add counts an outcome.
@@ -57,7 +53,7 @@ func (t *Tally) Add(outcome string) {
 	c.minutes.slots[s/60%slots]++
 }
 
-// Counts returns all outcomes that were ever met.
+// Counts returns the counts of all outcomes so far.
 func (t *Tally) Counts() map[string]TallyCount {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -69,7 +65,7 @@ func (t *Tally) Counts() map[string]TallyCount {
 	return out
 }
 
-// slot empties the slots of the units that have passed since the last one, up to now.
+// slot clears the slots of the time units that have passed since the newest.
 func (w *tallyWindow) slot(now int64) {
 	for u := max(w.newest+1, now-slots+1); u <= now; u++ {
 		w.slots[u%slots] = 0

@@ -35,26 +35,26 @@ const (
 	DefaultMaxWait     = 5 * time.Second
 )
 
-// patience is how long after it came a request of somebody without an SVID is due.
+// dueWithoutSVID is how long after its arrival a request from a caller without an SVID is due.
 const patience = 15 * time.Second
 
-// Config bounds what the server takes on at a time. Concurrency and waiting are always bounded; rates only where set.
+// Config limits the server's load. Concurrency and queueing are always limited, rates only if set.
 type Config struct {
-	MaxInFlight int           // requests worked on at a time; 0 = 128
-	MaxQueue    int           // requests that wait; 0 = 10,000
+	MaxInFlight int           // concurrent requests; 0 = 128
+	MaxQueue    int           // queued requests; 0 = 10,000
 	MaxWait     time.Duration // longest wait; 0 = 5s
 
 	PerIdentity, PerNode, Global Rate
 }
 
-// Request is who asks.
+// Request identifies a caller.
 type Request struct {
 	Node     string // empty if not known
 	Identity string
-	Ends     time.Time // when the SVID ends that the sender has; zero if he shows none
+	Ends     time.Time // expiry of the caller's SVID, or zero. It is unverified: lying gains no more than a real short-lived SVID
 }
 
-// Busy says that there is no room.
+// Busy is the error of an overloaded server.
 type Busy struct {
 	Detail     string
 	RetryAfter time.Duration
@@ -63,7 +63,7 @@ type Busy struct {
 // Error returns the detail.
 func (b *Busy) Error() string { return b.Detail }
 
-// Admission lets requests in. Its methods are safe for concurrent use.
+// Admission admits requests. Its methods are safe for concurrent use.
 type Admission struct {
 	config   Config
 	global   *rate.Limiter
@@ -73,7 +73,7 @@ type Admission struct {
 	mu       sync.Mutex // guards all below
 	inFlight int
 	queued   int
-	waiting  *Queue[chan bool] // each is told once: true when it gets the slot, false when it gives way
+	waiting  *Queue[chan bool] // each receives one value: true when it gets a slot, false when it is evicted
 	pace     pace
 }
 
@@ -95,10 +95,10 @@ func New(c Config) *Admission {
 	return a
 }
 
-// Acquire waits for a slot. The caller must call Release once, if there is no error. One is of type *Busy, or ctx's.
+// Acquire waits for a slot. On success, the caller must call Release once. The error is a *Busy or that of ctx.
 func (a *Admission) Acquire(ctx context.Context, r Request) error {
 	if r.Node == "" {
-		r.Node = "identity " + r.Identity // a caller without a known node is a node of its own
+		r.Node = "identity " + r.Identity // a caller without a known node counts as its own node
 	}
 	if err := ctx.Err(); err != nil {
 		return err
@@ -133,12 +133,12 @@ func (a *Admission) Acquire(ctx context.Context, r Request) error {
 	return a.wait(ctx, item)
 }
 
-// full is the refusal of one that there is no room for. Caller holds mu.
+// full returns the error for a full queue. The caller holds mu.
 func (a *Admission) full() *Busy {
 	return a.busy(fmt.Sprintf("%d requests are already queued", a.config.MaxQueue))
 }
 
-// due returns when a request is due that comes now.
+// due returns the due time of a request that arrives now.
 func due(ends, now time.Time) time.Time {
 	if now.Before(ends) {
 		return ends
@@ -146,8 +146,8 @@ func due(ends, now time.Time) time.Time {
 	return now.Add(patience)
 }
 
-// patienceOf returns how long a request may wait: a little less than its caller does, so that he hears when to come again
-// instead of nothing, and no slot goes to one that has left, or is about to.
+// maxWaitFor returns how long a request may be queued: slightly less than its deadline, so that the caller gets a retry
+// hint instead of a timeout, and no slot goes to a caller that is about to give up.
 func (a *Admission) patienceOf(ctx context.Context) time.Duration {
 	if end, ok := ctx.Deadline(); ok {
 		return min(a.config.MaxWait, time.Until(end)*9/10)
@@ -185,7 +185,7 @@ func (a *Admission) wait(ctx context.Context, item *Item[chan bool]) error {
 	case told:
 		return a.full()
 	}
-	// One that gave up must not take up memory until a slot comes free, which may be long if the disk of the audit log hangs.
+	// Remove a canceled request now. The next free slot may be a long time away if the audit log's disk hangs.
 	a.waiting.Remove(item)
 	a.queued--
 	if late {
@@ -194,7 +194,7 @@ func (a *Admission) wait(ctx context.Context, item *Item[chan bool]) error {
 	return ctx.Err()
 }
 
-// Release hands the slot to the next in turn, or frees it.
+// Release passes the slot to the next queued request, or frees it.
 func (a *Admission) Release() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -208,7 +208,7 @@ func (a *Admission) Release() {
 	next.Value <- true
 }
 
-// State returns how many requests are worked on, how many wait, and how many of these are really in the queue.
+// State returns the number of requests in progress, the number waiting, and how many of those are in the queue.
 func (a *Admission) State() (inFlight, queued, waiting int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -218,7 +218,7 @@ func (a *Admission) State() (inFlight, queued, waiting int) {
 	return a.inFlight, a.queued, waiting
 }
 
-// busy says that there is no room, and when there should be. Caller holds mu.
+// busy returns an overload error with a retry hint. The caller holds mu.
 func (a *Admission) busy(detail string) *Busy {
 	return &Busy{detail, a.pace.retry(time.Now(), a.queued, a.config.MaxWait)}
 }

@@ -11,32 +11,29 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// This file owns when the server computes for connections that come: about as many TLS handshakes at a time as there
-// are processors, those that were begun before those that are new.
-//
-// A handshake costs more than the certificate that is then asked for. When thousands of agents connect at once, as after an
-// outage, and all handshakes go on side by side, each takes as long as all of them: the callers give up before theirs is done,
-// all that was computed is thrown away, and they come again. So a new one waits in line before anything is computed for it, and
-// is sent away, which costs next to nothing, while its caller still has the patience to come again or to go elsewhere.
-//
-// It refuses connections that have waited too long. A place is held only while there is something to compute, never while the
-// other side is waited for: who connects and says nothing keeps nobody from it.
-
-// DefaultHandshakeWait is how long a connection waits for its handshake to be begun: less than agents wait for one (csr/client:
-// connectTime).
+// DefaultHandshakeWait is how long a connection waits for its handshake to start. It is less than the agents' connect
+// timeout (connectTime in csr/client).
 const DefaultHandshakeWait = 2 * time.Second
 
-// errBusy is why a connection was closed.
+// errBusy closes a connection that got no slot.
 var errBusy = errors.New("too many concurrent TLS handshakes: timed out waiting for a slot")
 
-// HandshakeConfig says how many at a time.
+// HandshakeConfig configures LimitHandshakes.
 type HandshakeConfig struct {
-	AtOnce  int           // that are computed; 0 = as many as there are processors for Go
-	MaxWait time.Duration // before one is begun; 0 = DefaultMaxWait
-	Refused func()        // told of each that was sent away; nil = nobody
+	AtOnce  int           // concurrent handshakes; 0 = GOMAXPROCS
+	MaxWait time.Duration // for a handshake to start; 0 = DefaultHandshakeWait
+	Refused func()        // called for each rejected connection; optional
 }
 
-// LimitHandshakes returns credentials whose handshakes, as a server, are bounded.
+// LimitHandshakes returns credentials that limit concurrent server handshakes. Handshakes in progress take precedence
+// over new ones.
+//
+// A handshake costs more than issuing a certificate. If thousands of agents connect at once, as after an outage, and
+// all handshakes run concurrently, each takes as long as all of them: the callers time out, the work is wasted, and
+// they retry. So a new connection waits before any work is done for it, and is closed, at almost no cost, while its
+// caller still has time to retry or to try another server.
+//
+// A slot is held only while computing, never while waiting for the peer, so an idle connection blocks no other.
 func LimitHandshakes(inner credentials.TransportCredentials, c HandshakeConfig) credentials.TransportCredentials {
 	if c.AtOnce <= 0 {
 		c.AtOnce = runtime.GOMAXPROCS(0)
@@ -56,12 +53,12 @@ type bound struct {
 	config HandshakeConfig
 }
 
-// Clone returns credentials that share the bound.
+// Clone returns credentials that share the limit.
 func (b *bound) Clone() credentials.TransportCredentials {
 	return &bound{b.TransportCredentials.Clone(), b.line, b.config}
 }
 
-// ServerHandshake does a handshake when there is a place for it.
+// ServerHandshake performs a handshake when a slot is free.
 func (b *bound) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	c := &conn{Conn: raw, bound: b, shaking: true}
 	out, info, err := b.TransportCredentials.ServerHandshake(c)
@@ -69,8 +66,8 @@ func (b *bound) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, e
 	return out, info, err
 }
 
-// conn is a connection that holds a place from when something was read until it reads again. Its fields belong to the
-// handshake; it is a plain connection after that.
+// conn holds a slot from the end of one read to the start of the next. Its fields belong to the handshake; afterwards
+// it is a plain connection.
 type conn struct {
 	net.Conn
 	bound   *bound
@@ -79,7 +76,7 @@ type conn struct {
 	holds   bool
 }
 
-// Read gives up the place while it waits, and takes one once there is something to work on.
+// Read releases the slot while it blocks, and acquires one when data has arrived.
 func (c *conn) Read(p []byte) (int, error) {
 	if !c.shaking {
 		return c.Conn.Read(p)
@@ -109,15 +106,15 @@ func (c *conn) end() {
 	c.shaking = false
 }
 
-// line is where connections wait for a place.
+// slotQueue is where connections wait for a slot.
 type line struct {
 	mu         sync.Mutex // guards all
 	free       int
-	begun, new list.List // of chan struct{}, closed when the place is handed over
+	begun, new list.List // of chan struct{}, closed when the slot is granted
 }
 
-// enter waits for a place. One that was begun waits as long as it takes: what was computed for it is not thrown away, and there
-// are no more of these than places and answers on their way.
+// enter waits for a slot. A handshake in progress waits without a timeout, so that its work is not wasted. The number
+// of those is bounded by the slots and the replies in flight.
 func (l *line) enter(begun bool, most time.Duration) bool {
 	l.mu.Lock()
 	if l.free > 0 {
@@ -152,7 +149,7 @@ func (l *line) enter(begun bool, most time.Duration) bool {
 	}
 }
 
-// leave hands a place over, or frees it.
+// leave passes a slot on, or frees it.
 func (l *line) leave() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -6,30 +6,30 @@ import (
 	"time"
 )
 
-// farthest is how far a refusal looks ahead, in units of MaxWait: not so far that somebody is sent away for long because of others
-// that never come back, or because of a hiccup. Beyond it, it counts only that all come at times of their own.
+// maxLookahead limits retry hints, in units of MaxWait, so that a brief stall or callers that never return do not delay
+// others for long. Beyond it, hints only spread the callers.
 const farthest = 2
 
 const (
-	// window is how long the pace is measured before it is taken for that of the moment.
+	// window is the period over which throughput is measured.
 	window = time.Second
-	// slower is how much of the pace is believed after a window that was slow. A server that is thought to be slower than it is
-	// stands idle while its callers wait; if it is thought to be faster, some come too early, on a connection that they have.
+	// slower limits how far one slow window lowers the estimate. An estimate that is too low leaves the server idle
+	// while callers wait; one that is too high only makes some retry early, on a connection that they already have.
 	slower = 0.8
 )
 
-// pace is how fast slots come free while there are requests that wait, and when those that were sent away come again.
+// pace measures how fast slots are freed while requests are queued, and schedules the retries of rejected callers.
 type pace struct {
-	since    time.Time // begin of this window
-	count    int       // slots that came free in it
-	last     float64   // slots a second before it; 0 if there is nothing before
-	expected time.Time // when the last of those that were refused should come
+	since    time.Time // start of this window
+	count    int       // slots freed in it
+	last     float64   // slots per second before it; 0 if unknown
+	expected time.Time // the latest retry time handed out
 }
 
-// begin notes that somebody waits again, after nobody did: what was measured before is only what to go by at first.
+// begin starts a window when the queue stops being empty. The earlier rate is only the initial estimate.
 func (p *pace) begin(now time.Time) { p.since, p.count = now, 0 }
 
-// served notes that a slot came free for one that waited.
+// served records that a queued request got a slot.
 func (p *pace) served(now time.Time) {
 	p.count++
 	if now.Sub(p.since) >= window {
@@ -38,7 +38,7 @@ func (p *pace) served(now time.Time) {
 	}
 }
 
-// perSecond returns the pace of the moment, if it is known.
+// perSecond returns the current throughput, if it is known.
 func (p *pace) perSecond(now time.Time) (n float64, known bool) {
 	d := now.Sub(p.since)
 	measured := float64(p.count) / d.Seconds()
@@ -47,16 +47,15 @@ func (p *pace) perSecond(now time.Time) (n float64, known bool) {
 		return p.last, true
 	case p.last > 0:
 		return max(measured, p.last*math.Pow(slower, d.Seconds()/window.Seconds())), true
-	case d < window/10: // nothing can be said
+	case d < window/10: // no data
 		return 0, false
 	}
 	return measured, p.count > 0 || d >= 2*window
 }
 
-// retry returns when the next one that is refused should come again: once those that wait have had their turn, and those that
-// were told to come before him. So they come about as fast as they are served, however many they are; each of them costs a TLS
-// handshake, which is most of what an issuance costs, and is wasted on who is refused again. The times are spread, since the pace
-// may not be what it was.
+// retry returns the retry hint for the next rejected caller: after the queued requests and the callers rejected
+// earlier. Callers thus return about as fast as they can be served. This matters because each retry can cost a TLS
+// handshake, which is most of the cost of issuance. Hints are jittered, because the throughput may change.
 func (p *pace) retry(now time.Time, queued int, maxWait time.Duration) time.Duration {
 	most := farthest * maxWait
 	spread := func(d time.Duration) time.Duration { return time.Duration(float64(d) * (0.5 + 0.5*mrand.Float64())) }
@@ -64,7 +63,7 @@ func (p *pace) retry(now time.Time, queued int, maxWait time.Duration) time.Dura
 	if !known {
 		return spread(2 * maxWait)
 	}
-	ahead := float64(queued) / perSecond // seconds; without end if nothing comes free at all
+	ahead := float64(queued) / perSecond // seconds; infinite if no slot is ever freed
 	if !(ahead < most.Seconds()) {
 		return spread(most)
 	}

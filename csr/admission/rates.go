@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	maxLimiters = 20_000    // identities or nodes whose rates are remembered
-	maxRetry    = time.Hour // the longest wait that a refusal names
+	maxLimiters = 20_000    // identities or nodes with a token bucket
+	maxRetry    = time.Hour // the longest retry hint
 )
 
 // Rate is a token bucket. The zero value sets no limit.
@@ -44,8 +44,8 @@ func limited(l *rate.Limiter, what, name string) *Busy {
 	if l == nil || l.Allow() {
 		return nil
 	}
-	// Not Reserve and Cancel, which gives nothing back once another call has reserved: under a flood of refusals the
-	// bucket would sink ever deeper.
+	// Reserve and Cancel would not return the token once another call has reserved one, so a flood of rejected requests
+	// would drain the bucket without bound.
 	seconds := (1 - l.Tokens()) / float64(l.Limit())
 	wait := time.Duration(min(seconds, maxRetry.Seconds()) * float64(time.Second))
 	return &Busy{fmt.Sprintf("rate limit exceeded for %s%s (%v per second)",
@@ -76,7 +76,7 @@ func (l *limiters) get(name string) *rate.Limiter {
 	return x
 }
 
-// sweep forgets full buckets, which are as good as new ones; if that is not enough, all.
+// sweep removes full buckets, which are equivalent to new ones. If that is not enough, it removes all.
 func (l *limiters) sweep() {
 	kept := map[string]*rate.Limiter{}
 	for name, x := range l.all {

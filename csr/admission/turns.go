@@ -8,32 +8,28 @@ import (
 	"time"
 )
 
-// This file owns the order in which requests are served when there are more than can be: keys take turns, and within a
-// round the one that is due first comes first.
-//
-// There are two levels of keys: nodes, and identities on a node. In each round a node that has something waiting is served
-// once; which of its identities it is spent on follows the same rule. So the rounds bound what anybody can take from others,
-// however much he queues and whatever he claims to be due; due times only order those who stand in one round. Strict
-// priority by due times would let a flood of urgent requests shut all others out; turns alone would let an SVID end for want
-// of the one turn before which hours are left to others.
-//
-// It refuses nothing: how much may wait is its user's to say; it names who should give way.
-
-// maxServed bounds how many keys are remembered to have had their turn. Beyond it the round counts as over: with so many,
-// nobody waits much longer because one of them is served twice.
+// maxServed limits the keys recorded as served in a round. Beyond it the round ends early: with so many keys, serving
+// one twice hardly delays the others.
 const maxServed = 20_000
 
-// asked is how many of those that wait are looked at to find one that gives way.
+// sampleSize is how many queued items are examined to choose one to evict.
 const asked = 16
 
-// Queue is what waits. It is not safe for concurrent use.
+// Queue is a fair queue with two levels of keys: nodes, and identities on a node. It is not safe for concurrent use.
+//
+// Each round serves every node with queued items once, and a node's identities take turns in the same way. Within a
+// round, the earliest due time goes first. Rounds bound what one caller can take from the others, however much it
+// queues and whatever due time it claims. Strict priority would let a flood of urgent requests starve everyone else;
+// plain round-robin would let an SVID expire while callers with hours left are served.
+//
+// The queue has no size limit. Its user enforces one, with GivesWay.
 type Queue[T any] struct {
 	nodes level[T]
 	all   []*Item[T] // in no order
-	count uint64     // items so far: of two that are due at once the earlier is first
+	count uint64     // items pushed so far; breaks ties between equal due times
 }
 
-// Item is one request that waits.
+// Item is a queued request.
 type Item[T any] struct {
 	Value          T
 	node, identity string
@@ -67,7 +63,7 @@ func (q *Queue[T]) Push(node, identity string, due time.Time, value T) *Item[T] 
 	return item
 }
 
-// Next takes out the item whose turn it is, nil if there is none.
+// Next removes and returns the next item, or nil if the queue is empty.
 func (q *Queue[T]) Next() *Item[T] {
 	if len(q.nodes.order) == 0 {
 		return nil
@@ -81,7 +77,7 @@ func (q *Queue[T]) Next() *Item[T] {
 	return item
 }
 
-// Remove takes out an item that is in the queue.
+// Remove removes an item that is in the queue.
 func (q *Queue[T]) Remove(item *Item[T]) {
 	n := q.nodes.byKey[item.node]
 	i := n.identities.byKey[item.identity]
@@ -101,20 +97,20 @@ func (q *Queue[T]) Remove(item *Item[T]) {
 	} else {
 		q.nodes.drop(n)
 	}
-	if len(q.nodes.order) == 0 { // nobody waits: rounds begin anew, and what never shrinks does
+	if len(q.nodes.order) == 0 { // empty: reset the rounds and release the maps, which never shrink
 		q.nodes, q.all = level[T]{}, nil
 	}
 }
 
-// GivesWay returns who should leave a full queue for somebody who comes from a node and is due then; nil if he should not stay
-// himself. First it is a node that has many there that gives way to one that has few, so that nobody is shut out by who fills the
-// queue; then who is due late to who is due soon. It asks a few, drawn at random: most of them are of the nodes that have many,
-// and the worst of them is among the last of all.
+// GivesWay returns the item to evict from a full queue for a new request with this node and due time, or nil if the new
+// request should be rejected. A node with many items yields to one with few, so that filling the queue locks no one
+// out; otherwise a late due time yields to an early one. It examines a small random sample, which mostly hits crowded
+// nodes and whose worst item is among the worst overall.
 func (q *Queue[T]) GivesWay(node string, due time.Time) *Item[T] {
 	if len(q.all) == 0 {
 		return nil
 	}
-	crowd := 1 // with him
+	crowd := 1 // including the new request
 	if n := q.nodes.byKey[node]; n != nil {
 		crowd += n.count
 	}
@@ -140,20 +136,20 @@ type level[T any] struct {
 	order  entries[T] // a heap
 	byKey  map[string]*entry[T]
 	round  uint64
-	served map[string]struct{} // those whose turn of this round is over, also if they have nothing left that waits
+	served map[string]struct{} // keys that were served in this round, even if they have no items left
 }
 
-// entry is a key that has items: of its own, or of the keys below it.
+// entry is a key with items, either its own or those of the keys below it.
 type entry[T any] struct {
 	key        string
 	round      uint64 // in which it is next served
-	index      int    // in order; -1 until it is placed
+	index      int    // in the heap; -1 until it is inserted
 	count      int    // of a node: items of all its identities
 	identities *level[T]
 	items      items[T]
 }
 
-// first returns the item for which the entry's turn would be used.
+// first returns the item that the entry's next turn would serve.
 func (e *entry[T]) first() *Item[T] {
 	if e.identities != nil {
 		return e.identities.order[0].first()
@@ -161,8 +157,8 @@ func (e *entry[T]) first() *Item[T] {
 	return e.items[0]
 }
 
-// entry returns that of a key. Who comes after his turn of this round stands in the next one, or he who asks again at once
-// would be served for ever before others that are due later.
+// entry returns the entry of a key. A key that was already served in this round joins the next one; otherwise a caller
+// that retries at once could starve those that are due later.
 func (l *level[T]) entry(key string) *entry[T] {
 	if e := l.byKey[key]; e != nil {
 		return e
@@ -178,7 +174,7 @@ func (l *level[T]) entry(key string) *entry[T] {
 	return e
 }
 
-// place puts an entry where it belongs now.
+// reposition moves an entry to its position in the heap.
 func (l *level[T]) place(e *entry[T]) {
 	if e.index < 0 {
 		heap.Push(&l.order, e)
@@ -192,9 +188,9 @@ func (l *level[T]) drop(e *entry[T]) {
 	delete(l.byKey, e.key)
 }
 
-// serve notes that the first entry has its turn. Its place is not up to date until the item has been removed.
+// serve records that the first entry is served. Its position is stale until the item is removed.
 func (l *level[T]) serve(e *entry[T]) {
-	if e.round > l.round || len(l.served) >= maxServed { // all of the round before have had theirs
+	if e.round > l.round || len(l.served) >= maxServed { // the previous round is complete
 		l.round = e.round
 		clear(l.served)
 	}
@@ -205,7 +201,7 @@ func (l *level[T]) serve(e *entry[T]) {
 	e.round = l.round + 1
 }
 
-// entries is a heap: by round, then by what is due first.
+// entries is a heap ordered by round, then by due time.
 type entries[T any] []*entry[T]
 
 func (h entries[T]) Len() int { return len(h) }

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
-
 	"golang.org/x/sync/singleflight"
 	"google.golang.org/grpc/codes"
 

@@ -1,101 +1,77 @@
 package client
 
 import (
-	"maps"
+	"encoding/base64"
+	"errors"
+	"fmt"
 	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/mod/sumdb/note"
 )
 
-// maxLogs bounds how many issuance logs are kept in mind.
-const maxLogs = 100
+// This file owns what can be told of an issuance log by its checkpoints alone: what one says, and whether two contradict each other.
+//
+// It refuses to vouch for one: agents do not hold the keys of logs.
 
-// logs are the last checkpoints of issuance logs, by origin.
-type logs map[string]*Checkpoint
+const maxBytes = 4 << 10 // of one
 
-// seen returns what is known of logs now. What the server says in answer to a call that starts now may not be older;
-// answers to calls that are under way may, for they overtake each other.
-func (c *Client) seen() logs {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	known := maps.Clone(c.checkpoints)
-	if known == nil {
-		known = make(logs)
-	}
-	return known
+// Checkpoint is a signed statement of an issuance log, as the server gave it (C2SP tlog-checkpoint). Its signature is
+// not verified: the agent does not hold the logs' keys. What it can tell is whether two of them contradict each other.
+type Checkpoint struct {
+	Origin string
+	Size   int64
+	Text   string // all of it
+
+	root string
+	keys []uint32 // hashes of the keys by which the origin signed
 }
 
-// seeCheckpoints keeps the last checkpoint of each log and raises the alarm if one contradicts what was seen before:
-// then the log was rewritten, or shows different faces (decision D21). The one before is kept as evidence. known is
-// what had been seen before the server spoke, and is brought up to date. The first is of the log of the server that speaks: that one
-// may not be older than known. Of other servers' logs it knows what they told it some time ago.
-func (c *Client) seeCheckpoints(texts []string, known logs) {
-	if len(texts) > maxLogs {
-		c.alarm("malformed", "the server has too many issuance logs to track", "logs", len(texts), "kept", maxLogs)
-		texts = texts[:maxLogs]
+// ParseCheckpoint reads a checkpoint.
+func ParseCheckpoint(text string) (*Checkpoint, error) {
+	if len(text) > maxBytes {
+		return nil, fmt.Errorf("checkpoint is %d bytes long; the limit is %d", len(text), maxBytes)
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for i, text := range texts {
-		next, err := ParseCheckpoint(text)
-		if err != nil {
-			c.alarm("malformed", "cannot parse an issuance log checkpoint", "reason", err.Error())
-			continue
-		}
-		last := c.checkpoints[next.Origin]
-		if last == nil && len(c.checkpoints) >= maxLogs {
-			c.alarm("malformed", "the server has too many issuance logs to track", "log", next.Origin, "kept", maxLogs)
-			continue
-		}
-		if c.isContradicted(next, known[next.Origin], last, i == 0) {
-			continue
-		}
-		if k := known[next.Origin]; k == nil || next.Size >= k.Size {
-			known[next.Origin] = next
-		}
-		if last != nil && next.Size < last.Size { // overtaken
-			continue
-		}
-		if c.checkpoints == nil {
-			c.checkpoints = make(logs)
-		}
-		c.checkpoints[next.Origin] = next
+	_, err := note.Open([]byte(text), note.VerifierList())
+	unverified, ok := errors.AsType[*note.UnverifiedNoteError](err)
+	if !ok {
+		return nil, errors.New("checkpoint is not a signed note")
 	}
+	lines := strings.Split(unverified.Note.Text, "\n")
+	if len(lines) < 4 || lines[0] == "" {
+		return nil, errors.New("checkpoint must have three lines: origin, size and root hash")
+	}
+	c := &Checkpoint{Origin: lines[0], Text: text, root: lines[2]}
+	if c.Size, err = strconv.ParseInt(lines[1], 10, 64); err != nil || c.Size < 0 || strconv.FormatInt(c.Size, 10) != lines[1] {
+		return nil, fmt.Errorf("invalid checkpoint size %.40q", lines[1])
+	}
+	if root, err := base64.StdEncoding.Strict().DecodeString(lines[2]); err != nil || len(root) != 32 {
+		return nil, fmt.Errorf("invalid checkpoint root hash %.80q", lines[2])
+	}
+	for _, s := range unverified.Note.UnverifiedSigs {
+		if s.Name == c.Origin {
+			c.keys = append(c.keys, s.Hash)
+		}
+	}
+	if len(c.keys) == 0 {
+		return nil, fmt.Errorf("checkpoint is not signed by its origin %.200q", c.Origin)
+	}
+	slices.Sort(c.keys)
+	return c, nil
 }
 
-// isContradicted reports, with an alarm, whether a checkpoint contradicts one that came before it, or one that came
-// meanwhile. Of the server's own log none is older than what came before.
-func (c *Client) isContradicted(next, before, meanwhile *Checkpoint, own bool) bool {
-	for _, o := range []struct {
-		*Checkpoint
-		before bool
-	}{{before, own}, {meanwhile, false}} {
-		if o.Checkpoint == nil {
-			continue
-		}
-		if kind, why := o.Contradicts(next, o.before); kind != "" {
-			c.alarm(kind,
-				"issuance log checkpoint contradicts an earlier one; verify the log with the earlier checkpoint",
-				"log", next.Origin,
-				"reason", why, "earlier", o.Text, "later", next.Text)
-			return true
-		}
+// Contradicts says how another checkpoint of the same log contradicts this one: kind is for counting, and empty if it
+// does not. Only one that is later may not be smaller.
+func (c *Checkpoint) Contradicts(other *Checkpoint, later bool) (kind, why string) {
+	switch {
+	case !slices.ContainsFunc(c.keys, func(k uint32) bool { return slices.Contains(other.keys, k) }):
+		return "key", fmt.Sprintf("checkpoint is signed with key %08x; earlier ones were signed with %08x",
+			other.keys, c.keys)
+	case other.Size == c.Size && other.root != c.root:
+		return "changed", fmt.Sprintf("root hash at size %d is %s; it was %s", c.Size, other.root, c.root)
+	case later && other.Size < c.Size:
+		return "shrunk", fmt.Sprintf("the log has %d entries; it had %d before", other.Size, c.Size)
 	}
-	return false
-}
-
-func (c *Client) alarm(kind, message string, args ...any) {
-	c.config.Metrics.inconsistencies.WithLabelValues(kind).Inc()
-	c.config.Logger.Error(message, args...)
-}
-
-// Checkpoints returns the last checkpoint of each issuance log, as signed, in the order of their origins. They are what
-// `chancery log verify --checkpoint` can hold a log against.
-func (c *Client) Checkpoints() []string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var out []string
-	for _, k := range c.checkpoints {
-		out = append(out, k.Text)
-	}
-	slices.Sort(out)
-	return out
+	return "", ""
 }

@@ -1,211 +1,230 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	mrand "math/rand/v2"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/connectivity"
-	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
-
-	"github.com/chancery-project/chancery/trust"
 )
 
-// How one call goes from server to server. The last one that is left has all the time that there is.
+// This file owns where the servers are that a call may go to, and in which order it tries them.
+//
+// It refuses to remember what it was told by a name for longer than a call, and to give up on a server for good.
+
 const (
-	// connectTime bounds the way to a server: one that is paused still accepts connections, and then says nothing.
-	connectTime = 3 * time.Second
-	// answerTime bounds the wait for an answer. It is longer than requests wait for a slot, unless the server's config says
-	// otherwise.
-	answerTime = 8 * time.Second
+	// lookupTime bounds the lookup of all names; once there is one address, others are waited for no longer than lookupMore.
+	lookupTime = 3 * time.Second
+	lookupMore = 500 * time.Millisecond
+	// avoidTime is how long a server comes last that failed, was busy or sent the caller away.
+	avoidTime = 15 * time.Second
+
+	maxAddresses = 64 // that are considered
+	maxTries     = 8  // of one call
 )
 
-var (
-	// errUnconnected: there was no connection in time.
-	errUnconnected = errors.New("could not connect")
-	// errSilent: the server took the call, and said nothing.
-	errSilent = errors.New("no response from the server")
-	// errBehind: another server has newer roots, CRLs or policies, and this one does not get them.
-	errBehind = errors.New("another server has had newer roots, CRLs or policies for a while")
-	// errDisowned: the root above the server's certificate has left, or the certificate was revoked.
-	errDisowned = errors.New("the server's certificate is no longer trusted")
-)
+// Address is where a server may be.
+type Address struct {
+	Name string // host:port as configured, which the TLS handshake names
+	Addr string // IP:port, or name if a proxy looks it up
+}
 
-// over is how a stream ended that had brought something: no other server is tried in the same breath.
-type over struct{ error }
+// String names the server, and where it is if that is not in the name.
+func (a Address) String() string {
+	if a.Name == a.Addr {
+		return a.Addr
+	}
+	return a.Name + " at " + a.Addr
+}
 
-// Unwrap returns what ended it.
-func (o *over) Unwrap() error { return o.error }
+// ViaProxy reports whether the environment wants a proxy for a server, which is then gRPC's affair, and the lookup the proxy's.
+func ViaProxy(name string) bool {
+	proxy, err := http.ProxyFromEnvironment(&http.Request{URL: &url.URL{Scheme: "https", Host: name}})
+	return err != nil || proxy != nil
+}
 
-// ask has one server do something, or the next one if the first cannot: it cannot be reached, does not answer in time, is not
-// ready or stops. What it refuses for any other reason is an answer; the others would say the same. A call that got no answer
-// may have been worked on: then there are two certificates for one key, both of them logged, and the first is used by nobody.
-func (c *Client) ask(ctx context.Context, do func(context.Context, *grpc.ClientConn, turn) error) error {
-	ctx, who, err := c.withCredentials(ctx)
+// Servers finds the servers for each call anew.
+type Servers struct {
+	Names    []string
+	Resolver *net.Resolver // nil = net.DefaultResolver
+
+	mu    sync.Mutex // guards avoid
+	avoid map[string]time.Time
+}
+
+// lookup returns the addresses of one name.
+func lookup(ctx context.Context, r *net.Resolver, name string) ([]Address, error) {
+	host, port, err := net.SplitHostPort(name)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return c.askAll(ctx, who.own, do)
+	if net.ParseIP(host) != nil || ViaProxy(name) {
+		return []Address{{name, name}}, nil
+	}
+	hosts, err := r.LookupHost(ctx, host)
+	if err != nil {
+		return nil, err
+	}
+	// Before it is cut: where there are more, none should be left out for ever.
+	mrand.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
+	var out []Address
+	for _, h := range hosts[:min(len(hosts), maxAddresses)] {
+		out = append(out, Address{name, net.JoinHostPort(h, port)})
+	}
+	return out, nil
 }
 
-// withCredentials returns what a call goes by that begins now, and its context with what is sent along.
-func (c *Client) withCredentials(ctx context.Context) (context.Context, showing, error) {
-	who := showing{own: c.valid()}
-	var err error
-	if who.token, err = c.token(ctx, who.own != nil); err != nil {
-		return nil, showing{}, err
+// Find returns the addresses of all names, in the order in which a call should try them: at random, so that a fleet spreads
+// itself over the servers that there are now, and last those that are avoided. The failures are those of lookups.
+func (s *Servers) Find(ctx context.Context) ([]Address, Failures) {
+	type found struct {
+		name string
+		all  []Address
+		err  error
 	}
-	if who.token != "" {
-		ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+who.token)
-	}
-	if c.config.Cluster != "" {
-		ctx = metadata.AppendToOutgoingContext(ctx, "clusterid", c.config.Cluster)
-	}
-	return ctx, who, nil
-}
-
-// askAll is ask with the credentials of a moment.
-func (c *Client) askAll(ctx context.Context, own *trust.Identity, do func(context.Context, *grpc.ClientConn, turn) error) error {
-	all, failed := c.servers.Find(ctx)
-	if len(all) == 0 {
-		return failed
-	}
-	for i, a := range all {
-		err := c.try(ctx, a, own, turn{to: a, last: i == len(all)-1, left: len(all) - i, all: len(all)}, do)
-		c.servers.Note(a, avoids(err))
-		if err == nil || !elsewhere(err) {
-			return err
-		}
-		failed = append(failed, Failure{Who: a.String(), Err: err})
-		if ctx.Err() != nil {
-			break
-		}
-	}
-	return failed
-}
-
-// turn is the place of a server in a call.
-type turn struct {
-	to   Address
-	last bool
-	left int // servers that were not tried, this one included
-	all  int // servers
-}
-
-// share returns how much time a step may take: no more than most, nor than this server's part of what is left.
-func (t turn) share(ctx context.Context, most time.Duration, parts int) time.Duration {
-	if end, ok := ctx.Deadline(); ok {
-		most = min(most, time.Until(end)/time.Duration(parts))
-	}
-	return most
-}
-
-// answer bounds the wait for an answer, but for the last server's.
-func (t turn) answer(ctx context.Context) (context.Context, context.CancelFunc) {
-	if t.last {
-		return ctx, func() {}
-	}
-	return context.WithTimeout(ctx, t.share(ctx, answerTime, 2))
-}
-
-// try has one server do something. If no known root vouches for it, it is asked for roots that do.
-func (c *Client) try(ctx context.Context, a Address, own *trust.Identity, t turn, do func(context.Context, *grpc.ClientConn, turn) error) error {
-	err := c.tryOnce(ctx, a, own, t, do)
-	if u, is := errors.AsType[*Untrusted](err); is && c.recover(ctx, a, u.Cause) {
-		err = c.tryOnce(ctx, a, own, t, do)
-	}
-	return err
-}
-
-func (c *Client) tryOnce(ctx context.Context, a Address, own *trust.Identity, t turn, do func(context.Context, *grpc.ClientConn, turn) error) error {
-	var untrusted atomic.Pointer[Untrusted]
-	conn := c.takeKept(a, own)
-	if conn == nil {
-		var err error
-		if conn, err = c.dial(a, own, &untrusted); err != nil {
-			return err
-		}
-		if err := connect(ctx, conn, t); err != nil {
-			conn.Close()
-			return err
-		}
-	}
-	err := do(ctx, conn, t)
-	if u := untrusted.Load(); u != nil && err != nil {
-		conn.Close()
-		return &Untrusted{Err: err, Cause: u.Cause, File: u.File}
-	}
-	if r, ok := errors.AsType[*Refused](err); ok && r.Code == codes.ResourceExhausted && t.last && t.left == t.all {
-		c.keep(kept{a, own, conn})
-		return err
-	}
-	conn.Close()
-	return err
-}
-
-// connect waits for the connection. If there will be none, the call itself says why.
-func connect(ctx context.Context, conn *grpc.ClientConn, t turn) error {
-	if t.last {
-		return nil
-	}
-	limit := t.share(ctx, connectTime, t.left)
-	within, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(ctx, lookupTime)
 	defer cancel()
-	conn.Connect()
-	for {
-		switch state := conn.GetState(); state {
-		case connectivity.Ready, connectivity.TransientFailure:
-			return nil
-		default:
-			if !conn.WaitForStateChange(within, state) {
-				if ctx.Err() != nil {
-					return ctx.Err()
-				}
-				return fmt.Errorf("%w within %s", errUnconnected, limit.Round(time.Millisecond))
+	results := make(chan found, len(s.Names))
+	resolver := cmp.Or(s.Resolver, net.DefaultResolver)
+	for _, name := range s.Names {
+		go func() {
+			all, err := lookup(ctx, resolver, name)
+			results <- found{name, all, err}
+		}()
+	}
+	var out []Address
+	var failed Failures
+	more := time.NewTimer(lookupTime)
+	defer more.Stop()
+	pending := slices.Clone(s.Names)
+	for range s.Names {
+		select {
+		case r := <-results:
+			pending = slices.DeleteFunc(pending, func(name string) bool { return name == r.name })
+			if r.err != nil {
+				failed = append(failed, Failure{r.name, r.err})
+				continue
 			}
+			if out = append(out, r.all...); len(out) == len(r.all) {
+				more.Reset(lookupMore)
+			}
+		case <-more.C:
+			for _, name := range pending {
+				failed = append(failed, Failure{name, errors.New("DNS lookup timed out")})
+			}
+			return s.order(out), failed
 		}
 	}
+	return s.order(out), failed
 }
 
-// elsewhere reports whether another server should be tried at once.
-func elsewhere(err error) bool {
-	if _, ok := errors.AsType[*over](err); ok {
-		return false
+// order shuffles, puts those that are avoided last, and leaves out what is too many or there twice.
+func (s *Servers) order(all []Address) []Address {
+	mrand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	var good, bad []Address
+	seen := map[string]bool{}
+	for _, a := range all {
+		switch {
+		case seen[a.Addr]:
+		case now.Before(s.avoid[a.Addr]):
+			bad = append(bad, a)
+		default:
+			good = append(good, a)
+		}
+		seen[a.Addr] = true
 	}
-	return unable(err)
+	slices.SortStableFunc(bad, func(a, b Address) int { return s.avoid[a.Addr].Compare(s.avoid[b.Addr]) }) // the longest ago first
+	out := append(good, bad...)
+	return out[:min(len(out), maxTries)]
 }
 
-// unable reports whether another server may do what this one did not.
-func unable(err error) bool {
-	if r, ok := errors.AsType[*Refused](err); ok {
-		return r.Code == codes.Unavailable && r.Reason != reasonMove
+// Note remembers for a while whether a server should come last.
+func (s *Servers) Note(a Address, bad bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !bad {
+		delete(s.avoid, a.Addr)
+		return
 	}
-	if _, ok := errors.AsType[*trust.Older](err); ok { // a server that was asleep while the roots changed
-		return true
+	now := time.Now()
+	for addr, until := range s.avoid {
+		if now.After(until) {
+			delete(s.avoid, addr)
+		}
 	}
-	code := status.Code(err)
-	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, errUnconnected) || errors.Is(err, errSilent) || errors.Is(err, errBehind)
-}
-
-// avoids reports whether the server should come last for a while.
-func avoids(err error) bool {
-	if r, ok := errors.AsType[*Refused](err); ok && (r.Code == codes.ResourceExhausted || r.Reason == reasonMove) {
-		return true
+	if s.avoid == nil {
+		s.avoid = map[string]time.Time{}
 	}
-	return err != nil && (unable(err) || toldToGo(err))
+	if len(s.avoid) < maxAddresses {
+		s.avoid[a.Addr] = now.Add(avoidTime)
+	}
 }
 
-// reasonMove is how a server ends a stream that should be opened anew elsewhere, for no fault of anybody.
-const reasonMove = "MOVE"
-
-// toldToGo reports whether a connection ended after a GOAWAY without an error: a server, or a proxy before it, is about to
-// stop or lets no connection grow too old. gRPC says it in these words only.
-func toldToGo(err error) bool {
-	return strings.Contains(err.Error(), "received prior goaway: code: NO_ERROR")
+// Avoids reports whether a server comes last for a while.
+func (s *Servers) Avoids(a Address) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return time.Now().Before(s.avoid[a.Addr])
 }
+
+// Failure is what one server said, or did not.
+type Failure struct {
+	Who string
+	Err error
+}
+
+// Failures are those of one call.
+type Failures []Failure
+
+// Error names each server and what was wrong with it.
+func (f Failures) Error() string {
+	var all []string
+	for _, x := range f {
+		all = append(all, x.Who+": "+x.Err.Error())
+	}
+	if len(all) == 1 {
+		return "server " + all[0]
+	}
+	return "all servers failed: " + strings.Join(all, "; ")
+}
+
+// Unwrap returns the errors one by one.
+func (f Failures) Unwrap() []error {
+	var all []error
+	for _, x := range f {
+		all = append(all, x.Err)
+	}
+	return all
+}
+
+// Untrusted is the error of a server whose certificate no known root vouches for: this agent, or the server, has missed a change of
+// roots.
+type Untrusted struct {
+	Err   error  // of the call
+	Cause error  // of the verification
+	File  string // what to call the place of the known roots
+}
+
+// Error says what to do.
+func (u *Untrusted) Error() string {
+	file := u.File
+	if file == "" {
+		file = "the agent's serverRoots"
+	}
+	return fmt.Sprintf(
+		"the server's certificate is not under a known root (%v): if the roots have changed, run `chancery "+
+			"authority show -o pem -c SERVER.yaml` on a server and put its output into %s", u.Cause, file)
+}
+
+// Unwrap returns the error of the call.
+func (u *Untrusted) Unwrap() error { return u.Err }

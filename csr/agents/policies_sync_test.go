@@ -1,0 +1,59 @@
+package agents
+
+import (
+	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/attach"
+)
+
+// Over a stream: an agent that asks for the policies of a workload is sent them beside the rest, then each change in a message of its own, and
+// what it says of them is there to be shown; one that asks for none is sent nothing for it, and a request that is wrong ends the stream.
+func TestPoliciesGoToThoseWhoAsk(t *testing.T) {
+	h, connect := start(t)
+	a := attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files")
+	h.policies = NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription { return a.Follow(w) }})
+	a.Ready("files")
+	publish(t, h, crl("1"))
+	one, none := connect("spiffe://td/ns/foo/sa/web"), connect("none")
+	recv(t, one)
+	recv(t, none)
+	said := &chanceryv1.PolicyWorkload{Key: "k", Namespace: "foo", ServiceAccount: "web", Labels: map[string]string{"app": "web"}}
+	send(t, one, &chanceryv1.SyncRequest{Workloads: []*chanceryv1.PolicyWorkload{said}})
+	u := recv(t, one)
+	if u.GetVersion() != 0 || len(u.GetPolicies()) != 1 || u.GetPolicies()[0].GetKey() != "k" {
+		t.Fatalf("the first word is %v", u)
+	}
+	ref := policy.Ref{Kind: "AuthorizationPolicy", Namespace: "foo", Name: "p"}
+	a.Put("files", policy.Object{Ref: ref, Target: policy.Target{Namespace: "foo"}, Authorization: &policy.Authorization{Ref: ref, Target: policy.Target{Namespace: "foo"}, Action: policy.Allow}})
+	u = recv(t, one)
+	set, err := policy.DecodeSet(u.GetPolicies()[0].GetSet())
+	if err != nil || len(set.Authorizations) != 1 || set.Authorizations[0].Ref != ref {
+		t.Fatalf("a change comes as %+v, %v", set, err)
+	}
+	said.Acknowledged, said.Consumers = set.Generation, 1
+	send(t, one, &chanceryv1.SyncRequest{Workloads: []*chanceryv1.PolicyWorkload{said}})
+	until(t, "the acknowledgement is known", func() bool {
+		all := h.Policies()
+		return len(all) == 1 && all[0].Acknowledged == set.Generation && all[0].Set.Generation == set.Generation && all[0].Consumers == 1
+	})
+	// Roots and CRLs go on as ever, and bring no policies along that have been told.
+	publish(t, h, crl("2"))
+	for _, s := range []chanceryv1.Issuance_SyncClient{one, none} {
+		if u := recv(t, s); u.GetVersion() == 0 || len(u.GetPolicies()) != 0 {
+			t.Errorf("the next update is %v", u)
+		}
+	}
+	send(t, none, &chanceryv1.SyncRequest{Workloads: []*chanceryv1.PolicyWorkload{{Key: "k"}}})
+	if _, err := none.Recv(); status.Code(err) != codes.InvalidArgument {
+		t.Errorf("a workload without a namespace gives %v", err)
+	}
+	if err := one.CloseSend(); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "nothing is left of those who went", func() bool { return len(h.Policies()) == 0 && len(a.Workloads()) == 0 })
+}

@@ -13,7 +13,7 @@ import (
 
 // admit waits for an admission slot. Unless it returns a denial, the caller must call s.admission.Release.
 func (s *Service) admit(ctx context.Context, c caller) *Denial {
-	err := s.admission.Acquire(ctx, admission.Request{Node: c.place(), Identity: s.same(c.ID).String(), Ends: c.svidEnds})
+	err := s.admission.Acquire(ctx, admission.Request{Node: c.nodeKey(), Identity: s.canonical(c.ID).String(), Ends: c.svidEnds})
 	if err == nil {
 		return nil
 	}
@@ -29,7 +29,7 @@ func (s *Service) admit(ctx context.Context, c caller) *Denial {
 
 // canonical returns an identity in the CA's current trust domain. During a migration, the same path in either domain is
 // one identity.
-func (s *Service) same(id trust.ID) trust.ID {
+func (s *Service) canonical(id trust.ID) trust.ID {
 	if td := s.present(); id.Domain() != td && !id.IsZero() {
 		return id.WithDomain(td)
 	}

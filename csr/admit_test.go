@@ -6,10 +6,10 @@ import "testing"
 func TestD19NodesOfTwoClustersAreNotOne(t *testing.T) {
 	one := caller{Caller: Caller{Cluster: "one", Node: "worker"}}
 	two := caller{Caller: Caller{Cluster: "two", Node: "worker"}}
-	if one.place() == two.place() {
-		t.Errorf("both are %q", one.place())
+	if one.nodeKey() == two.nodeKey() {
+		t.Errorf("both are %q", one.nodeKey())
 	}
-	if unknown := (caller{Caller: Caller{Cluster: "one"}}); unknown.place() != "" {
-		t.Errorf("a caller without a node is on %q", unknown.place())
+	if unknown := (caller{Caller: Caller{Cluster: "one"}}); unknown.nodeKey() != "" {
+		t.Errorf("a caller without a node is on %q", unknown.nodeKey())
 	}
 }

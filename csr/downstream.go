@@ -19,7 +19,7 @@ import (
 )
 
 // maxIssuerCSR limits a CSR in DER. One with an ML-DSA-65 key is under 6 kB.
-const issuersMaxCSR = 16 << 10
+const maxIssuerCSR = 16 << 10
 
 // DownstreamGrant limits the issuer certificates of one downstream CA.
 type DownstreamGrant struct {
@@ -61,7 +61,7 @@ func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *
 	if err := call.Read(r); err != nil {
 		return nil, denied(codes.InvalidArgument, ReasonCSR, "cannot parse the request: %v", err)
 	}
-	ttl, d := issuersLifetimeOf(r, grant)
+	ttl, d := issuerLifetime(r, grant)
 	if d != nil {
 		return nil, d
 	}
@@ -69,7 +69,7 @@ func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *
 	if c.Present != nil {
 		td = c.Present()
 	}
-	pub, err := issuersParseCSR(r.GetCsr(), td)
+	pub, err := parseIssuerCSR(r.GetCsr(), td)
 	if err != nil {
 		return nil, denied(codes.InvalidArgument, ReasonCSR, "%v", err)
 	}
@@ -94,7 +94,7 @@ func denied(code codes.Code, reason, format string, args ...any) *Denial {
 }
 
 // issuerLifetime clamps the requested lifetime to the grant. An overflowing value is an error.
-func issuersLifetimeOf(r *chanceryv1.SignIssuerRequest, g DownstreamGrant) (time.Duration, *Denial) {
+func issuerLifetime(r *chanceryv1.SignIssuerRequest, g DownstreamGrant) (time.Duration, *Denial) {
 	l := r.GetLifetime()
 	if l == nil {
 		return g.MaxLifetime, nil
@@ -114,9 +114,9 @@ func issuersLifetimeOf(r *chanceryv1.SignIssuerRequest, g DownstreamGrant) (time
 
 // parseIssuerCSR returns the key of a request after verifying proof of possession. The subject is ignored, because the
 // signing CA names issuers.
-func issuersParseCSR(der []byte, td trust.Domain) (crypto.PublicKey, error) {
-	if len(der) == 0 || len(der) > issuersMaxCSR {
-		return nil, fmt.Errorf("the CSR has %d bytes of DER; expected 1 to %d", len(der), issuersMaxCSR)
+func parseIssuerCSR(der []byte, td trust.Domain) (crypto.PublicKey, error) {
+	if len(der) == 0 || len(der) > maxIssuerCSR {
+		return nil, fmt.Errorf("the CSR has %d bytes of DER; expected 1 to %d", len(der), maxIssuerCSR)
 	}
 	req, err := x509.ParseCertificateRequest(der)
 	if err != nil {

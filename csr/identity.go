@@ -22,7 +22,7 @@ type grant struct {
 // identity returns the ID to issue, its issuer and its attestation: the caller's own or, for a node agent, that of a
 // pod on its node (ImpersonatedIdentity). The caller's own identity is issued in the trust domain that the migration
 // plan assigns. One requested by name, over Istio's API or by a node agent, is issued exactly or not at all.
-func (s *Service) identity(ctx context.Context, call *IssuerCall, c caller, a ask) (grant, *Denial) {
+func (s *Service) identity(ctx context.Context, call *IssuerCall, c caller, a certRequest) (grant, *Denial) {
 	if a.identity == "" && a.pod == "" {
 		return planned(call, c.ID, &c.attestation)
 	}

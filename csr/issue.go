@@ -100,7 +100,7 @@ func NewService(c Config) (*Service, error) {
 		c.Present = func() trust.Domain { return c.Domain }
 	}
 	if c.Issuers == nil {
-		c.Issuers = alone(c.Issuer)
+		c.Issuers = singleIssuer(c.Issuer)
 	}
 	if c.Revocations == nil {
 		c.Revocations = func() *revocation.Set { return nil }
@@ -129,7 +129,7 @@ func NewService(c Config) (*Service, error) {
 }
 
 // singleIssuer adapts Config.Issuer to Config.Issuers.
-func alone(issuer func() (*ca.Issuer, error)) func() (*authority.Pair, error) {
+func singleIssuer(issuer func() (*ca.Issuer, error)) func() (*authority.Pair, error) {
 	var last atomic.Pointer[authority.Pair]
 	return func() (*authority.Pair, error) {
 		i, err := issuer()
@@ -155,7 +155,7 @@ func (c caller) requester() audit.Requester {
 
 // nodeKey identifies the caller's node for admission. It includes the cluster, because node names can repeat across
 // clusters. It is empty if the node is not known.
-func (c caller) place() string {
+func (c caller) nodeKey() string {
 	if c.Node == "" {
 		return ""
 	}
@@ -163,7 +163,7 @@ func (c caller) place() string {
 }
 
 // certRequest is one certificate request, from any API.
-type ask struct {
+type certRequest struct {
 	csr      []byte // DER
 	identity string // empty: the caller's own
 	lifetime time.Duration
@@ -173,7 +173,7 @@ type ask struct {
 }
 
 // issue authorizes one request of an authenticated caller and signs it with the call's issuer.
-func (s *Service) issue(ctx context.Context, call *IssuerCall, c caller, a ask) (*answers.Chains, *ca.Certificate, trust.ID, *Denial) {
+func (s *Service) issue(ctx context.Context, call *IssuerCall, c caller, a certRequest) (*answers.Chains, *ca.Certificate, trust.ID, *Denial) {
 	if d := s.admit(ctx, c); d != nil {
 		return nil, nil, trust.ID{}, d
 	}
@@ -206,7 +206,7 @@ func (s *Service) issue(ctx context.Context, call *IssuerCall, c caller, a ask) 
 	}
 	s.sampler.Offer(cert)
 	s.agents.Issued(a.api, id.String(), cert.NotAfter)
-	s.note(ctx, c, g, a.agent, g.by.Leaf(cert))
+	s.recordIssued(ctx, c, g, a.agent, g.by.Leaf(cert))
 	return g.by, cert, id, nil
 }
 
@@ -225,7 +225,7 @@ func (s *Service) reserve(ctx context.Context, i *ca.Issuer, asked time.Duration
 }
 
 // recordIssued tells the ledger who was issued a certificate.
-func (s *Service) note(ctx context.Context, c caller, g grant, agent []byte, leaf evidence.Leaf) {
+func (s *Service) recordIssued(ctx context.Context, c caller, g grant, agent []byte, leaf evidence.Leaf) {
 	if len(agent) > 0 {
 		s.ledger.ToAgentInPod(c.ID.String(), agent, c.attestation.PodHash, leaf)
 		return

@@ -66,7 +66,7 @@ func (s *Service) istioChain(ctx context.Context, call *IssuerCall, c caller, r 
 	if d != nil {
 		return nil, d
 	}
-	shared, cert, _, d := s.issue(ctx, call, c, ask{csr: der, identity: impersonated(r), lifetime: ttl, api: apiIstio})
+	shared, cert, _, d := s.issue(ctx, call, c, certRequest{csr: der, identity: impersonated(r), lifetime: ttl, api: apiIstio})
 	if d != nil {
 		return nil, d
 	}

@@ -34,7 +34,7 @@ func (s *Service) running(c evidence.Client) (running, known bool) {
 func (c caller) client(identity string, exact bool) evidence.Client {
 	return evidence.Client{
 		Cluster: c.Cluster, Pod: c.attestation.PodHash, Identity: identity, Exact: exact, Renews: true,
-		Caller: c.ID.String(), Place: c.place(), Remote: c.remote,
+		Caller: c.ID.String(), Place: c.nodeKey(), Remote: c.remote,
 	}
 }
 

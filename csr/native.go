@@ -45,13 +45,13 @@ func (s *Service) sync(g grpc.ServerStream) error {
 	start := time.Now()
 	c, d := s.authenticateApart(g.Context())
 	if d == nil {
-		place := c.place() + " " + c.PodUID
+		nodeKey := c.nodeKey() + " " + c.PodUID
 		if c.PodUID == "" {
 			host, _, _ := net.SplitHostPort(c.remote)
-			place += host
+			nodeKey += host
 		}
 		err := s.agents.Serve(agents.Caller{
-			ID: c.ID.String(), Remote: c.remote, Place: place, Pod: string(c.attestation.PodHash), Ends: c.Ends, MaxAge: s.maxAge,
+			ID: c.ID.String(), Remote: c.remote, Place: nodeKey, Pod: string(c.attestation.PodHash), Ends: c.Ends, MaxAge: s.maxAge,
 			Node: &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
 		}, g)
 		if !errors.Is(err, agents.ErrBusy) {
@@ -122,7 +122,7 @@ func (s *Service) result(ctx context.Context, call *IssuerCall, c caller, agent 
 	var cert *ca.Certificate
 	var id fmt.Stringer
 	if d == nil {
-		shared, cert, id, d = s.issue(ctx, call, c, ask{r.GetCsr(), r.GetSpiffeId(), ttl, apiNative, agent, r.GetPodUid()})
+		shared, cert, id, d = s.issue(ctx, call, c, certRequest{r.GetCsr(), r.GetSpiffeId(), ttl, apiNative, agent, r.GetPodUid()})
 	}
 	if d != nil {
 		refusal := &chanceryv1.Refusal{Code: uint32(d.Code), Reason: d.Reason, Message: d.message(c)}

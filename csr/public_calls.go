@@ -21,19 +21,19 @@ func LimitPublicCalls(open []string, ours ...string) tap.ServerInHandle {
 	slots, opened := make(chan struct{}, MaxPublicCalls), make(chan struct{}, MaxPublicCalls)
 	return func(ctx context.Context, info *tap.Info) (context.Context, error) {
 		if slices.Contains(open, info.FullMethodName) {
-			return take(ctx, opened, "%d calls of this method are in progress; try again later")
+			return takeSlot(ctx, opened, "%d calls of this method are in progress; try again later")
 		}
 		for _, service := range ours {
 			if rest, ok := strings.CutPrefix(info.FullMethodName, "/"+service); ok && strings.HasPrefix(rest, "/") {
 				return ctx, nil
 			}
 		}
-		return take(ctx, slots, "%d health and reflection calls are in progress; try again later")
+		return takeSlot(ctx, slots, "%d health and reflection calls are in progress; try again later")
 	}
 }
 
 // takeSlot holds a slot until the call ends.
-func take(ctx context.Context, slots chan struct{}, full string) (context.Context, error) {
+func takeSlot(ctx context.Context, slots chan struct{}, full string) (context.Context, error) {
 	select {
 	case slots <- struct{}{}:
 		context.AfterFunc(ctx, func() { <-slots })

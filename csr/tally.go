@@ -14,7 +14,7 @@ type Tally struct {
 	begun time.Time // has a monotonic clock reading
 
 	mu     sync.Mutex // guards counts and what is in it
-	counts map[string]*count
+	counts map[string]*outcomeCounts
 }
 
 // TallyCount is how often an outcome occurred.
@@ -22,7 +22,7 @@ type TallyCount struct {
 	Minute, Hour, Total uint64 // the minute is exact to a second, the hour to a minute
 }
 
-type count struct {
+type outcomeCounts struct {
 	total            uint64
 	seconds, minutes tallyWindow
 }
@@ -34,7 +34,7 @@ type tallyWindow struct {
 }
 
 // NewTally returns an empty tally.
-func NewTally() *Tally { return &Tally{begun: time.Now(), counts: map[string]*count{}} }
+func NewTally() *Tally { return &Tally{begun: time.Now(), counts: map[string]*outcomeCounts{}} }
 
 // Add counts an outcome.
 func (t *Tally) Add(outcome string) {
@@ -42,7 +42,7 @@ func (t *Tally) Add(outcome string) {
 	defer t.mu.Unlock()
 	c := t.counts[outcome]
 	if c == nil {
-		c = new(count)
+		c = new(outcomeCounts)
 		t.counts[outcome] = c
 	}
 	s := int64(time.Since(t.begun) / time.Second)

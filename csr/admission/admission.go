@@ -36,7 +36,7 @@ const (
 )
 
 // dueWithoutSVID is how long after its arrival a request from a caller without an SVID is due.
-const patience = 15 * time.Second
+const dueWithoutSVID = 15 * time.Second
 
 // Config limits the server's load. Concurrency and queueing are always limited, rates only if set.
 type Config struct {
@@ -143,12 +143,12 @@ func due(ends, now time.Time) time.Time {
 	if now.Before(ends) {
 		return ends
 	}
-	return now.Add(patience)
+	return now.Add(dueWithoutSVID)
 }
 
 // maxWaitFor returns how long a request may be queued: slightly less than its deadline, so that the caller gets a retry
 // hint instead of a timeout, and no slot goes to a caller that is about to give up.
-func (a *Admission) patienceOf(ctx context.Context) time.Duration {
+func (a *Admission) maxWaitFor(ctx context.Context) time.Duration {
 	if end, ok := ctx.Deadline(); ok {
 		return min(a.config.MaxWait, time.Until(end)*9/10)
 	}
@@ -156,8 +156,8 @@ func (a *Admission) patienceOf(ctx context.Context) time.Duration {
 }
 
 func (a *Admission) wait(ctx context.Context, item *Item[chan bool]) error {
-	patience := a.patienceOf(ctx)
-	timer := time.NewTimer(patience)
+	dueWithoutSVID := a.maxWaitFor(ctx)
+	timer := time.NewTimer(dueWithoutSVID)
 	defer timer.Stop()
 	told, mine, late := false, false, false
 	select {
@@ -189,7 +189,7 @@ func (a *Admission) wait(ctx context.Context, item *Item[chan bool]) error {
 	a.waiting.Remove(item)
 	a.queued--
 	if late {
-		return a.busy(fmt.Sprintf("no slot became free within %s", patience.Round(time.Millisecond)))
+		return a.busy(fmt.Sprintf("no slot became free within %s", dueWithoutSVID.Round(time.Millisecond)))
 	}
 	return ctx.Err()
 }

@@ -400,11 +400,11 @@ func randomCallers(t *testing.T, seed uint64) {
 	var wg sync.WaitGroup
 	for range 300 {
 		node, identity := fmt.Sprint(rnd.IntN(4)), fmt.Sprint(rnd.IntN(3))
-		arrives, patience := time.Duration(rnd.IntN(100))*time.Millisecond, time.Duration(rnd.IntN(40))*time.Millisecond
+		arrives, dueWithoutSVID := time.Duration(rnd.IntN(100))*time.Millisecond, time.Duration(rnd.IntN(40))*time.Millisecond
 		works := time.Duration(rnd.IntN(4)) * time.Millisecond
 		wg.Go(func() {
 			time.Sleep(arrives)
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), dueWithoutSVID)
 			defer cancel()
 			if a.acquire(ctx, node, identity) != nil {
 				return

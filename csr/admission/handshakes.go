@@ -44,23 +44,23 @@ func LimitHandshakes(inner credentials.TransportCredentials, c HandshakeConfig) 
 	if c.Refused == nil {
 		c.Refused = func() {}
 	}
-	return &bound{inner, &line{free: c.AtOnce}, c}
+	return &limitedCredentials{inner, &slotQueue{free: c.AtOnce}, c}
 }
 
-type bound struct {
+type limitedCredentials struct {
 	credentials.TransportCredentials
-	line   *line
-	config HandshakeConfig
+	slotQueue *slotQueue
+	config    HandshakeConfig
 }
 
 // Clone returns credentials that share the limit.
-func (b *bound) Clone() credentials.TransportCredentials {
-	return &bound{b.TransportCredentials.Clone(), b.line, b.config}
+func (b *limitedCredentials) Clone() credentials.TransportCredentials {
+	return &limitedCredentials{b.TransportCredentials.Clone(), b.slotQueue, b.config}
 }
 
 // ServerHandshake performs a handshake when a slot is free.
-func (b *bound) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	c := &conn{Conn: raw, bound: b, shaking: true}
+func (b *limitedCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	c := &conn{Conn: raw, limitedCredentials: b, shaking: true}
 	out, info, err := b.TransportCredentials.ServerHandshake(c)
 	c.end()
 	return out, info, err
@@ -70,10 +70,10 @@ func (b *bound) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, e
 // it is a plain connection.
 type conn struct {
 	net.Conn
-	bound   *bound
-	shaking bool
-	begun   bool
-	holds   bool
+	limitedCredentials *limitedCredentials
+	shaking            bool
+	begun              bool
+	holds              bool
 }
 
 // Read releases the slot while it blocks, and acquires one when data has arrived.
@@ -86,8 +86,8 @@ func (c *conn) Read(p []byte) (int, error) {
 	if err != nil {
 		return n, err // nothing left to compute
 	}
-	if !c.bound.line.enter(c.begun, c.bound.config.MaxWait) {
-		c.bound.config.Refused()
+	if !c.limitedCredentials.slotQueue.enter(c.begun, c.limitedCredentials.config.MaxWait) {
+		c.limitedCredentials.config.Refused()
 		return 0, errBusy
 	}
 	c.begun, c.holds = true, true
@@ -97,7 +97,7 @@ func (c *conn) Read(p []byte) (int, error) {
 func (c *conn) leave() {
 	if c.holds {
 		c.holds = false
-		c.bound.line.leave()
+		c.limitedCredentials.slotQueue.leave()
 	}
 }
 
@@ -107,7 +107,7 @@ func (c *conn) end() {
 }
 
 // slotQueue is where connections wait for a slot.
-type line struct {
+type slotQueue struct {
 	mu         sync.Mutex // guards all
 	free       int
 	begun, new list.List // of chan struct{}, closed when the slot is granted
@@ -115,7 +115,7 @@ type line struct {
 
 // enter waits for a slot. A handshake in progress waits without a timeout, so that its work is not wasted. The number
 // of those is bounded by the slots and the replies in flight.
-func (l *line) enter(begun bool, most time.Duration) bool {
+func (l *slotQueue) enter(begun bool, most time.Duration) bool {
 	l.mu.Lock()
 	if l.free > 0 {
 		l.free--
@@ -150,7 +150,7 @@ func (l *line) enter(begun bool, most time.Duration) bool {
 }
 
 // leave passes a slot on, or frees it.
-func (l *line) leave() {
+func (l *slotQueue) leave() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, waiting := range []*list.List{&l.begun, &l.new} {

@@ -40,8 +40,8 @@ func (s *shaker) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, er
 // world is a bounded shaker and what it did.
 type world struct {
 	*shaker
-	bound   credentials.TransportCredentials
-	refused atomic.Int64
+	limitedCredentials credentials.TransportCredentials
+	refused            atomic.Int64
 
 	mu   sync.Mutex // guards did
 	did  []string
@@ -56,7 +56,7 @@ func newWorld(c HandshakeConfig, takes time.Duration) *world {
 		w.did = append(w.did, string([]byte{name, '1' + stage}))
 	}}
 	c.Refused = func() { w.refused.Add(1) }
-	w.bound = LimitHandshakes(w.shaker, c)
+	w.limitedCredentials = LimitHandshakes(w.shaker, c)
 	return w
 }
 
@@ -64,7 +64,7 @@ func newWorld(c HandshakeConfig, takes time.Duration) *world {
 func (w *world) shake(result *error) net.Conn {
 	theirs, ours := net.Pipe()
 	w.wait.Go(func() {
-		_, _, err := w.bound.ServerHandshake(ours)
+		_, _, err := w.limitedCredentials.ServerHandshake(ours)
 		ours.Close()
 		if result != nil {
 			*result = err
@@ -126,7 +126,7 @@ func TestD19SilentConnectionsTakeNoPlace(t *testing.T) {
 // wantFree checks that all places have been given back.
 func wantFree(t *testing.T, w *world, places int) {
 	t.Helper()
-	if l := w.bound.(*bound).line; l.free != places || l.begun.Len()+l.new.Len() != 0 {
+	if l := w.limitedCredentials.(*limitedCredentials).slotQueue; l.free != places || l.begun.Len()+l.new.Len() != 0 {
 		t.Errorf("%d places are free, %d and %d wait; want %d, none, none", l.free, l.begun.Len(), l.new.Len(), places)
 	}
 }
@@ -160,7 +160,7 @@ func TestD19WhatWasBegunComesFirst(t *testing.T) {
 // One that was begun is not sent away however long it waits, and goes before who came before.
 func TestD19BegunBeforeNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &line{free: 1}
+		l := &slotQueue{free: 1}
 		l.enter(false, 0)
 		got := make(chan string, 2)
 		go func() {
@@ -203,7 +203,7 @@ func TestFailedHandshakesGiveTheirPlaceBack(t *testing.T) {
 		}
 	}
 	wantFree(t, w, 1)
-	if w.bound.Clone().(*bound).line != w.bound.(*bound).line {
+	if w.limitedCredentials.Clone().(*limitedCredentials).slotQueue != w.limitedCredentials.(*limitedCredentials).slotQueue {
 		t.Error("a clone has a bound of its own")
 	}
 }

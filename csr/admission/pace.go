@@ -8,7 +8,7 @@ import (
 
 // maxLookahead limits retry hints, in units of MaxWait, so that a brief stall or callers that never return do not delay
 // others for long. Beyond it, hints only spread the callers.
-const farthest = 2
+const maxLookahead = 2
 
 const (
 	// window is the period over which throughput is measured.
@@ -57,7 +57,7 @@ func (p *pace) perSecond(now time.Time) (n float64, known bool) {
 // earlier. Callers thus return about as fast as they can be served. This matters because each retry can cost a TLS
 // handshake, which is most of the cost of issuance. Hints are jittered, because the throughput may change.
 func (p *pace) retry(now time.Time, queued int, maxWait time.Duration) time.Duration {
-	most := farthest * maxWait
+	most := maxLookahead * maxWait
 	spread := func(d time.Duration) time.Duration { return time.Duration(float64(d) * (0.5 + 0.5*mrand.Float64())) }
 	perSecond, known := p.perSecond(now)
 	if !known {

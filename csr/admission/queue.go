@@ -13,7 +13,7 @@ import (
 const maxServed = 20_000
 
 // sampleSize is how many queued items are examined to choose one to evict.
-const asked = 16
+const sampleSize = 16
 
 // Queue is a fair queue with two levels of keys: nodes, and identities on a node. It is not safe for concurrent use.
 //
@@ -36,7 +36,7 @@ type Item[T any] struct {
 	due            time.Time
 	number         uint64
 	index          int // in its identity's heap
-	place          int // in all
+	reposition     int // in all
 }
 
 // NewQueue returns an empty queue.
@@ -56,9 +56,9 @@ func (q *Queue[T]) Push(node, identity string, due time.Time, value T) *Item[T] 
 	i := n.identities.entry(identity)
 	heap.Push(&i.items, item)
 	n.count++
-	n.identities.place(i)
-	q.nodes.place(n)
-	item.place = len(q.all)
+	n.identities.reposition(i)
+	q.nodes.reposition(n)
+	item.reposition = len(q.all)
 	q.all = append(q.all, item)
 	return item
 }
@@ -84,16 +84,16 @@ func (q *Queue[T]) Remove(item *Item[T]) {
 	heap.Remove(&i.items, item.index)
 	n.count--
 	last := len(q.all) - 1
-	q.all[item.place] = q.all[last]
-	q.all[item.place].place = item.place
+	q.all[item.reposition] = q.all[last]
+	q.all[item.reposition].reposition = item.reposition
 	q.all[last], q.all = nil, q.all[:last]
 	if len(i.items) > 0 {
-		n.identities.place(i)
+		n.identities.reposition(i)
 	} else {
 		n.identities.drop(i)
 	}
 	if len(n.identities.order) > 0 {
-		q.nodes.place(n)
+		q.nodes.reposition(n)
 	} else {
 		q.nodes.drop(n)
 	}
@@ -115,7 +115,7 @@ func (q *Queue[T]) GivesWay(node string, due time.Time) *Item[T] {
 		crowd += n.count
 	}
 	var last *Item[T]
-	for range asked {
+	for range sampleSize {
 		item := q.all[rand.N(len(q.all))]
 		n := q.nodes.byKey[item.node].count
 		if crowded(n, crowd) || !crowded(crowd, n) && item.due.After(due) {
@@ -175,7 +175,7 @@ func (l *level[T]) entry(key string) *entry[T] {
 }
 
 // reposition moves an entry to its position in the heap.
-func (l *level[T]) place(e *entry[T]) {
+func (l *level[T]) reposition(e *entry[T]) {
 	if e.index < 0 {
 		heap.Push(&l.order, e)
 		return

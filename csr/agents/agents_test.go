@@ -299,9 +299,9 @@ func TestBounds(t *testing.T) {
 		t.Errorf("a serial that is none: %v", c)
 	}
 	wordy := dial("wordy")
-	words := make([]string, 2*maxWords)
+	words := make([]string, 2*maxNotEnforcing)
 	for i := range words {
-		words[i] = strings.Repeat("w", 10*maxWord)
+		words[i] = strings.Repeat("w", 10*maxText)
 	}
 	send(t, wordy, &chanceryv1.SyncRequest{NotEnforcing: words, Served: []*chanceryv1.ServedSvid{{SpiffeId: "x"}}})
 	until(t, "the report is there", func() bool { all, _ := h.Served(); return len(all) == 1 && len(all[0].GetServed()) == 1 })
@@ -310,17 +310,17 @@ func TestBounds(t *testing.T) {
 		if strings.Contains(s, "www") {
 			n++
 		}
-		if len(s) > maxWord+100 {
+		if len(s) > maxText+100 {
 			t.Errorf("a line of %d bytes", len(s))
 		}
 	}
-	if n != maxWords {
+	if n != maxNotEnforcing {
 		t.Errorf("%d lines were kept", n)
 	}
 
 	// The books are right, however streams come and go.
 	var streams []*stream
-	for i := range maxOfOnePlace {
+	for i := range maxPlaceAgents {
 		s := &stream{id: fmt.Sprint(i), place: "one"}
 		if err := h.join(s); err != nil {
 			t.Fatal(i, err)
@@ -345,7 +345,7 @@ func TestBounds(t *testing.T) {
 	for _, s := range streams {
 		report(s, 2048)
 	}
-	if _, omitted := h.Served(); omitted == 0 || h.reportBytes.used > maxPlaceBytes+200 || h.reportBytes.used < maxPlaceBytes-5000 || h.reportBytes.byPlace["one"] > maxPlaceBytes {
+	if _, omitted := h.Served(); omitted == 0 || h.reportBytes.used > maxPlaceReportBytes+200 || h.reportBytes.used < maxPlaceReportBytes-5000 || h.reportBytes.byPlace["one"] > maxPlaceReportBytes {
 		t.Errorf("long names of one place: %d bytes kept, %d omitted", h.reportBytes.used, omitted)
 	}
 	for _, s := range streams {
@@ -360,13 +360,13 @@ func TestBounds(t *testing.T) {
 		streams = append(streams, s)
 		report(s, 50)
 	}
-	if _, omitted := h.Served(); omitted != 300*maxServed+1-maxKept || h.kept != maxKept {
+	if _, omitted := h.Served(); omitted != 300*maxServed+1-maxReported || h.kept != maxReported {
 		t.Errorf("%d kept, %d omitted", h.kept, omitted)
 	}
 	for _, s := range streams {
 		report(s, 2048)
 	}
-	if _, omitted := h.Served(); omitted == 0 || h.reportBytes.used > maxKeptBytes || h.reportBytes.used < maxKeptBytes-5000 {
+	if _, omitted := h.Served(); omitted == 0 || h.reportBytes.used > maxReportBytes || h.reportBytes.used < maxReportBytes-5000 {
 		t.Errorf("long names everywhere: %d bytes kept, %d omitted", h.reportBytes.used, omitted)
 	}
 	for _, s := range streams {

@@ -94,12 +94,12 @@ func checkDomains(m *chanceryv1.SyncRequest) error {
 
 // OnUnknown has somebody told of each foreign trust domain of which an agent has met a certificate that no root vouches for. tell must not
 // block.
-func (h *Hub) OnUnknown(tell func(trust.Domain)) { h.told.Store(&tell) }
+func (h *Hub) OnUnknown(tell func(trust.Domain)) { h.onUnknown.Store(&tell) }
 
 // unknown passes on of which trust domains an agent has met unknown authorities, that it has not said with its last message. It returns
 // what it has said.
 func (h *Hub) unknown(said, before []string) []string {
-	tell := h.told.Load()
+	tell := h.onUnknown.Load()
 	if tell == nil {
 		return nil
 	}

@@ -18,18 +18,18 @@ import (
 
 // Bounds of all streams together, and of one agent's report.
 const (
-	maxAgents     = 20_000
-	maxOfOnePlace = 256 // many agents may share one identity and one address; none needs that many
-	maxServed     = 1000
-	maxKept       = 200_000  // SVIDs reported by all,
-	maxKeptBytes  = 48 << 20 // and what they take; it fits into an answer of the admin API
-	// maxPlaceBytes is what those of one identity and place may take of it, so that nobody crowds out the others.
-	maxPlaceBytes  = maxKeptBytes / 8
-	maxWords       = 20 // lines of what cannot enforce CRLs
-	maxWord        = 200
-	maxHolders     = 10_000
-	maxMark        = 64 // bytes of a mark's MAC
-	checkpointTime = 10 * time.Second
+	maxAgents      = 20_000
+	maxPlaceAgents = 256 // many agents may share one identity and one address; none needs that many
+	maxServed      = 1000
+	maxReported    = 200_000  // SVIDs reported by all,
+	maxReportBytes = 48 << 20 // and what they take; it fits into an answer of the admin API
+	// maxPlaceReportBytes is what those of one identity and place may take of it, so that nobody crowds out the others.
+	maxPlaceReportBytes = maxReportBytes / 8
+	maxNotEnforcing     = 20 // lines of what cannot enforce CRLs
+	maxText             = 200
+	maxHolders          = 10_000
+	maxMark             = 64 // bytes of a mark's MAC
+	checkpointTime      = 10 * time.Second
 	// checkpointBytes is how much an update may have for each checkpointTime that passes between two of them which only
 	// bring checkpoints.
 	checkpointBytes = 64 << 10
@@ -60,14 +60,14 @@ type Config struct {
 
 // Hub sends updates to agents. Its methods are safe for concurrent use.
 type Hub struct {
-	config   Config
-	start    time.Time
-	gone     prometheus.Counter
-	ending   chan struct{} // closed by Close
-	end      sync.Once     // of ending
-	naming   naming
-	policies *PolicyRegistry
-	told     atomic.Pointer[func(trust.Domain)] // of unknown authorities; nil for nobody
+	config    Config
+	start     time.Time
+	rejected  prometheus.Counter
+	ending    chan struct{} // closed by Close
+	end       sync.Once     // of ending
+	naming    naming
+	policies  *PolicyRegistry
+	onUnknown atomic.Pointer[func(trust.Domain)] // of unknown authorities; nil for nobody
 
 	mu          sync.Mutex // guards all below
 	current     *update    // nil before the first Publish
@@ -108,7 +108,7 @@ type stream struct {
 	bytes              int    // of these
 	omitted            uint64 // SVIDs of the report that were not kept
 	notEnforcing       []string
-	turn               turn
+	schedule           schedule
 	former             []string    // names of former domains that are asked for
 	timer              *time.Timer // wakes the stream
 	pending            bool        // a subscriber may have resources to send
@@ -138,7 +138,7 @@ func New(c Config) *Hub {
 	h := &Hub{
 		config: c, start: time.Now(), ending: make(chan struct{}), changed: make(chan struct{}),
 		streams: map[*stream]struct{}{}, issued: map[holder]time.Time{},
-		slots: newQuota(maxAgents, maxOfOnePlace), reportBytes: newQuota(maxKeptBytes, maxPlaceBytes),
+		slots: newQuota(maxAgents, maxPlaceAgents), reportBytes: newQuota(maxReportBytes, maxPlaceReportBytes),
 		policies: NewPolicyRegistry(PolicyConfig{Follow: c.Policies.Follow, At: c.Policies.At, Logger: c.Logger}),
 	}
 	h.naming = naming{
@@ -272,14 +272,14 @@ func (h *Hub) Issued(api, id string, notAfter time.Time) {
 	h.issuedMu.Lock()
 	defer h.issuedMu.Unlock()
 	key := holder{api, id}
-	if _, known := h.issued[key]; !known && len(h.issued) >= maxHolders && !h.forgetEnded(time.Now()) {
+	if _, known := h.issued[key]; !known && len(h.issued) >= maxHolders && !h.forgetExpired(time.Now()) {
 		return
 	}
 	h.issued[key] = notAfter
 }
 
-// forgetEnded makes room by forgetting holders whose certificates have ended, once a minute at most. Caller holds issuedMu.
-func (h *Hub) forgetEnded(now time.Time) (room bool) {
+// forgetExpired makes room by forgetting holders whose certificates have ended, once a minute at most. Caller holds issuedMu.
+func (h *Hub) forgetExpired(now time.Time) (room bool) {
 	if now.Sub(h.forgot) < time.Minute {
 		return false
 	}
@@ -306,6 +306,6 @@ func (h *Hub) register(r prometheus.Registerer) {
 		}
 		return float64(h.current.version)
 	})
-	h.gone = prometheus.NewCounter(prometheus.CounterOpts{Name: "chancery_csr_sync_refused_total", Help: "Updates that an agent rejected."})
-	r.MustRegister(h.gone)
+	h.rejected = prometheus.NewCounter(prometheus.CounterOpts{Name: "chancery_csr_sync_refused_total", Help: "Updates that an agent rejected."})
+	r.MustRegister(h.rejected)
 }

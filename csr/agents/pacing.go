@@ -16,10 +16,10 @@ import (
 // Roots and CRLs go to all agents at once. What is in no hurry is spread: ten thousand messages at one moment take the processors of a
 // second or two, in which new pods would wait for their certificates.
 const (
-	// calmRate is how many streams a second are sent what only brings checkpoints.
-	calmRate = 1000
-	// toldWithin is what an agent is given to replace its SVIDs, where the moment at which it is told was drawn from the time for all.
-	toldWithin = time.Second
+	// checkpointRate is how many streams a second are sent what only brings checkpoints.
+	checkpointRate = 1000
+	// reissueWithin is what an agent is given to replace its SVIDs, where the moment at which it is told was drawn from the time for all.
+	reissueWithin = time.Second
 )
 
 // Publish makes a state known. It has neither version nor checkpoints: those are filled in. If it only asks in addition for SVIDs to
@@ -57,12 +57,12 @@ func sameIssuers(a, b *chanceryv1.Reissue) bool {
 }
 
 // turn is when a stream is sent what is in no hurry. Its fields belong to the hub's lock.
-type turn struct {
-	calm    time.Time           // when it is sent checkpoints; zero if it has the last
-	reissue *chanceryv1.Reissue // that it is told of,
-	due     time.Time           // when,
-	told    bool                // and whether it has been,
-	first   bool                // with the first update of the stream
+type schedule struct {
+	checkpointsAt time.Time           // when it is sent checkpoints; zero if it has the last
+	reissue       *chanceryv1.Reissue // that it is told of,
+	due           time.Time           // when,
+	told          bool                // and whether it has been,
+	first         bool                // with the first update of the stream
 }
 
 // news is what a stream is sent.
@@ -82,7 +82,7 @@ func (h *Hub) next(s *stream, now time.Time) (n news, changed <-chan struct{}, a
 	if u == nil {
 		return news{}, h.changed, time.Time{}
 	}
-	due, again := h.turnOf(s, u, now)
+	due, again := h.isDue(s, u, now)
 	n.pods, s.pods = s.pods, nil
 	if n.resources = s.pending && !now.Before(s.paused); !due && !n.resources && n.pods == nil {
 		if s.pending && (again.IsZero() || s.paused.Before(again)) {
@@ -100,34 +100,34 @@ func (h *Hub) next(s *stream, now time.Time) (n news, changed <-chan struct{}, a
 		return n, nil, time.Time{}
 	}
 	n.update = u
-	s.sent, s.turn.calm = u.version, time.Time{}
-	if s.turn.reissue != nil && (s.turn.told || !now.Before(s.turn.due)) {
-		s.turn.told, n.reissue = true, s.turn.reissue
-		if !s.turn.first {
-			n.reissue = &chanceryv1.Reissue{Issuers: n.reissue.GetIssuers(), Within: durationpb.New(min(n.reissue.GetWithin().AsDuration(), toldWithin))}
+	s.sent, s.schedule.checkpointsAt = u.version, time.Time{}
+	if s.schedule.reissue != nil && (s.schedule.told || !now.Before(s.schedule.due)) {
+		s.schedule.told, n.reissue = true, s.schedule.reissue
+		if !s.schedule.first {
+			n.reissue = &chanceryv1.Reissue{Issuers: n.reissue.GetIssuers(), Within: durationpb.New(min(n.reissue.GetWithin().AsDuration(), reissueWithin))}
 		}
 	}
 	return n, nil, time.Time{}
 }
 
-// turnOf reports whether a stream is to be sent an update now; and else when to look again, zero for never. Caller holds mu.
-func (h *Hub) turnOf(s *stream, u *update, now time.Time) (due bool, again time.Time) {
-	if u.reissue != s.turn.reissue {
-		s.turn.reissue, s.turn.told, s.turn.first, s.turn.due = u.reissue, false, s.sent == 0, now
+// isDue reports whether a stream is to be sent an update now; and else when to look again, zero for never. Caller holds mu.
+func (h *Hub) isDue(s *stream, u *update, now time.Time) (due bool, again time.Time) {
+	if u.reissue != s.schedule.reissue {
+		s.schedule.reissue, s.schedule.told, s.schedule.first, s.schedule.due = u.reissue, false, s.sent == 0, now
 		if s.sent > 0 { // it is told of its turn; whoever comes now draws it himself
-			s.turn.due = now.Add(mrand.N(max(u.reissue.GetWithin().AsDuration(), 0) + 1))
+			s.schedule.due = now.Add(mrand.N(max(u.reissue.GetWithin().AsDuration(), 0) + 1))
 		}
 	}
-	if s.sent >= u.content && s.sent != u.version && s.turn.calm.IsZero() {
-		s.turn.calm = now.Add(mrand.N(time.Duration(len(h.streams))*time.Second/calmRate + 1))
+	if s.sent >= u.content && s.sent != u.version && s.schedule.checkpointsAt.IsZero() {
+		s.schedule.checkpointsAt = now.Add(mrand.N(time.Duration(len(h.streams))*time.Second/checkpointRate + 1))
 	}
-	if s.sent < u.content || s.sent != u.version && !now.Before(s.turn.calm) || s.turn.untold() && !now.Before(s.turn.due) {
+	if s.sent < u.content || s.sent != u.version && !now.Before(s.schedule.checkpointsAt) || s.schedule.pending() && !now.Before(s.schedule.due) {
 		return true, time.Time{}
 	}
-	if again = s.turn.calm; s.turn.untold() && (again.IsZero() || s.turn.due.Before(again)) {
-		again = s.turn.due
+	if again = s.schedule.checkpointsAt; s.schedule.pending() && (again.IsZero() || s.schedule.due.Before(again)) {
+		again = s.schedule.due
 	}
 	return false, again
 }
 
-func (t *turn) untold() bool { return t.reissue != nil && !t.told }
+func (t *schedule) pending() bool { return t.reissue != nil && !t.told }

@@ -58,7 +58,7 @@ func (c *crowd) sent(now time.Time) (sent, told int) {
 		}
 		if r != nil {
 			told++
-			if within := r.GetWithin().AsDuration(); within > toldWithin || !bytes.Equal(r.GetIssuers()[0], []byte("old")) {
+			if within := r.GetWithin().AsDuration(); within > reissueWithin || !bytes.Equal(r.GetIssuers()[0], []byte("old")) {
 				c.t.Errorf("told %v", r)
 			}
 		}

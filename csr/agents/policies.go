@@ -27,9 +27,9 @@ import (
 
 // Bounds.
 const (
-	maxAll                = 100_000  // workloads of all streams,
-	maxAllBytes           = 64 << 20 // and what they and what is said of them take
-	policiesMaxPlaceBytes = maxAllBytes / 8
+	maxAllWorkloads     = 100_000  // workloads of all streams,
+	maxPolicyBytes      = 64 << 20 // and what they and what is said of them take
+	maxPlacePolicyBytes = maxPolicyBytes / 8
 )
 
 // PolicySubscription is what counts for one workload, change by change.
@@ -75,54 +75,54 @@ type PolicyReport struct {
 
 // PolicyRegistry knows the workloads of all streams. Its methods are safe for concurrent use.
 type PolicyRegistry struct {
-	config PolicyConfig
-	seldom rate.Sometimes // of warnings
+	config   PolicyConfig
+	warnings rate.Sometimes // of warnings
 
 	mu      sync.Mutex // guards all below, and what is said to belong to it
-	entries map[string]*entry
+	entries map[string]*workloadEntry
 	streams map[*PolicyStream]struct{} // with at least one workload
 	all     int                        // workloads of all streams,
 	bytes   quota                      // of workloads and their reports
 	waiting bool                       // somebody looks for more to have been read
-	cache   map[uint64]weak.Pointer[policiesEncoded]
+	cache   map[uint64]weak.Pointer[encodedSet]
 }
 
 // PolicyStream is one agent that is connected.
 type PolicyStream struct {
-	desk                 *PolicyRegistry
+	registry             *PolicyRegistry
 	agent, remote, place string
-	news                 func()
+	wake                 func()
 
-	items []*item // this and the next belong to the desk's lock
+	items []*policyItem // this and the next belong to the desk's lock
 	left  bool
 	pods  []*chanceryv1.NodePod // of a node agent's node, sorted by UID
 }
 
 // item is one workload of one stream. Its fields belong to the desk's lock.
-type item struct {
-	key        string
-	stream     *PolicyStream
-	entry      *entry
-	sent       *policy.Set // last; nil before
-	read       []Reading   // then
-	newer      []*chanceryv1.PolicyReading
-	untold     bool   // there is something else
-	trouble    string // why it is not sent
-	bytes      int
-	taken      uint64
-	consumers  uint32
-	rejections []*chanceryv1.PolicyRejection
+type policyItem struct {
+	key          string
+	stream       *PolicyStream
+	entry        *workloadEntry
+	sent         *policy.Set // last; nil before
+	read         []Reading   // then
+	newer        []*chanceryv1.PolicyReading
+	pending      bool   // there is something else
+	failure      string // why it is not sent
+	bytes        int
+	acknowledged uint64
+	consumers    uint32
+	rejections   []*chanceryv1.PolicyRejection
 }
 
 // entry is one workload that somebody asks for. Its fields belong to the desk's lock.
-type entry struct {
-	name     string // all of the workload
-	gateway  string // as it was asked for
-	workload policy.Workload
-	followed PolicySubscription // nil before it is
-	set      *policy.Set        // nil while nothing is known
-	items    []*item
-	gone     chan struct{} // closed when nobody asks any more
+type workloadEntry struct {
+	name         string // all of the workload
+	gateway      string // as it was asked for
+	workload     policy.Workload
+	subscription PolicySubscription // nil before it is
+	set          *policy.Set        // nil while nothing is known
+	items        []*policyItem
+	gone         chan struct{} // closed when nobody asks any more
 }
 
 // NewPolicyRegistry returns a desk that nobody has asked yet.
@@ -131,16 +131,16 @@ func NewPolicyRegistry(c PolicyConfig) *PolicyRegistry {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	return &PolicyRegistry{
-		config: c, seldom: rate.Sometimes{Interval: time.Minute}, bytes: newQuota(maxAllBytes, policiesMaxPlaceBytes),
-		entries: map[string]*entry{}, streams: map[*PolicyStream]struct{}{},
-		cache: map[uint64]weak.Pointer[policiesEncoded]{},
+		config: c, warnings: rate.Sometimes{Interval: time.Minute}, bytes: newQuota(maxPolicyBytes, maxPlacePolicyBytes),
+		entries: map[string]*workloadEntry{}, streams: map[*PolicyStream]struct{}{},
+		cache: map[uint64]weak.Pointer[encodedSet]{},
 	}
 }
 
 // Open takes a stream in; agent is the ID that it has proved. news is called whenever Parts may have something; it must not block, nor call the desk. Place is what bounds what the
 // stream may ask.
-func (d *PolicyRegistry) Open(agent, remote, place string, news func()) *PolicyStream {
-	return &PolicyStream{desk: d, agent: agent, remote: remote, place: place, news: news}
+func (d *PolicyRegistry) Open(agent, remote, place string, wake func()) *PolicyStream {
+	return &PolicyStream{registry: d, agent: agent, remote: remote, place: place, wake: wake}
 }
 
 func (d *PolicyRegistry) check(m *chanceryv1.SyncRequest) error {
@@ -156,7 +156,7 @@ func (s *PolicyStream) subscribe(m *chanceryv1.SyncRequest) { s.Ask(m.GetWorkloa
 
 // Close forgets a stream.
 func (s *PolicyStream) Close() {
-	d := s.desk
+	d := s.registry
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, it := range s.items {
@@ -167,23 +167,23 @@ func (s *PolicyStream) Close() {
 }
 
 // Ask takes over what an agent says of its workloads, which Check has found right.
-func (s *PolicyStream) Ask(said []*chanceryv1.PolicyWorkload) {
-	d := s.desk
+func (s *PolicyStream) Ask(workloads []*chanceryv1.PolicyWorkload) {
+	d := s.registry
 	if d.config.Follow == nil {
 		return
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if s.left || len(said) == 0 && len(s.items) == 0 {
+	if s.left || len(workloads) == 0 && len(s.items) == 0 {
 		return
 	}
-	had := make(map[string]*item, len(s.items))
+	had := make(map[string]*policyItem, len(s.items))
 	for _, it := range s.items {
 		had[it.key] = it
 	}
 	var fresh []*chanceryv1.PolicyWorkload
-	s.items = make([]*item, 0, len(said))
-	for _, w := range said {
+	s.items = make([]*policyItem, 0, len(workloads))
+	for _, w := range workloads {
 		if w.GetPodUid() != "" && !s.describePod(w) {
 			continue
 		}
@@ -202,7 +202,7 @@ func (s *PolicyStream) Ask(said []*chanceryv1.PolicyWorkload) {
 	for _, w := range fresh {
 		it, err := d.add(s, w)
 		if err != nil {
-			d.seldom.Do(func() {
+			d.warnings.Do(func() {
 				d.config.Logger.Warn("refusing an agent's policy subscription",
 					"agent", s.agent, "workload", w.GetNamespace()+"/"+w.GetName(), "reason", err.Error())
 			})
@@ -216,7 +216,7 @@ func (s *PolicyStream) Ask(said []*chanceryv1.PolicyWorkload) {
 }
 
 // is reports whether an agent means this workload.
-func (e *entry) is(w *chanceryv1.PolicyWorkload) bool {
+func (e *workloadEntry) is(w *chanceryv1.PolicyWorkload) bool {
 	is := &e.workload
 	return is.Namespace == w.GetNamespace() && is.ServiceAccount == w.GetServiceAccount() && is.Name == w.GetName() && e.gateway == w.GetGateway() &&
 		maps.Equal(is.Labels, w.GetLabels())
@@ -241,7 +241,7 @@ func (s *PolicyStream) own(w *chanceryv1.PolicyWorkload) error {
 }
 
 // add has a workload followed for a stream. Caller holds mu.
-func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*item, error) {
+func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*policyItem, error) {
 	if err := s.own(w); err != nil {
 		return nil, err
 	}
@@ -253,14 +253,14 @@ func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*it
 	if err != nil {
 		return nil, err
 	}
-	it := &item{key: strings.Clone(w.GetKey()), stream: s, bytes: 2*len(name) + len(w.GetKey()) + 400}
-	if d.all >= maxAll || it.bytes > d.bytes.available(s.place) {
+	it := &policyItem{key: strings.Clone(w.GetKey()), stream: s, bytes: 2*len(name) + len(w.GetKey()) + 400}
+	if d.all >= maxAllWorkloads || it.bytes > d.bytes.available(s.place) {
 		return nil, fmt.Errorf("subscription limit reached: %d workloads in total, and %d bytes per node or address",
-			maxAll, policiesMaxPlaceBytes)
+			maxAllWorkloads, maxPlacePolicyBytes)
 	}
 	e := d.entries[string(name)]
 	if e == nil {
-		e = &entry{name: string(name), gateway: strings.Clone(w.GetGateway()), workload: workload, gone: make(chan struct{})}
+		e = &workloadEntry{name: string(name), gateway: strings.Clone(w.GetGateway()), workload: workload, gone: make(chan struct{})}
 		d.entries[e.name] = e
 		go d.watch(e)
 	}
@@ -270,16 +270,16 @@ func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*it
 	d.bytes.add(s.place, it.bytes)
 	d.report(it, w)
 	if e.set != nil {
-		it.untold = true
-		s.news()
+		it.pending = true
+		s.wake()
 	}
 	return it, nil
 }
 
 // release forgets one workload of a stream. Caller holds mu.
-func (d *PolicyRegistry) release(it *item) {
+func (d *PolicyRegistry) release(it *policyItem) {
 	e := it.entry
-	if e.items = slices.DeleteFunc(e.items, func(x *item) bool { return x == it }); len(e.items) == 0 {
+	if e.items = slices.DeleteFunc(e.items, func(x *policyItem) bool { return x == it }); len(e.items) == 0 {
 		delete(d.entries, e.name)
 		close(e.gone)
 	}
@@ -288,10 +288,10 @@ func (d *PolicyRegistry) release(it *item) {
 }
 
 // report takes over what became of a set. Caller holds mu.
-func (d *PolicyRegistry) report(it *item, w *chanceryv1.PolicyWorkload) {
-	it.taken, it.consumers = 0, w.GetConsumers()
+func (d *PolicyRegistry) report(it *policyItem, w *chanceryv1.PolicyWorkload) {
+	it.acknowledged, it.consumers = 0, w.GetConsumers()
 	if g := w.GetAcknowledged(); it.sent != nil && g <= it.sent.Generation {
-		it.taken = g
+		it.acknowledged = g
 	}
 	size := 0
 	for _, r := range w.GetRejections() {
@@ -300,7 +300,7 @@ func (d *PolicyRegistry) report(it *item, w *chanceryv1.PolicyWorkload) {
 	for _, r := range it.rejections {
 		size -= 100 + len(r.GetResource()) + len(r.GetConsumer()) + len(r.GetWhy())
 	}
-	size += policiesSizeOf(w.GetNewer()) - policiesSizeOf(it.newer)
+	size += readingsSize(w.GetNewer()) - readingsSize(it.newer)
 	if size > d.bytes.available(it.stream.place) {
 		return
 	}
@@ -311,14 +311,14 @@ func (d *PolicyRegistry) report(it *item, w *chanceryv1.PolicyWorkload) {
 }
 
 // watch follows a workload until nobody asks for it any more.
-func (d *PolicyRegistry) watch(e *entry) {
-	followed := d.config.Follow(e.workload)
-	defer followed.Close()
+func (d *PolicyRegistry) watch(e *workloadEntry) {
+	subscription := d.config.Follow(e.workload)
+	defer subscription.Close()
 	d.mu.Lock()
-	e.followed = followed
+	e.subscription = subscription
 	d.mu.Unlock()
 	for {
-		set, _, changed := followed.Set()
+		set, _, changed := subscription.Set()
 		d.take(e, set)
 		select {
 		case <-changed:
@@ -329,7 +329,7 @@ func (d *PolicyRegistry) watch(e *entry) {
 }
 
 // take has streams told of a set.
-func (d *PolicyRegistry) take(e *entry, set *policy.Set) {
+func (d *PolicyRegistry) take(e *workloadEntry, set *policy.Set) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if set == nil {
@@ -338,38 +338,38 @@ func (d *PolicyRegistry) take(e *entry, set *policy.Set) {
 	e.set = set
 	for _, it := range e.items {
 		if it.sent != set {
-			it.untold = true
-			it.stream.news()
+			it.pending = true
+			it.stream.wake()
 		}
 	}
 }
 
 // Parts returns what a stream has not been told yet, each a part of an update. What does not fit into one message comes with the next.
 func (s *PolicyStream) Parts() mem.BufferSlice {
-	d := s.desk
+	d := s.registry
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var b batch
 	read := d.current(s.items)
 	readings := encodeReadings(read)
 	for _, it := range s.items {
-		if !it.untold {
+		if !it.pending {
 			continue
 		}
 		set, err := d.encode(it.entry.set)
 		if err != nil { // the agent keeps what it has: a set of which a part is missing would be a lie
-			it.untold, it.trouble = false, err.Error()
-			d.seldom.Do(func() {
+			it.pending, it.failure = false, err.Error()
+			d.warnings.Do(func() {
 				d.config.Logger.Warn("cannot send a workload's policies to an agent",
 					"agent", s.agent, "workload", it.entry.name, "reason", err.Error())
 			})
 			continue
 		}
-		if !b.add(mem.SliceBuffer(headOf(it.key, set, readings)), mem.SliceBuffer(set.data)) {
-			s.news()
+		if !b.add(mem.SliceBuffer(encodeHeader(it.key, set, readings)), mem.SliceBuffer(set.data)) {
+			s.wake()
 			break
 		}
-		it.untold, it.trouble, it.sent, it.read = false, "", it.entry.set, read
+		it.pending, it.failure, it.sent, it.read = false, "", it.entry.set, read
 	}
 	return b.parts
 }
@@ -382,8 +382,8 @@ const (
 	fieldSet        = 3
 )
 
-// headOf returns what comes before a set in an update.
-func headOf(key string, set *policiesEncoded, readings []byte) []byte {
+// encodeHeader returns what comes before a set in an update.
+func encodeHeader(key string, set *encodedSet, readings []byte) []byte {
 	inner := protowire.AppendString(protowire.AppendTag(nil, fieldKey, protowire.BytesType), key)
 	inner = protowire.AppendVarint(protowire.AppendTag(inner, fieldGeneration, protowire.VarintType), set.set.Generation)
 	inner = append(inner, readings...)
@@ -400,7 +400,7 @@ func (d *PolicyRegistry) Reports() []PolicyReport {
 	for s := range d.streams {
 		for _, it := range s.items {
 			out = append(out, PolicyReport{
-				Agent: s.agent, Remote: s.remote, Workload: it.entry.workload, Set: it.sent, Trouble: it.trouble, Acknowledged: it.taken,
+				Agent: s.agent, Remote: s.remote, Workload: it.entry.workload, Set: it.sent, Trouble: it.failure, Acknowledged: it.acknowledged,
 				Consumers: int(it.consumers), Rejections: it.rejections, Newer: it.newer, Read: it.read,
 			})
 		}

@@ -15,26 +15,26 @@ import (
 
 // Bounds of what an agent says.
 const (
-	maxWorkloads    = 1000
-	maxKey          = 320
-	policiesMaxWord = 253
-	maxLabels       = 64
-	maxLabelKey     = 253 + 1 + 63
-	maxLabelValue   = 63
-	maxGateway      = 64 << 10
+	maxWorkloads  = 1000
+	maxKey        = 320
+	maxName       = 253
+	maxLabels     = 64
+	maxLabelKey   = 253 + 1 + 63
+	maxLabelValue = 63
+	maxGateway    = 64 << 10
 
 	maxRejections = 5
 	maxWhy        = 1000
 )
 
 // CheckWorkloads reports what is wrong with what an agent says of its workloads.
-func CheckWorkloads(said []*chanceryv1.PolicyWorkload) error {
-	if n := len(said); n > maxWorkloads {
+func CheckWorkloads(workloads []*chanceryv1.PolicyWorkload) error {
+	if n := len(workloads); n > maxWorkloads {
 		return status.Errorf(codes.InvalidArgument, "policies requested for %d workloads; the limit is %d",
 			n, maxWorkloads)
 	}
-	keys := make(map[string]bool, len(said))
-	for _, w := range said {
+	keys := make(map[string]bool, len(workloads))
+	for _, w := range workloads {
 		if n := len(w.GetKey()); n == 0 || n > maxKey || keys[w.GetKey()] {
 			return status.Errorf(codes.InvalidArgument,
 				"invalid workload key %.80q (%d bytes); it must be 1 to %d bytes long and unique in the request",
@@ -54,12 +54,12 @@ func check(w *chanceryv1.PolicyWorkload) error {
 	}
 	if !isName(w.GetNamespace()) {
 		return wrong("invalid namespace %.80q; expected 1 to %d printable characters without /",
-			w.GetNamespace(), policiesMaxWord)
+			w.GetNamespace(), maxName)
 	}
 	for _, word := range []struct{ field, value string }{{"service account", w.GetServiceAccount()}, {"name", w.GetName()}} {
 		if word.value != "" && !isName(word.value) {
 			return wrong("invalid %s %.80q; expected at most %d printable characters without /",
-				word.field, word.value, policiesMaxWord)
+				word.field, word.value, maxName)
 		}
 	}
 	if n := len(w.GetLabels()); n > maxLabels {
@@ -91,7 +91,7 @@ func check(w *chanceryv1.PolicyWorkload) error {
 }
 
 func isName(s string) bool {
-	return s != "" && len(s) <= policiesMaxWord && strings.IndexFunc(s, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '/' }) < 0
+	return s != "" && len(s) <= maxName && strings.IndexFunc(s, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '/' }) < 0
 }
 
 // read returns the workload that an agent means.

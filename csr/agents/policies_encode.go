@@ -13,8 +13,8 @@ import (
 
 const maxSet = 3 << 20 // bytes of one set
 
-// policiesEncoded is a set as it is sent to all workloads that differ by name alone. It lives while somebody is sent it.
-type policiesEncoded struct {
+// encodedSet is a set as it is sent to all workloads that differ by name alone. It lives while somebody is sent it.
+type encodedSet struct {
 	set  *policy.Set
 	data []byte
 }
@@ -22,7 +22,7 @@ type policiesEncoded struct {
 var seed = maphash.MakeSeed()
 
 // encode returns a set as agents get it: without the name of the pod, so that replicas share the bytes. Caller holds mu.
-func (d *PolicyRegistry) encode(set *policy.Set) (*policiesEncoded, error) {
+func (d *PolicyRegistry) encode(set *policy.Set) (*encodedSet, error) {
 	key := hashOf(set)
 	if e := d.cache[key].Value(); e != nil && sameButName(e.set, set) {
 		return e, nil
@@ -37,9 +37,9 @@ func (d *PolicyRegistry) encode(set *policy.Set) (*policiesEncoded, error) {
 		return nil, fmt.Errorf("the workload's policy set is %d bytes long; the limit is %d", len(data), maxSet)
 	}
 	if len(d.cache) > 2*len(d.entries)+64 {
-		maps.DeleteFunc(d.cache, func(_ uint64, p weak.Pointer[policiesEncoded]) bool { return p.Value() == nil })
+		maps.DeleteFunc(d.cache, func(_ uint64, p weak.Pointer[encodedSet]) bool { return p.Value() == nil })
 	}
-	e := &policiesEncoded{set, data}
+	e := &encodedSet{set, data}
 	d.cache[key] = weak.Make(e)
 	return e, nil
 }

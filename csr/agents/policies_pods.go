@@ -11,8 +11,8 @@ import (
 
 // SetPods sets the pods whose policies a node agent may request. They must be sorted by UID.
 func (s *PolicyStream) SetPods(pods []*chanceryv1.NodePod) {
-	s.desk.mu.Lock()
-	defer s.desk.mu.Unlock()
+	s.registry.mu.Lock()
+	defer s.registry.mu.Unlock()
 	s.pods = pods
 }
 

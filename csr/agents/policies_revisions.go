@@ -17,8 +17,8 @@ const (
 	maxKind     = 63
 )
 
-// lookAgain is how soon it is seen that more was read, for agents that keep newer policies.
-const lookAgain = time.Second
+// revisionPoll is how soon it is seen that more was read, for agents that keep newer policies.
+const revisionPoll = time.Second
 
 // Reading is how far policies of one kind were read in one cluster: up to which resourceVersion.
 type Reading struct {
@@ -56,16 +56,16 @@ func checkReadings(all []*chanceryv1.PolicyReading) error {
 		return fmt.Errorf("%d resource versions reported; the limit is %d", n, MaxReadings)
 	}
 	for _, r := range all {
-		if c, k := len(r.GetCluster()), len(r.GetKind()); c == 0 || c > policiesMaxWord || k == 0 || k > maxKind {
+		if c, k := len(r.GetCluster()), len(r.GetKind()); c == 0 || c > maxName || k == 0 || k > maxKind {
 			return fmt.Errorf(
 				"resource version has a cluster name of %d bytes and a kind of %d bytes; expected 1 to %d and 1 to %d",
-				c, k, policiesMaxWord, maxKind)
+				c, k, maxName, maxKind)
 		}
 	}
 	return nil
 }
 
-func policiesSizeOf(all []*chanceryv1.PolicyReading) (n int) {
+func readingsSize(all []*chanceryv1.PolicyReading) (n int) {
 	for _, r := range all {
 		n += 100 + len(r.GetCluster()) + len(r.GetKind())
 	}
@@ -74,14 +74,14 @@ func policiesSizeOf(all []*chanceryv1.PolicyReading) (n int) {
 
 // current looks up what counts now for those that are about to be told, and returns how far had been read then: what is said of the one must be
 // true of the other. Caller holds mu.
-func (d *PolicyRegistry) current(items []*item) []Reading {
-	if d.config.At == nil || !slices.ContainsFunc(items, func(it *item) bool { return it.untold }) {
+func (d *PolicyRegistry) current(items []*policyItem) []Reading {
+	if d.config.At == nil || !slices.ContainsFunc(items, func(it *policyItem) bool { return it.pending }) {
 		return nil
 	}
 	return d.config.At(func() {
 		for _, it := range items {
-			if e := it.entry; it.untold && e.followed != nil {
-				if set, _, _ := e.followed.Set(); set != nil {
+			if e := it.entry; it.pending && e.subscription != nil {
+				if set, _, _ := e.subscription.Set(); set != nil {
 					e.set = set
 				}
 			}
@@ -90,22 +90,22 @@ func (d *PolicyRegistry) current(items []*item) []Reading {
 }
 
 // await has a set sent again that was refused as older, once more was read. Caller holds mu.
-func (d *PolicyRegistry) await(it *item) {
+func (d *PolicyRegistry) await(it *policyItem) {
 	if len(it.newer) > 0 && d.config.At != nil && !d.waiting {
 		d.waiting = true
-		go d.look()
+		go d.pollRevisions()
 	}
 }
 
 // look looks for more to have been read, until nobody waits for it.
-func (d *PolicyRegistry) look() {
-	for d.again() {
-		time.Sleep(lookAgain)
+func (d *PolicyRegistry) pollRevisions() {
+	for d.resendIfAdvanced() {
+		time.Sleep(revisionPoll)
 	}
 }
 
 // again has sets sent again of which there is more to say than that they are older, and reports whether anybody waits still.
-func (d *PolicyRegistry) again() bool {
+func (d *PolicyRegistry) resendIfAdvanced() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.waiting = false
@@ -116,9 +116,9 @@ func (d *PolicyRegistry) again() bool {
 				continue
 			}
 			d.waiting = true
-			if !it.untold && it.sent != nil && !slices.Equal(it.read, read) && slices.ContainsFunc(it.newer, func(n *chanceryv1.PolicyReading) bool { return standing(it.read, n) != standing(read, n) }) {
-				it.untold = true
-				s.news()
+			if !it.pending && it.sent != nil && !slices.Equal(it.read, read) && slices.ContainsFunc(it.newer, func(n *chanceryv1.PolicyReading) bool { return compareRevision(it.read, n) != compareRevision(read, n) }) {
+				it.pending = true
+				s.wake()
 			}
 		}
 	}
@@ -126,12 +126,12 @@ func (d *PolicyRegistry) again() bool {
 }
 
 // stand is how what was read stands to what an agent knows.
-type stand struct{ known, reaches, failing bool }
+type revisionState struct{ known, reaches, failing bool }
 
-func standing(read []Reading, n *chanceryv1.PolicyReading) stand {
+func compareRevision(read []Reading, n *chanceryv1.PolicyReading) revisionState {
 	r, ok := SubscribedWorkload(read, n)
 	if !ok {
-		return stand{}
+		return revisionState{}
 	}
-	return stand{true, r.Revision >= n.GetRevision(), r.Failing}
+	return revisionState{true, r.Revision >= n.GetRevision(), r.Failing}
 }

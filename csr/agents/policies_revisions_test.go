@@ -17,20 +17,20 @@ import (
 	"github.com/chancery-project/chancery/policy/attach"
 )
 
-// policiesBook is how far a source was read.
-type policiesBook struct {
+// revisionSource is how far a source was read.
+type revisionSource struct {
 	mu  sync.Mutex // guards all
 	all []Reading
 }
 
-func (b *policiesBook) at(look func()) []Reading {
+func (b *revisionSource) at(look func()) []Reading {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	look()
 	return slices.Clone(b.all)
 }
 
-func (b *policiesBook) read(revision uint64, failing bool, change func()) {
+func (b *revisionSource) read(revision uint64, failing bool, change func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	change()
@@ -60,13 +60,13 @@ func (a *agent) said() string {
 // read, or the cluster cannot be read any more, or can be again; and to nobody else.
 func TestSetsSayHowFarWasRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &policiesBook{}
+		b := &revisionSource{}
 		attacher := attach.New(policy.Mesh{TrustDomains: []string{"td"}})
-		desk := NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription { return attacher.Follow(w) }, At: b.at})
+		registry := NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription { return attacher.Follow(w) }, At: b.at})
 		attacher.Replace("cluster east", nil)
 		open := func() *agent {
 			a := &agent{t: t}
-			a.PolicyStream = desk.Open("spiffe://td/ns/foo/sa/sa", "192.0.2.1:1", "a", func() { a.news++ })
+			a.PolicyStream = registry.Open("spiffe://td/ns/foo/sa/sa", "192.0.2.1:1", "a", func() { a.news++ })
 			return a
 		}
 		one, other := open(), open()
@@ -94,7 +94,7 @@ func TestSetsSayHowFarWasRead(t *testing.T) {
 		eq(t, "what changes nothing is not told", one.said(), "")
 
 		ask(one, knows)
-		r := desk.Reports()
+		r := registry.Reports()
 		i := slices.IndexFunc(r, func(r PolicyReport) bool { return len(r.Newer) > 0 })
 		if len(r) != 2 || i < 0 || r[i].Newer[0].GetRevision() != 300 || r[i].Read[0].Revision != 100 {
 			t.Errorf("the reports are %+v", r)
@@ -117,25 +117,25 @@ func TestSetsSayHowFarWasRead(t *testing.T) {
 		b.read(100, true, func() {})
 		time.Sleep(time.Minute)
 		eq(t, "nobody waits any more", one.said(), "")
-		desk.mu.Lock()
-		eq(t, "nobody looks any more", desk.waiting, false)
-		desk.mu.Unlock()
+		registry.mu.Lock()
+		eq(t, "nobody looks any more", registry.waiting, false)
+		registry.mu.Unlock()
 		ask(one, knows)
 		one.Close()
 		other.Close()
-		time.Sleep(2 * lookAgain) // then nobody looks, or the bubble would not end
+		time.Sleep(2 * revisionPoll) // then nobody looks, or the bubble would not end
 	})
 }
 
 // TestSetAndReadingAreOfOneMoment: whatever changes meanwhile, a set with n policies is said to be read up to n.
 func TestSetAndReadingAreOfOneMoment(t *testing.T) {
-	b := &policiesBook{}
+	b := &revisionSource{}
 	attacher := attach.New(policy.Mesh{TrustDomains: []string{"td"}})
-	desk := NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription { return attacher.Follow(w) }, At: b.at})
+	registry := NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription { return attacher.Follow(w) }, At: b.at})
 	attacher.Replace("cluster east", nil)
 	b.read(0, false, func() {})
 	woken := make(chan struct{}, 1)
-	s := desk.Open("spiffe://td/ns/foo/sa/sa", "192.0.2.1:1", "a", func() {
+	s := registry.Open("spiffe://td/ns/foo/sa/sa", "192.0.2.1:1", "a", func() {
 		select {
 		case woken <- struct{}{}:
 		default:
@@ -176,7 +176,7 @@ func TestReadingsAreChecked(t *testing.T) {
 		"too many":     slices.Repeat([]*chanceryv1.PolicyReading{{Cluster: "c", Kind: "k"}}, MaxReadings+1),
 		"no cluster":   {{Kind: "k"}},
 		"no kind":      {{Cluster: "c"}},
-		"long cluster": {{Cluster: strings.Repeat("c", policiesMaxWord+1), Kind: "k"}},
+		"long cluster": {{Cluster: strings.Repeat("c", maxName+1), Kind: "k"}},
 		"long kind":    {{Cluster: "c", Kind: strings.Repeat("k", maxKind+1)}},
 	} {
 		w := workload("k", "web", "web-1")

@@ -24,13 +24,13 @@ import (
 type world struct {
 	t        *testing.T
 	attacher *attach.Attacher
-	desk     *PolicyRegistry
+	registry *PolicyRegistry
 	log      strings.Builder
 }
 
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, attacher: attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files")}
-	w.desk = NewPolicyRegistry(PolicyConfig{Follow: func(x policy.Workload) PolicySubscription { return w.attacher.Follow(x) }, Logger: slog.New(slog.NewTextHandler(&w.log, nil))})
+	w.registry = NewPolicyRegistry(PolicyConfig{Follow: func(x policy.Workload) PolicySubscription { return w.attacher.Follow(x) }, Logger: slog.New(slog.NewTextHandler(&w.log, nil))})
 	return w
 }
 
@@ -60,7 +60,7 @@ type agent struct {
 
 func (w *world) open(place string) *agent {
 	a := &agent{t: w.t}
-	a.PolicyStream = w.desk.Open("spiffe://td/ns/foo/sa/sa", "192.0.2.1:1", place, func() { a.news++ }) // with the desk's lock
+	a.PolicyStream = w.registry.Open("spiffe://td/ns/foo/sa/sa", "192.0.2.1:1", place, func() { a.news++ }) // with the desk's lock
 	return a
 }
 
@@ -137,7 +137,7 @@ func TestD26SilenceUntilAllIsRead(t *testing.T) {
 		a.Ask([]*chanceryv1.PolicyWorkload{workload("1", "api", "web-1")}) // what was on its way
 		synctest.Wait()
 		eq(t, "followed after all", len(w.attacher.Workloads()), 0)
-		if d := w.desk; len(d.entries)+len(d.streams)+d.all+d.bytes.used+len(d.bytes.byPlace) != 0 {
+		if d := w.registry; len(d.entries)+len(d.streams)+d.all+d.bytes.used+len(d.bytes.byPlace) != 0 {
 			t.Errorf("of streams that are gone there is %d, %d, %d, %d, %v", len(d.entries), len(d.streams), d.all, d.bytes.used, d.bytes.byPlace)
 		}
 	})
@@ -167,7 +167,7 @@ func TestOwnWorkloadsAlone(t *testing.T) {
 			t.Errorf("the log has %s", &w.log)
 		}
 		for _, id := range []string{"spiffe://td/other", "no id"} {
-			b := w.desk.Open(id, "", "b", func() { t.Error("there is news") })
+			b := w.registry.Open(id, "", "b", func() { t.Error("there is news") })
 			b.Ask(others[:1])
 			b.Close()
 		}
@@ -185,7 +185,7 @@ func TestReports(t *testing.T) {
 		say := workload("1", "web", "web-1")
 		say.Acknowledged, say.Consumers = 1<<40, 3
 		a.Ask([]*chanceryv1.PolicyWorkload{say})
-		if all := w.desk.Reports(); len(all) != 1 || all[0].Set != nil || all[0].Acknowledged != 0 || all[0].Consumers != 3 || all[0].Workload.Name != "web-1" || all[0].Agent != "spiffe://td/ns/foo/sa/sa" {
+		if all := w.registry.Reports(); len(all) != 1 || all[0].Set != nil || all[0].Acknowledged != 0 || all[0].Consumers != 3 || all[0].Workload.Name != "web-1" || all[0].Agent != "spiffe://td/ns/foo/sa/sa" {
 			t.Errorf("before it is told, it is %+v", all)
 		}
 		synctest.Wait()
@@ -197,14 +197,14 @@ func TestReports(t *testing.T) {
 		say.Acknowledged = set.Generation
 		say.Rejections = []*chanceryv1.PolicyRejection{{Generation: set.Generation, Resource: "chancery.http.deny", Consumer: "proxy", Why: "no"}}
 		a.Ask([]*chanceryv1.PolicyWorkload{say})
-		all := w.desk.Reports()
+		all := w.registry.Reports()
 		if len(all) != 1 || all[0].Set.Generation != set.Generation || all[0].Acknowledged != set.Generation || len(all[0].Rejections) != 1 || all[0].Rejections[0].GetWhy() != "no" {
 			t.Errorf("then it is %+v", all)
 		}
 		say = proto.CloneOf(say)
 		say.Rejections = nil
 		a.Ask([]*chanceryv1.PolicyWorkload{say})
-		if all := w.desk.Reports(); len(all[0].Rejections) != 0 {
+		if all := w.registry.Reports(); len(all[0].Rejections) != 0 {
 			t.Errorf("what is taken is still rejected: %+v", all)
 		}
 		// A server without policies says nothing, and follows nothing.
@@ -256,7 +256,7 @@ func TestReplicasShareBytes(t *testing.T) {
 			}
 			runtime.GC()
 		}
-		if n := len(w.desk.cache); n > 2*len(w.desk.entries)+64+1 {
+		if n := len(w.registry.cache); n > 2*len(w.registry.entries)+64+1 {
 			t.Errorf("%d encodings are remembered", n)
 		}
 		for _, a := range append(all, other) {
@@ -300,7 +300,7 @@ func TestPoliciesBounds(t *testing.T) {
 			t.Errorf("all came in %d messages", messages)
 		}
 		trouble := 0
-		for _, r := range w.desk.Reports() {
+		for _, r := range w.registry.Reports() {
 			if r.Trouble != "" {
 				trouble++
 				if r.Set != nil || !strings.Contains(r.Trouble, "bytes") || r.Workload.Labels["app"] != "huge" {
@@ -331,14 +331,14 @@ func TestPoliciesBounds(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute) // warnings are seldom
 		b := heavy(0)
-		if n := w.desk.bytes.byPlace["crowded"]; n > policiesMaxPlaceBytes || n < policiesMaxPlaceBytes/2 {
+		if n := w.registry.bytes.byPlace["crowded"]; n > maxPlacePolicyBytes || n < maxPlacePolicyBytes/2 {
 			t.Errorf("one place has %d bytes", n)
 		}
 		if !strings.Contains(w.log.String(), "there is room for") {
 			t.Errorf("the log has %s", &w.log)
 		}
 		b.Close()
-		eq(t, "after it is gone", w.desk.bytes.byPlace["crowded"], 0)
+		eq(t, "after it is gone", w.registry.bytes.byPlace["crowded"], 0)
 	})
 }
 
@@ -367,7 +367,7 @@ func TestCheck(t *testing.T) {
 		{func(w *chanceryv1.PolicyWorkload) { w.Namespace = "" }, "namespace"},
 		{func(w *chanceryv1.PolicyWorkload) { w.Namespace = "a/b" }, "namespace"},
 		{func(w *chanceryv1.PolicyWorkload) { w.ServiceAccount = "a b" }, "service account"},
-		{func(w *chanceryv1.PolicyWorkload) { w.Name = strings.Repeat("n", policiesMaxWord+1) }, "name"},
+		{func(w *chanceryv1.PolicyWorkload) { w.Name = strings.Repeat("n", maxName+1) }, "name"},
 		{func(w *chanceryv1.PolicyWorkload) { w.Labels = labels }, "65 labels"},
 		{func(w *chanceryv1.PolicyWorkload) { w.Labels = map[string]string{"": "v"} }, "label"},
 		{func(w *chanceryv1.PolicyWorkload) {

@@ -47,14 +47,14 @@ func (m *moved) GRPCStatus() *status.Status {
 
 // life returns how long a stream that begins now may live. It is drawn, so that streams that began together do not end
 // together, and below the age at which the server closes connections, so that agents are told.
-func (c Caller) life(now time.Time) time.Duration {
+func (c Caller) lifetime(now time.Time) time.Duration {
 	age := c.MaxAge
 	if age <= 0 {
 		age = DefaultMaxAge
 	}
-	life := time.Duration(float64(age) * (0.7 + 0.2*mrand.Float64()))
+	lifetime := time.Duration(float64(age) * (0.7 + 0.2*mrand.Float64()))
 	if !c.Ends.IsZero() {
-		life = min(life, max(0, c.Ends.Sub(now))+leeway+mrand.N(leeway))
+		lifetime = min(lifetime, max(0, c.Ends.Sub(now))+leeway+mrand.N(leeway))
 	}
-	return life
+	return lifetime
 }

@@ -30,9 +30,9 @@ func TestStreamsEndWithAgeAndCredential(t *testing.T) {
 	} {
 		seen := map[time.Duration]bool{}
 		for range 500 {
-			life := tc.caller.life(now)
-			if seen[life] = true; life < tc.least || life > tc.most {
-				t.Fatalf("%s: lives %s, want %s to %s", tc.name, life, tc.least, tc.most)
+			lifetime := tc.caller.lifetime(now)
+			if seen[lifetime] = true; lifetime < tc.least || lifetime > tc.most {
+				t.Fatalf("%s: lives %s, want %s to %s", tc.name, lifetime, tc.least, tc.most)
 			}
 		}
 		if len(seen) < 400 {

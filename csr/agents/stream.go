@@ -53,7 +53,7 @@ func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
 		return err
 	}
 	defer h.leave(s)
-	over := time.NewTimer(c.life(time.Now()))
+	over := time.NewTimer(c.lifetime(time.Now()))
 	defer over.Stop()
 	ctx, cancel := context.WithCancelCause(g.Context())
 	defer cancel(nil)
@@ -211,12 +211,12 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	if err := checkDomains(m); err != nil {
 		return err
 	}
-	words := m.GetNotEnforcing()
-	if len(words) > maxWords {
-		words = words[:maxWords]
+	lines := m.GetNotEnforcing()
+	if len(lines) > maxNotEnforcing {
+		lines = lines[:maxNotEnforcing]
 	}
-	for i := range words {
-		words[i] = text.Shorten(words[i], maxWord)
+	for i := range lines {
+		lines[i] = text.Shorten(lines[i], maxText)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -226,10 +226,10 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	if n := m.GetAcknowledged(); n >= uint64(h.start.UnixMicro()) && n <= s.sent && n > s.acknowledged {
 		s.acknowledged = n
 	}
-	if m.GetRefused() != "" && s.refused == "" && h.gone != nil {
-		h.gone.Inc()
+	if m.GetRefused() != "" && s.refused == "" && h.rejected != nil {
+		h.rejected.Inc()
 	}
-	s.refused, s.notEnforcing = text.Shorten(m.GetRefused(), maxWord), words
+	s.refused, s.notEnforcing = text.Shorten(m.GetRefused(), maxText), lines
 	h.keep(s, m.GetServed())
 	h.keepFormer(s, m.GetFormerNames())
 	return nil
@@ -246,7 +246,7 @@ func (h *Hub) keep(s *stream, served []*chanceryv1.ServedSvid) {
 	h.reportBytes.add(s.place, -s.bytes)
 	room := h.reportBytes.available(s.place)
 	n := 0
-	for s.bytes = 0; n < len(served) && h.kept+n < maxKept && s.bytes+sizeOf(served[n]) <= room; n++ {
+	for s.bytes = 0; n < len(served) && h.kept+n < maxReported && s.bytes+sizeOf(served[n]) <= room; n++ {
 		s.bytes += sizeOf(served[n])
 	}
 	s.served, s.omitted = served[:n], uint64(len(served)-n)
@@ -263,8 +263,8 @@ const (
 	Native = "native"
 )
 
-// maxSaid bounds what NotEnforcing says.
-const maxSaid = 100
+// maxNotEnforcingLines bounds what NotEnforcing says.
+const maxNotEnforcingLines = 100
 
 // NotEnforcing says which consumers do not enforce CRLs, as far as it is known here (decision D23).
 func (h *Hub) NotEnforcing(now time.Time) []string {
@@ -289,8 +289,8 @@ func (h *Hub) NotEnforcing(now time.Time) []string {
 	if len(native) > 0 {
 		out = append(out, some(native)+" have certificates, but no agent connected to this server reports serving them")
 	}
-	if n := len(out); n > maxSaid {
-		out = append(out[:maxSaid], fmt.Sprintf("and %d more", n-maxSaid))
+	if n := len(out); n > maxNotEnforcingLines {
+		out = append(out[:maxNotEnforcingLines], fmt.Sprintf("and %d more", n-maxNotEnforcingLines))
 	}
 	return out
 }

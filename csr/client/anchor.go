@@ -29,10 +29,10 @@ import (
 // connection that was not verified.
 
 const (
-	format = 1
+	anchorFormat = 1
 	// maxLeft bounds the roots that are remembered because they left the bundle.
-	maxLeft = 64
-	maxFile = 2*trust.MaxSignedBundle + 64<<10
+	maxLeft       = 64
+	maxAnchorFile = 2*trust.MaxSignedBundle + 64<<10
 )
 
 // AnchorConfig says where an anchor lies.
@@ -55,7 +55,7 @@ type Anchor struct {
 }
 
 // content is the file.
-type content struct {
+type anchorFile struct {
 	Format int `json:"format"`
 	// The bundle key and the newest bundle that it has signed.
 	Bundle    []byte `json:"bundle"`
@@ -86,7 +86,7 @@ func OpenAnchor(c AnchorConfig) (*Anchor, error) {
 }
 
 func (a *Anchor) load() error {
-	data, err := strictjson.Read(a.config.File, maxFile)
+	data, err := strictjson.Read(a.config.File, maxAnchorFile)
 	if err != nil {
 		return err
 	}
@@ -95,8 +95,8 @@ func (a *Anchor) load() error {
 
 // parse takes a file over, strictly.
 func (a *Anchor) parse(data []byte) error {
-	var c content
-	if err := strictjson.Kept(data, maxFile, format, &c, &c.Format); err != nil {
+	var c anchorFile
+	if err := strictjson.Kept(data, maxAnchorFile, anchorFormat, &c, &c.Format); err != nil {
 		return err
 	}
 	if len(c.Left) > maxLeft {
@@ -130,8 +130,8 @@ func (a *Anchor) read(s trust.SignedBundle) (*trust.Bundle, error) {
 	return ParseBundle(a.config.Domain, &b)
 }
 
-// maxKin bounds the other trust domains of an authority.
-const maxKin = 100
+// maxMigrationBundles bounds the other trust domains of an authority.
+const maxMigrationBundles = 100
 
 // ParseBundle reads a bundle with its kin. The domain must be one of these: a migration makes another one the first.
 func ParseBundle(domain trust.Domain, b *chanceryv1.Bundle) (*trust.Bundle, error) {
@@ -147,7 +147,7 @@ func ParseBundle(domain trust.Domain, b *chanceryv1.Bundle) (*trust.Bundle, erro
 	if err != nil {
 		return nil, err
 	}
-	kin, err := parseKin(b)
+	kin, err := parseMigrationBundles(b)
 	if err != nil {
 		return nil, fmt.Errorf("reading bundle of %s: %w", own, err)
 	}
@@ -160,9 +160,9 @@ func ParseBundle(domain trust.Domain, b *chanceryv1.Bundle) (*trust.Bundle, erro
 	return bundle, nil
 }
 
-func parseKin(b *chanceryv1.Bundle) ([]*trust.Bundle, error) {
-	if n := len(b.GetKin()); n > maxKin {
-		return nil, fmt.Errorf("%d migration bundles; the limit is %d", n, maxKin)
+func parseMigrationBundles(b *chanceryv1.Bundle) ([]*trust.Bundle, error) {
+	if n := len(b.GetKin()); n > maxMigrationBundles {
+		return nil, fmt.Errorf("%d migration bundles; the limit is %d", n, maxMigrationBundles)
 	}
 	var out []*trust.Bundle
 	for i, k := range b.GetKin() {
@@ -328,7 +328,7 @@ func (a *Anchor) save() {
 		a.dirty = false
 		return
 	}
-	c := content{Format: format, Bundle: a.signed.Bundle, Signature: a.signed.Signature, Key: a.signed.Key}
+	c := anchorFile{Format: anchorFormat, Bundle: a.signed.Bundle, Signature: a.signed.Signature, Key: a.signed.Key}
 	for _, l := range a.left {
 		c.Left = append(c.Left, l[:])
 	}

@@ -97,7 +97,7 @@ func (q *batchQueue) next() []*queued {
 
 // sendBatch completes every request of a batch. Those that one server is unable to sign go to the next.
 func (c *Client) sendBatch(pending []*queued) {
-	do := func(ctx context.Context, conn *grpc.ClientConn, t turn) error {
+	do := func(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
 		requests := make([]*chanceryv1.CertificateRequest, len(pending))
 		for i, x := range pending {
 			requests[i] = x.req
@@ -108,7 +108,7 @@ func (c *Client) sendBatch(pending []*queued) {
 		}
 		var retry []*queued
 		for i, x := range pending {
-			if x.chain, x.bundle, x.err = c.read(resp, i); unable(x.err) {
+			if x.chain, x.bundle, x.err = c.read(resp, i); retryable(x.err) {
 				retry, err = append(retry, x), x.err
 			} else {
 				close(x.done)
@@ -121,8 +121,8 @@ func (c *Client) sendBatch(pending []*queued) {
 	defer cancel()
 	ctx, who, err := c.withCredentials(ctx)
 	settled := err != nil
-	if s := c.line.Current(); !settled && s != nil && (s.Only || !c.servers.Avoids(s.To)) {
-		settled, err = c.overStanding(ctx, s, do)
+	if s := c.active.Current(); !settled && s != nil && (s.Only || !c.servers.Avoids(s.To)) {
+		settled, err = c.callOverStream(ctx, s, do)
 	}
 	if !settled {
 		err = c.askAll(ctx, who.own, do)

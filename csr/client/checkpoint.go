@@ -15,7 +15,7 @@ import (
 //
 // It refuses to vouch for one: agents do not hold the keys of logs.
 
-const maxBytes = 4 << 10 // of one
+const maxCheckpoint = 4 << 10 // of one
 
 // Checkpoint is a signed statement of an issuance log, as the server gave it (C2SP tlog-checkpoint). Its signature is
 // not verified: the agent does not hold the logs' keys. What it can tell is whether two of them contradict each other.
@@ -30,8 +30,8 @@ type Checkpoint struct {
 
 // ParseCheckpoint reads a checkpoint.
 func ParseCheckpoint(text string) (*Checkpoint, error) {
-	if len(text) > maxBytes {
-		return nil, fmt.Errorf("checkpoint is %d bytes long; the limit is %d", len(text), maxBytes)
+	if len(text) > maxCheckpoint {
+		return nil, fmt.Errorf("checkpoint is %d bytes long; the limit is %d", len(text), maxCheckpoint)
 	}
 	_, err := note.Open([]byte(text), note.VerifierList())
 	unverified, ok := errors.AsType[*note.UnverifiedNoteError](err)

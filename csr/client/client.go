@@ -75,13 +75,13 @@ type Policies interface {
 type Client struct {
 	config  Config
 	servers Servers
-	line    ActiveConnection
+	active  ActiveConnection
 	batches batchQueue
 
 	mu          sync.Mutex               // guards all below
 	last        *trust.Bundle            // with the newest CRLs; nil before the first
 	fetched     time.Time                // when a bundle was last asked of a server that could not be verified
-	kept        *kept                    // nil for none
+	idle        *idleConnection          // nil for none
 	checkpoints logs                     // that were seen last
 	mark        *chanceryv1.DocumentMark // the highest that was seen
 }
@@ -132,7 +132,7 @@ func (c *Client) Issue(ctx context.Context, key crypto.Signer) ([]*x509.Certific
 	if who.own != nil {
 		req.ReplacesUntil = timestamppb.New(who.own.NotAfter())
 	}
-	do := func(ctx context.Context, conn *grpc.ClientConn, t turn) error {
+	do := func(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
 		resp, err := c.call(ctx, conn, t, req)
 		if err != nil {
 			return err
@@ -141,8 +141,8 @@ func (c *Client) Issue(ctx context.Context, key crypto.Signer) ([]*x509.Certific
 		return err
 	}
 	settled := false
-	if s := c.standing(who); s != nil {
-		settled, err = c.overStanding(ctx, s, do)
+	if s := c.streamConnection(who); s != nil {
+		settled, err = c.callOverStream(ctx, s, do)
 	}
 	if !settled {
 		err = c.askAll(ctx, who.own, do)
@@ -199,7 +199,7 @@ func (c *Client) request(id trust.ID, key crypto.Signer) (*chanceryv1.Certificat
 
 // call sends requests to one server. The response has one result for each.
 func (c *Client) call(
-	ctx context.Context, conn *grpc.ClientConn, t turn, requests ...*chanceryv1.CertificateRequest,
+	ctx context.Context, conn *grpc.ClientConn, t attempt, requests ...*chanceryv1.CertificateRequest,
 ) (*chanceryv1.IssueResponse, error) {
 	ctx, cancel := t.answer(ctx)
 	defer cancel()

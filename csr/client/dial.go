@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	// fetchTime bounds a call of GetBundle, and fetchEvery is how long after one the next may come.
-	fetchTime  = 5 * time.Second
-	fetchEvery = 5 * time.Second
+	// fetchTime bounds a call of GetBundle, and fetchInterval is how long after one the next may come.
+	fetchTime     = 5 * time.Second
+	fetchInterval = 5 * time.Second
 )
 
 // dial makes a connection to a server that shows what own is. Why a server could not be verified is left in untrusted.
@@ -104,7 +104,7 @@ func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 		return false
 	}
 	c.mu.Lock()
-	soon := time.Since(c.fetched) < fetchEvery
+	soon := time.Since(c.fetched) < fetchInterval
 	if !soon {
 		c.fetched = time.Now()
 	}

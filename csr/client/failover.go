@@ -33,20 +33,20 @@ var (
 	errSilent = errors.New("no response from the server")
 	// errBehind: another server has newer roots, CRLs or policies, and this one does not get them.
 	errBehind = errors.New("another server has had newer roots, CRLs or policies for a while")
-	// errDisowned: the root above the server's certificate has left, or the certificate was revoked.
-	errDisowned = errors.New("the server's certificate is no longer trusted")
+	// errDistrusted: the root above the server's certificate has left, or the certificate was revoked.
+	errDistrusted = errors.New("the server's certificate is no longer trusted")
 )
 
 // over is how a stream ended that had brought something: no other server is tried in the same breath.
-type over struct{ error }
+type streamClosed struct{ error }
 
 // Unwrap returns what ended it.
-func (o *over) Unwrap() error { return o.error }
+func (o *streamClosed) Unwrap() error { return o.error }
 
 // ask has one server do something, or the next one if the first cannot: it cannot be reached, does not answer in time, is not
 // ready or stops. What it refuses for any other reason is an answer; the others would say the same. A call that got no answer
 // may have been worked on: then there are two certificates for one key, both of them logged, and the first is used by nobody.
-func (c *Client) ask(ctx context.Context, do func(context.Context, *grpc.ClientConn, turn) error) error {
+func (c *Client) ask(ctx context.Context, do func(context.Context, *grpc.ClientConn, attempt) error) error {
 	ctx, who, err := c.withCredentials(ctx)
 	if err != nil {
 		return err
@@ -55,11 +55,11 @@ func (c *Client) ask(ctx context.Context, do func(context.Context, *grpc.ClientC
 }
 
 // withCredentials returns what a call goes by that begins now, and its context with what is sent along.
-func (c *Client) withCredentials(ctx context.Context) (context.Context, showing, error) {
-	who := showing{own: c.valid()}
+func (c *Client) withCredentials(ctx context.Context) (context.Context, callCredentials, error) {
+	who := callCredentials{own: c.valid()}
 	var err error
 	if who.token, err = c.token(ctx, who.own != nil); err != nil {
-		return nil, showing{}, err
+		return nil, callCredentials{}, err
 	}
 	if who.token != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+who.token)
@@ -71,15 +71,15 @@ func (c *Client) withCredentials(ctx context.Context) (context.Context, showing,
 }
 
 // askAll is ask with the credentials of a moment.
-func (c *Client) askAll(ctx context.Context, own *trust.Identity, do func(context.Context, *grpc.ClientConn, turn) error) error {
+func (c *Client) askAll(ctx context.Context, own *trust.Identity, do func(context.Context, *grpc.ClientConn, attempt) error) error {
 	all, failed := c.servers.Find(ctx)
 	if len(all) == 0 {
 		return failed
 	}
 	for i, a := range all {
-		err := c.try(ctx, a, own, turn{to: a, last: i == len(all)-1, left: len(all) - i, all: len(all)}, do)
+		err := c.try(ctx, a, own, attempt{to: a, last: i == len(all)-1, left: len(all) - i, all: len(all)}, do)
 		c.servers.Note(a, avoids(err))
-		if err == nil || !elsewhere(err) {
+		if err == nil || !shouldFailOver(err) {
 			return err
 		}
 		failed = append(failed, Failure{Who: a.String(), Err: err})
@@ -91,7 +91,7 @@ func (c *Client) askAll(ctx context.Context, own *trust.Identity, do func(contex
 }
 
 // turn is the place of a server in a call.
-type turn struct {
+type attempt struct {
 	to   Address
 	last bool
 	left int // servers that were not tried, this one included
@@ -99,7 +99,7 @@ type turn struct {
 }
 
 // share returns how much time a step may take: no more than most, nor than this server's part of what is left.
-func (t turn) share(ctx context.Context, most time.Duration, parts int) time.Duration {
+func (t attempt) share(ctx context.Context, most time.Duration, parts int) time.Duration {
 	if end, ok := ctx.Deadline(); ok {
 		most = min(most, time.Until(end)/time.Duration(parts))
 	}
@@ -107,7 +107,7 @@ func (t turn) share(ctx context.Context, most time.Duration, parts int) time.Dur
 }
 
 // answer bounds the wait for an answer, but for the last server's.
-func (t turn) answer(ctx context.Context) (context.Context, context.CancelFunc) {
+func (t attempt) answer(ctx context.Context) (context.Context, context.CancelFunc) {
 	if t.last {
 		return ctx, func() {}
 	}
@@ -115,7 +115,7 @@ func (t turn) answer(ctx context.Context) (context.Context, context.CancelFunc) 
 }
 
 // try has one server do something. If no known root vouches for it, it is asked for roots that do.
-func (c *Client) try(ctx context.Context, a Address, own *trust.Identity, t turn, do func(context.Context, *grpc.ClientConn, turn) error) error {
+func (c *Client) try(ctx context.Context, a Address, own *trust.Identity, t attempt, do func(context.Context, *grpc.ClientConn, attempt) error) error {
 	err := c.tryOnce(ctx, a, own, t, do)
 	if u, is := errors.AsType[*Untrusted](err); is && c.recover(ctx, a, u.Cause) {
 		err = c.tryOnce(ctx, a, own, t, do)
@@ -123,9 +123,9 @@ func (c *Client) try(ctx context.Context, a Address, own *trust.Identity, t turn
 	return err
 }
 
-func (c *Client) tryOnce(ctx context.Context, a Address, own *trust.Identity, t turn, do func(context.Context, *grpc.ClientConn, turn) error) error {
+func (c *Client) tryOnce(ctx context.Context, a Address, own *trust.Identity, t attempt, do func(context.Context, *grpc.ClientConn, attempt) error) error {
 	var untrusted atomic.Pointer[Untrusted]
-	conn := c.takeKept(a, own)
+	conn := c.takeIdle(a, own)
 	if conn == nil {
 		var err error
 		if conn, err = c.dial(a, own, &untrusted); err != nil {
@@ -142,7 +142,7 @@ func (c *Client) tryOnce(ctx context.Context, a Address, own *trust.Identity, t 
 		return &Untrusted{Err: err, Cause: u.Cause, File: u.File}
 	}
 	if r, ok := errors.AsType[*Refused](err); ok && r.Code == codes.ResourceExhausted && t.last && t.left == t.all {
-		c.keep(kept{a, own, conn})
+		c.keepIdle(idleConnection{a, own, conn})
 		return err
 	}
 	conn.Close()
@@ -150,7 +150,7 @@ func (c *Client) tryOnce(ctx context.Context, a Address, own *trust.Identity, t 
 }
 
 // connect waits for the connection. If there will be none, the call itself says why.
-func connect(ctx context.Context, conn *grpc.ClientConn, t turn) error {
+func connect(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
 	if t.last {
 		return nil
 	}
@@ -174,15 +174,15 @@ func connect(ctx context.Context, conn *grpc.ClientConn, t turn) error {
 }
 
 // elsewhere reports whether another server should be tried at once.
-func elsewhere(err error) bool {
-	if _, ok := errors.AsType[*over](err); ok {
+func shouldFailOver(err error) bool {
+	if _, ok := errors.AsType[*streamClosed](err); ok {
 		return false
 	}
-	return unable(err)
+	return retryable(err)
 }
 
 // unable reports whether another server may do what this one did not.
-func unable(err error) bool {
+func retryable(err error) bool {
 	if r, ok := errors.AsType[*Refused](err); ok {
 		return r.Code == codes.Unavailable && r.Reason != reasonMove
 	}
@@ -198,14 +198,14 @@ func avoids(err error) bool {
 	if r, ok := errors.AsType[*Refused](err); ok && (r.Code == codes.ResourceExhausted || r.Reason == reasonMove) {
 		return true
 	}
-	return err != nil && (unable(err) || toldToGo(err))
+	return err != nil && (retryable(err) || isGoAway(err))
 }
 
 // reasonMove is how a server ends a stream that should be opened anew elsewhere, for no fault of anybody.
 const reasonMove = "MOVE"
 
-// toldToGo reports whether a connection ended after a GOAWAY without an error: a server, or a proxy before it, is about to
+// isGoAway reports whether a connection ended after a GOAWAY without an error: a server, or a proxy before it, is about to
 // stop or lets no connection grow too old. gRPC says it in these words only.
-func toldToGo(err error) bool {
+func isGoAway(err error) bool {
 	return strings.Contains(err.Error(), "received prior goaway: code: NO_ERROR")
 }

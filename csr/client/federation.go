@@ -21,9 +21,9 @@ import (
 // wrong. Whether a foreign domain has become one of the own it does not judge.
 
 const (
-	foreignFormat  = 1
-	maxDomains     = 100
-	foreignMaxFile = 2*trust.MaxSignedFederation + 64<<10
+	federationFormat  = 1
+	maxDomains        = 100
+	maxFederationFile = 2*trust.MaxSignedFederation + 64<<10
 )
 
 // FederationConfig says where it lies.
@@ -40,19 +40,19 @@ type Federation struct {
 
 	mu      sync.Mutex // guards all below
 	signed  trust.SignedFederation
-	word    *word // what signed says; nil before the first
+	current *federationState // what signed says; nil before the first
 	changed signal
 }
 
 // word is what was said, read.
-type word struct {
+type federationState struct {
 	version uint64
 	content []byte // without the version
 	bundles []*trust.Bundle
 }
 
 // file is what is kept.
-type file struct {
+type federationFile struct {
 	Format     int    `json:"format"`
 	Federation []byte `json:"federation"`
 	Signature  []byte `json:"signature"`
@@ -72,14 +72,14 @@ func OpenFederation(c FederationConfig) *Federation {
 			"sends them",
 		Lost: "cannot save the federated bundles; a restart would load the previous ones",
 	}
-	d.file.Read(foreignMaxFile, d.parse)
+	d.file.Read(maxFederationFile, d.parse)
 	return d
 }
 
 // parse takes a file over, strictly.
 func (d *Federation) parse(data []byte) error {
-	var c file
-	if err := strictjson.Kept(data, foreignMaxFile, foreignFormat, &c, &c.Format); err != nil {
+	var c federationFile
+	if err := strictjson.Kept(data, maxFederationFile, federationFormat, &c, &c.Format); err != nil {
 		return err
 	}
 	s := trust.SignedFederation{Federation: c.Federation, Signature: c.Signature, Key: c.Key}
@@ -87,12 +87,12 @@ func (d *Federation) parse(data []byte) error {
 	if err != nil {
 		return err
 	}
-	d.signed, d.word = s, w
+	d.signed, d.current = s, w
 	return nil
 }
 
 // read verifies what was said, and reads it.
-func (d *Federation) read(s trust.SignedFederation) (*word, error) {
+func (d *Federation) read(s trust.SignedFederation) (*federationState, error) {
 	if err := s.Verify(d.config.Anchor.Key()); err != nil {
 		return nil, err
 	}
@@ -108,8 +108,8 @@ func (d *Federation) read(s trust.SignedFederation) (*word, error) {
 		return nil, fmt.Errorf(
 			"reading signed federation: it is for agents of %s, which is not one of this agent's trust domains", own)
 	}
-	w := &word{version: m.GetVersion()}
-	if w.bundles, err = parse(&m); err != nil {
+	w := &federationState{version: m.GetVersion()}
+	if w.bundles, err = parseFederatedBundles(&m); err != nil {
 		return nil, fmt.Errorf("reading signed federation: %w", err)
 	}
 	m.Version, m.TrustDomain = 0, "" // a migration gives it another name
@@ -119,7 +119,7 @@ func (d *Federation) read(s trust.SignedFederation) (*word, error) {
 	return w, nil
 }
 
-func parse(m *chanceryv1.Federation) ([]*trust.Bundle, error) {
+func parseFederatedBundles(m *chanceryv1.Federation) ([]*trust.Bundle, error) {
 	if n := len(m.GetBundles()); n > maxDomains {
 		return nil, fmt.Errorf("%d trust domains; the limit is %d", n, maxDomains)
 	}
@@ -153,7 +153,7 @@ func (d *Federation) Take(m *chanceryv1.SignedFederation) error {
 	s := trust.SignedFederation{Federation: m.GetFederation(), Signature: m.GetSignature(), Key: m.GetKey()}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.word != nil && bytes.Equal(s.Federation, d.signed.Federation) && bytes.Equal(s.Key, d.signed.Key) && bytes.Equal(s.Signature, d.signed.Signature) {
+	if d.current != nil && bytes.Equal(s.Federation, d.signed.Federation) && bytes.Equal(s.Key, d.signed.Key) && bytes.Equal(s.Signature, d.signed.Signature) {
 		d.save()
 		return nil
 	}
@@ -161,8 +161,8 @@ func (d *Federation) Take(m *chanceryv1.SignedFederation) error {
 	if err != nil {
 		return err
 	}
-	same := d.word != nil && bytes.Equal(next.content, d.word.content)
-	switch was := d.word; {
+	same := d.current != nil && bytes.Equal(next.content, d.current.content)
+	switch was := d.current; {
 	case was == nil || next.version > was.version:
 	case same: // of a server that has looked later, or has not been started since
 		d.save()
@@ -174,7 +174,7 @@ func (d *Federation) Take(m *chanceryv1.SignedFederation) error {
 	default:
 		return fmt.Errorf("the same key signed two different sets of federated bundles of version %d", next.version)
 	}
-	d.signed, d.word = s, next
+	d.signed, d.current = s, next
 	d.file.dirty.Store(true)
 	if !same {
 		d.changed.notify()
@@ -187,7 +187,8 @@ func (d *Federation) Take(m *chanceryv1.SignedFederation) error {
 // comes. mu is held.
 func (d *Federation) save() {
 	d.file.flush(func() (any, error) {
-		return &file{foreignFormat, d.signed.Federation, d.signed.Signature, d.signed.Key}, nil
+		s := d.signed
+		return &federationFile{federationFormat, s.Federation, s.Signature, s.Key}, nil
 	})
 }
 
@@ -195,8 +196,8 @@ func (d *Federation) save() {
 func (d *Federation) Bundles() ([]*trust.Bundle, <-chan struct{}) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.word == nil {
+	if d.current == nil {
 		return nil, d.changed.wait()
 	}
-	return slices.Clip(d.word.bundles), d.changed.wait()
+	return slices.Clip(d.current.bundles), d.changed.wait()
 }

@@ -35,7 +35,7 @@ func foreignBundle(td string, sequence uint64, roots ...*x509.Certificate) *chan
 	return b
 }
 
-func foreignSign(key ed25519.PrivateKey, own string, version uint64, bundles ...*chanceryv1.ForeignBundle) *chanceryv1.SignedFederation {
+func signFederation(key ed25519.PrivateKey, own string, version uint64, bundles ...*chanceryv1.ForeignBundle) *chanceryv1.SignedFederation {
 	s := trust.SignFederation(key, must(proto.Marshal(&chanceryv1.Federation{TrustDomain: own, Version: version, Bundles: bundles})))
 	return &chanceryv1.SignedFederation{Federation: s.Federation, Signature: s.Signature, Key: s.Key}
 }
@@ -89,48 +89,48 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 		_, older = errors.AsType[*trust.Older](err)
 		return older
 	}
-	take(foreignSign(key, "new.test", 5, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0")
-	take(foreignSign(key, "new.test", 5, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0")
-	take(foreignSign(key, "new.test", 3, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // another server has looked earlier
-	take(foreignSign(key, "old.test", 4, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // and before the migration ended
-	if !refused(foreignSign(key, "new.test", 4, foreignBundle("a.test", 1, a)), "version 5 was there before") {
+	take(signFederation(key, "new.test", 5, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0")
+	take(signFederation(key, "new.test", 5, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0")
+	take(signFederation(key, "new.test", 3, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // another server has looked earlier
+	take(signFederation(key, "old.test", 4, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // and before the migration ended
+	if !refused(signFederation(key, "new.test", 4, foreignBundle("a.test", 1, a)), "version 5 was there before") {
 		t.Error("a server that is behind is a liar")
 	}
-	if refused(foreignSign(key, "new.test", 5, foreignBundle("a.test", 1, a)), "two words on foreign trust domains of version 5") {
+	if refused(signFederation(key, "new.test", 5, foreignBundle("a.test", 1, a)), "two words on foreign trust domains of version 5") {
 		t.Error("two words of one version are nothing")
 	}
 	for want, m := range map[string]*chanceryv1.SignedFederation{
-		"pinned is":                      foreignSign(newKey(), "new.test", 9, foreignBundle("a.test", 2, b)),
-		"none of the own trust domains":  foreignSign(key, "other.test", 9),
-		"trust domain is empty":          foreignSign(key, "", 9),
-		"expected the order":             foreignSign(key, "new.test", 9, foreignBundle("b.test", 1, b), foreignBundle("a.test", 1, a)),
-		"each once":                      foreignSign(key, "new.test", 9, foreignBundle("b.test", 1, b), foreignBundle("b.test", 1, a)),
-		"occurs twice":                   foreignSign(key, "new.test", 9, foreignBundle("a.test", 1, a, a)),
-		"has the character 'A'":          foreignSign(key, "new.test", 9, foreignBundle("A.test", 1, a)),
-		"roots of a.test: x509":          foreignSign(key, "new.test", 9, &chanceryv1.ForeignBundle{TrustDomain: "a.test", Roots: [][]byte{{1}}}),
-		"101 trust domains; at most 100": foreignSign(key, "new.test", 9, make([]*chanceryv1.ForeignBundle, 101)...),
+		"pinned is":                      signFederation(newKey(), "new.test", 9, foreignBundle("a.test", 2, b)),
+		"none of the own trust domains":  signFederation(key, "other.test", 9),
+		"trust domain is empty":          signFederation(key, "", 9),
+		"expected the order":             signFederation(key, "new.test", 9, foreignBundle("b.test", 1, b), foreignBundle("a.test", 1, a)),
+		"each once":                      signFederation(key, "new.test", 9, foreignBundle("b.test", 1, b), foreignBundle("b.test", 1, a)),
+		"occurs twice":                   signFederation(key, "new.test", 9, foreignBundle("a.test", 1, a, a)),
+		"has the character 'A'":          signFederation(key, "new.test", 9, foreignBundle("A.test", 1, a)),
+		"roots of a.test: x509":          signFederation(key, "new.test", 9, &chanceryv1.ForeignBundle{TrustDomain: "a.test", Roots: [][]byte{{1}}}),
+		"101 trust domains; at most 100": signFederation(key, "new.test", 9, make([]*chanceryv1.ForeignBundle, 101)...),
 		"it is empty":                    {},
 	} {
 		refused(m, want)
 	}
-	take(foreignSign(key, "new.test", 6, foreignBundle("a.test", 2, a, b)), "a.test/2/2")
+	take(signFederation(key, "new.test", 6, foreignBundle("a.test", 2, a, b)), "a.test/2/2")
 	d = OpenFederation(c) // the same after a restart
 	if d.text() != "a.test/2/2" {
 		t.Errorf("after a restart known is %q", d.text())
 	}
-	refused(foreignSign(key, "new.test", 5, foreignBundle("a.test", 1, a)), "version 6 was there before")
-	take(foreignSign(key, "new.test", 7), "") // federation has ended
+	refused(signFederation(key, "new.test", 5, foreignBundle("a.test", 1, a)), "version 6 was there before")
+	take(signFederation(key, "new.test", 7), "") // federation has ended
 	if d = OpenFederation(c); d.text() != "" {
 		t.Errorf("after a restart known is %q", d.text())
 	}
 
 	var log strings.Builder
 	c.Anchor, c.Logger = pinned(newKey()), slog.New(slog.NewTextHandler(&log, nil))
-	if d = OpenFederation(c); d.word != nil || !strings.Contains(log.String(), "is of no use") {
+	if d = OpenFederation(c); d.current != nil || !strings.Contains(log.String(), "is of no use") {
 		t.Errorf("what another key has signed counts; the log has %s", &log)
 	}
 	c.Anchor = must(OpenAnchor(AnchorConfig{Domain: must(trust.ParseDomain("old.test"))}))
-	if err := OpenFederation(FederationConfig{Anchor: c.Anchor}).Take(foreignSign(key, "new.test", 8)); err == nil || !strings.Contains(err.Error(), "no bundle key is pinned") {
+	if err := OpenFederation(FederationConfig{Anchor: c.Anchor}).Take(signFederation(key, "new.test", 8)); err == nil || !strings.Contains(err.Error(), "no bundle key is pinned") {
 		t.Errorf("without a pinned key: %v", err)
 	}
 }
@@ -138,7 +138,7 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 // TestForeignFaultsOfTheFile: whatever fails, the file has the word before or the new one, and what counts is the new one.
 func TestForeignFaultsOfTheFile(t *testing.T) {
 	key := newKey()
-	kept, first, second := pinned(key), foreignSign(key, "new.test", 1), foreignSign(key, "new.test", 2, foreignBundle("a.test", 1, newRoot("a")))
+	kept, first, second := pinned(key), signFederation(key, "new.test", 1), signFederation(key, "new.test", 2, foreignBundle("a.test", 1, newRoot("a")))
 	in := func(dir string) *Federation {
 		return OpenFederation(FederationConfig{File: filepath.Join(dir, "federation"), Anchor: kept})
 	}
@@ -153,8 +153,8 @@ func TestForeignFaultsOfTheFile(t *testing.T) {
 		if err := d.Take(second); err != nil || d.text() != "a.test/1/1" {
 			t.Errorf("%s: %v, in memory it is %q", w.Failed(), err, d.text())
 		}
-		if left := in(w.Copy()); left.word == nil || left.word.version != 1 && left.word.version != 2 {
-			t.Errorf("%s: the file has %v", w.Failed(), left.word)
+		if left := in(w.Copy()); left.current == nil || left.current.version != 1 && left.current.version != 2 {
+			t.Errorf("%s: the file has %v", w.Failed(), left.current)
 		}
 		if !w.Dead() {
 			if err := d.Take(second); err != nil { // as with each update
@@ -179,14 +179,14 @@ func FuzzForeignParse(f *testing.F) {
 	kept := pinned(key)
 	dir := f.TempDir()
 	d := OpenFederation(FederationConfig{File: filepath.Join(dir, "federation"), Anchor: kept})
-	if err := d.Take(foreignSign(key, "new.test", 1, foreignBundle("a.test", 1, newRoot("a")))); err != nil {
+	if err := d.Take(signFederation(key, "new.test", 1, foreignBundle("a.test", 1, newRoot("a")))); err != nil {
 		f.Fatal(err)
 	}
 	f.Add(must(os.ReadFile(filepath.Join(dir, "federation"))))
 	f.Add([]byte(`{"format":1}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		d := &Federation{config: FederationConfig{Anchor: kept}}
-		if d.parse(data) == nil && (d.word == nil || d.signed.Verify(kept.Key()) != nil) {
+		if d.parse(data) == nil && (d.current == nil || d.signed.Verify(kept.Key()) != nil) {
 			t.Errorf("%q is taken", data)
 		}
 	})

@@ -26,13 +26,13 @@ const (
 	maxServices   = 2000 // as servers read them
 	maxService    = 320
 	maxIdentities = 1000
-	namingMaxFile = 16 << 20
+	maxNamingFile = 16 << 20
 	// gather is how long what is asked for is gathered: a proxy that starts asks for hundreds of services at once.
-	gather = 20 * time.Millisecond
+	subscribeDelay = 20 * time.Millisecond
 	// linger is how long a service is asked for that nobody wants any more.
-	linger = 10 * time.Minute
-	// saveEvery is how often the file is written at most.
-	saveEvery = time.Second
+	unsubscribeDelay = 10 * time.Minute
+	// namingSaveInterval is how often the file is written at most.
+	namingSaveInterval = time.Second
 )
 
 // NamingConfig says where a table lies.
@@ -47,7 +47,7 @@ type NamingTable struct {
 	file   tableFile
 
 	mu      sync.Mutex // guards all below
-	all     map[string]*entry
+	all     map[string]*subscription
 	leaving int      // of these, those that are forgotten with the next look of Asked
 	asked   []string // their names in order; nil: to be made
 	asks    signal   // closed when asked is another one
@@ -58,7 +58,7 @@ type NamingTable struct {
 }
 
 // entry is a service.
-type entry struct {
+type subscription struct {
 	holds int       // who wants it now
 	idle  time.Time // since when that is nobody
 	asked bool      // servers are asked for it,
@@ -67,11 +67,11 @@ type entry struct {
 
 // namingFile is what is kept.
 type namingFile struct {
-	Format   int       `json:"format"`
-	Services []service `json:"services"`
+	Format   int             `json:"format"`
+	Services []cachedService `json:"services"`
 }
 
-type service struct {
+type cachedService struct {
 	Name       string   `json:"name"`
 	Identities []string `json:"identities"` // none: nobody may serve it
 }
@@ -82,21 +82,21 @@ func OpenNaming(c NamingConfig) *NamingTable {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	t := &NamingTable{
-		config: c, all: map[string]*entry{}, known: map[string][]trust.ID{}, refused: map[string]string{},
+		config: c, all: map[string]*subscription{}, known: map[string][]trust.ID{}, refused: map[string]string{},
 	}
 	t.file.CacheFile = CacheFile{
 		Path: c.File, Logger: c.Logger,
 		Useless: "cannot load the cached secure naming data; proxies wait until a server sends it",
 		Lost:    "cannot save the secure naming data; a restart would load the previous data",
 	}
-	t.file.Read(namingMaxFile, t.parse)
+	t.file.Read(maxNamingFile, t.parse)
 	return t
 }
 
 // parse takes a file over, strictly.
 func (t *NamingTable) parse(data []byte) error {
 	var c namingFile
-	if err := strictjson.Kept(data, namingMaxFile, namingFormat, &c, &c.Format); err != nil {
+	if err := strictjson.Kept(data, maxNamingFile, namingFormat, &c, &c.Format); err != nil {
 		return err
 	}
 	if n := len(c.Services); n > maxServices {
@@ -104,7 +104,7 @@ func (t *NamingTable) parse(data []byte) error {
 	}
 	known := map[string][]trust.ID{}
 	for _, s := range c.Services {
-		ids, err := read(s.Name, s.Identities)
+		ids, err := parseIdentities(s.Name, s.Identities)
 		if err != nil {
 			return err
 		}
@@ -114,14 +114,14 @@ func (t *NamingTable) parse(data []byte) error {
 		known[s.Name] = ids
 	}
 	for name := range known {
-		t.all[name] = &entry{idle: time.Now()}
+		t.all[name] = &subscription{idle: time.Now()}
 	}
 	t.known = known
 	return nil
 }
 
 // read checks what is said of a service.
-func read(name string, identities []string) ([]trust.ID, error) {
+func parseIdentities(name string, identities []string) ([]trust.ID, error) {
 	if !ValidService(name) {
 		return nil, fmt.Errorf("invalid service name %.80q; expected NAMESPACE/NAME", name)
 	}
@@ -159,7 +159,7 @@ func (t *NamingTable) Hold(name string) error {
 	}
 	switch {
 	case e == nil:
-		e = new(entry)
+		e = new(subscription)
 		t.all[strings.Clone(name)] = e
 		t.ask()
 	case e.gone:
@@ -230,7 +230,7 @@ func (t *NamingTable) ask() {
 		return
 	}
 	t.waiting = true
-	time.AfterFunc(gather, func() {
+	time.AfterFunc(subscribeDelay, func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.waiting = false
@@ -244,13 +244,13 @@ func (t *NamingTable) Asked() ([]string, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.asked == nil {
-		t.look()
+		t.rebuildAsked()
 	}
 	return t.asked, t.asks.wait()
 }
 
 // look makes the list of what is asked for. mu is held.
-func (t *NamingTable) look() {
+func (t *NamingTable) rebuildAsked() {
 	var gone []string
 	t.asked = make([]string, 0, len(t.all))
 	for name, e := range t.all {
@@ -296,7 +296,7 @@ func (t *NamingTable) Take(all []*chanceryv1.ServiceIdentities) {
 		if t.all[name] == nil { // that was a while ago
 			continue
 		}
-		ids, err := read(name, s.GetSpiffeIds())
+		ids, err := parseIdentities(name, s.GetSpiffeIds())
 		if err == nil && s.GetUnknown() && len(ids) > 0 {
 			err = errors.New("service is marked unknown but has identities")
 		}
@@ -316,7 +316,7 @@ func (t *NamingTable) Take(all []*chanceryv1.ServiceIdentities) {
 
 // Run keeps the file, and forgets what nobody wants any more, until ctx ends.
 func (t *NamingTable) Run(ctx context.Context) error {
-	ticker := time.NewTicker(saveEvery)
+	ticker := time.NewTicker(namingSaveInterval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -335,7 +335,7 @@ func (t *NamingTable) sweep(now time.Time) {
 	defer t.mu.Unlock()
 	var idle []string
 	for name, e := range t.all {
-		if e.holds == 0 && !e.gone && now.Sub(e.idle) >= linger {
+		if e.holds == 0 && !e.gone && now.Sub(e.idle) >= unsubscribeDelay {
 			idle = append(idle, name)
 		}
 	}
@@ -356,15 +356,15 @@ func (t *NamingTable) snapshot() (any, error) {
 		maps.DeleteFunc(known, func(name string, _ []trust.ID) bool { return t.all[name].gone })
 	}
 	t.mu.Unlock()
-	c := namingFile{Format: namingFormat, Services: []service{}}
+	c := namingFile{Format: namingFormat, Services: []cachedService{}}
 	size := 0
 	for _, name := range slices.Sorted(maps.Keys(known)) {
-		s := service{Name: name, Identities: []string{}}
+		s := cachedService{Name: name, Identities: []string{}}
 		for _, id := range known[name] {
 			s.Identities = append(s.Identities, id.String())
 			size += len(id.String()) + 4
 		}
-		if size += len(name) + 64; size > namingMaxFile { // it would not be read
+		if size += len(name) + 64; size > maxNamingFile { // it would not be read
 			break
 		}
 		c.Services = append(c.Services, s)

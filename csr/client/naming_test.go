@@ -119,18 +119,18 @@ func TestWhatIsAskedFor(t *testing.T) {
 		n.Take([]*chanceryv1.ServiceIdentities{said("foo/a", "spiffe://td/a"), said("foo/b", "spiffe://td/b")})
 		n.Drop("foo/a")
 		n.Drop("foo/b")
-		time.Sleep(2 * linger)
+		time.Sleep(2 * unsubscribeDelay)
 		select {
 		case <-told:
 			t.Error("something was told")
 		default:
 		}
 		n.Drop("foo/b")
-		time.Sleep(linger / 2)
+		time.Sleep(unsubscribeDelay / 2)
 		if n.askedFor() != "foo/a foo/b" || n.text() != "foo/a=spiffe://td/a foo/b=spiffe://td/b" {
 			t.Errorf("for a while asked for is %q, known %q", n.askedFor(), n.text())
 		}
-		time.Sleep(linger)
+		time.Sleep(unsubscribeDelay)
 		if <-told; n.askedFor() != "foo/a" || n.text() != "foo/a=spiffe://td/a" {
 			t.Errorf("then asked for is %q, known %q", n.askedFor(), n.text())
 		}
@@ -150,7 +150,7 @@ func TestAServiceIsWantedAgain(t *testing.T) {
 		n.Take([]*chanceryv1.ServiceIdentities{said("foo/a", "spiffe://td/a"), said("foo/b", "spiffe://td/b")})
 		n.Drop("foo/a")
 		n.Drop("foo/b")
-		time.Sleep(linger)
+		time.Sleep(unsubscribeDelay)
 		n.sweep(time.Now())
 		n.sweep(time.Now())
 		n.Take([]*chanceryv1.ServiceIdentities{said("foo/a", "spiffe://td/new")}) // they do not know yet

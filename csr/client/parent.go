@@ -33,7 +33,7 @@ func (p *Parent) Sign(ctx context.Context, csr []byte) ([]*x509.Certificate, err
 		req.Lifetime = durationpb.New(c.config.TTL)
 	}
 	var resp *chanceryv1.SignIssuerResponse
-	err := c.ask(ctx, func(ctx context.Context, conn *grpc.ClientConn, t turn) (err error) {
+	err := c.ask(ctx, func(ctx context.Context, conn *grpc.ClientConn, t attempt) (err error) {
 		ctx, cancel := t.answer(ctx)
 		defer cancel()
 		if resp, err = chanceryv1.NewIssuersClient(conn).SignIssuer(ctx, req); err != nil {

@@ -27,14 +27,14 @@ import (
 
 const (
 	policiesFormat  = 1
-	policiesMaxFile = policy.MaxSetBytes + 64<<10
+	maxPoliciesFile = policy.MaxSetBytes + 64<<10
 	maxRejections   = 5    // as servers read them,
 	maxWhy          = 1000 // bytes
 	maxResource     = 320
-	// sayEvery is how often at most it is said what has become of policies: a rollout is many changes.
-	sayEvery = 250 * time.Millisecond
-	// policiesSaveEvery is how often the file is written at most.
-	policiesSaveEvery = time.Second
+	// policyReportInterval is how often at most it is said what has become of policies: a rollout is many changes.
+	policyReportInterval = 250 * time.Millisecond
+	// policiesSaveInterval is how often the file is written at most.
+	policiesSaveInterval = time.Second
 )
 
 // PolicyState is what has become of the policies that are enforced.
@@ -102,7 +102,7 @@ func OpenPolicies(c PolicyConfig) *PolicyTable {
 		Useless: "cannot load the cached policies; all requests are denied until a server sends policies",
 		Lost:    "cannot save the policies; a restart would load the previous ones",
 	}
-	t.file.Read(policiesMaxFile, t.load)
+	t.file.Read(maxPoliciesFile, t.load)
 	return t
 }
 
@@ -121,10 +121,10 @@ func (t *PolicyTable) load(data []byte) error {
 // parse reads a file, strictly.
 func (t *PolicyTable) parse(data []byte) (*policy.Set, readings, error) {
 	var c policiesFile
-	if err := strictjson.Kept(data, policiesMaxFile, policiesFormat, &c, &c.Format); err != nil {
+	if err := strictjson.Kept(data, maxPoliciesFile, policiesFormat, &c, &c.Format); err != nil {
 		return nil, nil, err
 	}
-	known, err := keptReadings(c.Readings)
+	known, err := fileReadings(c.Readings)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -256,7 +256,7 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 	}
 	var said readings
 	if err == nil {
-		said, err = saidReadings(s.GetReadings())
+		said, err = updateReadings(s.GetReadings())
 	}
 	var anyway *older
 	if err == nil {
@@ -283,7 +283,7 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 	known := t.known.with(said, anyway != nil)
 	if news || !maps.Equal(known, t.known) {
 		t.file.dirty.Store(true)
-		t.look()
+		t.requestSave()
 	}
 	t.set, t.number, t.ours, t.refused, t.known = set, number, true, nil, known
 	t.stopWaiting()
@@ -338,17 +338,17 @@ func (t *PolicyTable) Status() PolicyStatus {
 func (t *PolicyTable) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for changed := (<-chan struct{})(nil); ctx.Err() == nil; pause(ctx, sayEvery, changed) {
+		for changed := (<-chan struct{})(nil); ctx.Err() == nil; pause(ctx, policyReportInterval, changed) {
 			_, changed = t.config.State() // before it is said, so that nothing falls between
 			t.mu.Lock()
 			t.asks.notify()
 			t.mu.Unlock()
 		}
 	})
-	wg.Go(func() { t.relent(ctx) })
+	wg.Go(func() { t.acceptAfterGrace(ctx) })
 	for ctx.Err() == nil {
 		t.save()
-		pause(ctx, policiesSaveEvery, t.wake)
+		pause(ctx, policiesSaveInterval, t.wake)
 	}
 	wg.Wait()
 	t.save()
@@ -371,12 +371,12 @@ func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 // save writes the file if it lacks something. What cannot be written counts in memory, and is tried again.
 func (t *PolicyTable) save() {
 	if !t.file.flush(t.snapshot) {
-		t.look()
+		t.requestSave()
 	}
 }
 
 // look has Run save what there is. mu is held.
-func (t *PolicyTable) look() {
+func (t *PolicyTable) requestSave() {
 	select {
 	case t.wake <- struct{}{}:
 	default:

@@ -30,10 +30,10 @@ const (
 )
 
 // place is where policies are read: a kind of a cluster.
-type place struct{ cluster, kind string }
+type revisionKey struct{ cluster, kind string }
 
 // readings are how far policies were read, as the highest resourceVersion. They are not changed once they are there.
-type readings map[place]uint64
+type readings map[revisionKey]uint64
 
 // reading is one of them in the file.
 type reading struct {
@@ -44,7 +44,7 @@ type reading struct {
 
 // check reports what is wrong with a reading.
 func (r *reading) check(all readings) error {
-	at := place{r.Cluster, r.Kind}
+	at := revisionKey{r.Cluster, r.Kind}
 	switch _, twice := all[at]; {
 	case len(all) >= maxReadings:
 		return fmt.Errorf("more than %d resource versions", maxReadings)
@@ -58,34 +58,34 @@ func (r *reading) check(all readings) error {
 	return nil
 }
 
-// keptReadings reads those of a file.
-func keptReadings(kept []reading) (readings, error) {
+// fileReadings reads those of a file.
+func fileReadings(kept []reading) (readings, error) {
 	all := readings{}
 	for i := range kept {
 		if err := kept[i].check(all); err != nil {
 			return nil, err
 		}
-		all[place{kept[i].Cluster, kept[i].Kind}] = kept[i].Revision
+		all[revisionKey{kept[i].Cluster, kept[i].Kind}] = kept[i].Revision
 	}
 	return all, nil
 }
 
-// saidReadings reads those of a server.
-func saidReadings(said []*chanceryv1.PolicyReading) (readings, error) {
+// updateReadings reads those of a server.
+func updateReadings(said []*chanceryv1.PolicyReading) (readings, error) {
 	all := readings{}
 	for _, s := range said {
 		r := reading{s.GetCluster(), s.GetKind(), s.GetRevision()}
 		if err := r.check(all); err != nil {
 			return nil, err
 		}
-		all[place{r.Cluster, r.Kind}] = r.Revision
+		all[revisionKey{r.Cluster, r.Kind}] = r.Revision
 	}
 	return all, nil
 }
 
 // list returns them in order, for a file.
 func (r readings) list() (all []reading) {
-	for _, at := range slices.SortedFunc(maps.Keys(r), func(x, y place) int {
+	for _, at := range slices.SortedFunc(maps.Keys(r), func(x, y revisionKey) int {
 		return cmp.Or(strings.Compare(x.cluster, y.cluster), strings.Compare(x.kind, y.kind))
 	}) {
 		all = append(all, reading{at.cluster, at.kind, r[at]})
@@ -148,7 +148,7 @@ func (t *PolicyTable) compare(set *policy.Set, said []*chanceryv1.PolicyReading)
 	}
 	o := &older{}
 	for _, s := range said {
-		if n := t.known[place{s.GetCluster(), s.GetKind()}]; s.GetRevision() < n && !alike(t.set, set, s.GetKind()) {
+		if n := t.known[revisionKey{s.GetCluster(), s.GetKind()}]; s.GetRevision() < n && !alike(t.set, set, s.GetKind()) {
 			o.lower = append(o.lower, &chanceryv1.PolicyReading{Cluster: s.GetCluster(), Kind: s.GetKind(), Revision: n})
 			o.said = append(o.said, s.GetRevision())
 			o.failing = o.failing || s.GetFailing()
@@ -199,7 +199,7 @@ func (t *PolicyTable) stopWaiting() {
 }
 
 // relent takes the set that waits once its time has come, until ctx ends.
-func (t *PolicyTable) relent(ctx context.Context) {
+func (t *PolicyTable) acceptAfterGrace(ctx context.Context) {
 	for {
 		t.mu.Lock()
 		end := t.end()

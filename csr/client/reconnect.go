@@ -46,9 +46,9 @@ func (p *pacing) after(err error, lived time.Duration) (wait time.Duration, say 
 	switch {
 	case refused && r.Reason == reasonMove:
 		return wait, ""
-	case errors.Is(err, errDisowned):
+	case errors.Is(err, errDistrusted):
 		return wait, ""
-	case toldToGo(err): // nobody said when to come, and all may be told at once
+	case isGoAway(err): // nobody said when to come, and all may be told at once
 		return wait + mrand.N(moveSpread), ""
 	}
 	return wait, "not connected to the server; keeping the last good roots and CRLs"

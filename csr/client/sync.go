@@ -54,24 +54,24 @@ const (
 	// leaveSpread bounds the pause before a stream ends whose server is vouched for no longer: a whole fleet sees it at once.
 	leaveSpread = time.Minute
 
-	// reportEvery is how often it is looked whether what is reported has changed.
-	reportEvery = 10 * time.Second
+	// reportInterval is how often it is looked whether what is reported has changed.
+	reportInterval = 10 * time.Second
 
-	// consumersEvery is how often it is said at the most what has changed of consumers alone.
-	consumersEvery = time.Second
+	// consumersInterval is how often it is said at the most what has changed of consumers alone.
+	consumersInterval = time.Second
 	// nodeReportInterval is the minimum time between two reports of a node agent. Each covers all pods, and a server
 	// reads five a second.
 	nodeReportInterval = 200 * time.Millisecond
 	// maxWithin bounds what a server may give as time to replace SVIDs.
 	maxWithin = time.Hour
 
-	maxServed  = 1000
-	maxNaming  = 4 << 20 // and as much each of policies and pods
-	maxUpdate  = trust.MaxCRLBytes + trust.MaxSignedBundle + trust.MaxSignedFederation + 3*maxNaming + 1<<20
-	readsKin   = 1    // the bit of SyncRequest.reads
-	maxNames   = 20   // of unknown trust domains, and of former ones
-	maxMark    = 64   // bytes of a document mark's MAC
-	maxRefusal = 1024 // bytes of a reason that the server is told
+	maxServed     = 1000
+	maxBatchBytes = 4 << 20 // and as much each of policies and pods
+	maxUpdate     = trust.MaxCRLBytes + trust.MaxSignedBundle + trust.MaxSignedFederation + 3*maxBatchBytes + 1<<20
+	readsKin      = 1    // the bit of SyncRequest.reads
+	maxNames      = 20   // of unknown trust domains, and of former ones
+	maxMark       = 64   // bytes of a document mark's MAC
+	maxRefusal    = 1024 // bytes of a reason that the server is told
 )
 
 // SyncConfig says what Sync reports and whom it tells.
@@ -147,17 +147,17 @@ func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 // syncOnce opens one stream, with the credentials of this moment, and follows it to its end. Another server is tried only
 // while there is no stream that has brought anything.
 func (c *Client) syncOnce(ctx context.Context, s SyncConfig) error {
-	return c.ask(ctx, func(ctx context.Context, conn *grpc.ClientConn, t turn) error {
+	return c.ask(ctx, func(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
 		began, err := c.follow(ctx, conn, s, t)
 		if began {
-			return &over{err}
+			return &streamClosed{err}
 		}
 		return err
 	})
 }
 
 // talk is one stream.
-type talk struct {
+type syncStream struct {
 	*Client
 	config SyncConfig
 	stream grpc.BidiStreamingClient[chanceryv1.SyncRequest, chanceryv1.SyncUpdate]
@@ -173,21 +173,21 @@ type talk struct {
 	reissue     *chanceryv1.Reissue    // of the last update
 	older       bool                   // the last update was older than what another server has sent
 	behind      time.Time              // since when that, or what answers have brought, is newer than what this stream brings; zero: it is not
-	patience    time.Duration          // with that
+	timeout     time.Duration          // with that
 	leave       func()                 // makes the connection unknown to other calls; nil before the first update
 	unwatch     func()                 // stops watching the subscriptions of the last request
-	looked      *trust.Bundle          // that the server's certificate was last held against; nil: none
+	verified    *trust.Bundle          // that the server's certificate was last held against; nil: none
 	foreign     string                 // what was wrong last with what was said of foreign trust domains
-	disowned    <-chan time.Time       // ends the stream, whose server is vouched for no longer; nil for none
+	distrusted  <-chan time.Time       // ends the stream, whose server is vouched for no longer; nil for none
 }
 
 // follow opens one stream and follows it to its end. It began once an update has come.
-func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig, t turn) (began bool, err error) {
+func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig, t attempt) (began bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	w := &talk{Client: c, config: s, known: c.seen(), opened: time.Now(), state: new(chanceryv1.SyncRequest),
-		types: c.config.resourceTypes(), unwatch: func() {}, patience: cmp.Or(c.config.behind, behindTime)}
-	w.patience += mrand.N(w.patience / 2) // a fleet should not leave all at once
+	w := &syncStream{Client: c, config: s, known: c.seen(), opened: time.Now(), state: new(chanceryv1.SyncRequest),
+		types: c.config.resourceTypes(), unwatch: func() {}, timeout: cmp.Or(c.config.behind, behindTime)}
+	w.timeout += mrand.N(w.timeout / 2) // a fleet should not leave all at once
 	w.stream, err = chanceryv1.NewIssuanceClient(conn).Sync(ctx, grpc.MaxCallRecvMsgSize(maxUpdate))
 	if err != nil {
 		return false, refusedBy(err)
@@ -199,17 +199,17 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 		}
 	}()
 	updates, ended := receive(ctx, w.stream)
-	patience := firstUpdate
+	timeout := firstUpdate
 	if !t.last {
-		patience = answerTime
+		timeout = answerTime
 	}
-	silence := time.NewTimer(patience)
+	silence := time.NewTimer(timeout)
 	defer silence.Stop()
-	again := time.NewTicker(reportEvery)
+	again := time.NewTicker(reportInterval)
 	defer again.Stop()
 	connected := c.config.Metrics.connected
 	for {
-		next, err := w.say()
+		next, err := w.sendRequest()
 		if err != nil {
 			return began, refusedBy(drain(updates, ended)) // what Send returns does not say why
 		}
@@ -220,13 +220,13 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 				silence.Stop()
 				connected.Inc()
 				defer connected.Dec()
-				w.leave = c.line.Join(&Connection{To: t.to, Only: t.all == 1, Conn: conn})
+				w.leave = c.active.Join(&Connection{To: t.to, Only: t.all == 1, Conn: conn})
 				defer w.leave()
 				if s.Connected != nil {
 					s.Connected()
 				}
 			}
-			w.hear(u)
+			w.handleUpdate(u)
 		case <-next.changed:
 			w.retry()
 		case <-next.moved:
@@ -243,16 +243,16 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 			return began, status.Error(codes.Unavailable, "the server does not list the pods of this node")
 		case <-w.late():
 			return began, errBehind
-		case <-w.disowned:
-			return began, errDisowned
+		case <-w.distrusted:
+			return began, errDistrusted
 		case <-silence.C:
-			return began, fmt.Errorf("%w for %s", errSilent, patience)
+			return began, fmt.Errorf("%w for %s", errSilent, timeout)
 		}
 	}
 }
 
 // hear takes in what the server says. An update of version 0 brings naming and policies alone.
-func (w *talk) hear(u *chanceryv1.SyncUpdate) {
+func (w *syncStream) handleUpdate(u *chanceryv1.SyncUpdate) {
 	if w.config.Pods != nil && u.GetNode() != nil {
 		w.config.Pods(u.GetNode())
 	}
@@ -262,15 +262,15 @@ func (w *talk) hear(u *chanceryv1.SyncUpdate) {
 	if u.GetVersion() == 0 {
 		return
 	}
-	w.line.Ask(u.GetReissue())
+	w.active.Ask(u.GetReissue())
 	w.seeCheckpoints(u.GetCheckpoints(), w.known)
 	w.seeMark(u.GetDocumentMark())
 	w.take(u)
-	w.takeForeign(u.GetFederation())
+	w.takeFederation(u.GetFederation())
 }
 
-// takeForeign takes over what is said of foreign trust domains. Whatever is wrong with it does not keep roots and CRLs from being taken.
-func (w *talk) takeForeign(m *chanceryv1.SignedFederation) {
+// takeFederation takes over what is said of foreign trust domains. Whatever is wrong with it does not keep roots and CRLs from being taken.
+func (w *syncStream) takeFederation(m *chanceryv1.SignedFederation) {
 	f := w.Client.config.Foreign
 	if f == nil || m == nil {
 		return
@@ -294,7 +294,7 @@ func (w *talk) takeForeign(m *chanceryv1.SignedFederation) {
 }
 
 // cues are what to wait for before something is said.
-type cues struct {
+type wakeups struct {
 	changed       <-chan struct{} // of what is served,
 	moved         <-chan struct{} // of consumers,
 	subscriptions <-chan struct{}
@@ -303,10 +303,10 @@ type cues struct {
 
 // say tells the server what has changed. What is known of consumers alone is said at most once a second, but at once when the last
 // of them has reached the newest generation. It returns what to wait for: that more changes, or that it may be said.
-func (w *talk) say() (next cues, err error) {
+func (w *syncStream) sendRequest() (next wakeups, err error) {
 	if w.state.Node = w.config.Pods != nil; w.state.Node {
 		if left := nodeReportInterval - time.Since(w.sentAt); left > 0 {
-			return cues{wait: time.After(left)}, nil
+			return wakeups{wait: time.After(left)}, nil
 		}
 	}
 	var served []*trust.Identity
@@ -325,7 +325,7 @@ func (w *talk) say() (next cues, err error) {
 	if w.sent != nil && proto.Equal(w.sent, w.state) {
 		return next, nil
 	}
-	if left := consumersEvery - time.Since(w.sentAt); w.sent != nil && left > 0 && w.reached() == 0 {
+	if left := consumersInterval - time.Since(w.sentAt); w.sent != nil && left > 0 && w.reached() == 0 {
 		before := w.sent.Consumers
 		w.sent.Consumers = w.state.Consumers
 		alone := proto.Equal(w.sent, w.state)
@@ -335,14 +335,14 @@ func (w *talk) say() (next cues, err error) {
 		}
 	}
 	if err := w.stream.Send(w.state); err != nil {
-		return cues{}, err
+		return wakeups{}, err
 	}
 	w.sent, w.sentAt = proto.CloneOf(w.state), time.Now()
 	return next, nil
 }
 
 // reached returns the newest generation, if all consumers have it and the server does not know yet; else 0.
-func (w *talk) reached() uint64 {
+func (w *syncStream) reached() uint64 {
 	if g := w.state.GetConsumers().GetGeneration(); w.newest > 0 && g >= w.newest && w.sent.GetConsumers().GetGeneration() < w.newest {
 		return w.newest
 	}
@@ -405,15 +405,15 @@ func receive(ctx context.Context, stream grpc.BidiStreamingClient[chanceryv1.Syn
 }
 
 // urge passes on which SVIDs should be replaced.
-func (w *talk) urge() {
+func (w *syncStream) requestReissue() {
 	if r := w.reissue; r != nil && w.config.Reissue != nil && len(r.GetIssuers()) <= trust.MaxCRLs {
 		w.config.Reissue(r.GetIssuers(), min(max(r.GetWithin().AsDuration(), 0), maxWithin))
 	}
 }
 
 // retry takes the last update again if it was not applied: what stood against it may have changed.
-func (w *talk) retry() {
-	w.urge() // a new SVID may be of an old issuer again
+func (w *syncStream) retry() {
+	w.requestReissue() // a new SVID may be of an old issuer again
 	if w.open != nil {
 		w.take(w.open)
 	}
@@ -421,9 +421,9 @@ func (w *talk) retry() {
 
 // take applies an update or refuses it, and notes which. What is older than what another server has sent, when a stream begins, is
 // neither: that server is about to hear of it.
-func (w *talk) take(u *chanceryv1.SyncUpdate) {
+func (w *syncStream) take(u *chanceryv1.SyncUpdate) {
 	w.reissue = u.GetReissue()
-	w.urge()
+	w.requestReissue()
 	metrics, logger := w.Client.config.Metrics, w.Client.config.Logger
 	bundle, err := w.readUpdate(u, time.Now())
 	if err == nil {
@@ -461,32 +461,32 @@ func (w *talk) take(u *chanceryv1.SyncUpdate) {
 	w.state.Acknowledged, w.state.Refused = u.GetVersion(), ""
 	metrics.updates.WithLabelValues("applied").Inc()
 	metrics.lastUpdate.SetToCurrentTime()
-	w.look()
+	w.reverifyServer()
 	logger.Debug("applied roots and CRLs",
 		"version", u.GetVersion(), "generation", bundle.Generation(), "crls", len(bundle.CRLs().DER()))
 }
 
 // look sees whether what is trusted now vouches for the server of the stream, as it did when that began. Its key may be another's by
 // now (decision D6), who would keep the stream for as long as it likes. That a certificate has ended meanwhile says nothing.
-func (w *talk) look() {
+func (w *syncStream) reverifyServer() {
 	p, _ := peer.FromContext(w.stream.Context())
 	bundle, err := w.serverBundle()
-	if p == nil || err != nil || w.disowned != nil || w.looked != nil && w.looked.SameRoots(bundle) && w.looked.CRLs().Equal(bundle.CRLs()) {
+	if p == nil || err != nil || w.distrusted != nil || w.verified != nil && w.verified.SameRoots(bundle) && w.verified.CRLs().Equal(bundle.CRLs()) {
 		return
 	}
-	w.looked = bundle
+	w.verified = bundle
 	info, _ := p.AuthInfo.(credentials.TLSInfo)
 	_, _, err = trust.Verify(info.State.PeerCertificates, bundle.Of, time.Now())
 	if _, ended := errors.AsType[x509.CertificateInvalidError](err); err != nil && !ended {
 		w.Client.config.Logger.Info("the server's certificate on this stream is no longer trusted; reconnecting",
 			"reason", err.Error())
 		w.leave()
-		w.disowned = time.After(mrand.N(cmp.Or(w.Client.config.behind, leaveSpread)))
+		w.distrusted = time.After(mrand.N(cmp.Or(w.Client.config.behind, leaveSpread)))
 	}
 }
 
 // late returns what ends the stream if its server stays behind another one; nil if it is not.
-func (w *talk) late() <-chan time.Time {
+func (w *syncStream) late() <-chan time.Time {
 	newest := w.Client.config.Anchor.Bundle()
 	stale := w.older || slices.ContainsFunc(w.types, resourceType.stale)
 	if !stale && (w.newest == 0 || newest == nil || newest.Generation() <= w.newest) {
@@ -496,7 +496,7 @@ func (w *talk) late() <-chan time.Time {
 	if w.behind.IsZero() {
 		w.behind = time.Now()
 	}
-	return time.After(w.patience - time.Since(w.behind))
+	return time.After(w.timeout - time.Since(w.behind))
 }
 
 // readUpdate checks all that can be checked of an update by itself, and against the one before.

@@ -45,13 +45,13 @@ func (s *Service) sync(g grpc.ServerStream) error {
 	start := time.Now()
 	c, d := s.authenticateApart(g.Context())
 	if d == nil {
-		nodeKey := c.nodeKey() + " " + c.PodUID
+		place := c.nodeKey() + " " + c.PodUID
 		if c.PodUID == "" {
 			host, _, _ := net.SplitHostPort(c.remote)
-			nodeKey += host
+			place += host
 		}
 		err := s.agents.Serve(agents.Caller{
-			ID: c.ID.String(), Remote: c.remote, Place: nodeKey, Pod: string(c.attestation.PodHash), Ends: c.Ends, MaxAge: s.maxAge,
+			ID: c.ID.String(), Remote: c.remote, Place: place, Pod: string(c.attestation.PodHash), Ends: c.Ends, MaxAge: s.maxAge,
 			Node: &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
 		}, g)
 		if !errors.Is(err, agents.ErrBusy) {

@@ -6,14 +6,15 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// codec is gRPC's, but for updates of Sync. With many revocations one has megabytes, and an agent that does not read holds one
-// or two in memory: so all streams share the bytes.
+// codec is gRPC's protobuf codec, except that it sends pre-encoded Sync updates as they are. With many revocations an
+// update is megabytes long, and a slow agent keeps one or two in memory, so all streams share the bytes.
 type codec struct{ encoding.CodecV2 }
 
-// NewCodec returns what a server needs that serves a Hub's streams.
+// NewCodec returns the codec that a gRPC server needs to serve a Hub.
 func NewCodec() encoding.CodecV2 { return codec{encoding.GetCodecV2(proto.Name)} }
 
-// encoded is an update in parts, each a message by itself; a parser merges what follows one upon the other. Streams share most of them.
+// encoded is an update in parts. Each is a valid message, and protobuf parsers merge concatenated messages. Streams
+// share most parts.
 type encoded struct{ parts mem.BufferSlice }
 
 // Marshal implements encoding.CodecV2.

@@ -1,9 +1,11 @@
-// Package agents owns the Sync streams: who is connected, what each was sent and has acknowledged, and what it says it serves.
+// Package agents implements the server side of the Sync stream. It tracks the connected agents, what each was sent and
+// has acknowledged, and what each reports serving.
 //
-// Each stream gets the newest update and skips those between; a slow one holds up nobody. Versions begin at the time of the
-// start, so that they grow over restarts, and an acknowledgement counts only for what its own stream was sent.
+// Roots, CRLs and federated bundles go to all agents, as one versioned update. A stream gets the newest update and
+// skips older ones, so a slow agent delays no other. Versions start at the process's start time, so that they grow
+// across restarts, and an acknowledgement counts only for a version sent on its own stream. Secure naming and policies
+// go only to subscribers; see resourceType.
 //
-// It refuses more streams than it has room for, in all and of one place, and reports that are too long. What agents report is
-// their word: nothing is decided by it. It does not refuse an identity that is revoked: what it sends is public, and whoever
-// serves other workloads beside a revoked one needs the CRLs all the more.
+// Streams and reports are limited, in total and per place. Reports are unverified and authorize nothing. A revoked
+// identity may keep its stream: the data is public, and an agent that serves other workloads still needs the CRLs.
 package agents

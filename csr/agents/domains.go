@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Bounds of what an agent says of trust domains.
+// Limits on an agent's reports about trust domains.
 const (
 	maxUnknown     = 20
 	maxFormer      = 20
@@ -20,14 +20,14 @@ const (
 	maxShown       = 100     // agents that Former returns
 )
 
-// Former is an agent whose consumers ask for resources of a trust domain that is left.
+// Former is an agent whose consumers request resources of a former trust domain.
 type Former struct {
 	Agent string
 	Names []string
 }
 
-// Former returns the agents whose consumers ask for resources of a trust domain, in order, as far as there are not too many; and how many
-// there are.
+// Former returns the first agents, sorted, whose consumers request resources of a trust domain, and the total number of
+// such agents.
 func (h *Hub) Former(d trust.Domain) (some []Former, all int) {
 	h.mu.Lock()
 	for s := range h.streams {
@@ -46,7 +46,7 @@ func (h *Hub) Former(d trust.Domain) (some []Former, all int) {
 	return some[:min(len(some), maxShown)], len(some)
 }
 
-// keepFormer takes over which names of former domains are asked for. Caller holds mu.
+// keepFormer records the names in former trust domains that a stream reports. The caller holds mu.
 func (h *Hub) keepFormer(s *stream, names []string) {
 	if slices.Equal(s.former, names) {
 		return
@@ -68,7 +68,7 @@ func (h *Hub) keepFormer(s *stream, names []string) {
 	s.former = slices.Clone(names)
 }
 
-// checkDomains reports what is wrong with what an agent says of trust domains.
+// checkDomains validates an agent's reports about trust domains.
 func checkDomains(m *chanceryv1.SyncRequest) error {
 	if n := len(m.GetUnknownAuthorities()); n > maxUnknown {
 		return status.Errorf(codes.InvalidArgument,
@@ -92,12 +92,12 @@ func checkDomains(m *chanceryv1.SyncRequest) error {
 	return nil
 }
 
-// OnUnknown has somebody told of each foreign trust domain of which an agent has met a certificate that no root vouches for. tell must not
-// block.
+// OnUnknown sets the function to call when an agent reports an unknown authority in a federated trust domain. It must
+// not block.
 func (h *Hub) OnUnknown(tell func(trust.Domain)) { h.onUnknown.Store(&tell) }
 
-// unknown passes on of which trust domains an agent has met unknown authorities, that it has not said with its last message. It returns
-// what it has said.
+// unknown forwards the reported trust domains that were not in the agent's previous message. It returns the list to
+// pass as before next time.
 func (h *Hub) unknown(said, before []string) []string {
 	tell := h.onUnknown.Load()
 	if tell == nil {

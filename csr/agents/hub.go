@@ -16,43 +16,43 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Bounds of all streams together, and of one agent's report.
+// Limits on all streams together, and on one agent's report.
 const (
 	maxAgents      = 20_000
-	maxPlaceAgents = 256 // many agents may share one identity and one address; none needs that many
+	maxPlaceAgents = 256 // agents may share an identity and an address, but not this many
 	maxServed      = 1000
-	maxReported    = 200_000  // SVIDs reported by all,
-	maxReportBytes = 48 << 20 // and what they take; it fits into an answer of the admin API
-	// maxPlaceReportBytes is what those of one identity and place may take of it, so that nobody crowds out the others.
+	maxReported    = 200_000  // SVIDs reported by all agents
+	maxReportBytes = 48 << 20 // their size, which fits in an admin API response
+	// maxPlaceReportBytes is the share of one identity and place, so that it cannot crowd out the others.
 	maxPlaceReportBytes = maxReportBytes / 8
-	maxNotEnforcing     = 20 // lines of what cannot enforce CRLs
+	maxNotEnforcing     = 20 // lines about consumers that do not enforce CRLs
 	maxText             = 200
 	maxHolders          = 10_000
-	maxMark             = 64 // bytes of a mark's MAC
+	maxMark             = 64 // bytes of a high-water mark's MAC
 	checkpointTime      = 10 * time.Second
-	// checkpointBytes is how much an update may have for each checkpointTime that passes between two of them which only
-	// bring checkpoints.
+	// checkpointBytes scales the interval between checkpoint-only updates: each checkpointBytes of update size adds one
+	// checkpointTime.
 	checkpointBytes = 64 << 10
 )
 
-// Config is what a Hub is made of.
+// Config configures a Hub.
 type Config struct {
-	// Checkpoints returns the last checkpoint of each issuance log; nil for none. It is called for each message, since an
-	// agent that saw a later one elsewhere would take an earlier one for a log that went back.
+	// Checkpoints returns the latest checkpoint of each issuance log. It is called for each message, because an agent
+	// that saw a later checkpoint elsewhere would take an earlier one for a rollback. Optional.
 	Checkpoints func() []string
-	// Mark returns the mark of the document that the server has; nil for none. It is called for each message, too.
+	// Mark returns the high-water mark of the server's document. It is also called for each message. Optional.
 	Mark func() *chanceryv1.DocumentMark
-	// Seen is told of a mark that an agent brought along and that is above Mark's: the server is behind, or its store was
-	// rolled back, or the agent made it up (decision D9). It verifies the mark, and may take its time: only the stream that
-	// brought the mark waits. ctx ends with that stream. May be nil.
+	// Seen is called when an agent presents a high-water mark above Mark's: the server is behind, its store was rolled
+	// back, or the mark is forged. It verifies the mark and may block, which delays only that stream. ctx is canceled
+	// when the stream closes. Optional.
 	Seen func(ctx context.Context, mark *chanceryv1.DocumentMark)
-	// Naming returns who may serve a service, "NS/NAME", as SPIFFE IDs; known is false for what is no service. It does not block. See
-	// NamingChanged. Nil: agents are told nothing, so that what a
-	// server with a source told them stands: servers get it in their configs one after the other.
+	// Naming returns the SPIFFE IDs that may serve a service, "NS/NAME"; known is false if there is no such service. It
+	// must not block. See NamingChanged. If it is nil, agents are sent nothing and keep what another server sent,
+	// because replicas get a config change one at a time.
 	Naming func(service string) (ids []string, known bool)
-	// Policies has the policies that count for a workload followed, for the agents that ask for them; nil: they are told nothing, likewise.
+	// Policies supplies the policies of the workloads that agents subscribe to. If it is unset, agents are sent none.
 	Policies PolicySource
-	// Ledger is told what agents say of their consumers; nil: nobody is.
+	// Ledger receives the agents' reports about their consumers. Optional.
 	Ledger  *evidence.Ledger
 	Logger  *slog.Logger // nil for none
 	Metrics prometheus.Registerer
@@ -64,38 +64,38 @@ type Hub struct {
 	start     time.Time
 	rejected  prometheus.Counter
 	ending    chan struct{} // closed by Close
-	end       sync.Once     // of ending
+	end       sync.Once     // closes ending
 	naming    naming
 	policies  *PolicyRegistry
-	onUnknown atomic.Pointer[func(trust.Domain)] // of unknown authorities; nil for nobody
+	onUnknown atomic.Pointer[func(trust.Domain)] // see OnUnknown
 
 	mu          sync.Mutex // guards all below
 	current     *update    // nil before the first Publish
-	news        time.Time  // when it was called last
+	news        time.Time  // see Published
 	changed     chan struct{}
 	streams     map[*stream]struct{}
 	slots       quota     // one per stream
 	kept        int       // SVIDs in reports
 	reportBytes quota     // of these SVIDs
-	pushed      time.Time // when the checkpoints below were pushed,
-	last        []string  // the last ones that all were woken for,
-	marked      uint64    // and the version of the mark
-	again       bool      // agents are to say again how they are
+	pushed      time.Time // when checkpoints were last pushed
+	last        []string  // the checkpoints pushed then
+	marked      uint64    // the high-water mark's version then
+	again       bool      // see Again
 	former      int       // bytes of the names of former domains, of all streams
 
-	issuedMu sync.Mutex           // guards issued; apart from mu, since each certificate takes it
-	issued   map[holder]time.Time // when the last certificate of a holder ends
-	forgot   time.Time            // when ended ones were last forgotten
+	issuedMu sync.Mutex           // guards issued; separate from mu, because every issuance takes it
+	issued   map[holder]time.Time // expiry of each holder's last certificate
+	forgot   time.Time            // when expired holders were last removed
 }
 
-// holder is an identity with certificates of one API.
+// holder is an identity with certificates from one API.
 type holder struct{ api, id string }
 
-// update is one state of all that agents are sent.
+// update is one version of the state that all agents are sent.
 type update struct {
 	version uint64
 	content uint64 // the version at which roots or CRLs changed last
-	shared  []byte // the update but for version, checkpoints and what follows, encoded
+	shared  []byte // the encoded update, without the fields that are set per stream
 	reissue *chanceryv1.Reissue
 }
 
@@ -105,7 +105,7 @@ type stream struct {
 	sent, acknowledged uint64
 	refused            string
 	served             []*chanceryv1.ServedSvid
-	bytes              int    // of these
+	bytes              int    // size of served
 	omitted            uint64 // SVIDs of the report that were not kept
 	notEnforcing       []string
 	schedule           schedule
@@ -151,10 +151,10 @@ func New(c Config) *Hub {
 	return h
 }
 
-// Close ends all streams, so that a server that stops need not wait for agents that would stay for ever.
+// Close closes all streams, so that a stopping server need not wait for agents.
 func (h *Hub) Close() { h.end.Do(func() { close(h.ending) }) }
 
-// nextVersion returns a version above all before. Caller holds mu.
+// nextVersion returns a version above all earlier ones. The caller holds mu.
 func (h *Hub) nextVersion() uint64 {
 	if h.current == nil {
 		return uint64(h.start.UnixMicro())
@@ -162,7 +162,7 @@ func (h *Hub) nextVersion() uint64 {
 	return h.current.version + 1
 }
 
-// set wakes all streams. Caller holds mu.
+// set installs an update and wakes all streams. The caller holds mu.
 func (h *Hub) set(u *update) {
 	h.current = u
 	close(h.changed)
@@ -184,22 +184,22 @@ func (h *Hub) SVIDs() int {
 	return max(agents, h.kept)
 }
 
-// Ledger returns who is told what agents say of their consumers.
+// Ledger returns the ledger that receives the agents' reports about their consumers.
 func (h *Hub) Ledger() *evidence.Ledger { return h.config.Ledger }
 
-// Policies returns what agents say of the policies of their workloads.
+// Policies returns the agents' reports about the policies of their workloads.
 func (h *Hub) Policies() []PolicyReport { return h.policies.Reports() }
 
-// Again has agents say how they are, also those of which nothing has changed: they are sent what they have, and acknowledge it once
-// more. It happens with the next PushCheckpoints, as seldom as that pushes anything.
+// Again requests a fresh report from every agent, even if nothing has changed: each is resent the current update and
+// acknowledges it. This happens with the next PushCheckpoints, subject to its rate limit.
 func (h *Hub) Again() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.again = true
 }
 
-// PushCheckpoints has checkpoints and mark sent, if they are new. Alone they make an update every 10 s at most, and more
-// seldom where updates are large; not to all streams at once. It is called every second or so.
+// PushCheckpoints sends the checkpoints and the high-water mark if they have changed: at most every 10 s, less often if
+// updates are large, and spread over the streams. Call it about once a second.
 func (h *Hub) PushCheckpoints(now time.Time) {
 	all, mark := h.config.Checkpoints(), h.config.Mark().GetVersion()
 	h.mu.Lock()
@@ -230,8 +230,8 @@ func (h *Hub) counts() (agents, acknowledged int) {
 	return len(h.streams), acknowledged
 }
 
-// Wait returns once each agent that is connected has acknowledged the last bundle and CRLs, or refused them, or when ctx
-// ends, with what Counts says then.
+// Wait blocks until every connected agent has acknowledged or rejected the latest bundle and CRLs, or ctx is canceled.
+// It then returns Counts.
 func (h *Hub) Wait(ctx context.Context) (agents, acknowledged int) {
 	ticker := time.NewTicker(20 * time.Millisecond)
 	defer ticker.Stop()
@@ -241,7 +241,7 @@ func (h *Hub) Wait(ctx context.Context) (agents, acknowledged int) {
 		case <-ticker.C:
 		}
 	}
-	return h.Counts() // only now, lest the last answers are missing
+	return h.Counts() // after the wait, to include the last acknowledgements
 }
 
 // answered reports whether each agent has acknowledged the last content or refused it.
@@ -256,7 +256,7 @@ func (h *Hub) answered() bool {
 	return true
 }
 
-// Served returns what agents say they serve, and how many SVIDs were too many to be kept.
+// Served returns the SVIDs that agents report serving, and how many were dropped because of the limits.
 func (h *Hub) Served() (all []*chanceryv1.ServedByAgent, omitted uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -267,7 +267,7 @@ func (h *Hub) Served() (all []*chanceryv1.ServedByAgent, omitted uint64) {
 	return all, omitted
 }
 
-// Issued notes that an identity has a certificate, and by which API, until when.
+// Issued records that an identity has a certificate from an API, and when it expires.
 func (h *Hub) Issued(api, id string, notAfter time.Time) {
 	h.issuedMu.Lock()
 	defer h.issuedMu.Unlock()
@@ -278,7 +278,7 @@ func (h *Hub) Issued(api, id string, notAfter time.Time) {
 	h.issued[key] = notAfter
 }
 
-// forgetExpired makes room by forgetting holders whose certificates have ended, once a minute at most. Caller holds issuedMu.
+// forgetExpired removes the holders whose certificates have expired, at most once a minute. The caller holds issuedMu.
 func (h *Hub) forgetExpired(now time.Time) (room bool) {
 	if now.Sub(h.forgot) < time.Minute {
 		return false

@@ -13,18 +13,19 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
-// Roots and CRLs go to all agents at once. What is in no hurry is spread: ten thousand messages at one moment take the processors of a
-// second or two, in which new pods would wait for their certificates.
+// Roots and CRLs go to all agents at once. Everything else is spread over time: 10,000 simultaneous messages occupy the
+// CPUs for a second or two, during which new pods would wait for certificates.
 const (
-	// checkpointRate is how many streams a second are sent what only brings checkpoints.
+	// checkpointRate is how many streams per second are sent a checkpoint-only update.
 	checkpointRate = 1000
-	// reissueWithin is what an agent is given to replace its SVIDs, where the moment at which it is told was drawn from the time for all.
+	// reissueWithin is the time that an agent gets to replace its SVIDs when the server has already chosen its moment
+	// within the fleet's window.
 	reissueWithin = time.Second
 )
 
-// Publish makes a state known. It has neither version nor checkpoints: those are filled in. If it only asks in addition for SVIDs to
-// be replaced, agents have nothing to acknowledge, and are told one by one over the time that it gives them; if it is what they have,
-// they are sent nothing.
+// Publish sets the state for all agents. The hub adds the version and the checkpoints. If only a reissue request is
+// new, agents have nothing to acknowledge and are notified one by one over its window. If nothing is new, nothing is
+// sent.
 func (h *Hub) Publish(m *chanceryv1.SyncUpdate) error {
 	r := m.GetReissue()
 	m.Reissue = nil
@@ -45,7 +46,7 @@ func (h *Hub) Publish(m *chanceryv1.SyncUpdate) error {
 	}
 	h.news = time.Now()
 	v := h.nextVersion()
-	if h.current != nil && sameIssuers(h.current.reissue, r) { // the time that was given counts for those who have not been told
+	if h.current != nil && sameIssuers(h.current.reissue, r) { // agents that were not notified yet keep the original window
 		r = h.current.reissue
 	}
 	h.set(&update{v, v, shared, r})
@@ -56,25 +57,25 @@ func sameIssuers(a, b *chanceryv1.Reissue) bool {
 	return a != nil && b != nil && slices.EqualFunc(a.GetIssuers(), b.GetIssuers(), bytes.Equal)
 }
 
-// turn is when a stream is sent what is in no hurry. Its fields belong to the hub's lock.
+// schedule says when a stream is sent updates that are not urgent. The hub's lock guards it.
 type schedule struct {
-	checkpointsAt time.Time           // when it is sent checkpoints; zero if it has the last
-	reissue       *chanceryv1.Reissue // that it is told of,
-	due           time.Time           // when,
-	told          bool                // and whether it has been,
-	first         bool                // with the first update of the stream
+	checkpointsAt time.Time           // zero if it has the latest
+	reissue       *chanceryv1.Reissue // the current reissue request
+	due           time.Time           // when to send it
+	told          bool                // it was sent
+	first         bool                // it goes with the stream's first update
 }
 
-// news is what a stream is sent.
+// news is the content of a stream's next message.
 type news struct {
-	update    *update             // nil: naming alone
-	reissue   *chanceryv1.Reissue // what it is told of SVIDs to replace
-	resources bool                // and of its services
+	update    *update             // nil for resources or pods only
+	reissue   *chanceryv1.Reissue // the SVIDs to replace
+	resources bool                // include the pending resources
 	pods      *chanceryv1.NodePods
 }
 
-// next returns what the stream is to be sent now; and else what is closed when there is something newer for all, and when to look
-// again, for which s.timer wakes it; zero for never.
+// next returns what to send on the stream now. If there is nothing, it returns a channel that is closed at the next
+// update, and the time at which s.timer fires, or zero.
 func (h *Hub) next(s *stream, now time.Time) (n news, changed <-chan struct{}, again time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -110,11 +111,11 @@ func (h *Hub) next(s *stream, now time.Time) (n news, changed <-chan struct{}, a
 	return n, nil, time.Time{}
 }
 
-// isDue reports whether a stream is to be sent an update now; and else when to look again, zero for never. Caller holds mu.
+// isDue reports whether a stream is due an update, and otherwise when to check again, or zero. The caller holds mu.
 func (h *Hub) isDue(s *stream, u *update, now time.Time) (due bool, again time.Time) {
 	if u.reissue != s.schedule.reissue {
 		s.schedule.reissue, s.schedule.told, s.schedule.first, s.schedule.due = u.reissue, false, s.sent == 0, now
-		if s.sent > 0 { // it is told of its turn; whoever comes now draws it himself
+		if s.sent > 0 { // choose its moment; an agent that has just connected chooses its own
 			s.schedule.due = now.Add(mrand.N(max(u.reissue.GetWithin().AsDuration(), 0) + 1))
 		}
 	}

@@ -20,93 +20,95 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns which workloads the agents of the Sync streams ask policies for, what each was sent, and what became of it there.
-//
-// It refuses to tell an agent of workloads that are not of its own identity or node, and more than it has room for, of one stream, of one place and in all. What agents report is their word: nothing is decided by it. It
-// says nothing while its source knows nothing, so that what an agent was told before stands (decision D26).
-
-// Bounds.
+// Limits on the policy subscriptions of all streams.
 const (
 	maxAllWorkloads     = 100_000  // workloads of all streams,
-	maxPolicyBytes      = 64 << 20 // and what they and what is said of them take
+	maxPolicyBytes      = 64 << 20 // for the workloads and their reports
 	maxPlacePolicyBytes = maxPolicyBytes / 8
 )
 
-// PolicySubscription is what counts for one workload, change by change.
+// PolicySubscription tracks the policies that apply to one workload.
 type PolicySubscription interface {
-	// Set returns what counts now, with its generation, and a channel that is closed once that is something else. The set is nil while the source
-	// does not know yet. It does not block, and is asked again after each change.
+	// Set returns the current set, its generation, and a channel that is closed when it changes. The set is nil until
+	// the source is synced. Set must not block.
 	Set() (set *policy.Set, generation uint64, changed <-chan struct{})
-	// Close is called once, when nobody asks for the workload any more.
+	// Close is called once, when the workload has no subscribers left.
 	Close()
 }
 
-// PolicyConfig is what a Desk is made of.
+// PolicyConfig configures a PolicyRegistry.
 type PolicyConfig struct {
-	// Follow has a workload followed. It may be asked for two of the same content. Nil: nobody is told anything, so that what another server told
-	// stands.
+	// Follow subscribes to a workload's policies. It may be called twice for equal workloads. If it is nil, agents are
+	// sent nothing and keep what another server sent.
 	Follow func(policy.Workload) PolicySubscription
-	// At calls look while nothing changes that sets are made of, and returns how far that had been read then; nil where that is not known. May be nil.
+	// At calls look while the inputs of the sets cannot change, and returns the resource versions observed at that
+	// moment, or nil if they are unknown. Optional.
 	At     func(look func()) []Reading
 	Logger *slog.Logger // nil: nothing is logged
 }
 
-// PolicySource is a Config without what is the desk's own.
+// PolicySource is the part of PolicyConfig that supplies policies.
 type PolicySource struct {
 	Follow func(policy.Workload) PolicySubscription
 	At     func(look func()) []Reading
 }
 
-// PolicyReport is what is known of one workload of one agent that is connected.
+// PolicyReport is the state of one workload of one connected agent.
 type PolicyReport struct {
-	Agent, Remote string // as it authenticated, and from where
+	Agent, Remote string // authenticated identity and address
 	Workload      policy.Workload
 	// Set is what the agent was sent last; nil if nothing.
 	Set *policy.Set
-	// Acknowledged is the generation that all consumers there have; 0: none of this server, or there is no consumer.
+	// Acknowledged is the generation that all of the agent's consumers have. It is 0 if that is not from this server,
+	// or if there are no consumers.
 	Acknowledged uint64
 	Consumers    int
 	Rejections   []*chanceryv1.PolicyRejection // must not be changed
-	Trouble      string                        // why the agent is not sent what counts; empty where it is
-	// Newer is how far the policies were read that the agent keeps, where it refused Set as older, and Read how far Set was. Neither must be changed.
+	Trouble      string                        // why the current set cannot be sent, or empty
+	// Newer holds the resource versions of the agent's policies if it rejected Set as older, and Read those of Set.
+	// Neither may be modified.
 	Newer []*chanceryv1.PolicyReading
 	Read  []Reading
 }
 
-// PolicyRegistry knows the workloads of all streams. Its methods are safe for concurrent use.
+// PolicyRegistry is the resource type for policies. It tracks the workloads that each stream subscribes to, the set it
+// was sent, and the agent's report on it. Its methods are safe for concurrent use.
+//
+// Sets are sent in the neutral policy model, which each agent compiles itself. An agent may subscribe only to workloads
+// of its own identity or node. Nothing is sent until the source is synced, so that agents keep the policies they have.
 type PolicyRegistry struct {
 	config   PolicyConfig
 	warnings rate.Sometimes // of warnings
 
-	mu      sync.Mutex // guards all below, and what is said to belong to it
+	mu      sync.Mutex // guards the fields below, and those of streams, items and entries
 	entries map[string]*workloadEntry
 	streams map[*PolicyStream]struct{} // with at least one workload
 	all     int                        // workloads of all streams,
 	bytes   quota                      // of workloads and their reports
-	waiting bool                       // somebody looks for more to have been read
+	waiting bool                       // pollRevisions is running
 	cache   map[uint64]weak.Pointer[encodedSet]
 }
 
-// PolicyStream is one agent that is connected.
+// PolicyStream holds the policy subscriptions of one agent.
 type PolicyStream struct {
 	registry             *PolicyRegistry
 	agent, remote, place string
 	wake                 func()
 
-	items []*policyItem // this and the next belong to the desk's lock
+	items []*policyItem // the registry's lock guards this and the fields below
 	left  bool
 	pods  []*chanceryv1.NodePod // of a node agent's node, sorted by UID
 }
 
-// item is one workload of one stream. Its fields belong to the desk's lock.
+// policyItem is one workload of one stream. The registry's lock guards it.
 type policyItem struct {
 	key          string
 	stream       *PolicyStream
 	entry        *workloadEntry
-	sent         *policy.Set // last; nil before
-	read         []Reading   // then
+	sent         *policy.Set // the last set sent, or nil
+	read         []Reading   // resource versions of sent
 	newer        []*chanceryv1.PolicyReading
-	pending      bool   // there is something else
+	pending      bool   // there is a set to send
 	failure      string // why it is not sent
 	bytes        int
 	acknowledged uint64
@@ -114,18 +116,18 @@ type policyItem struct {
 	rejections   []*chanceryv1.PolicyRejection
 }
 
-// entry is one workload that somebody asks for. Its fields belong to the desk's lock.
+// workloadEntry is a workload with at least one subscriber. The registry's lock guards it.
 type workloadEntry struct {
-	name         string // all of the workload
-	gateway      string // as it was asked for
+	name         string // the workload as JSON
+	gateway      string // as requested
 	workload     policy.Workload
-	subscription PolicySubscription // nil before it is
+	subscription PolicySubscription // nil until watch has started
 	set          *policy.Set        // nil while nothing is known
 	items        []*policyItem
-	gone         chan struct{} // closed when nobody asks any more
+	gone         chan struct{} // closed when the last subscriber leaves
 }
 
-// NewPolicyRegistry returns a desk that nobody has asked yet.
+// NewPolicyRegistry returns an empty registry.
 func NewPolicyRegistry(c PolicyConfig) *PolicyRegistry {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -137,8 +139,8 @@ func NewPolicyRegistry(c PolicyConfig) *PolicyRegistry {
 	}
 }
 
-// Open takes a stream in; agent is the ID that it has proved. news is called whenever Parts may have something; it must not block, nor call the desk. Place is what bounds what the
-// stream may ask.
+// Open adds a stream. agent is its authenticated ID, and place is the key of its quota. wake is called whenever Parts
+// may return something; it must not block or call the registry.
 func (d *PolicyRegistry) Open(agent, remote, place string, wake func()) *PolicyStream {
 	return &PolicyStream{registry: d, agent: agent, remote: remote, place: place, wake: wake}
 }
@@ -154,7 +156,7 @@ func (d *PolicyRegistry) open(s *stream, wake func()) subscriber {
 
 func (s *PolicyStream) subscribe(m *chanceryv1.SyncRequest) { s.Ask(m.GetWorkloads()) }
 
-// Close forgets a stream.
+// Close releases the stream's subscriptions.
 func (s *PolicyStream) Close() {
 	d := s.registry
 	d.mu.Lock()
@@ -166,7 +168,7 @@ func (s *PolicyStream) Close() {
 	delete(d.streams, s)
 }
 
-// Ask takes over what an agent says of its workloads, which Check has found right.
+// Ask replaces the stream's subscriptions and reports. They must have passed CheckWorkloads.
 func (s *PolicyStream) Ask(workloads []*chanceryv1.PolicyWorkload) {
 	d := s.registry
 	if d.config.Follow == nil {
@@ -215,14 +217,15 @@ func (s *PolicyStream) Ask(workloads []*chanceryv1.PolicyWorkload) {
 	}
 }
 
-// is reports whether an agent means this workload.
+// is reports whether a request describes this workload.
 func (e *workloadEntry) is(w *chanceryv1.PolicyWorkload) bool {
 	is := &e.workload
 	return is.Namespace == w.GetNamespace() && is.ServiceAccount == w.GetServiceAccount() && is.Name == w.GetName() && e.gateway == w.GetGateway() &&
 		maps.Equal(is.Labels, w.GetLabels())
 }
 
-// own reports whether a workload is of the identity that an agent has proved: who may talk to others is nobody else's business.
+// own checks that a workload has the agent's authenticated identity, because the policies of other workloads are
+// confidential. Labels are self-reported, since the agent enforces the policies itself.
 func (s *PolicyStream) own(w *chanceryv1.PolicyWorkload) error {
 	if w.GetPodUid() != "" {
 		return nil // describePod found it on the agent's node
@@ -240,7 +243,7 @@ func (s *PolicyStream) own(w *chanceryv1.PolicyWorkload) error {
 	return nil
 }
 
-// add has a workload followed for a stream. Caller holds mu.
+// add subscribes a stream to a workload. The caller holds mu.
 func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*policyItem, error) {
 	if err := s.own(w); err != nil {
 		return nil, err
@@ -276,7 +279,7 @@ func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*po
 	return it, nil
 }
 
-// release forgets one workload of a stream. Caller holds mu.
+// release removes one subscription. The caller holds mu.
 func (d *PolicyRegistry) release(it *policyItem) {
 	e := it.entry
 	if e.items = slices.DeleteFunc(e.items, func(x *policyItem) bool { return x == it }); len(e.items) == 0 {
@@ -287,7 +290,7 @@ func (d *PolicyRegistry) release(it *policyItem) {
 	d.bytes.add(it.stream.place, -it.bytes)
 }
 
-// report takes over what became of a set. Caller holds mu.
+// report records an agent's report on a set. The caller holds mu.
 func (d *PolicyRegistry) report(it *policyItem, w *chanceryv1.PolicyWorkload) {
 	it.acknowledged, it.consumers = 0, w.GetConsumers()
 	if g := w.GetAcknowledged(); it.sent != nil && g <= it.sent.Generation {
@@ -310,7 +313,7 @@ func (d *PolicyRegistry) report(it *policyItem, w *chanceryv1.PolicyWorkload) {
 	d.bytes.add(it.stream.place, size)
 }
 
-// watch follows a workload until nobody asks for it any more.
+// watch tracks a workload's policies until it has no subscribers.
 func (d *PolicyRegistry) watch(e *workloadEntry) {
 	subscription := d.config.Follow(e.workload)
 	defer subscription.Close()
@@ -328,7 +331,7 @@ func (d *PolicyRegistry) watch(e *workloadEntry) {
 	}
 }
 
-// take has streams told of a set.
+// take queues a new set for the workload's subscribers.
 func (d *PolicyRegistry) take(e *workloadEntry, set *policy.Set) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -344,7 +347,7 @@ func (d *PolicyRegistry) take(e *workloadEntry, set *policy.Set) {
 	}
 }
 
-// Parts returns what a stream has not been told yet, each a part of an update. What does not fit into one message comes with the next.
+// Parts returns the pending sets as parts of an update. Those that do not fit in one message stay pending.
 func (s *PolicyStream) Parts() mem.BufferSlice {
 	d := s.registry
 	d.mu.Lock()
@@ -357,7 +360,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 			continue
 		}
 		set, err := d.encode(it.entry.set)
-		if err != nil { // the agent keeps what it has: a set of which a part is missing would be a lie
+		if err != nil { // the agent keeps its current set; a partial one could drop a DENY
 			it.pending, it.failure = false, err.Error()
 			d.warnings.Do(func() {
 				d.config.Logger.Warn("cannot send a workload's policies to an agent",
@@ -374,7 +377,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 	return b.parts
 }
 
-// Fields of the messages that are written by hand, so that streams share the bytes of a set.
+// Numbers of the protobuf fields that are encoded by hand, so that streams can share the bytes of a set.
 const (
 	fieldPolicies   = 11 // SyncUpdate.policies
 	fieldKey        = 1  // PolicySet.key
@@ -382,7 +385,7 @@ const (
 	fieldSet        = 3
 )
 
-// encodeHeader returns what comes before a set in an update.
+// encodeHeader returns the bytes that precede a set in an update.
 func encodeHeader(key string, set *encodedSet, readings []byte) []byte {
 	inner := protowire.AppendString(protowire.AppendTag(nil, fieldKey, protowire.BytesType), key)
 	inner = protowire.AppendVarint(protowire.AppendTag(inner, fieldGeneration, protowire.VarintType), set.set.Generation)
@@ -392,7 +395,7 @@ func encodeHeader(key string, set *encodedSet, readings []byte) []byte {
 	return append(out, inner...)
 }
 
-// Reports returns what is known of each workload of each agent.
+// Reports returns the state of each workload of each agent.
 func (d *PolicyRegistry) Reports() []PolicyReport {
 	d.mu.Lock()
 	defer d.mu.Unlock()

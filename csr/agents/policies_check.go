@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Bounds of what an agent says.
+// Limits on an agent's policy subscriptions and reports.
 const (
 	maxWorkloads  = 1000
 	maxKey        = 320
@@ -27,7 +27,7 @@ const (
 	maxWhy        = 1000
 )
 
-// CheckWorkloads reports what is wrong with what an agent says of its workloads.
+// CheckWorkloads validates an agent's policy subscriptions and reports.
 func CheckWorkloads(workloads []*chanceryv1.PolicyWorkload) error {
 	if n := len(workloads); n > maxWorkloads {
 		return status.Errorf(codes.InvalidArgument, "policies requested for %d workloads; the limit is %d",
@@ -94,7 +94,7 @@ func isName(s string) bool {
 	return s != "" && len(s) <= maxName && strings.IndexFunc(s, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '/' }) < 0
 }
 
-// read returns the workload that an agent means.
+// read converts a requested workload to the policy model.
 func read(w *chanceryv1.PolicyWorkload) (policy.Workload, error) {
 	out := policy.Workload{Namespace: w.GetNamespace(), ServiceAccount: w.GetServiceAccount(), Name: w.GetName(), Labels: w.GetLabels()}
 	if w.GetGateway() == "" {

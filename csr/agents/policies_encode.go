@@ -13,7 +13,7 @@ import (
 
 const maxSet = 3 << 20 // bytes of one set
 
-// encodedSet is a set as it is sent to all workloads that differ by name alone. It lives while somebody is sent it.
+// encodedSet is a set shared by all workloads that differ only in name. The cache holds it weakly.
 type encodedSet struct {
 	set  *policy.Set
 	data []byte
@@ -21,7 +21,7 @@ type encodedSet struct {
 
 var seed = maphash.MakeSeed()
 
-// encode returns a set as agents get it: without the name of the pod, so that replicas share the bytes. Caller holds mu.
+// encode encodes a set without the pod's name, so that a workload's replicas share the bytes. The caller holds mu.
 func (d *PolicyRegistry) encode(set *policy.Set) (*encodedSet, error) {
 	key := hashOf(set)
 	if e := d.cache[key].Value(); e != nil && sameButName(e.set, set) {
@@ -44,7 +44,7 @@ func (d *PolicyRegistry) encode(set *policy.Set) (*encodedSet, error) {
 	return e, nil
 }
 
-// hashOf is the same for sets that differ by the name of the pod alone.
+// hashOf hashes a set, ignoring the pod's name.
 func hashOf(set *policy.Set) uint64 {
 	var h maphash.Hash
 	h.SetSeed(seed)

@@ -16,8 +16,8 @@ func (s *PolicyStream) SetPods(pods []*chanceryv1.NodePod) {
 	s.pods = pods
 }
 
-// describePod overwrites the agent's description of a workload with that of its pod. It returns false if the pod is
-// not on the agent's node. The caller holds the desk's lock.
+// describePod overwrites the agent's description of a workload with that of its pod. It returns false if the pod is not
+// on the agent's node. The caller holds the registry's lock.
 func (s *PolicyStream) describePod(w *chanceryv1.PolicyWorkload) bool {
 	i, found := slices.BinarySearchFunc(s.pods, w.GetPodUid(), func(p *chanceryv1.NodePod, uid string) int {
 		return strings.Compare(p.GetUid(), uid)

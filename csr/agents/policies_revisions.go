@@ -10,24 +10,24 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
-// Bounds of what is said of how far policies were read.
+// Limits on reported resource versions.
 const (
 	MaxReadings = 300
-	PolicyKinds = 3 // of policies, so that a hundred clusters have room
+	PolicyKinds = 3 // kinds of policy; MaxReadings thus covers 100 clusters
 	maxKind     = 63
 )
 
-// revisionPoll is how soon it is seen that more was read, for agents that keep newer policies.
+// revisionPoll is how often resource versions are polled while an agent has newer policies than this server.
 const revisionPoll = time.Second
 
-// Reading is how far policies of one kind were read in one cluster: up to which resourceVersion.
+// Reading is the last resourceVersion observed for one policy kind in one cluster.
 type Reading struct {
 	Cluster, Kind string
 	Revision      uint64
-	Failing       bool // they cannot be read now
+	Failing       bool // the watch is failing
 }
 
-// SubscribedWorkload returns the one that is of the same kind and cluster as what an agent knows.
+// SubscribedWorkload returns the reading with the same cluster and kind as n.
 func SubscribedWorkload(all []Reading, n *chanceryv1.PolicyReading) (Reading, bool) {
 	i := slices.IndexFunc(all, func(r Reading) bool { return r.Cluster == n.GetCluster() && r.Kind == n.GetKind() })
 	if i < 0 {
@@ -46,7 +46,7 @@ func encodeReadings(all []Reading) []byte {
 	}
 	data, err := proto.Marshal(s)
 	if err != nil {
-		return nil // a name that is no UTF-8: then nothing is compared
+		return nil // a name is not UTF-8; the agent then compares nothing
 	}
 	return data
 }
@@ -72,8 +72,8 @@ func readingsSize(all []*chanceryv1.PolicyReading) (n int) {
 	return n
 }
 
-// current looks up what counts now for those that are about to be told, and returns how far had been read then: what is said of the one must be
-// true of the other. Caller holds mu.
+// current refreshes the sets of pending items and returns the resource versions of the same moment, so that the two are
+// consistent. The caller holds mu.
 func (d *PolicyRegistry) current(items []*policyItem) []Reading {
 	if d.config.At == nil || !slices.ContainsFunc(items, func(it *policyItem) bool { return it.pending }) {
 		return nil
@@ -89,7 +89,7 @@ func (d *PolicyRegistry) current(items []*policyItem) []Reading {
 	})
 }
 
-// await has a set sent again that was refused as older, once more was read. Caller holds mu.
+// await arranges to resend a set that was rejected as older, once the server has caught up. The caller holds mu.
 func (d *PolicyRegistry) await(it *policyItem) {
 	if len(it.newer) > 0 && d.config.At != nil && !d.waiting {
 		d.waiting = true
@@ -97,14 +97,15 @@ func (d *PolicyRegistry) await(it *policyItem) {
 	}
 }
 
-// look looks for more to have been read, until nobody waits for it.
+// pollRevisions runs until no agent has newer policies.
 func (d *PolicyRegistry) pollRevisions() {
 	for d.resendIfAdvanced() {
 		time.Sleep(revisionPoll)
 	}
 }
 
-// again has sets sent again of which there is more to say than that they are older, and reports whether anybody waits still.
+// resendIfAdvanced resends each rejected set whose revisionState has changed, and reports whether any agent still has
+// newer policies.
 func (d *PolicyRegistry) resendIfAdvanced() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -125,7 +126,7 @@ func (d *PolicyRegistry) resendIfAdvanced() bool {
 	return d.waiting
 }
 
-// stand is how what was read stands to what an agent knows.
+// revisionState compares the server's resource version with an agent's.
 type revisionState struct{ known, reaches, failing bool }
 
 func compareRevision(read []Reading, n *chanceryv1.PolicyReading) revisionState {

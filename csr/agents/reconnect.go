@@ -10,32 +10,32 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// How long streams live, and how soon their agents come again.
+// Stream lifetimes and reconnection delays.
 const (
-	// DefaultMaxAge is how old a connection gets: then its owner opens another one, with the credentials of that moment and
-	// to any server, so that servers that came later get their share.
+	// DefaultMaxAge is the maximum age of a connection. The agent then reconnects to any server with fresh credentials,
+	// so that new servers get their share.
 	DefaultMaxAge = 30 * time.Minute
-	// leeway is how long a stream may outlive its credential: clocks differ, and the agent is about to have another one.
+	// leeway is how long a stream may outlive its credential, to allow for clock skew and an imminent renewal.
 	leeway = time.Minute
-	// moveSpread and stopSpread bound the pause before the next stream, drawn for each stream. Streams that grow old end at
-	// different times already; those of a server that stops end all at once, and the others should not meet them all at once.
+	// moveSpread and stopSpread bound the random delay before an agent reconnects. Streams reach their maximum age at
+	// different times anyway, but a stopping server closes all of its streams at once.
 	moveSpread = time.Second
 	stopSpread = 5 * time.Second
 )
 
-// ReasonMove is the reason in the status of a stream that the server ended for no fault of anybody: open another one.
+// ReasonMove is the status reason of a stream that the server closed normally. The agent should reconnect.
 const ReasonMove = "MOVE"
 
-// moved ends a stream.
+// moved is the error that closes a stream with ReasonMove.
 type moved struct {
 	message string
 	spread  time.Duration
 }
 
-// Error says why.
+// Error implements error.
 func (m *moved) Error() string { return m.message }
 
-// GRPCStatus says when to come again.
+// GRPCStatus adds the reason and a retry hint.
 func (m *moved) GRPCStatus() *status.Status {
 	st, err := status.New(codes.Unavailable, m.message).WithDetails(
 		&errdetails.ErrorInfo{Reason: ReasonMove, Domain: "chancery"}, &errdetails.RetryInfo{RetryDelay: durationpb.New(mrand.N(m.spread))})
@@ -45,8 +45,8 @@ func (m *moved) GRPCStatus() *status.Status {
 	return st
 }
 
-// life returns how long a stream that begins now may live. It is drawn, so that streams that began together do not end
-// together, and below the age at which the server closes connections, so that agents are told.
+// lifetime returns how long a new stream may stay open. It is random, so that streams opened together do not close
+// together, and below the maximum connection age, so that the agent gets ReasonMove instead of a GOAWAY.
 func (c Caller) lifetime(now time.Time) time.Duration {
 	age := c.MaxAge
 	if age <= 0 {

@@ -21,30 +21,30 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// Caller is who opened a stream.
+// Caller is the agent that opened a stream.
 type Caller struct {
-	ID     string // as it authenticated
+	ID     string // authenticated identity
 	Remote string
-	Place  string // what bounds how many streams it may have: its node, pod or address
+	Place  string // key of its quotas: its node, pod or address
 	Pod    string // the bytes of its pod's hash; empty if unknown
-	// Ends is when the credential ends by which the stream was opened; zero if that is not known.
+	// Ends is the expiry of the credential that opened the stream, or zero if unknown.
 	Ends time.Time
-	// MaxAge is how old the caller's connection gets; the stream ends somewhat earlier. 0 = DefaultMaxAge.
+	// MaxAge is the maximum age of the connection; the stream closes somewhat earlier. 0 = DefaultMaxAge.
 	MaxAge time.Duration
 	// Node is used if the caller requests the pods of its node. Optional.
 	Node Node
 }
 
-// How many messages of an agent are read: a second over time, and at once. More wait where they are.
+// Rate limit for reading an agent's messages. Excess messages wait in the transport.
 const (
 	messageRate  = 5
 	messageBurst = 50
 )
 
-// ErrBusy: there are too many streams.
+// ErrBusy means that there are too many streams.
 var ErrBusy = errors.New("too many Sync streams")
 
-// Serve serves one stream until it ends, at the latest a while after the caller's credential.
+// Serve serves one stream until it closes, at the latest shortly after the caller's credential expires.
 func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
 	s := &stream{id: c.ID, node: c.Node, remote: c.Remote, place: c.ID + " " + c.Place}
 	s.timer = time.NewTimer(time.Hour) // reset whenever something is due
@@ -57,7 +57,7 @@ func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
 	defer over.Stop()
 	ctx, cancel := context.WithCancelCause(g.Context())
 	defer cancel(nil)
-	go func() { // ends with the stream, at the latest once this function has returned
+	go func() { // exits when the stream closes, at the latest after Serve returns
 		consumers := h.config.Ledger.Open(c.ID, c.Place, c.Remote)
 		consumers.InPod([]byte(c.Pod))
 		defer consumers.Close()
@@ -91,7 +91,7 @@ func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
 	}
 }
 
-// encode returns what a stream is sent.
+// encode builds a stream's next message.
 func (h *Hub) encode(s *stream, n news) (*encoded, error) {
 	m := new(encoded)
 	if n.update != nil {
@@ -150,10 +150,10 @@ func (h *Hub) leave(s *stream) {
 	h.slots.add(s.place, -1)
 }
 
-// receive takes what the agent says until the stream ends.
+// receive handles the agent's requests until the stream closes.
 func (h *Hub) receive(s *stream, consumers *evidence.Stream, g grpc.ServerStream) error {
 	pace := rate.NewLimiter(messageRate, messageBurst)
-	told := uint64(0) // the highest version that Seen knows by this stream
+	told := uint64(0) // the highest version passed to Seen from this stream
 	var unknown []string
 	sendingPods := false
 	for {
@@ -235,12 +235,12 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	return nil
 }
 
-// sizeOf is what an SVID in a report takes, more or less.
+// sizeOf estimates the memory of a reported SVID.
 func sizeOf(x *chanceryv1.ServedSvid) int {
 	return 120 + len(x.GetSpiffeId()) + len(x.GetSerial()) + len(x.GetCertificateHash())
 }
 
-// keep replaces the report of a stream, as far as there is room. Caller holds mu.
+// keep replaces a stream's reported SVIDs, up to the limits. The caller holds mu.
 func (h *Hub) keep(s *stream, served []*chanceryv1.ServedSvid) {
 	h.kept -= len(s.served)
 	h.reportBytes.add(s.place, -s.bytes)
@@ -250,23 +250,23 @@ func (h *Hub) keep(s *stream, served []*chanceryv1.ServedSvid) {
 		s.bytes += sizeOf(served[n])
 	}
 	s.served, s.omitted = served[:n], uint64(len(served)-n)
-	if n < len(served) { // the rest should not be held in memory
+	if n < len(served) { // let the rest be garbage collected
 		s.served = slices.Clone(s.served)
 	}
 	h.kept += n
 	h.reportBytes.add(s.place, s.bytes)
 }
 
-// APIs as Issued has them.
+// API names for Issued.
 const (
 	Istio  = "istio"
 	Native = "native"
 )
 
-// maxNotEnforcingLines bounds what NotEnforcing says.
+// maxNotEnforcingLines limits the result of NotEnforcing.
 const maxNotEnforcingLines = 100
 
-// NotEnforcing says which consumers do not enforce CRLs, as far as it is known here (decision D23).
+// NotEnforcing describes the consumers that, as far as this server knows, do not enforce CRLs.
 func (h *Hub) NotEnforcing(now time.Time) []string {
 	out, reported := h.behind()
 	var istio, native []string
@@ -295,7 +295,8 @@ func (h *Hub) NotEnforcing(now time.Time) []string {
 	return out
 }
 
-// behind says which agents lack the last update, and what agents say of their consumers; and the IDs that they report.
+// behind describes the agents that lack the latest update and the consumers that agents report as not enforcing. It
+// also returns the IDs that agents serve.
 func (h *Hub) behind() (out []string, reported map[string]bool) {
 	reported = map[string]bool{}
 	h.mu.Lock()
@@ -319,7 +320,7 @@ func (h *Hub) behind() (out []string, reported map[string]bool) {
 	return out, reported
 }
 
-// some names the first of some identities.
+// some lists the first few identities.
 func some(ids []string) string {
 	slices.Sort(ids)
 	const most = 5

@@ -12,31 +12,29 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
-// This file owns which connection stands: that of the Sync stream, to a server that was verified and is there, as long as the
-// stream brings something; and for which SVIDs it is used. Renewals that the server asked for go over it. It asks a whole fleet at
-// once, and a TLS handshake for each of them would cost the server more than all the certificates, and keep new pods waiting, who
-// need one.
-//
-// It refuses all other calls. They open a connection of their own: that spreads them over the servers, and shows the newest SVID.
-
-// maxIssuers bounds how many issuers a server may name whose SVIDs are to be replaced.
+// maxIssuers limits the issuers in a reissue request.
 const maxIssuers = 32
 
-// Connection is one that stands.
+// Connection is the connection of an open Sync stream.
 type Connection struct {
 	To   Address
 	Only bool // there is no other server
 	Conn *grpc.ClientConn
 }
 
-// ActiveConnection is where to find it. The zero value has none. It is safe for concurrent use.
+// ActiveConnection holds the connection of the Sync stream once that has delivered an update. The zero value has none.
+// It is safe for concurrent use.
+//
+// Renewals that the server requests use this connection. The server asks a whole fleet at once, and a TLS handshake for
+// each would cost more than the certificates and delay new pods. Other renewals open their own connection, which
+// spreads them over the servers and presents the newest SVID.
 type ActiveConnection struct {
 	mu      sync.Mutex // guards all
 	current *Connection
-	issuers [][]byte // key IDs of those whose SVIDs the server wants to be replaced
+	issuers [][]byte // key IDs from the server's reissue request
 }
 
-// Join makes the connection of a stream known, until leave is called.
+// Join publishes a stream's connection until leave is called.
 func (l *ActiveConnection) Join(c *Connection) (leave func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -50,7 +48,7 @@ func (l *ActiveConnection) Join(c *Connection) (leave func()) {
 	}
 }
 
-// Ask notes which SVIDs the server of the stream wants to be replaced; nil for none.
+// Ask records the server's reissue request, which may be nil.
 func (l *ActiveConnection) Ask(r *chanceryv1.Reissue) {
 	all := r.GetIssuers()
 	l.mu.Lock()
@@ -58,7 +56,7 @@ func (l *ActiveConnection) Ask(r *chanceryv1.Reissue) {
 	l.issuers = all[:min(len(all), maxIssuers)]
 }
 
-// For returns the connection to replace an SVID over; nil if none stands, or it was not asked for.
+// For returns the connection for renewing an SVID, or nil if there is none or the server did not request the renewal.
 func (l *ActiveConnection) For(leaf *x509.Certificate) *Connection {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -22,39 +22,36 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns what an agent trusts a trust domain by, over restarts: the bundle key that it pinned at its first contact, and
-// the newest bundle that this key has signed (decision D6). From then on no server, and nobody who poses as one, can change the roots.
-//
-// It refuses a bundle without that signature, and one that is older than what it has; and it never pins a key by the word of a
-// connection that was not verified.
-
 const (
 	anchorFormat = 1
-	// maxLeft bounds the roots that are remembered because they left the bundle.
+	// maxLeft limits how many removed roots are remembered.
 	maxLeft       = 64
 	maxAnchorFile = 2*trust.MaxSignedBundle + 64<<10
 )
 
-// AnchorConfig says where an anchor lies.
+// AnchorConfig configures an Anchor.
 type AnchorConfig struct {
-	File   string // empty: in memory alone
+	File   string // empty: memory only
 	Domain trust.Domain
 	Logger *slog.Logger // nil: nothing is logged
 }
 
-// Anchor is what an agent trusts. It is safe for concurrent use.
+// Anchor is an agent's pinned trust state: the bundle key pinned at the first contact with a verified server, and the
+// newest bundle signed by that key. It persists across restarts. From then on, bundles without that signature and older
+// bundles are rejected, so an impostor cannot change the roots. It is not a trust anchor in the sense of RFC 5280. It
+// is safe for concurrent use.
 type Anchor struct {
 	config AnchorConfig
 
 	mu     sync.Mutex // guards all below
 	key    ed25519.PublicKey
 	signed trust.SignedBundle
-	bundle *trust.Bundle       // what signed says; nil before the first
-	left   [][sha256.Size]byte // roots that were in a bundle before, the newest last
-	dirty  bool                // the file has not all of it
+	bundle *trust.Bundle       // parsed from signed; nil before the first
+	left   [][sha256.Size]byte // roots removed from the bundle, newest last
+	dirty  bool                // there are unsaved changes
 }
 
-// content is the file.
+// anchorFile is the stored format.
 type anchorFile struct {
 	Format int `json:"format"`
 	// The bundle key and the newest bundle that it has signed.
@@ -65,8 +62,8 @@ type anchorFile struct {
 	Left [][]byte `json:"left,omitempty"`
 }
 
-// OpenAnchor reads what was kept. What cannot be read, or does not verify, is as good as nothing: the key is pinned anew at the next
-// contact with a server that verifies.
+// OpenAnchor loads the pinned trust state. An unreadable or invalid file is logged and ignored; the key is then pinned
+// again from the next verified server.
 func OpenAnchor(c AnchorConfig) (*Anchor, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -93,7 +90,7 @@ func (a *Anchor) load() error {
 	return a.parse(data)
 }
 
-// parse takes a file over, strictly.
+// parse loads a file, strictly.
 func (a *Anchor) parse(data []byte) error {
 	var c anchorFile
 	if err := strictjson.Kept(data, maxAnchorFile, anchorFormat, &c, &c.Format); err != nil {
@@ -121,7 +118,7 @@ func (a *Anchor) parse(data []byte) error {
 	return nil
 }
 
-// read returns the bundle that a verified one says.
+// read parses a signed bundle that was already verified.
 func (a *Anchor) read(s trust.SignedBundle) (*trust.Bundle, error) {
 	var b chanceryv1.Bundle
 	if err := proto.Unmarshal(s.Bundle, &b); err != nil {
@@ -130,10 +127,11 @@ func (a *Anchor) read(s trust.SignedBundle) (*trust.Bundle, error) {
 	return ParseBundle(a.config.Domain, &b)
 }
 
-// maxMigrationBundles bounds the other trust domains of an authority.
+// maxMigrationBundles limits the CA's other trust domains.
 const maxMigrationBundles = 100
 
-// ParseBundle reads a bundle with its kin. The domain must be one of these: a migration makes another one the first.
+// ParseBundle parses a bundle and its migration bundles. The domain must be among them, but need not be the primary
+// one, which a migration changes.
 func ParseBundle(domain trust.Domain, b *chanceryv1.Bundle) (*trust.Bundle, error) {
 	roots, err := ParseCertificates(b.GetRoots())
 	if err != nil {
@@ -189,7 +187,7 @@ func parseMigrationBundles(b *chanceryv1.Bundle) ([]*trust.Bundle, error) {
 	return out, nil
 }
 
-// ParseCertificates reads those of an answer, DER each: at least one, and no more than a bundle or a chain may have.
+// ParseCertificates parses the DER certificates of a response: at least one, and at most trust.MaxCertificates.
 func ParseCertificates(ders [][]byte) ([]*x509.Certificate, error) {
 	if len(ders) == 0 || len(ders) > trust.MaxCertificates {
 		return nil, fmt.Errorf("%d certificates; expected 1 to %d", len(ders), trust.MaxCertificates)
@@ -209,9 +207,9 @@ func signedOf(s *chanceryv1.SignedBundle) trust.SignedBundle {
 	return trust.SignedBundle{Bundle: s.GetBundle(), Signature: s.GetSignature(), Key: s.GetKey()}
 }
 
-// Take returns the bundle to go by of what a verified server has sent: the signed one, by the pinned key, which is pinned now if
-// none was before. A server without a bundle key is taken at its word as long as none is pinned; but that the own trust domain has
-// become another one has to be signed.
+// Take accepts a bundle from a verified server. A signed bundle must verify with the pinned key; if none is pinned yet,
+// its key is pinned now. An unsigned bundle is accepted only while no key is pinned, and only for the configured trust
+// domain.
 func (a *Anchor) Take(plain *chanceryv1.Bundle, signed *chanceryv1.SignedBundle) (*trust.Bundle, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -232,9 +230,9 @@ func (a *Anchor) Take(plain *chanceryv1.Bundle, signed *chanceryv1.SignedBundle)
 	return bundle, err
 }
 
-// TakeAnswer is Take for what came with an SVID. One of a server that has an older bundle is held against the newest: the server is a
-// little behind, and what it signs is good if the newest roots vouch for it. If they do not it was asleep while they changed (decision
-// D4), and the error is a *trust.Older.
+// TakeAnswer is Take for the bundle that came with an SVID. If that bundle is older than the newest one, the SVID is
+// verified against the newest, so that a server that is slightly behind fails no renewal. If verification fails, the
+// server missed a change of roots, and the error is a *trust.Older.
 func (a *Anchor) TakeAnswer(chain []*x509.Certificate, plain *chanceryv1.Bundle, signed *chanceryv1.SignedBundle) (*trust.Bundle, error) {
 	bundle, err := a.Take(plain, signed)
 	older, is := errors.AsType[*trust.Older](err)
@@ -249,8 +247,7 @@ func (a *Anchor) TakeAnswer(chain []*x509.Certificate, plain *chanceryv1.Bundle,
 	return newest, nil
 }
 
-// Offer takes a bundle from somebody who was not verified. It counts only if the pinned key has signed it, and reports whether it is
-// newer than what there was.
+// Offer accepts a bundle from an unverified peer if the pinned key signed it, and reports whether it is newer.
 func (a *Anchor) Offer(signed *chanceryv1.SignedBundle) (news bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -261,7 +258,7 @@ func (a *Anchor) Offer(signed *chanceryv1.SignedBundle) (news bool, err error) {
 	return news, err
 }
 
-// take verifies a signed bundle, holds it against the newest, and keeps it if it is newer. mu is held.
+// take verifies a signed bundle and keeps it if it is newer. The caller holds mu.
 func (a *Anchor) take(s trust.SignedBundle) (b *trust.Bundle, news bool, err error) {
 	if a.bundle != nil && bytes.Equal(s.Bundle, a.signed.Bundle) && bytes.Equal(s.Key, a.key) && bytes.Equal(s.Signature, a.signed.Signature) {
 		a.save()
@@ -300,7 +297,7 @@ func (a *Anchor) take(s trust.SignedBundle) (b *trust.Bundle, news bool, err err
 	return b, news, nil
 }
 
-// leave notes which roots leave with a new bundle. mu is held.
+// leave records the roots that a new bundle removes. The caller holds mu.
 func (a *Anchor) leave(next *trust.Bundle) {
 	in := map[[sha256.Size]byte]bool{}
 	for _, r := range next.All() {
@@ -318,8 +315,8 @@ func (a *Anchor) leave(next *trust.Bundle) {
 	a.left = a.left[max(0, len(a.left)-maxLeft):]
 }
 
-// save writes the file if it lacks something. What cannot be written counts in memory, and is tried again with the next bundle that
-// comes. mu is held.
+// save writes unsaved changes. After a failure they stay in effect in memory, and the next bundle retries the write.
+// The caller holds mu.
 func (a *Anchor) save() {
 	if !a.dirty {
 		return
@@ -373,8 +370,8 @@ func (a *Anchor) Bundle() *trust.Bundle {
 	return a.bundle
 }
 
-// HasLeft reports whether a root was in an earlier bundle and is not in the newest: whatever file still has it, it vouches for
-// nobody any more.
+// HasLeft reports whether a root was removed from the bundle. Such a root is no longer trusted, even if a file still
+// lists it.
 func (a *Anchor) HasLeft(root *x509.Certificate) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

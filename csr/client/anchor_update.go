@@ -11,13 +11,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Update returns the bundle of an update with its CRLs, after all that can be checked of it by itself, and against the one before; nil for none.
+// Update verifies an update, by itself and against the last one, which may be nil. It returns the bundle with its CRLs.
 func (a *Anchor) Update(u *chanceryv1.SyncUpdate, last *trust.Bundle, now time.Time) (*trust.Bundle, error) {
 	bundle, err := a.Take(u.GetBundle(), u.GetSignedBundle())
 	if err != nil {
 		return nil, err
 	}
-	if last != nil && bundle.SameRoots(last) && last.CRLs().Are(u.GetCrls()) { // most often: then there is nothing to parse
+	if last != nil && bundle.SameRoots(last) && last.CRLs().Are(u.GetCrls()) { // the common case: nothing to parse
 		return bundle.WithCRLs(last.CRLs()), nil
 	}
 	if n := len(u.GetIssuers()); n > trust.MaxCRLs {
@@ -39,14 +39,15 @@ func (a *Anchor) Update(u *chanceryv1.SyncUpdate, last *trust.Bundle, now time.T
 		if err := crls.Follows(last.CRLs()); err != nil {
 			return nil, err
 		}
-		if bundle.SameRoots(last) && crls.Says(last.CRLs()) { // of another server: no news for those that we serve
+		if bundle.SameRoots(last) && crls.Says(last.CRLs()) { // equivalent CRLs from another server; spare the consumers an update
 			crls = last.CRLs()
 		}
 	}
 	return bundle.WithCRLs(crls), nil
 }
 
-// Introduce pins the key of a signed bundle that has the configured domain beside others, once the bundle itself vouches for who has sent it.
+// Introduce pins the key of a signed bundle that includes the configured trust domain, if the sender verifies against
+// that bundle.
 func (a *Anchor) Introduce(signed *chanceryv1.SignedBundle, vouches func(*trust.Bundle) error) error {
 	var plain chanceryv1.Bundle
 	if err := proto.Unmarshal(signed.GetBundle(), &plain); err != nil {

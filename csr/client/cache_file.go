@@ -10,23 +10,20 @@ import (
 	"github.com/chancery-project/chancery/internal/strictjson"
 )
 
-// This file owns a file that an agent keeps for its next start: how it is read, and how it is written when there is something else.
-//
-// It refuses to fail an agent for it: what cannot be read is as good as nothing, and what cannot be written counts in memory. It is said in the
-// log, not again and again.
-
-// CacheFile is one. It is safe for concurrent use.
+// CacheFile is a file that an agent keeps across restarts. Its errors are logged but never stop the agent: an
+// unreadable file is ignored, and repeated write failures are logged once. It is safe for concurrent use.
 type CacheFile struct {
-	Path   string // empty: in memory alone
+	Path   string // empty: memory only
 	Logger *slog.Logger
-	// Useless is what is said when it cannot be read, Lost when it cannot be written.
+	// Useless is the log message for a failed read, and Lost the one for a failed write.
 	Useless, Lost string
 
 	mu      sync.Mutex // guards failing
 	failing bool       // the last write failed
 }
 
-// Read has what the file holds parsed: at most one byte more than most, so that parse can tell. Nothing is said of a file that is not there.
+// Read passes the file's contents to parse: at most most+1 bytes, so that parse can detect an oversized file. A missing
+// file is not an error.
 func (f *CacheFile) Read(most int, parse func([]byte) error) {
 	if f.Path == "" {
 		return
@@ -40,7 +37,7 @@ func (f *CacheFile) Read(most int, parse func([]byte) error) {
 	}
 }
 
-// Write replaces what the file holds, and reports whether it has it now.
+// Write replaces the file's contents and reports whether it succeeded.
 func (f *CacheFile) Write(encode func() ([]byte, error)) bool {
 	if f.Path == "" {
 		return true

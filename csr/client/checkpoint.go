@@ -11,21 +11,17 @@ import (
 	"golang.org/x/mod/sumdb/note"
 )
 
-// This file owns what can be told of an issuance log by its checkpoints alone: what one says, and whether two contradict each other.
-//
-// It refuses to vouch for one: agents do not hold the keys of logs.
+const maxCheckpoint = 4 << 10 // bytes
 
-const maxCheckpoint = 4 << 10 // of one
-
-// Checkpoint is a signed statement of an issuance log, as the server gave it (C2SP tlog-checkpoint). Its signature is
-// not verified: the agent does not hold the logs' keys. What it can tell is whether two of them contradict each other.
+// Checkpoint is a signed statement of an issuance log (C2SP tlog-checkpoint). Its signature is not verified, because
+// agents do not have the logs' keys. They can only detect that two checkpoints contradict each other.
 type Checkpoint struct {
 	Origin string
 	Size   int64
-	Text   string // all of it
+	Text   string // the whole signed note
 
 	root string
-	keys []uint32 // hashes of the keys by which the origin signed
+	keys []uint32 // key hashes of the origin's signatures
 }
 
 // ParseCheckpoint reads a checkpoint.
@@ -61,8 +57,8 @@ func ParseCheckpoint(text string) (*Checkpoint, error) {
 	return c, nil
 }
 
-// Contradicts says how another checkpoint of the same log contradicts this one: kind is for counting, and empty if it
-// does not. Only one that is later may not be smaller.
+// Contradicts describes how another checkpoint of the same log contradicts this one. kind is a metric label, and empty
+// if there is no contradiction. A smaller size is a contradiction only if other is known to be later.
 func (c *Checkpoint) Contradicts(other *Checkpoint, later bool) (kind, why string) {
 	switch {
 	case !slices.ContainsFunc(c.keys, func(k uint32) bool { return slices.Contains(other.keys, k) }):

@@ -5,14 +5,14 @@ import (
 	"slices"
 )
 
-// maxLogs bounds how many issuance logs are kept in mind.
+// maxLogs limits how many issuance logs are tracked.
 const maxLogs = 100
 
 // logs are the last checkpoints of issuance logs, by origin.
 type logs map[string]*Checkpoint
 
-// seen returns what is known of logs now. What the server says in answer to a call that starts now may not be older;
-// answers to calls that are under way may, for they overtake each other.
+// seen returns a snapshot of the known checkpoints. The response to a call that starts now must not be older. Responses
+// to calls in progress may be, because they can arrive out of order.
 func (c *Client) seen() logs {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -23,10 +23,10 @@ func (c *Client) seen() logs {
 	return known
 }
 
-// seeCheckpoints keeps the last checkpoint of each log and raises the alarm if one contradicts what was seen before:
-// then the log was rewritten, or shows different faces (decision D21). The one before is kept as evidence. known is
-// what had been seen before the server spoke, and is brought up to date. The first is of the log of the server that speaks: that one
-// may not be older than known. Of other servers' logs it knows what they told it some time ago.
+// seeCheckpoints records the latest checkpoint of each log. One that contradicts an earlier one raises an alarm,
+// because the log was rewritten or shows split views; the earlier one is kept as evidence. known is the snapshot from
+// before the call, and is updated. The first text is from the server's own log and must not be older than known. Those
+// of other servers' logs may lag.
 func (c *Client) seeCheckpoints(texts []string, known logs) {
 	if len(texts) > maxLogs {
 		c.alarm("malformed", "the server has too many issuance logs to track", "logs", len(texts), "kept", maxLogs)
@@ -51,7 +51,7 @@ func (c *Client) seeCheckpoints(texts []string, known logs) {
 		if k := known[next.Origin]; k == nil || next.Size >= k.Size {
 			known[next.Origin] = next
 		}
-		if last != nil && next.Size < last.Size { // overtaken
+		if last != nil && next.Size < last.Size { // arrived out of order
 			continue
 		}
 		if c.checkpoints == nil {
@@ -61,8 +61,8 @@ func (c *Client) seeCheckpoints(texts []string, known logs) {
 	}
 }
 
-// isContradicted reports, with an alarm, whether a checkpoint contradicts one that came before it, or one that came
-// meanwhile. Of the server's own log none is older than what came before.
+// isContradicted reports, with an alarm, whether a checkpoint contradicts one seen before or during the call. Only the
+// server's own log must not be smaller than before.
 func (c *Client) isContradicted(next, before, meanwhile *Checkpoint, own bool) bool {
 	for _, o := range []struct {
 		*Checkpoint
@@ -87,8 +87,8 @@ func (c *Client) alarm(kind, message string, args ...any) {
 	c.config.Logger.Error(message, args...)
 }
 
-// Checkpoints returns the last checkpoint of each issuance log, as signed, in the order of their origins. They are what
-// `chancery log verify --checkpoint` can hold a log against.
+// Checkpoints returns the latest signed checkpoint of each issuance log, sorted by origin. They are input for `chancery
+// log verify --checkpoint`.
 func (c *Client) Checkpoints() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,12 +1,14 @@
-// Package client owns the agent's side of the CSR endpoint: one call that turns a key into a certificate, and a stream
-// that brings roots, CRLs and the checkpoints of issuance logs.
+// Package client implements the agent's side of the CSR endpoint: certificate requests, the Sync stream, and the state
+// that the agent keeps across restarts.
 //
-// Each call reads the token and the server's roots again, so that neither can go stale in memory, and opens a
-// connection of its own, so that the newest SVID authenticates it: to one of the servers, drawn for each call, and to the
-// next one if the first cannot do it. Only where the one server is busy the connection is kept for the next try; and what a server
-// asks for over the stream, to replace an SVID before its time, is got over the stream's connection. It refuses a server that is
-// not spiffe://TD/chancery/server (decision D15), TD being one of the authority's trust domains, whatever its host name, and CRLs that it cannot verify; and never logs or
-// returns a token.
+// Each call rereads the token and the server's roots, so that neither goes stale. It opens its own connection, so that
+// it presents the newest SVID, to a random server, and fails over to the next. The exceptions are a retry to a single
+// busy server, and calls over the stream's connection (see ActiveConnection). The package chooses servers itself
+// instead of using gRPC's balancer: a server that accepts connections but hangs must be left within the call, errors
+// must name each server, and denials must not be retried elsewhere.
+//
+// A server must have the ID spiffe://TD/chancery/server in one of the CA's trust domains, whatever its host name. CRLs
+// that cannot be verified are rejected. Tokens are never logged or returned.
 package client
 
 import (
@@ -33,45 +35,45 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// bufferSize of reads and writes: little is said on a connection, and gRPC's 64 kB would be for nothing.
+// bufferSize is for reads and writes. Connections carry little data, so gRPC's 64 kB would be wasted.
 const bufferSize = 4 << 10
 
-// window is what a server may send unread; more where a message is larger. gRPC's own grows by a measure for which it sends a ping along
-// with nearly each message, which costs a server of thousands of agents as much as what it has to say.
+// window is the static flow-control window. gRPC's dynamic window sends a ping with nearly every message, which doubles
+// the work of a server with thousands of agents.
 const window = 256 << 10
 
-// Config says whom to ask, and as whom.
+// Config names the servers and the client's credentials.
 type Config struct {
-	Servers  []string                                  // host:port each; a name may have several addresses, looked up for each call
-	Domain   trust.Domain                              // of the server, before there is a bundle: that may name another one
-	Roots    func() ([]*x509.Certificate, error)       // that vouch for the server; called for each connection
+	Servers  []string                                  // host:port each; resolved for each call
+	Domain   trust.Domain                              // the server's, until a bundle names another
+	Roots    func() ([]*x509.Certificate, error)       // verify the server; called for each connection
 	Token    func(ctx context.Context) (string, error) // called for each request; nil or "" = no token
 	Cluster  string                                    // sent as clusterid; empty = not sent
-	ID       trust.ID                                  // to ask for
-	TTL      time.Duration                             // to ask for; 0 = the server's default
-	Current  func() *trust.Identity                    // the SVID to show to the server; nil result = none
+	ID       trust.ID                                  // to request
+	TTL      time.Duration                             // to request; 0 = the server's default
+	Current  func() *trust.Identity                    // the client certificate; nil result = none
 	Logger   *slog.Logger                              // nil = nothing is logged
 	Metrics  *Metrics                                  // nil = nothing is counted
-	Anchor   *Anchor                                   // what is kept over restarts; nil = nothing is
-	Foreign  *Federation                               // likewise, of foreign trust domains; nil = they are nobody's business
-	Naming   *NamingTable                              // which services are asked for; nil = none
-	Policies Policies                                  // likewise, of which workloads; nil = none
-	Agent    []byte                                    // 16 bytes, which name the table of consumers; nil = none is kept
-	RootsAt  string                                    // what to call the place of Roots in a message
-	Resolver *net.Resolver                             // of the names of Servers; nil = net.DefaultResolver
+	Anchor   *Anchor                                   // pinned trust state; nil = memory only
+	Foreign  *Federation                               // federated bundles; nil = ignored
+	Naming   *NamingTable                              // secure naming; nil = no subscriptions
+	Policies Policies                                  // policies; nil = no subscriptions
+	Agent    []byte                                    // 16-byte ID of the consumer table; nil = none
+	RootsAt  string                                    // names the source of Roots in messages
+	Resolver *net.Resolver                             // resolves Servers; nil = net.DefaultResolver
 
-	behind time.Duration // how long Sync stays with a server that is behind another; 0 = behindTime
+	behind time.Duration // how long Sync stays with a stale server; 0 = behindTime
 }
 
-// Policies keeps what servers say of the policies of workloads, which is a csr/client/policies.Table.
+// Policies receives the policies of workloads. PolicyTable implements it for one workload.
 type Policies interface {
-	Leave() // the stream has ended; the generations of the next server are its own
+	Leave() // the stream has closed; the next server numbers its own generations
 	Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{})
 	Take([]*chanceryv1.PolicySet)
-	Older() bool // what the server has said last is older than what another one had said
+	Older() bool // the server's last set was older than another server's
 }
 
-// Client asks for certificates. It is safe for concurrent use.
+// Client requests certificates. It is safe for concurrent use.
 type Client struct {
 	config  Config
 	servers Servers
@@ -80,10 +82,10 @@ type Client struct {
 
 	mu          sync.Mutex               // guards all below
 	last        *trust.Bundle            // with the newest CRLs; nil before the first
-	fetched     time.Time                // when a bundle was last asked of a server that could not be verified
+	fetched     time.Time                // when a bundle was last fetched from an unverified server
 	idle        *idleConnection          // nil for none
-	checkpoints logs                     // that were seen last
-	mark        *chanceryv1.DocumentMark // the highest that was seen
+	checkpoints logs                     // the latest seen
+	mark        *chanceryv1.DocumentMark // the highest seen
 }
 
 // New returns a client.
@@ -95,7 +97,7 @@ func New(c Config) *Client {
 		c.Metrics = NewMetrics(nil)
 	}
 	if c.Anchor == nil {
-		c.Anchor, _ = OpenAnchor(AnchorConfig{Domain: c.Domain, Logger: c.Logger}) // in memory there is nothing to fail
+		c.Anchor, _ = OpenAnchor(AnchorConfig{Domain: c.Domain, Logger: c.Logger}) // cannot fail without a file
 	}
 	return &Client{config: c, servers: Servers{Names: c.Servers, Resolver: c.Resolver}, last: c.Anchor.Bundle()}
 }
@@ -105,10 +107,10 @@ type Refused struct {
 	Code    codes.Code
 	Reason  string
 	Message string
-	After   time.Duration // how long to wait before another try; 0 = not said
+	After   time.Duration // retry hint; 0 = none
 }
 
-// Error says that and why the server refused.
+// Error implements error.
 func (r *Refused) Error() string {
 	return fmt.Sprintf("refused by the server: %s (%s, %s)", r.Message, r.Reason, r.Code)
 }
@@ -116,8 +118,7 @@ func (r *Refused) Error() string {
 // RetryAfter returns how long the server asked to wait.
 func (r *Refused) RetryAfter() time.Duration { return r.After }
 
-// Issue asks for one certificate for the key and returns what the server answered, not yet verified: the chain, leaf
-// first, and the bundle.
+// Issue requests a certificate for the key. It returns the chain, leaf first and not yet verified, and the bundle.
 func (c *Client) Issue(ctx context.Context, key crypto.Signer) ([]*x509.Certificate, *trust.Bundle, error) {
 	req, err := c.request(c.config.ID, key)
 	if err != nil {
@@ -153,7 +154,7 @@ func (c *Client) Issue(ctx context.Context, key crypto.Signer) ([]*x509.Certific
 	return chain, bundle, nil
 }
 
-// valid returns the SVID to show, if it has not ended.
+// valid returns the current SVID, unless it has expired.
 func (c *Client) valid() *trust.Identity {
 	if c.config.Current == nil {
 		return nil
@@ -164,8 +165,8 @@ func (c *Client) valid() *trust.Identity {
 	return nil
 }
 
-// token returns the token to send. One that has run out is not sent: with an SVID the call goes by certificate, and
-// without one the error says what is wrong with which token, instead of a refusal by the server.
+// token returns the token to send. An expired token is not sent: with an SVID the call uses the certificate, and
+// without one a local error is clearer than the server's denial.
 func (c *Client) token(ctx context.Context, haveSVID bool) (string, error) {
 	if c.config.Token == nil {
 		return "", nil
@@ -177,7 +178,7 @@ func (c *Client) token(ctx context.Context, haveSVID bool) (string, error) {
 		}
 	}
 	if err != nil && haveSVID {
-		// The server will not take the certificate for ever: say so while there is time.
+		// The server will require a token eventually, so warn early.
 		c.config.Logger.Warn("no token available; authenticating by client certificate while the server allows it",
 			"spiffe_id", c.config.ID.String(), "reason", err.Error())
 		return "", nil
@@ -241,7 +242,7 @@ func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificat
 	return chain, bundle, nil
 }
 
-// refusedBy turns a status with our details into a Refused.
+// refusedBy converts a status with a reason into a Refused.
 func refusedBy(err error) error {
 	st, ok := status.FromError(err)
 	if !ok {
@@ -256,7 +257,7 @@ func refusedBy(err error) error {
 			r.After = d.GetRetryDelay().AsDuration()
 		}
 	}
-	if r.Reason == "" { // not the server's word, but the connection's: its text says what is wrong
+	if r.Reason == "" { // a transport error, not a denial
 		return fmt.Errorf("calling the server: %w", err)
 	}
 	return r

@@ -21,12 +21,13 @@ import (
 )
 
 const (
-	// fetchTime bounds a call of GetBundle, and fetchInterval is how long after one the next may come.
+	// fetchTime is the timeout of GetBundle, and fetchInterval the minimum time between two calls.
 	fetchTime     = 5 * time.Second
 	fetchInterval = 5 * time.Second
 )
 
-// dial makes a connection to a server that shows what own is. Why a server could not be verified is left in untrusted.
+// dial connects to a server with own as the client certificate. If the server cannot be verified, the reason is stored
+// in untrusted.
 func (c *Client) dial(a Address, own *trust.Identity, untrusted *atomic.Pointer[Untrusted]) (*grpc.ClientConn, error) {
 	bundle, err := c.serverBundle()
 	if err != nil {
@@ -57,7 +58,7 @@ func (c *Client) open(a Address, config *tls.Config) (*grpc.ClientConn, error) {
 	}
 	conn, err := grpc.NewClient(target, append(options, grpc.WithReadBufferSize(bufferSize), grpc.WithWriteBufferSize(bufferSize),
 		grpc.WithStaticStreamWindowSize(window), grpc.WithStaticConnWindowSize(window), grpc.WithTransportCredentials(credentials.NewTLS(config)),
-		// A stream is silent nearly always: a server that is gone without a word would not be missed otherwise.
+		// The stream is nearly always idle, so only keepalives detect a dead server.
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}))...)
 	if err != nil {
 		return nil, fmt.Errorf("connecting to server %s: %w", a, err)
@@ -65,9 +66,9 @@ func (c *Client) open(a Address, config *tls.Config) (*grpc.ClientConn, error) {
 	return conn, nil
 }
 
-// serverBundle returns the roots that vouch for a server: the configured ones, and those of the newest bundle. The file may lag
-// behind a rotation that the answers have followed, or be ahead of one that this agent slept through. What has left the bundle
-// vouches for nobody, though the file may have it still: its key may be another's by now (decision D6).
+// serverBundle returns the roots that verify a server: the configured ones and those of the newest bundle. The file may
+// lag behind a rotation, or be ahead of one that this agent missed. A root that was removed from the bundle is excluded
+// even if the file still lists it: whoever stole its key could otherwise collect the agent's tokens.
 func (c *Client) serverBundle() (*trust.Bundle, error) {
 	roots, err := c.config.Roots()
 	c.mu.Lock()
@@ -77,10 +78,10 @@ func (c *Client) serverBundle() (*trust.Bundle, error) {
 	if err != nil && last == nil && known == nil {
 		return nil, err
 	}
-	roots = slices.DeleteFunc(slices.Clone(roots), c.config.Anchor.HasLeft) // what the source returned stays its own
+	roots = slices.DeleteFunc(slices.Clone(roots), c.config.Anchor.HasLeft) // do not modify the source's slice
 	var crls *trust.CRLs
 	if last != nil {
-		crls = last.CRLs() // a server whose certificate was revoked is none
+		crls = last.CRLs() // reject a server with a revoked certificate
 	}
 	if known != nil { // then last is no newer
 		last = known
@@ -95,12 +96,12 @@ func (c *Client) serverBundle() (*trust.Bundle, error) {
 	return bundle.WithCRLs(crls), nil
 }
 
-// recover asks a server that could not be verified for the bundle, and reports whether it has brought new roots, by the word of the
-// pinned key. Where none is pinned yet the server may be one of another trust domain of the line: see introduce. The server is told nothing:
-// neither a token nor a certificate is shown to it.
+// recover fetches the bundle from a server that could not be verified, and reports whether it has new roots signed by
+// the pinned key. If no key is pinned, the server may be in another of the CA's trust domains; see introduce. Neither a
+// token nor a certificate is sent.
 func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 	pinned := c.config.Anchor.Pinned()
-	if _, unknown := errors.AsType[x509.UnknownAuthorityError](cause); unknown && !pinned { // it says that it is of the configured domain
+	if _, unknown := errors.AsType[x509.UnknownAuthorityError](cause); unknown && !pinned { // it claims the configured trust domain
 		return false
 	}
 	c.mu.Lock()
@@ -122,7 +123,7 @@ func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 		}
 		return err == nil
 	}
-	signed, err := c.fetchBundle(ctx, a, nil) // the signature is what counts
+	signed, err := c.fetchBundle(ctx, a, nil) // verified by its signature
 	if err == nil {
 		news, err = c.config.Anchor.Offer(signed)
 	}
@@ -139,7 +140,7 @@ func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 	return news
 }
 
-// fetchBundle asks a server for the bundle and tells it nothing.
+// fetchBundle calls GetBundle without credentials.
 func (c *Client) fetchBundle(ctx context.Context, a Address, verify func(tls.ConnectionState) error) (*chanceryv1.SignedBundle, error) {
 	ctx, cancel := context.WithTimeout(metadata.NewOutgoingContext(ctx, metadata.MD{}), fetchTime)
 	defer cancel()
@@ -151,9 +152,9 @@ func (c *Client) fetchBundle(ctx context.Context, a Address, verify func(tls.Con
 	return chanceryv1.NewIssuanceClient(conn).GetBundle(ctx, &chanceryv1.GetBundleRequest{}, grpc.MaxCallRecvMsgSize(trust.MaxSignedBundle+4<<10))
 }
 
-// introduce pins the bundle key of a server of another trust domain than the configured one. In a migration servers take the next domain's name
-// while agents that come anew may still be told the old one, or have been told the next one already. The configured roots vouch for the server, as
-// for one of the configured domain; and its bundle has to say that both domains are of one authority, with roots that vouch for just this server.
+// introduce pins the bundle key of a server in another trust domain than the configured one. During a migration, a new
+// agent may be configured with the old domain while servers use the new one, or the reverse. The server must verify
+// against the configured roots, and its bundle must include both domains and verify that same server.
 func (c *Client) introduce(ctx context.Context, a Address) error {
 	roots, err := c.config.Roots()
 	if err != nil {

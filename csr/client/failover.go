@@ -17,35 +17,34 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// How one call goes from server to server. The last one that is left has all the time that there is.
+// Timeouts for failing over. The last server gets all the remaining time.
 const (
-	// connectTime bounds the way to a server: one that is paused still accepts connections, and then says nothing.
+	// connectTime limits the handshake: a paused server still accepts connections, but never responds.
 	connectTime = 3 * time.Second
-	// answerTime bounds the wait for an answer. It is longer than requests wait for a slot, unless the server's config says
-	// otherwise.
+	// answerTime limits the wait for a response. It exceeds the server's default admission wait.
 	answerTime = 8 * time.Second
 )
 
 var (
-	// errUnconnected: there was no connection in time.
+	// errUnconnected: the connection timed out.
 	errUnconnected = errors.New("could not connect")
-	// errSilent: the server took the call, and said nothing.
+	// errSilent: the server accepted the call but did not respond.
 	errSilent = errors.New("no response from the server")
 	// errBehind: another server has newer roots, CRLs or policies, and this one does not get them.
 	errBehind = errors.New("another server has had newer roots, CRLs or policies for a while")
-	// errDistrusted: the root above the server's certificate has left, or the certificate was revoked.
+	// errDistrusted: the server's root was removed, or its certificate was revoked.
 	errDistrusted = errors.New("the server's certificate is no longer trusted")
 )
 
-// over is how a stream ended that had brought something: no other server is tried in the same breath.
+// streamClosed wraps the error of a stream that had delivered an update. It prevents an immediate failover.
 type streamClosed struct{ error }
 
-// Unwrap returns what ended it.
+// Unwrap returns the stream's error.
 func (o *streamClosed) Unwrap() error { return o.error }
 
-// ask has one server do something, or the next one if the first cannot: it cannot be reached, does not answer in time, is not
-// ready or stops. What it refuses for any other reason is an answer; the others would say the same. A call that got no answer
-// may have been worked on: then there are two certificates for one key, both of them logged, and the first is used by nobody.
+// ask runs a call on one server, and fails over if that is unreachable, times out, is not ready or is stopping. Any
+// other denial is final, because all servers would give it. A call that timed out may still have been signed; there are
+// then two logged certificates for one key, and the first is never used.
 func (c *Client) ask(ctx context.Context, do func(context.Context, *grpc.ClientConn, attempt) error) error {
 	ctx, who, err := c.withCredentials(ctx)
 	if err != nil {
@@ -54,7 +53,7 @@ func (c *Client) ask(ctx context.Context, do func(context.Context, *grpc.ClientC
 	return c.askAll(ctx, who.own, do)
 }
 
-// withCredentials returns what a call goes by that begins now, and its context with what is sent along.
+// withCredentials returns the current credentials, and a context with their metadata.
 func (c *Client) withCredentials(ctx context.Context) (context.Context, callCredentials, error) {
 	who := callCredentials{own: c.valid()}
 	var err error
@@ -70,7 +69,7 @@ func (c *Client) withCredentials(ctx context.Context) (context.Context, callCred
 	return ctx, who, nil
 }
 
-// askAll is ask with the credentials of a moment.
+// askAll is ask with credentials that were already read.
 func (c *Client) askAll(ctx context.Context, own *trust.Identity, do func(context.Context, *grpc.ClientConn, attempt) error) error {
 	all, failed := c.servers.Find(ctx)
 	if len(all) == 0 {
@@ -90,15 +89,15 @@ func (c *Client) askAll(ctx context.Context, own *trust.Identity, do func(contex
 	return failed
 }
 
-// turn is the place of a server in a call.
+// attempt is the position of a server in a call's failover order.
 type attempt struct {
 	to   Address
 	last bool
-	left int // servers that were not tried, this one included
-	all  int // servers
+	left int // servers not yet tried, including this one
+	all  int // number of servers
 }
 
-// share returns how much time a step may take: no more than most, nor than this server's part of what is left.
+// share returns the timeout of a step: the smaller of most and one part of the remaining time.
 func (t attempt) share(ctx context.Context, most time.Duration, parts int) time.Duration {
 	if end, ok := ctx.Deadline(); ok {
 		most = min(most, time.Until(end)/time.Duration(parts))
@@ -106,7 +105,7 @@ func (t attempt) share(ctx context.Context, most time.Duration, parts int) time.
 	return most
 }
 
-// answer bounds the wait for an answer, but for the last server's.
+// answer applies the response timeout, except on the last server.
 func (t attempt) answer(ctx context.Context) (context.Context, context.CancelFunc) {
 	if t.last {
 		return ctx, func() {}
@@ -114,7 +113,7 @@ func (t attempt) answer(ctx context.Context) (context.Context, context.CancelFun
 	return context.WithTimeout(ctx, t.share(ctx, answerTime, 2))
 }
 
-// try has one server do something. If no known root vouches for it, it is asked for roots that do.
+// try runs a call on one server. If the server's root is unknown, it fetches the signed bundle and tries again.
 func (c *Client) try(ctx context.Context, a Address, own *trust.Identity, t attempt, do func(context.Context, *grpc.ClientConn, attempt) error) error {
 	err := c.tryOnce(ctx, a, own, t, do)
 	if u, is := errors.AsType[*Untrusted](err); is && c.recover(ctx, a, u.Cause) {
@@ -149,7 +148,7 @@ func (c *Client) tryOnce(ctx context.Context, a Address, own *trust.Identity, t 
 	return err
 }
 
-// connect waits for the connection. If there will be none, the call itself says why.
+// connect waits for the connection. If that fails, the call itself reports why.
 func connect(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
 	if t.last {
 		return nil
@@ -173,7 +172,7 @@ func connect(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
 	}
 }
 
-// elsewhere reports whether another server should be tried at once.
+// shouldFailOver reports whether to try another server at once.
 func shouldFailOver(err error) bool {
 	if _, ok := errors.AsType[*streamClosed](err); ok {
 		return false
@@ -181,19 +180,19 @@ func shouldFailOver(err error) bool {
 	return retryable(err)
 }
 
-// unable reports whether another server may do what this one did not.
+// retryable reports whether another server may succeed.
 func retryable(err error) bool {
 	if r, ok := errors.AsType[*Refused](err); ok {
 		return r.Code == codes.Unavailable && r.Reason != reasonMove
 	}
-	if _, ok := errors.AsType[*trust.Older](err); ok { // a server that was asleep while the roots changed
+	if _, ok := errors.AsType[*trust.Older](err); ok { // the server missed a change of roots
 		return true
 	}
 	code := status.Code(err)
 	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, errUnconnected) || errors.Is(err, errSilent) || errors.Is(err, errBehind)
 }
 
-// avoids reports whether the server should come last for a while.
+// avoids reports whether the server should be tried last for a while.
 func avoids(err error) bool {
 	if r, ok := errors.AsType[*Refused](err); ok && (r.Code == codes.ResourceExhausted || r.Reason == reasonMove) {
 		return true
@@ -201,11 +200,11 @@ func avoids(err error) bool {
 	return err != nil && (retryable(err) || isGoAway(err))
 }
 
-// reasonMove is how a server ends a stream that should be opened anew elsewhere, for no fault of anybody.
+// reasonMove is the status reason of a stream that the server closed normally.
 const reasonMove = "MOVE"
 
-// isGoAway reports whether a connection ended after a GOAWAY without an error: a server, or a proxy before it, is about to
-// stop or lets no connection grow too old. gRPC says it in these words only.
+// isGoAway reports whether a connection closed after a graceful GOAWAY: the server or a proxy is stopping, or limits
+// connection age. gRPC exposes this only in the error text.
 func isGoAway(err error) bool {
 	return strings.Contains(err.Error(), "received prior goaway: code: NO_ERROR")
 }

@@ -14,44 +14,40 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns what an agent knows of foreign trust domains, over restarts: the newest word on them that the pinned bundle key has
-// signed (decision D6).
-//
-// It refuses what has another signature, what is of another authority, and what is older than what it has; all of it, where a part is
-// wrong. Whether a foreign domain has become one of the own it does not judge.
-
 const (
 	federationFormat  = 1
 	maxDomains        = 100
 	maxFederationFile = 2*trust.MaxSignedFederation + 64<<10
 )
 
-// FederationConfig says where it lies.
+// FederationConfig configures a Federation.
 type FederationConfig struct {
-	File   string       // empty: in memory alone
-	Anchor *Anchor      // whose key counts, and which domains are the own ones
+	File   string       // empty: memory only
+	Anchor *Anchor      // supplies the bundle key and the CA's trust domains
 	Logger *slog.Logger // nil: nothing is logged
 }
 
-// Federation are the bundles of foreign trust domains. They are safe for concurrent use.
+// Federation is the table of federated bundles. It holds the newest set signed by the pinned bundle key, and rejects as
+// a whole a set that has another signature, is from another CA, is older or is partly invalid. It does not check
+// whether a federated trust domain has become one of the CA's own. It is safe for concurrent use.
 type Federation struct {
 	config FederationConfig
 	file   tableFile
 
 	mu      sync.Mutex // guards all below
 	signed  trust.SignedFederation
-	current *federationState // what signed says; nil before the first
+	current *federationState // parsed from signed; nil before the first
 	changed signal
 }
 
-// word is what was said, read.
+// federationState is a parsed and verified set of federated bundles.
 type federationState struct {
 	version uint64
 	content []byte // without the version
 	bundles []*trust.Bundle
 }
 
-// file is what is kept.
+// federationFile is the stored format.
 type federationFile struct {
 	Format     int    `json:"format"`
 	Federation []byte `json:"federation"`
@@ -59,8 +55,8 @@ type federationFile struct {
 	Key        []byte `json:"key"`
 }
 
-// OpenFederation reads what was kept. What cannot be read, or does not verify by the pinned key, is as good as nothing: foreign domains are trusted
-// again once a server has said so.
+// OpenFederation loads the cache file. If that is unreadable or does not verify with the pinned key, federated trust
+// domains are not trusted until a server sends them.
 func OpenFederation(c FederationConfig) *Federation {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -76,7 +72,7 @@ func OpenFederation(c FederationConfig) *Federation {
 	return d
 }
 
-// parse takes a file over, strictly.
+// parse loads a file, strictly.
 func (d *Federation) parse(data []byte) error {
 	var c federationFile
 	if err := strictjson.Kept(data, maxFederationFile, federationFormat, &c, &c.Format); err != nil {
@@ -91,7 +87,7 @@ func (d *Federation) parse(data []byte) error {
 	return nil
 }
 
-// read verifies what was said, and reads it.
+// read verifies and parses a signed set.
 func (d *Federation) read(s trust.SignedFederation) (*federationState, error) {
 	if err := s.Verify(d.config.Anchor.Key()); err != nil {
 		return nil, err
@@ -112,7 +108,7 @@ func (d *Federation) read(s trust.SignedFederation) (*federationState, error) {
 	if w.bundles, err = parseFederatedBundles(&m); err != nil {
 		return nil, fmt.Errorf("reading signed federation: %w", err)
 	}
-	m.Version, m.TrustDomain = 0, "" // a migration gives it another name
+	m.Version, m.TrustDomain = 0, "" // a migration changes the name
 	if w.content, err = (proto.MarshalOptions{Deterministic: true}).Marshal(&m); err != nil {
 		return nil, fmt.Errorf("reading signed federation: %w", err)
 	}
@@ -148,7 +144,7 @@ func parseFederatedBundles(m *chanceryv1.Federation) ([]*trust.Bundle, error) {
 	return out, nil
 }
 
-// Take takes over what a server says. A *trust.Older is the error of a server that knows less than one before.
+// Take applies a server's federated bundles. The error is a *trust.Older if they are older than the current ones.
 func (d *Federation) Take(m *chanceryv1.SignedFederation) error {
 	s := trust.SignedFederation{Federation: m.GetFederation(), Signature: m.GetSignature(), Key: m.GetKey()}
 	d.mu.Lock()
@@ -164,7 +160,7 @@ func (d *Federation) Take(m *chanceryv1.SignedFederation) error {
 	same := d.current != nil && bytes.Equal(next.content, d.current.content)
 	switch was := d.current; {
 	case was == nil || next.version > was.version:
-	case same: // of a server that has looked later, or has not been started since
+	case same: // servers can report different versions for the same content
 		d.save()
 		return nil
 	case next.version < was.version:
@@ -183,8 +179,7 @@ func (d *Federation) Take(m *chanceryv1.SignedFederation) error {
 	return nil
 }
 
-// save writes the file if it lacks something. What cannot be written counts in memory, and is tried again with the next update that
-// comes. mu is held.
+// save writes unsaved changes. The next update retries a failed write. The caller holds mu.
 func (d *Federation) save() {
 	d.file.flush(func() (any, error) {
 		s := d.signed
@@ -192,7 +187,7 @@ func (d *Federation) save() {
 	})
 }
 
-// Bundles returns the bundles of all foreign domains, in the order of their names, and a channel that is closed when there are others.
+// Bundles returns the federated bundles, sorted by trust domain, and a channel that is closed when they change.
 func (d *Federation) Bundles() ([]*trust.Bundle, <-chan struct{}) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -15,9 +15,6 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns the files that an agent reads for each call: its token, and the roots of the server. Both are replaced in place
-// by others, so nothing of them is kept. It refuses files that are too large, or have nothing in them.
-
 const maxToken = 16 << 10 // bytes of a token file
 
 // TokenFile returns a token source that reads a file each time, as kubelet replaces projected tokens in place.
@@ -63,7 +60,7 @@ func readBounded(path string, most int) ([]byte, error) {
 	return data, err
 }
 
-// TokenExpiry reads a JWT's exp without verifying anything; only the server's verdict counts.
+// TokenExpiry reads a JWT's exp claim without verifying the token.
 func TokenExpiry(token string) (time.Time, bool) {
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {

@@ -9,19 +9,18 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// idleTime bounds how long a connection is kept for the next try: a little longer than keepers wait for one.
+// idleTime limits how long an idle connection is kept: slightly longer than the longest retry delay of a renewal.
 const idleTime = 90 * time.Second
 
-// kept is the connection to the only server there is, while that is busy and has asked to come again. A new one would cost the
-// server a TLS handshake for each time that it has no room, which is more than what is asked for. Where there are several
-// servers, the next try goes to another one.
+// idleConnection is kept for the retry when the only server is busy. A new connection for each retry would cost the
+// server a TLS handshake, which is more than the certificate. With several servers, the retry goes to another one.
 type idleConnection struct {
 	to   Address
-	own  *trust.Identity // that the connection shows; nil for none
+	own  *trust.Identity // the client certificate; nil for none
 	conn *grpc.ClientConn
 }
 
-// keep keeps a connection, in place of another one.
+// keepIdle keeps a connection, replacing any other.
 func (c *Client) keepIdle(k idleConnection) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -40,7 +39,7 @@ func (c *Client) keepIdle(k idleConnection) {
 	})
 }
 
-// takeIdle returns the connection that was kept, if it is to that server, shows that SVID and still stands; else nil.
+// takeIdle returns the idle connection if it is ready and has this server and client certificate, or else nil.
 func (c *Client) takeIdle(to Address, own *trust.Identity) *grpc.ClientConn {
 	c.mu.Lock()
 	k := c.idle

@@ -5,7 +5,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 )
 
-// Metrics counts what comes by Sync.
+// Metrics holds the metrics of the Sync stream.
 type Metrics struct {
 	connected       prometheus.Gauge
 	lastUpdate      prometheus.Gauge
@@ -13,7 +13,7 @@ type Metrics struct {
 	inconsistencies *prometheus.CounterVec // by kind
 }
 
-// NewMetrics registers the metrics; with a nil registerer they are counted, but shown nowhere.
+// NewMetrics registers the metrics. The registerer may be nil.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	f := promauto.With(reg)
 	return &Metrics{

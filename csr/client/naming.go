@@ -16,56 +16,52 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns which services an agent asks its servers for, and the last good word on who may serve each, over restarts.
-//
-// It refuses to take silence for a word: what was said stands until something else is said, and of what was never said it says nothing. It
-// refuses what a server says that cannot be read, for the service that it is about.
-
 const (
 	namingFormat  = 1
-	maxServices   = 2000 // as servers read them
+	maxServices   = 2000 // the server's limits
 	maxService    = 320
 	maxIdentities = 1000
 	maxNamingFile = 16 << 20
-	// gather is how long what is asked for is gathered: a proxy that starts asks for hundreds of services at once.
+	// subscribeDelay batches subscriptions, because a starting proxy requests hundreds of services at once.
 	subscribeDelay = 20 * time.Millisecond
-	// linger is how long a service is asked for that nobody wants any more.
+	// unsubscribeDelay is how long an unused service stays subscribed.
 	unsubscribeDelay = 10 * time.Minute
-	// namingSaveInterval is how often the file is written at most.
+	// namingSaveInterval is the minimum time between two writes of the file.
 	namingSaveInterval = time.Second
 )
 
-// NamingConfig says where a table lies.
+// NamingConfig configures a NamingTable.
 type NamingConfig struct {
-	File   string       // empty: in memory alone
+	File   string       // empty: memory only
 	Logger *slog.Logger // nil: nothing is logged
 }
 
-// NamingTable is safe for concurrent use.
+// NamingTable is the table for secure naming: the subscribed services, and the last good list of identities for each.
+// An invalid list is rejected for that service only. It is safe for concurrent use.
 type NamingTable struct {
 	config NamingConfig
 	file   tableFile
 
 	mu      sync.Mutex // guards all below
 	all     map[string]*subscription
-	leaving int      // of these, those that are forgotten with the next look of Asked
-	asked   []string // their names in order; nil: to be made
-	asks    signal   // closed when asked is another one
-	waiting bool     // that is about to be told
+	leaving int      // how many of them are gone
+	asked   []string // sorted names; nil if out of date
+	asks    signal   // asked has changed
+	waiting bool     // a notification of asks is scheduled
 	known   map[string][]trust.ID
-	changed signal // closed when known is another one
+	changed signal // known has changed
 	refused map[string]string
 }
 
-// entry is a service.
+// subscription is the state of one service.
 type subscription struct {
-	holds int       // who wants it now
-	idle  time.Time // since when that is nobody
-	asked bool      // servers are asked for it,
-	gone  bool      // until they are asked without it
+	holds int       // current users
+	idle  time.Time // when the last user left
+	asked bool      // it was included in a request
+	gone  bool      // it is omitted from the next request, and then removed
 }
 
-// namingFile is what is kept.
+// namingFile is the stored format.
 type namingFile struct {
 	Format   int             `json:"format"`
 	Services []cachedService `json:"services"`
@@ -73,10 +69,10 @@ type namingFile struct {
 
 type cachedService struct {
 	Name       string   `json:"name"`
-	Identities []string `json:"identities"` // none: nobody may serve it
+	Identities []string `json:"identities"` // empty: no identity may serve it
 }
 
-// OpenNaming reads what was kept. What cannot be read is as good as nothing: proxies wait for a server's word.
+// OpenNaming loads the cache file. If that is unreadable, proxies wait until a server sends the data.
 func OpenNaming(c NamingConfig) *NamingTable {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -93,7 +89,7 @@ func OpenNaming(c NamingConfig) *NamingTable {
 	return t
 }
 
-// parse takes a file over, strictly.
+// parse loads a file, strictly.
 func (t *NamingTable) parse(data []byte) error {
 	var c namingFile
 	if err := strictjson.Kept(data, maxNamingFile, namingFormat, &c, &c.Format); err != nil {
@@ -120,7 +116,7 @@ func (t *NamingTable) parse(data []byte) error {
 	return nil
 }
 
-// read checks what is said of a service.
+// parseIdentities validates a service's name and identities.
 func parseIdentities(name string, identities []string) ([]trust.ID, error) {
 	if !ValidService(name) {
 		return nil, fmt.Errorf("invalid service name %.80q; expected NAMESPACE/NAME", name)
@@ -128,7 +124,7 @@ func parseIdentities(name string, identities []string) ([]trust.ID, error) {
 	if n := len(identities); n > maxIdentities {
 		return nil, fmt.Errorf("service %s has %d identities; the limit is %d", name, n, maxIdentities)
 	}
-	ids := make([]trust.ID, 0, len(identities)) // not nil: that nobody may serve it is known
+	ids := make([]trust.ID, 0, len(identities)) // not nil, because an empty list differs from no data
 	for _, text := range identities {
 		id, err := trust.ParseID(text)
 		if err != nil {
@@ -139,14 +135,14 @@ func parseIdentities(name string, identities []string) ([]trust.ID, error) {
 	return ids, nil
 }
 
-// ValidService reports whether a text can be the name of a service, NAMESPACE/NAME.
+// ValidService reports whether name has the form NAMESPACE/NAME.
 func ValidService(name string) bool {
 	ns, rest, ok := strings.Cut(name, "/")
 	return ok && len(name) <= maxService && ns != "" && rest != "" &&
 		strings.IndexFunc(ns+rest, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '/' }) < 0
 }
 
-// Hold has a service asked for, until Drop is called as often.
+// Hold subscribes to a service until the matching Drop.
 func (t *NamingTable) Hold(name string) error {
 	if !ValidService(name) {
 		return fmt.Errorf("invalid service name %.80q; expected NAMESPACE/NAME", name)
@@ -170,7 +166,7 @@ func (t *NamingTable) Hold(name string) error {
 	return nil
 }
 
-// Drop takes a Hold back that gave no error.
+// Drop undoes a successful Hold.
 func (t *NamingTable) Drop(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -181,7 +177,7 @@ func (t *NamingTable) Drop(name string) {
 	}
 }
 
-// makeRoom forgets the service that nobody has wanted for longest. mu is held.
+// makeRoom removes the service that has been unused for longest. The caller holds mu.
 func (t *NamingTable) makeRoom() bool {
 	oldest := ""
 	for name, e := range t.all {
@@ -196,8 +192,8 @@ func (t *NamingTable) makeRoom() bool {
 	return true
 }
 
-// forget forgets services: one that servers are asked for once they are asked without it. Whoever wants it again before that would not be told
-// what they have said already. mu is held.
+// forget removes services. One that the server knows as subscribed keeps its data until a request omits it: if it were
+// needed again before that, the server would not resend it. The caller holds mu.
 func (t *NamingTable) forget(names ...string) {
 	known := maps.Clone(t.known)
 	for _, name := range names {
@@ -214,7 +210,7 @@ func (t *NamingTable) forget(names ...string) {
 	t.set(known)
 }
 
-// set makes others known. mu is held.
+// set replaces the known identities. The caller holds mu.
 func (t *NamingTable) set(known map[string][]trust.ID) {
 	if maps.EqualFunc(known, t.known, slices.Equal) {
 		return
@@ -224,7 +220,7 @@ func (t *NamingTable) set(known map[string][]trust.ID) {
 	t.changed.notify()
 }
 
-// ask has servers told, a little later, that something else is asked for. mu is held.
+// ask schedules a request with the changed subscriptions. The caller holds mu.
 func (t *NamingTable) ask() {
 	if t.asked = nil; t.waiting {
 		return
@@ -238,8 +234,8 @@ func (t *NamingTable) ask() {
 	})
 }
 
-// Asked returns the services that are asked for, in order, and a channel that is closed when they have changed. Callers must not change
-// them.
+// Asked returns the subscribed services, sorted, and a channel that is closed when they change. Callers must not modify
+// the slice.
 func (t *NamingTable) Asked() ([]string, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -249,7 +245,7 @@ func (t *NamingTable) Asked() ([]string, <-chan struct{}) {
 	return t.asked, t.asks.wait()
 }
 
-// look makes the list of what is asked for. mu is held.
+// rebuildAsked lists the subscribed services and removes those that are gone. The caller holds mu.
 func (t *NamingTable) rebuildAsked() {
 	var gone []string
 	t.asked = make([]string, 0, len(t.all))
@@ -275,15 +271,15 @@ func (t *NamingTable) rebuildAsked() {
 	t.set(known)
 }
 
-// Known returns who may serve each service of which anything was said: nobody where the list is empty; and a channel that is closed when
-// that has changed. Callers must not change it.
+// Known returns the identities that may serve each service for which there is data, and a channel that is closed when
+// they change. An empty list means that none may. Callers must not modify the map.
 func (t *NamingTable) Known() (map[string][]trust.ID, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.known, t.changed.wait()
 }
 
-// Take takes over what a server says of some services. What is unknown nobody may serve.
+// Take applies a server's update. An unknown service gets an empty list.
 func (t *NamingTable) Take(all []*chanceryv1.ServiceIdentities) {
 	if len(all) == 0 {
 		return
@@ -293,7 +289,7 @@ func (t *NamingTable) Take(all []*chanceryv1.ServiceIdentities) {
 	known := maps.Clone(t.known)
 	for _, s := range all[:min(len(all), maxServices)] {
 		name := s.GetService()
-		if t.all[name] == nil { // that was a while ago
+		if t.all[name] == nil { // no longer subscribed
 			continue
 		}
 		ids, err := parseIdentities(name, s.GetSpiffeIds())
@@ -314,7 +310,7 @@ func (t *NamingTable) Take(all []*chanceryv1.ServiceIdentities) {
 	t.set(known)
 }
 
-// Run keeps the file, and forgets what nobody wants any more, until ctx ends.
+// Run saves the file and removes unused services until ctx is canceled.
 func (t *NamingTable) Run(ctx context.Context) error {
 	ticker := time.NewTicker(namingSaveInterval)
 	defer ticker.Stop()
@@ -344,7 +340,7 @@ func (t *NamingTable) sweep(now time.Time) {
 	}
 }
 
-// save writes the file if it lacks something.
+// save writes unsaved changes.
 func (t *NamingTable) save() { t.file.flush(t.snapshot) }
 
 // snapshot returns the contents of the cache file: as many subscribed services as fit its size limit.
@@ -364,7 +360,7 @@ func (t *NamingTable) snapshot() (any, error) {
 			s.Identities = append(s.Identities, id.String())
 			size += len(id.String()) + 4
 		}
-		if size += len(name) + 64; size > maxNamingFile { // it would not be read
+		if size += len(name) + 64; size > maxNamingFile { // the file would be too large to load
 			break
 		}
 		c.Services = append(c.Services, s)

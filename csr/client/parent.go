@@ -12,17 +12,17 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
-// Parent has issuers of a server signed by another one, whose config lists the identity of our token. Config.TTL is the
-// lifetime to ask for; Config.ID and Current play no part.
+// Parent has a downstream server's issuers signed by another Chancery server, whose config must list the token's
+// identity. Config.TTL is the requested lifetime; Config.ID and Current are not used.
 type Parent struct{ client *Client }
 
 // NewParent returns a parent.
 func NewParent(c Config) *Parent {
-	c.Current = nil // a certificate is not enough there
+	c.Current = nil // the parent requires a token
 	return &Parent{New(c)}
 }
 
-// Sign has a request (PKCS#10, DER) signed, and returns the issuing certificate first. What it returns is not verified.
+// Sign submits a PKCS #10 request in DER. It returns the unverified chain, the new issuer's certificate first.
 func (p *Parent) Sign(ctx context.Context, csr []byte) ([]*x509.Certificate, error) {
 	c := p.client
 	if c.config.Token == nil {

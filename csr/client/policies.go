@@ -19,44 +19,41 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// This file owns which workload an agent asks its servers to send policies for, what became of those that came, and the last good ones, over
-// restarts (decision D26).
-//
-// It refuses to take silence for a word: what was said stands until something else is said. It refuses what is of another workload, what cannot be
-// read, what whoever enforces it cannot, and what is older than what another server has said; and says so to the servers.
-
 const (
 	policiesFormat  = 1
 	maxPoliciesFile = policy.MaxSetBytes + 64<<10
-	maxRejections   = 5    // as servers read them,
+	maxRejections   = 5    // the server's limits
 	maxWhy          = 1000 // bytes
 	maxResource     = 320
-	// policyReportInterval is how often at most it is said what has become of policies: a rollout is many changes.
+	// policyReportInterval is the minimum time between two reports on enforcement. It coalesces the many changes of a
+	// rollout.
 	policyReportInterval = 250 * time.Millisecond
-	// policiesSaveInterval is how often the file is written at most.
+	// policiesSaveInterval is the minimum time between two writes of the file.
 	policiesSaveInterval = time.Second
 )
 
-// PolicyState is what has become of the policies that are enforced.
+// PolicyState is the state of enforcement.
 type PolicyState struct {
-	// Taken is what Enforce returned for the newest policies that all who enforce them have; 0 if there are none.
+	// Taken is the number that Enforce returned for the newest set that all consumers have, or 0.
 	Taken      uint64
 	Consumers  int
 	Rejections []*chanceryv1.PolicyRejection // of the newest policies; their generation is filled in
 }
 
-// PolicyConfig says whose policies they are.
+// PolicyConfig configures a PolicyTable.
 type PolicyConfig struct {
-	File     string // empty: in memory alone
+	File     string // empty: memory only
 	Workload policy.Workload
-	// Enforce has policies enforced, and returns a number that grows, for State. An error refuses them: those before stand.
+	// Enforce applies a set and returns an increasing number, for State. An error rejects the set, and the previous one
+	// stays in effect.
 	Enforce func(*policy.Set) (number uint64, err error)
-	// State returns what has become of them, and a channel that is closed when that is something else. It does not block.
+	// State returns the state of enforcement, and a channel that is closed when it changes. It must not block.
 	State  func() (PolicyState, <-chan struct{})
 	Logger *slog.Logger // nil: nothing is logged
 }
 
-// PolicyTable is safe for concurrent use.
+// PolicyTable is the table for the policies of one workload. It rejects a set that is invalid, is for another workload,
+// cannot be enforced or is older than another server's, and reports that to the server. It is safe for concurrent use.
 type PolicyTable struct {
 	config PolicyConfig
 	file   tableFile
@@ -64,17 +61,17 @@ type PolicyTable struct {
 	mu       sync.Mutex // guards all below
 	workload policy.Workload
 	key      string
-	set      *policy.Set    // that is enforced; nil for none
-	number   uint64         // that Enforce gave it
-	ours     bool           // it came from the server that is talked to
-	taken    uint64         // generation, of that server, that all have; 0 for none
-	refused  *PolicyRefused // what came last, if it was; nil if it was not
-	asks     signal         // closed when something else is to be said
-	known    readings       // of the set, and of those before
-	older    *waits         // what came last, if it was refused as older; else nil
-	waited   time.Duration  // of olderGrace, before older.from
-	waits    chan struct{}  // full when older is something else
-	wake     chan struct{}  // full when Run should look
+	set      *policy.Set    // in effect; nil for none
+	number   uint64         // from Enforce, for set
+	ours     bool           // set came from the current server
+	taken    uint64         // that server's generation that all consumers have, or 0
+	refused  *PolicyRefused // the last set, if it was rejected
+	asks     signal         // the result of Asked has changed
+	known    readings       // highest resource versions of the accepted sets
+	older    *waits         // the last set, if it was rejected as older
+	waited   time.Duration  // part of olderGrace used before older.from
+	waits    chan struct{}  // signals that older has changed
+	wake     chan struct{}  // signals Run to save
 }
 
 // PolicyRefused is a set that was refused, and why.
@@ -83,14 +80,15 @@ type PolicyRefused struct {
 	Why        string
 }
 
-// policiesFile is what is kept.
+// policiesFile is the stored format.
 type policiesFile struct {
 	Format   int             `json:"format"`
 	Set      json.RawMessage `json:"set"`
-	Readings []reading       `json:"readings,omitempty"` // how far it was read, at the least
+	Readings []reading       `json:"readings,omitempty"` // lower bounds of the set's resource versions
 }
 
-// OpenPolicies reads what was kept, and has it enforced. What cannot be read, or is of another workload, is as good as nothing.
+// OpenPolicies loads the cache file and enforces its set. A file that is unreadable or for another workload is logged
+// and ignored.
 func OpenPolicies(c PolicyConfig) *PolicyTable {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -106,7 +104,7 @@ func OpenPolicies(c PolicyConfig) *PolicyTable {
 	return t
 }
 
-// load has what was kept enforced.
+// load enforces the cached set.
 func (t *PolicyTable) load(data []byte) error {
 	set, known, err := t.parse(data)
 	if err != nil {
@@ -132,7 +130,7 @@ func (t *PolicyTable) parse(data []byte) (*policy.Set, readings, error) {
 	return set, known, err
 }
 
-// read reads a set, which must be for the own workload.
+// read decodes a set, which must be for this table's workload.
 func (t *PolicyTable) read(data []byte) (*policy.Set, error) {
 	set, err := policy.DecodeSet(data)
 	if err != nil {
@@ -148,7 +146,7 @@ func (t *PolicyTable) read(data []byte) (*policy.Set, error) {
 	return set, nil
 }
 
-// keyOf is the same for what has the same policies.
+// keyOf returns the same key for workloads that get the same policies.
 func keyOf(w policy.Workload) string {
 	w.Name = ""
 	if len(w.Labels) == 0 {
@@ -156,13 +154,14 @@ func keyOf(w policy.Workload) string {
 	}
 	data, err := json.Marshal(&w)
 	if err != nil {
-		data = []byte(fmt.Sprint(w)) // strings and maps of strings are always JSON
+		data = []byte(fmt.Sprint(w)) // unreachable: strings and maps of strings always marshal
 	}
 	sum := sha256.Sum256(data)
 	return hex.EncodeToString(sum[:16])
 }
 
-// SetWorkload says that the workload has other labels. What is enforced stands until a server has said what counts for it now.
+// SetWorkload changes the workload's labels. The current set stays in effect until a server sends one for the new
+// labels.
 func (t *PolicyTable) SetWorkload(w policy.Workload) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -173,21 +172,22 @@ func (t *PolicyTable) SetWorkload(w policy.Workload) {
 	t.forget()
 }
 
-// Leave says that the server is talked to no longer. What is enforced stands; the generations of the next server are its own.
+// Leave records that the stream has closed. The current set stays in effect; the next server numbers its own
+// generations.
 func (t *PolicyTable) Leave() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.forget()
 }
 
-// forget drops what is known of the server's last word. mu is held.
+// forget drops the state of the server's last update. The caller holds mu.
 func (t *PolicyTable) forget() {
 	t.ours, t.taken, t.refused = false, 0, nil
 	t.stopWaiting()
 	t.asks.notify()
 }
 
-// Asked returns what is asked for and what has become of it, and a channel that is closed when that is something else.
+// Asked returns the subscription with its report, and a channel that is closed when that changes.
 func (t *PolicyTable) Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
 	state, _ := t.config.State()
 	t.mu.Lock()
@@ -223,10 +223,10 @@ func (t *PolicyTable) Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
 	return []*chanceryv1.PolicyWorkload{w}, t.asks.wait()
 }
 
-// settle notes which generation all who enforce policies have, and returns it. mu is held.
+// settle updates and returns the generation that all consumers have. The caller holds mu.
 func (t *PolicyTable) settle(s *PolicyState) uint64 {
 	switch {
-	case s.Taken == 0: // somebody has none, or there is nobody
+	case s.Taken == 0: // a consumer has no policies, or there are no consumers
 		t.taken = 0
 	case t.ours && s.Taken >= t.number:
 		t.taken = t.set.Generation
@@ -234,7 +234,7 @@ func (t *PolicyTable) settle(s *PolicyState) uint64 {
 	return t.taken
 }
 
-// Take takes over what a server says.
+// Take applies a server's update.
 func (t *PolicyTable) Take(all []*chanceryv1.PolicySet) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -243,9 +243,9 @@ func (t *PolicyTable) Take(all []*chanceryv1.PolicySet) {
 	}
 }
 
-// take takes a set, or refuses it. mu is held.
+// take accepts or rejects a set. The caller holds mu.
 func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
-	if s.GetKey() != t.key { // that was a while ago
+	if s.GetKey() != t.key { // for earlier labels
 		return
 	}
 	defer t.asks.notify()
@@ -287,16 +287,16 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 	}
 	t.set, t.number, t.ours, t.refused, t.known = set, number, true, nil, known
 	t.stopWaiting()
-	// A server that cannot read still has what was there before a restore: its word is no sign that there was none.
+	// A server with a failing watch still has the data from before a restore, so its set does not rule one out.
 	if anyway != nil || !slices.ContainsFunc(s.GetReadings(), (*chanceryv1.PolicyReading).GetFailing) {
 		t.waited = 0
 	}
 }
 
-// refuse notes why a set is not taken. mu is held.
+// refuse records why a set was rejected. The caller holds mu.
 func (t *PolicyTable) refuse(generation uint64, err error) {
 	if !asOlder(err) {
-		t.stopWaiting() // the server has said something else since
+		t.stopWaiting() // this set supersedes the waiting one
 	}
 	if t.refused == nil || t.refused.Why != err.Error() {
 		level := slog.LevelError
@@ -309,24 +309,24 @@ func (t *PolicyTable) refuse(generation uint64, err error) {
 	t.refused = &PolicyRefused{generation, err.Error()}
 }
 
-// same reports whether two sets differ by nothing but their generation.
+// same reports whether two sets differ only in their generation.
 func same(a, b *policy.Set) bool {
 	x, y := *a, *b
 	x.Generation, y.Generation = 0, 0
 	return reflect.DeepEqual(&x, &y)
 }
 
-// PolicyStatus is what is known, for people.
+// PolicyStatus is the table's state, for display.
 type PolicyStatus struct {
 	Workload policy.Workload
 	Set      *policy.Set    // nil: nothing is known
-	Said     bool           // by the server that is talked to now
-	Refused  *PolicyRefused // nil: the last word was taken
+	Said     bool           // Set came from the current server
+	Refused  *PolicyRefused // nil if the last set was accepted
 	Older    bool           // it was refused as older
 	State    PolicyState
 }
 
-// Status returns what is known.
+// Status returns the table's state.
 func (t *PolicyTable) Status() PolicyStatus {
 	state, _ := t.config.State()
 	t.mu.Lock()
@@ -334,12 +334,12 @@ func (t *PolicyTable) Status() PolicyStatus {
 	return PolicyStatus{Workload: t.workload, Set: t.set, Said: t.ours, Refused: t.refused, Older: t.older != nil, State: state}
 }
 
-// Run keeps the file, and has servers told what becomes of policies, until ctx ends.
+// Run saves the file and reports the state of enforcement to servers, until ctx is canceled.
 func (t *PolicyTable) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for changed := (<-chan struct{})(nil); ctx.Err() == nil; pause(ctx, policyReportInterval, changed) {
-			_, changed = t.config.State() // before it is said, so that nothing falls between
+			_, changed = t.config.State() // before the report, so that no change is missed
 			t.mu.Lock()
 			t.asks.notify()
 			t.mu.Unlock()
@@ -368,14 +368,14 @@ func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 	}
 }
 
-// save writes the file if it lacks something. What cannot be written counts in memory, and is tried again.
+// save writes unsaved changes, and schedules a retry if that fails.
 func (t *PolicyTable) save() {
 	if !t.file.flush(t.snapshot) {
 		t.requestSave()
 	}
 }
 
-// look has Run save what there is. mu is held.
+// requestSave wakes Run.
 func (t *PolicyTable) requestSave() {
 	select {
 	case t.wake <- struct{}{}:

@@ -21,28 +21,31 @@ const (
 	maxCluster  = 253
 	maxKind     = 63
 
-	// olderGrace is for how long policies that were read less far than others are refused of servers that can read them: an API server that was restored
-	// from a backup, or replaced by another, has lower revisions for good. It is added up over those servers, by the monotonic clock, and anew after a restart.
-	// Without a server, or with one that cannot read them, it does not run: nothing says then that there is nothing newer.
+	// olderGrace is how long sets with lower resource versions are rejected from servers whose watch works. It is
+	// finite because an API server that was restored from a backup, or replaced, has lower versions permanently. The
+	// time adds up across such servers, because an agent leaves each after a few minutes, and starts again after a
+	// restart. It does not run without a server or while the server's watch is failing; otherwise every agent would
+	// accept stale policies ten minutes into an outage.
 	olderGrace = 10 * time.Minute
-	// olderSettles is how long the server of the moment must have had nothing newer then: one that is a moment behind has it by that time.
+	// olderSettles is the minimum wait on the current server. One that is only slightly behind catches up in that time.
 	olderSettles = 30 * time.Second
 )
 
-// place is where policies are read: a kind of a cluster.
+// revisionKey identifies a watch. Versions are compared per cluster and kind: with a single number, a server whose
+// watch of one kind hangs would look current because of another kind.
 type revisionKey struct{ cluster, kind string }
 
-// readings are how far policies were read, as the highest resourceVersion. They are not changed once they are there.
+// readings holds the highest resourceVersion observed by each watch. It is immutable.
 type readings map[revisionKey]uint64
 
-// reading is one of them in the file.
+// reading is the stored form of one entry of readings.
 type reading struct {
 	Cluster  string `json:"cluster"`
 	Kind     string `json:"kind"`
 	Revision uint64 `json:"revision"`
 }
 
-// check reports what is wrong with a reading.
+// check validates a reading that is about to be added to all.
 func (r *reading) check(all readings) error {
 	at := revisionKey{r.Cluster, r.Kind}
 	switch _, twice := all[at]; {
@@ -58,7 +61,7 @@ func (r *reading) check(all readings) error {
 	return nil
 }
 
-// fileReadings reads those of a file.
+// fileReadings validates the readings of a cache file.
 func fileReadings(kept []reading) (readings, error) {
 	all := readings{}
 	for i := range kept {
@@ -70,7 +73,7 @@ func fileReadings(kept []reading) (readings, error) {
 	return all, nil
 }
 
-// updateReadings reads those of a server.
+// updateReadings validates the readings of a server's update.
 func updateReadings(said []*chanceryv1.PolicyReading) (readings, error) {
 	all := readings{}
 	for _, s := range said {
@@ -83,7 +86,7 @@ func updateReadings(said []*chanceryv1.PolicyReading) (readings, error) {
 	return all, nil
 }
 
-// list returns them in order, for a file.
+// list returns the readings in their stored form, sorted.
 func (r readings) list() (all []reading) {
 	for _, at := range slices.SortedFunc(maps.Keys(r), func(x, y revisionKey) int {
 		return cmp.Or(strings.Compare(x.cluster, y.cluster), strings.Compare(x.kind, y.kind))
@@ -93,7 +96,8 @@ func (r readings) list() (all []reading) {
 	return all
 }
 
-// with returns them after a set was taken: of each the higher one, or, of a set that was taken though it is older, what that says.
+// with returns the readings after a set was accepted: the higher value of each, or the set's own if it was accepted
+// although it is older.
 func (r readings) with(said readings, anyway bool) readings {
 	next := maps.Clone(r)
 	if next == nil {
@@ -104,20 +108,20 @@ func (r readings) with(said readings, anyway bool) readings {
 			next[at] = n
 		}
 	}
-	if len(next) > maxReadings { // what is not said any more was of clusters that are followed no longer
+	if len(next) > maxReadings { // the others are from clusters that are no longer watched
 		return said
 	}
 	return next
 }
 
-// older is the refusal of a set that was read less far than the one that is enforced.
+// older is the error for a set with lower resource versions than the one in effect.
 type older struct {
-	lower   []*chanceryv1.PolicyReading // how far that was
-	said    []uint64                    // and the set
-	failing bool                        // the server cannot read some of them now
+	lower   []*chanceryv1.PolicyReading // the versions of the set in effect
+	said    []uint64                    // those of the rejected set
+	failing bool                        // one of the server's watches is failing
 }
 
-// Error names the first.
+// Error describes the first lower version.
 func (o *older) Error() string {
 	text := fmt.Sprintf(
 		"the policies are older than the current ones: the server has read %s of cluster %q up to revision "+
@@ -136,12 +140,12 @@ func (o *older) Error() string {
 type waits struct {
 	set *chanceryv1.PolicySet
 	why *older
-	// from is since when the server of the moment has had nothing newer though it reads; zero if it does not.
+	// from is when the current server, with a working watch, began to be behind. It is zero if the watch is failing.
 	from time.Time
 }
 
-// compare returns why a set is older than what is enforced; nil if it is not. What says the same is not older, however far it was read: a server that has
-// seen nothing new for long may have read less far than one that has just begun. mu is held.
+// compare returns why a set is older than the one in effect, or nil. Equal content is never older, because a healthy
+// watch that saw no changes can have a lower version than one that has just listed. The caller holds mu.
 func (t *PolicyTable) compare(set *policy.Set, said []*chanceryv1.PolicyReading) *older {
 	if t.set == nil {
 		return nil
@@ -160,7 +164,8 @@ func (t *PolicyTable) compare(set *policy.Set, said []*chanceryv1.PolicyReading)
 	return o
 }
 
-// wait keeps a set that is older until the server says something else, or its time has come; then it returns false. mu is held.
+// wait holds an older set until the server sends another. It returns false once the grace period is over. The caller
+// holds mu.
 func (t *PolicyTable) wait(s *chanceryv1.PolicySet, why *older) bool {
 	now := time.Now()
 	from := now
@@ -182,7 +187,7 @@ func (t *PolicyTable) wait(s *chanceryv1.PolicySet, why *older) bool {
 	return true
 }
 
-// end is when the set that waits is taken though it is older; zero for never. mu is held.
+// end returns when the waiting set is accepted although it is older, or zero for never. The caller holds mu.
 func (t *PolicyTable) end() time.Time {
 	if t.older == nil || t.older.from.IsZero() {
 		return time.Time{}
@@ -190,7 +195,7 @@ func (t *PolicyTable) end() time.Time {
 	return t.older.from.Add(max(olderGrace-t.waited, olderSettles))
 }
 
-// stopWaiting drops the set that waits, if there is one; the time that it has waited counts for the next. mu is held.
+// stopWaiting drops the waiting set, if any. Its wait counts toward the next one's. The caller holds mu.
 func (t *PolicyTable) stopWaiting() {
 	if t.older != nil && !t.older.from.IsZero() {
 		t.waited += time.Since(t.older.from)
@@ -198,7 +203,7 @@ func (t *PolicyTable) stopWaiting() {
 	t.older = nil
 }
 
-// relent takes the set that waits once its time has come, until ctx ends.
+// acceptAfterGrace accepts the waiting set when its grace period is over. It runs until ctx is canceled.
 func (t *PolicyTable) acceptAfterGrace(ctx context.Context) {
 	for {
 		t.mu.Lock()
@@ -222,23 +227,25 @@ func (t *PolicyTable) acceptAfterGrace(ctx context.Context) {
 	}
 }
 
-// Older reports whether what the server of the moment says is refused since another one has read more.
+// Older reports whether the current server's set was rejected as older than another server's.
 func (t *PolicyTable) Older() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.older != nil
 }
 
-// asOlder reports whether a refusal is that.
+// asOlder reports whether a set was rejected as older.
 func asOlder(err error) bool {
 	_, is := errors.AsType[*older](err)
 	return is
 }
 
-// alike reports whether the objects of a kind say the same in two sets. What else is in them comes from elsewhere: the mesh, and keys that servers fetch.
+// alike reports whether two sets have the same objects of a kind. It ignores the mesh config and fetched keys, which
+// have other sources.
 //
-// Where the workload's labels changed between them, only the objects count that select it both times: others come and go by the labels, however far they
-// were read. Modes of mTLS do not say what selects them, so there it is enough that no port stops being STRICT.
+// If the workload's labels changed, only the objects that select both label sets are compared, because the others come
+// and go with the labels. mTLS modes do not record their selectors, so for them it is enough that no port stops being
+// STRICT.
 func alike(before, now *policy.Set, kind string) bool {
 	x, y := objectsOf(before, kind, now.Workload.Labels), objectsOf(now, kind, before.Workload.Labels)
 	if !maps.Equal(before.Workload.Labels, now.Workload.Labels) && asStrict(x.peer, y.peer) {
@@ -260,14 +267,14 @@ func asStrict(before, now policy.PeerModes) bool {
 	return before.Mode != policy.Strict || now.Mode == policy.Strict
 }
 
-// objects are those of a kind in a set, by name.
+// objects holds a set's objects of one kind, sorted by name.
 type objects struct {
-	authorizations []*policy.Authorization // one that is not valid is among these, whatever its kind
+	authorizations []*policy.Authorization // includes invalid objects of any kind
 	requests       []policy.RequestAuthentication
 	peer           policy.PeerModes
 }
 
-// objectsOf returns those that select the other labels as well.
+// objectsOf returns the objects of a kind that also select the other labels.
 func objectsOf(s *policy.Set, kind string, other map[string]string) (o objects) {
 	all := !slices.Contains([]string{istio.KindPeer, istio.KindRequest, istio.KindAuthorization}, kind)
 	for _, a := range s.Authorizations {

@@ -14,16 +14,16 @@ import (
 // jitter spreads the reconnections of a fleet whose server came back.
 const jitter = 0.5
 
-// pacing spaces the tries of Sync.
+// pacing computes the delays between Sync's reconnections.
 type pacing struct {
 	failures int
-	told     bool // that the server does not know Sync
+	told     bool // it was logged that the server does not support Sync
 }
 
-// after returns how long to wait after a stream that has lived for a while, and what to say; nothing if it was said, or if
-// the server sent the agent on its way, as it does before it stops and with each stream that has grown old.
+// after returns the delay before the next stream, and a warning to log. There is no warning if it would be a repeat, or
+// if the server closed the stream normally, as it does on shutdown and at the maximum age.
 func (p *pacing) after(err error, lived time.Duration) (wait time.Duration, say string) {
-	if status.Code(err) == codes.Unimplemented { // an older server: that is no trouble, and no news the second time
+	if status.Code(err) == codes.Unimplemented { // an older server; warn once
 		if !p.told {
 			say = "the server does not support Sync; revocations will not reach this agent"
 		}
@@ -48,7 +48,7 @@ func (p *pacing) after(err error, lived time.Duration) (wait time.Duration, say 
 		return wait, ""
 	case errors.Is(err, errDistrusted):
 		return wait, ""
-	case isGoAway(err): // nobody said when to come, and all may be told at once
+	case isGoAway(err): // there is no retry hint, and all agents may be disconnected at once
 		return wait + mrand.N(moveSpread), ""
 	}
 	return wait, "not connected to the server; keeping the last good roots and CRLs"

@@ -15,28 +15,24 @@ import (
 	"time"
 )
 
-// This file owns where the servers are that a call may go to, and in which order it tries them.
-//
-// It refuses to remember what it was told by a name for longer than a call, and to give up on a server for good.
-
 const (
-	// lookupTime bounds the lookup of all names; once there is one address, others are waited for no longer than lookupMore.
+	// lookupTime limits the lookup of all names. After the first address, lookupMore limits the wait for the others.
 	lookupTime = 3 * time.Second
 	lookupMore = 500 * time.Millisecond
-	// avoidTime is how long a server comes last that failed, was busy or sent the caller away.
+	// avoidTime is how long a server is tried last after it failed, was busy or closed the stream.
 	avoidTime = 15 * time.Second
 
-	maxAddresses = 64 // that are considered
-	maxTries     = 8  // of one call
+	maxAddresses = 64 // per name
+	maxTries     = 8  // per call
 )
 
-// Address is where a server may be.
+// Address is a resolved server address.
 type Address struct {
 	Name string // host:port as configured, which the TLS handshake names
 	Addr string // IP:port, or name if a proxy looks it up
 }
 
-// String names the server, and where it is if that is not in the name.
+// String returns the server's name, and its address if that differs.
 func (a Address) String() string {
 	if a.Name == a.Addr {
 		return a.Addr
@@ -44,13 +40,14 @@ func (a Address) String() string {
 	return a.Name + " at " + a.Addr
 }
 
-// ViaProxy reports whether the environment wants a proxy for a server, which is then gRPC's affair, and the lookup the proxy's.
+// ViaProxy reports whether the environment configures a proxy for a server. gRPC then dials it, and the proxy resolves
+// the name.
 func ViaProxy(name string) bool {
 	proxy, err := http.ProxyFromEnvironment(&http.Request{URL: &url.URL{Scheme: "https", Host: name}})
 	return err != nil || proxy != nil
 }
 
-// Servers finds the servers for each call anew.
+// Servers resolves and orders the servers for each call. It caches no lookup, and never excludes a server permanently.
 type Servers struct {
 	Names    []string
 	Resolver *net.Resolver // nil = net.DefaultResolver
@@ -72,7 +69,7 @@ func lookup(ctx context.Context, r *net.Resolver, name string) ([]Address, error
 	if err != nil {
 		return nil, err
 	}
-	// Before it is cut: where there are more, none should be left out for ever.
+	// Shuffle before truncating, so that no address is always left out.
 	mrand.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
 	var out []Address
 	for _, h := range hosts[:min(len(hosts), maxAddresses)] {
@@ -81,8 +78,8 @@ func lookup(ctx context.Context, r *net.Resolver, name string) ([]Address, error
 	return out, nil
 }
 
-// Find returns the addresses of all names, in the order in which a call should try them: at random, so that a fleet spreads
-// itself over the servers that there are now, and last those that are avoided. The failures are those of lookups.
+// Find returns the addresses of all names in the order to try them: random, so that a fleet spreads over the current
+// servers, with avoided ones last. It also returns the failed lookups.
 func (s *Servers) Find(ctx context.Context) ([]Address, Failures) {
 	type found struct {
 		name string
@@ -125,7 +122,7 @@ func (s *Servers) Find(ctx context.Context) ([]Address, Failures) {
 	return s.order(out), failed
 }
 
-// order shuffles, puts those that are avoided last, and leaves out what is too many or there twice.
+// order shuffles the addresses, puts avoided ones last, and drops duplicates and any beyond maxTries.
 func (s *Servers) order(all []Address) []Address {
 	mrand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	s.mu.Lock()
@@ -143,12 +140,12 @@ func (s *Servers) order(all []Address) []Address {
 		}
 		seen[a.Addr] = true
 	}
-	slices.SortStableFunc(bad, func(a, b Address) int { return s.avoid[a.Addr].Compare(s.avoid[b.Addr]) }) // the longest ago first
+	slices.SortStableFunc(bad, func(a, b Address) int { return s.avoid[a.Addr].Compare(s.avoid[b.Addr]) }) // oldest failure first
 	out := append(good, bad...)
 	return out[:min(len(out), maxTries)]
 }
 
-// Note remembers for a while whether a server should come last.
+// Note records whether a server should be tried last for a while.
 func (s *Servers) Note(a Address, bad bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -170,23 +167,23 @@ func (s *Servers) Note(a Address, bad bool) {
 	}
 }
 
-// Avoids reports whether a server comes last for a while.
+// Avoids reports whether a server is currently tried last.
 func (s *Servers) Avoids(a Address) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return time.Now().Before(s.avoid[a.Addr])
 }
 
-// Failure is what one server said, or did not.
+// Failure is the error from one server.
 type Failure struct {
 	Who string
 	Err error
 }
 
-// Failures are those of one call.
+// Failures holds the errors of one call.
 type Failures []Failure
 
-// Error names each server and what was wrong with it.
+// Error names each server and its error.
 func (f Failures) Error() string {
 	var all []string
 	for _, x := range f {
@@ -207,15 +204,15 @@ func (f Failures) Unwrap() []error {
 	return all
 }
 
-// Untrusted is the error of a server whose certificate no known root vouches for: this agent, or the server, has missed a change of
-// roots.
+// Untrusted is the error for a server whose certificate is not under a known root: the agent or the server has missed a
+// change of roots.
 type Untrusted struct {
 	Err   error  // of the call
 	Cause error  // of the verification
-	File  string // what to call the place of the known roots
+	File  string // names the source of the known roots
 }
 
-// Error says what to do.
+// Error includes the remedy.
 func (u *Untrusted) Error() string {
 	file := u.File
 	if file == "" {

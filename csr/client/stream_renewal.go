@@ -10,14 +10,14 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// showing is what a call goes by.
+// callCredentials are the credentials of one call.
 type callCredentials struct {
 	own   *trust.Identity // nil for none
 	token string          // "" for none
 }
 
-// standing returns the connection of the stream, if the server asked over it for the SVID in use to be replaced; else nil. Without a
-// token the certificate that a connection shows says who calls: there it may be an older one.
+// streamConnection returns the stream's connection if the server requested the renewal of the current SVID, or else
+// nil. The call needs a token, because the connection's client certificate may be an older one.
 func (c *Client) streamConnection(who callCredentials) *Connection {
 	if who.own == nil || who.token == "" {
 		return nil
@@ -29,10 +29,10 @@ func (c *Client) streamConnection(who callCredentials) *Connection {
 	return s
 }
 
-// callOverStream has the server of the stream do something over that connection. It settles the matter if there is an answer that
-// another connection would not change; else the call goes on as if nothing had been tried, and that server comes last.
+// callOverStream runs a call on the stream's connection. The result is settled if another connection would not change
+// it. Otherwise the caller proceeds as usual, and a server that failed is tried last.
 func (c *Client) callOverStream(ctx context.Context, s *Connection, do func(context.Context, *grpc.ClientConn, attempt) error) (settled bool, err error) {
-	// Where there are others, a server that hangs holds the call up for no longer than one that takes no connection.
+	// With several servers, one that hangs delays the call no longer than one that is unreachable.
 	most := connectTime
 	if s.Only {
 		most = answerTime
@@ -44,7 +44,7 @@ func (c *Client) callOverStream(ctx context.Context, s *Connection, do func(cont
 	switch {
 	case err == nil:
 		return true, nil
-	case refused && !retryable(err) && r.Code != codes.Unauthenticated: // the newest SVID may do where a token does not
+	case refused && !retryable(err) && r.Code != codes.Unauthenticated: // the newest SVID may work where the token does not
 		c.servers.Note(s.To, avoids(err))
 		return true, err
 	case retryable(err):

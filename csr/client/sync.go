@@ -28,69 +28,69 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// How Sync spaces its tries, and what it bounds.
+// Timings and limits of Sync.
 const (
 	firstBackoff = 500 * time.Millisecond
 	maxBackoff   = time.Minute
 	// outageFailures caps the backoff at 4 s while no server is available. With jitter and a dial that times out, an
 	// agent reconnects within 10 s of a server's return.
 	outageFailures = 3
-	// steady is how long a stream must have lived for the next try to come soon.
+	// steady is how long a stream must stay open to reset the backoff.
 	steady = 10 * time.Second
-	// withoutSync is how long Sync leaves a server alone that does not know it.
+	// withoutSync is the retry delay for a server that does not support Sync.
 	withoutSync = 10 * time.Minute
-	// moveSpread bounds the pause before the next stream where the connection ended with a GOAWAY.
+	// moveSpread bounds the random delay after a GOAWAY.
 	moveSpread = 5 * time.Second
-	// firstUpdate bounds the wait for the first update of a stream, which comes at once.
+	// firstUpdate is the timeout for a stream's first update, which the server sends at once.
 	firstUpdate = 30 * time.Second
 
-	// catchUp is how long a server may take until it has the CRLs that another had already.
+	// catchUp is how long a server may take to get the CRLs that another already had.
 	catchUp = 30 * time.Second
 
-	// behindTime is how long at the least a stream stays with a server that has older roots or CRLs than another. One that is cut
-	// off from its store would keep its agents from a rotation, and from revocations, until the stream grows old.
+	// behindTime is the minimum time before leaving a server that has older data than another. One that is cut off from
+	// its store would otherwise withhold rotations and revocations until the stream's maximum age.
 	behindTime = 2 * time.Minute
 
-	// leaveSpread bounds the pause before a stream ends whose server is vouched for no longer: a whole fleet sees it at once.
+	// leaveSpread bounds the random delay before leaving a server that is no longer trusted, which a whole fleet
+	// notices at once.
 	leaveSpread = time.Minute
 
-	// reportInterval is how often it is looked whether what is reported has changed.
+	// reportInterval is how often the report is checked for changes.
 	reportInterval = 10 * time.Second
 
-	// consumersInterval is how often it is said at the most what has changed of consumers alone.
+	// consumersInterval is the minimum time between two reports that differ only in their consumers.
 	consumersInterval = time.Second
 	// nodeReportInterval is the minimum time between two reports of a node agent. Each covers all pods, and a server
 	// reads five a second.
 	nodeReportInterval = 200 * time.Millisecond
-	// maxWithin bounds what a server may give as time to replace SVIDs.
+	// maxWithin limits the window of a reissue request.
 	maxWithin = time.Hour
 
 	maxServed     = 1000
-	maxBatchBytes = 4 << 20 // and as much each of policies and pods
+	maxBatchBytes = 4 << 20 // each for naming, policies and pods
 	maxUpdate     = trust.MaxCRLBytes + trust.MaxSignedBundle + trust.MaxSignedFederation + 3*maxBatchBytes + 1<<20
 	readsKin      = 1    // the bit of SyncRequest.reads
 	maxNames      = 20   // of unknown trust domains, and of former ones
-	maxMark       = 64   // bytes of a document mark's MAC
-	maxRefusal    = 1024 // bytes of a reason that the server is told
+	maxMark       = 64   // bytes of a high-water mark's MAC
+	maxRefusal    = 1024 // bytes of a rejection reason
 )
 
-// SyncConfig says what Sync reports and whom it tells.
+// SyncConfig holds the callbacks of Sync.
 type SyncConfig struct {
 	// Served returns the SVIDs that are served now and a channel that is closed when that changes. It does not block.
 	Served func() ([]*trust.Identity, <-chan struct{})
-	// NotEnforcing tells which consumers take no notice of CRLs, and why; at most 20 texts count, of 200 bytes each. It is
-	// asked again from time to time. May be nil.
+	// NotEnforcing describes the consumers that ignore CRLs, in at most 20 lines of 200 bytes. It is polled. Optional.
 	NotEnforcing func() []string
-	// Apply takes roots and CRLs over; both were verified on their own. An error refuses them, and is told to the server. What was
-	// refused is tried again from time to time, and once what is served has changed.
+	// Apply installs verified roots and CRLs. An error rejects them and is reported to the server. A rejected update is
+	// retried periodically, and when the served SVIDs change.
 	Apply func(*trust.Bundle) error
-	// Consumers tells what is known of those who are served (decision D1), and a channel that is closed when that changes. It
-	// does not block. May be nil.
+	// Consumers returns the state of the agent's consumers, and a channel that is closed when it changes. It must not
+	// block. Optional.
 	Consumers func() (*chanceryv1.ConsumersState, <-chan struct{})
-	// Names tells of which foreign trust domains roots are missing, and which names are asked for of trust domains that the own one was
-	// before, or is about to leave. It does not block. May be nil.
+	// Names returns the federated trust domains whose roots are missing, and the requested names in trust domains that
+	// the CA has left or is leaving. It must not block. Optional.
 	Names func() (unknown, former []string)
-	// Reissue is told which issuers' SVIDs should be replaced within a time; again and again while that is so. May be nil.
+	// Reissue is called, repeatedly, while the SVIDs of these issuers should be replaced within a time. Optional.
 	Reissue func(issuers [][]byte, within time.Duration)
 	// Connected is called when a stream delivers its first update. Optional.
 	Connected func()
@@ -118,9 +118,9 @@ func (c *Client) Restore(u *chanceryv1.SyncUpdate) (*trust.Bundle, error) {
 	return bundle, nil
 }
 
-// Sync keeps roots and CRLs as the server has them, over a stream that it opens again whenever it ends, until ctx ends.
-// An update that fails any check is refused as a whole: the last good one stays. A server that does not know Sync is
-// asked again from time to time.
+// Sync keeps roots, CRLs and resources up to date until ctx is canceled, reconnecting whenever the stream closes. Roots
+// and CRLs that fail any check are rejected together, and the last good ones stay in effect. A server that does not
+// support Sync is retried occasionally.
 func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 	var p pacing
 	warnings := rate.NewLimiter(rate.Every(time.Minute), 10)
@@ -144,8 +144,7 @@ func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 	return nil
 }
 
-// syncOnce opens one stream, with the credentials of this moment, and follows it to its end. Another server is tried only
-// while there is no stream that has brought anything.
+// syncOnce runs one stream with the current credentials. It fails over only before the first update.
 func (c *Client) syncOnce(ctx context.Context, s SyncConfig) error {
 	return c.ask(ctx, func(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
 		began, err := c.follow(ctx, conn, s, t)
@@ -156,32 +155,32 @@ func (c *Client) syncOnce(ctx context.Context, s SyncConfig) error {
 	})
 }
 
-// talk is one stream.
+// syncStream is the state of one Sync stream.
 type syncStream struct {
 	*Client
 	config SyncConfig
 	stream grpc.BidiStreamingClient[chanceryv1.SyncRequest, chanceryv1.SyncUpdate]
 	opened time.Time
 	types  []resourceType
-	known  logs // that were seen before
+	known  logs // checkpoints seen before
 
-	state, sent *chanceryv1.SyncRequest // what is to be said, and what was said last; nil before
+	state, sent *chanceryv1.SyncRequest // the next request, and the last one sent or nil
 	sentAt      time.Time
 	newest      uint64                 // generation of the bundle that was applied last
-	open        *chanceryv1.SyncUpdate // that was refused or put off last; nil if it was not
-	why         string                 // that was said of it last
+	open        *chanceryv1.SyncUpdate // the last update, if it was rejected or deferred
+	why         string                 // the reason last logged for it
 	reissue     *chanceryv1.Reissue    // of the last update
 	older       bool                   // the last update was older than what another server has sent
-	behind      time.Time              // since when that, or what answers have brought, is newer than what this stream brings; zero: it is not
-	timeout     time.Duration          // with that
-	leave       func()                 // makes the connection unknown to other calls; nil before the first update
+	behind      time.Time              // since when the server has been stale; zero if it is not
+	timeout     time.Duration          // how long to stay with a stale server
+	leave       func()                 // withdraws the active connection; nil before the first update
 	unwatch     func()                 // stops watching the subscriptions of the last request
-	verified    *trust.Bundle          // that the server's certificate was last held against; nil: none
-	foreign     string                 // what was wrong last with what was said of foreign trust domains
-	distrusted  <-chan time.Time       // ends the stream, whose server is vouched for no longer; nil for none
+	verified    *trust.Bundle          // the bundle that the server was last verified against
+	foreign     string                 // the last error logged for federated bundles
+	distrusted  <-chan time.Time       // closes the stream of a server that is no longer trusted
 }
 
-// follow opens one stream and follows it to its end. It began once an update has come.
+// follow runs one stream until it closes. began reports whether an update arrived.
 func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig, t attempt) (began bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -211,7 +210,7 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 	for {
 		next, err := w.sendRequest()
 		if err != nil {
-			return began, refusedBy(drain(updates, ended)) // what Send returns does not say why
+			return began, refusedBy(drain(updates, ended)) // Send's error does not give the reason
 		}
 		select {
 		case u := <-updates:
@@ -251,7 +250,7 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 	}
 }
 
-// hear takes in what the server says. An update of version 0 brings naming and policies alone.
+// handleUpdate applies an update. One with version 0 has only subscribed resources and pods.
 func (w *syncStream) handleUpdate(u *chanceryv1.SyncUpdate) {
 	if w.config.Pods != nil && u.GetNode() != nil {
 		w.config.Pods(u.GetNode())
@@ -269,7 +268,7 @@ func (w *syncStream) handleUpdate(u *chanceryv1.SyncUpdate) {
 	w.takeFederation(u.GetFederation())
 }
 
-// takeFederation takes over what is said of foreign trust domains. Whatever is wrong with it does not keep roots and CRLs from being taken.
+// takeFederation applies federated bundles. An error in them does not affect roots and CRLs.
 func (w *syncStream) takeFederation(m *chanceryv1.SignedFederation) {
 	f := w.Client.config.Foreign
 	if f == nil || m == nil {
@@ -293,16 +292,16 @@ func (w *syncStream) takeFederation(m *chanceryv1.SignedFederation) {
 		"reason", err.Error())
 }
 
-// cues are what to wait for before something is said.
+// wakeups are the events after which another request may be due.
 type wakeups struct {
-	changed       <-chan struct{} // of what is served,
-	moved         <-chan struct{} // of consumers,
+	changed       <-chan struct{} // served SVIDs
+	moved         <-chan struct{} // consumers
 	subscriptions <-chan struct{}
 	wait          <-chan time.Time
 }
 
-// say tells the server what has changed. What is known of consumers alone is said at most once a second, but at once when the last
-// of them has reached the newest generation. It returns what to wait for: that more changes, or that it may be said.
+// sendRequest sends the agent's state if it has changed. Changes to consumers alone are sent at most once a second, but
+// at once when the last consumer reaches the newest generation. It returns the events to wait for.
 func (w *syncStream) sendRequest() (next wakeups, err error) {
 	if w.state.Node = w.config.Pods != nil; w.state.Node {
 		if left := nodeReportInterval - time.Since(w.sentAt); left > 0 {
@@ -349,15 +348,15 @@ func (w *syncStream) reached() uint64 {
 	return 0
 }
 
-// highest returns the highest mark that any server has sent; nil before the first.
+// highest returns the highest high-water mark from any server, or nil.
 func (c *Client) highest() *chanceryv1.DocumentMark {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mark
 }
 
-// seeMark keeps a server's mark if it is the highest so far, for servers that are told of it later (decision D9). What it
-// says of the version is all that is understood here.
+// seeMark keeps a high-water mark if it is the highest so far. The agent presents it to other servers, so that they can
+// detect a rolled-back store. Only its version is interpreted here.
 func (c *Client) seeMark(m *chanceryv1.DocumentMark) {
 	if len(m.GetMac()) > maxMark {
 		return
@@ -380,7 +379,7 @@ func drain(updates <-chan *chanceryv1.SyncUpdate, ended <-chan error) error {
 	}
 }
 
-// receive reads a stream until it or ctx ends.
+// receive reads a stream until it closes or ctx is canceled.
 func receive(ctx context.Context, stream grpc.BidiStreamingClient[chanceryv1.SyncRequest, chanceryv1.SyncUpdate]) (<-chan *chanceryv1.SyncUpdate, <-chan error) {
 	updates, ended := make(chan *chanceryv1.SyncUpdate), make(chan error, 1)
 	go func() {
@@ -396,7 +395,7 @@ func receive(ctx context.Context, stream grpc.BidiStreamingClient[chanceryv1.Syn
 			select {
 			case updates <- u:
 			case <-ctx.Done():
-				ended <- ctx.Err() // or whoever drains would wait for ever
+				ended <- ctx.Err() // otherwise drain would block forever
 				return
 			}
 		}
@@ -404,23 +403,23 @@ func receive(ctx context.Context, stream grpc.BidiStreamingClient[chanceryv1.Syn
 	return updates, ended
 }
 
-// urge passes on which SVIDs should be replaced.
+// requestReissue forwards the server's reissue request.
 func (w *syncStream) requestReissue() {
 	if r := w.reissue; r != nil && w.config.Reissue != nil && len(r.GetIssuers()) <= trust.MaxCRLs {
 		w.config.Reissue(r.GetIssuers(), min(max(r.GetWithin().AsDuration(), 0), maxWithin))
 	}
 }
 
-// retry takes the last update again if it was not applied: what stood against it may have changed.
+// retry applies the last update again if it was rejected or deferred, because the cause may be gone.
 func (w *syncStream) retry() {
-	w.requestReissue() // a new SVID may be of an old issuer again
+	w.requestReissue() // a new SVID may again be from an old issuer
 	if w.open != nil {
 		w.take(w.open)
 	}
 }
 
-// take applies an update or refuses it, and notes which. What is older than what another server has sent, when a stream begins, is
-// neither: that server is about to hear of it.
+// take applies or rejects an update and records the result. Early in a stream, an update that is older than another
+// server's is deferred instead, because this server is probably about to catch up.
 func (w *syncStream) take(u *chanceryv1.SyncUpdate) {
 	w.reissue = u.GetReissue()
 	w.requestReissue()
@@ -466,8 +465,8 @@ func (w *syncStream) take(u *chanceryv1.SyncUpdate) {
 		"version", u.GetVersion(), "generation", bundle.Generation(), "crls", len(bundle.CRLs().DER()))
 }
 
-// look sees whether what is trusted now vouches for the server of the stream, as it did when that began. Its key may be another's by
-// now (decision D6), who would keep the stream for as long as it likes. That a certificate has ended meanwhile says nothing.
+// reverifyServer verifies the stream's server against the current roots and CRLs. Its key may be compromised by now,
+// and an attacker could keep the stream open indefinitely. Expiry of its certificate is ignored.
 func (w *syncStream) reverifyServer() {
 	p, _ := peer.FromContext(w.stream.Context())
 	bundle, err := w.serverBundle()
@@ -485,7 +484,7 @@ func (w *syncStream) reverifyServer() {
 	}
 }
 
-// late returns what ends the stream if its server stays behind another one; nil if it is not.
+// late returns a timer for leaving a stale server, or nil if the server is current.
 func (w *syncStream) late() <-chan time.Time {
 	newest := w.Client.config.Anchor.Bundle()
 	stale := w.older || slices.ContainsFunc(w.types, resourceType.stale)
@@ -499,7 +498,7 @@ func (w *syncStream) late() <-chan time.Time {
 	return time.After(w.timeout - time.Since(w.behind))
 }
 
-// readUpdate checks all that can be checked of an update by itself, and against the one before.
+// readUpdate verifies an update, by itself and against the last one.
 func (c *Client) readUpdate(u *chanceryv1.SyncUpdate, now time.Time) (*trust.Bundle, error) {
 	c.mu.Lock()
 	last := c.last
@@ -507,7 +506,7 @@ func (c *Client) readUpdate(u *chanceryv1.SyncUpdate, now time.Time) (*trust.Bun
 	return c.config.Anchor.Update(u, last, now)
 }
 
-// servedOf says what is served, in an order that does not change by itself.
+// servedOf describes the served SVIDs, in a stable order.
 func servedOf(ids []*trust.Identity) []*chanceryv1.ServedSvid {
 	var out []*chanceryv1.ServedSvid
 	for _, id := range ids[:min(len(ids), maxServed)] {

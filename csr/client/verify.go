@@ -10,8 +10,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// VerifyServer checks that a certificate is a server's of any of the authority's trust domains (decision D15): a migration gives it that of the
-// next one.
+// VerifyServer checks that a chain identifies a server in any of the CA's trust domains, since a migration changes the
+// server's.
 func VerifyServer(chain []*x509.Certificate, b *trust.Bundle) error {
 	id, _, err := trust.Verify(chain, b.Of, time.Now())
 	if err != nil {
@@ -23,7 +23,7 @@ func VerifyServer(chain []*x509.Certificate, b *trust.Bundle) error {
 	return nil
 }
 
-// VerifyAnyServer is Verify for a server of whatever trust domain, under roots of which it is not known for which domains they vouch.
+// VerifyAnyServer is VerifyServer for roots whose trust domain is not known. It accepts a server of any trust domain.
 func VerifyAnyServer(chain []*x509.Certificate, roots []*x509.Certificate) error {
 	if len(chain) == 0 {
 		return errors.New("verifying server: no certificate presented")
@@ -39,8 +39,8 @@ func VerifyAnyServer(chain []*x509.Certificate, roots []*x509.Certificate) error
 	return VerifyServer(chain, b)
 }
 
-// MayBeTrusted reports whether a newer bundle might vouch for a certificate that Verify has refused: no root does, or it is a server's of a
-// trust domain that is not known.
+// MayBeTrusted reports whether a newer bundle might verify a chain that VerifyServer rejected: its root is unknown, or
+// it identifies a server in an unknown trust domain.
 func MayBeTrusted(err error, chain []*x509.Certificate, b *trust.Bundle) bool {
 	if _, is := errors.AsType[x509.UnknownAuthorityError](err); is {
 		return true
@@ -52,8 +52,8 @@ func MayBeTrusted(err error, chain []*x509.Certificate, b *trust.Bundle) bool {
 	return wrong == nil && b.Of(id.Domain()) == nil && id == trust.SystemID(id.Domain(), "server")
 }
 
-// JoinRoots returns the roots of the newest bundle with those of a file. That does not say for which domain its roots vouch: for the configured
-// one, unless the bundle has nothing of that any more; then for the one that has taken its place.
+// JoinRoots adds the roots of a file to the newest bundle. A file does not name its trust domain, so they count for the
+// configured one or, if the bundle has no roots for that any more, for the one that replaced it.
 func JoinRoots(configured trust.Domain, newest *trust.Bundle, file []*x509.Certificate) (*trust.Bundle, error) {
 	td := configured
 	if b := newest.Of(td); b == nil || len(b.Roots()) == 0 {

@@ -46,10 +46,7 @@ func TestEveryReportHasJSONOutput(t *testing.T) {
 		"bootstrap prepare": "run by the Helm chart; its output is a container log",
 		"state export":      "the export is JSON, and -o names its file",
 		"trust export":      "prints a bundle, as JSON by default; has --format",
-
-		"authority csr":            "prints a PEM request",
-		"authority ceremony":       "prints a transcript for the participants to review; the results are PEM files",
-		"authority import-profile": "prints YAML to paste into a config",
+		"authority csr":     "prints a PEM request",
 	}
 	for name, cmd := range leafCommands() {
 		hasJSON := cmd.Flags().ShorthandLookup("o") != nil && slices.Contains(completionsOf(t, name+" -o"), "json")

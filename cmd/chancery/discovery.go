@@ -58,7 +58,8 @@ func needsServer(cmd *cobra.Command, args []string) bool {
 	case !usesServer(cmd) || flags.Changed("config") || flags.Changed("admin"):
 		return false
 	case flags.Lookup("kubeconfig") != nil: // policy commands, which would merge the server's policies into the input
-		return len(args) == 0 && !flags.Changed("file") && !flags.Changed("kubeconfig")
+		noInput := len(args) == 0 && !flags.Changed("file") && !flags.Changed("kubeconfig")
+		return noInput || cmd.Name() == "diff" && slices.Contains(args, "@server")
 	case flags.Changed("log"): // only `log audit` needs a server besides the logs
 		return flags.Lookup("admin") != nil
 	}

@@ -352,7 +352,7 @@ func keepTest(t *testing.T, blocks []string) {
 	if out := s.sh(blocks[1]); !strings.Contains(out, "Nothing was changed") {
 		t.Errorf("beside the running server: %s", out)
 	}
-	if out, err := s.try("chancery state export -c server.yaml -o backup.json"); err == nil || !strings.Contains(out, "backup.json exists already; name another file") {
+	if out, err := s.try("chancery state export -c server.yaml -o backup.json"); err == nil || !strings.Contains(out, "backup.json already exists; choose another file name") {
 		t.Errorf("over the last one: %v %s", err, out)
 	}
 	// On another machine, with config and sealing key.
@@ -376,12 +376,12 @@ func storeLostTest(t *testing.T, blocks []string) {
 	server.kill()
 	s.sh("rm -r store && mkdir store && rm roots.pem")
 	admin := strings.TrimSpace(s.sh("id -un"))
-	if out := s.refuses(); !strings.Contains(out, "there is no document") {
+	if out := s.refuses(); !strings.Contains(out, "no document found") {
 		t.Errorf("without a store: %s", out)
 	}
 
 	out := s.sh(blocks[0])
-	if !strings.Contains(out, "1 revocations") || !strings.Contains(out, "Revocations made after the export are not in it") || !strings.Contains(out, "Restored as version 4294967296, by "+admin+" (unix:") {
+	if !strings.Contains(out, "1 revocations") || !strings.Contains(out, "Revocations made after the export are lost") || !strings.Contains(out, "Restored as version 4294967296, by "+admin+" (unix:") {
 		t.Error(out)
 	}
 	s.serve()
@@ -428,7 +428,7 @@ func storeLostRunningTest(t *testing.T, blocks []string) {
 	}, func() string { return fmt.Sprint(s.status()) })
 	s.trustsBeside(agent)
 
-	if out := s.sh(blocks[0]); !strings.Contains(out, "this is the one that the server works by") {
+	if out := s.sh(blocks[0]); !strings.Contains(out, "this is the version that the server is using") {
 		t.Error(out)
 	}
 	if out := s.sh(blocks[1]); !strings.Contains(out, "Restored as version 4294967296") {
@@ -461,19 +461,19 @@ func rolledBackTest(t *testing.T, blocks []string) {
 	s.sh("chancery revoke " + revoked + "late -c server.yaml --wait 0s")
 	version := s.status().CA.Document.Version
 	c.Exec(t, name, "DELETE FROM chancery.document", "INSERT INTO chancery.document SELECT * FROM old")
-	s.until("the server says so", func() bool { return strings.Contains(s.readiness(), "not the one that was seen before") }, s.readiness)
+	s.until("the server says so", func() bool { return strings.Contains(s.readiness(), "rolled back or replaced") }, s.readiness)
 
 	if out := s.sh(blocks[0]); !strings.Contains(out, fmt.Sprintf("Exported version %d ", version)) {
 		t.Errorf("not version %d: %s", version, out)
 	}
-	if out, err := s.try(blocks[1]); err == nil || !strings.Contains(out, "a server answers on") {
+	if out, err := s.try(blocks[1]); err == nil || !strings.Contains(out, "a server is running on") {
 		t.Errorf("while the server runs: %v %s", err, out)
 	}
 	server.stop()
-	if out := s.refuses(); !strings.Contains(out, "not the one that was seen before") {
+	if out := s.refuses(); !strings.Contains(out, "rolled back or replaced") {
 		t.Error(out)
 	}
-	if out, err := s.try(strings.Replace(blocks[1], "--stopped ca-1", "", 1)); err == nil || !strings.Contains(out, "replica ca-1 wrote into the store") || !strings.Contains(out, "--stopped ca-1") {
+	if out, err := s.try(strings.Replace(blocks[1], "--stopped ca-1", "", 1)); err == nil || !strings.Contains(out, "replica ca-1 wrote to the store") || !strings.Contains(out, "--stopped ca-1") {
 		t.Errorf("a moment later: %v %s", err, out)
 	}
 	if out := s.sh(blocks[1]); !strings.Contains(out, "which is replaced by version 4294967296") {
@@ -509,6 +509,9 @@ func serverLostTest(t *testing.T, blocks []string) {
 
 	if out := s.sh(blocks[0]); !strings.Contains(out, "Replica ca-2 is declared dead") {
 		t.Error(out)
+	}
+	if out := s.sh("chancery replica forget ca-2 -c server.yaml -o json"); !strings.Contains(out, `"declaredDead": true`) {
+		t.Errorf("replica forget -o json: %s", out)
 	}
 	st := s.status()
 	if len(st.CA.Store.Replicas) != 2 || st.CA.Store.Replicas[0].DeclaredDead != nil || st.CA.Store.Replicas[1].DeclaredDead == nil {
@@ -557,7 +560,7 @@ func logLostTest(t *testing.T, blocks []string) {
 	}
 	server.stop()
 	s.sh("rm state.mark")
-	if out := s.refuses(); !strings.Contains(out, "the mark") || !strings.Contains(out, "chancery replica forget server") {
+	if out := s.refuses(); !strings.Contains(out, "high-water mark") || !strings.Contains(out, "chancery replica forget server") {
 		t.Error(out)
 	}
 	s.sh(blocks[0])
@@ -582,7 +585,7 @@ func keyLostTest(t *testing.T, blocks []string) {
 	s.sh("chancery state export -c server.yaml -o backup.json && rm secret/state.key issuer.csr issuer.pem")
 	s.trustsBeside(agent) // the server has it in memory
 	server.stop()
-	if out, err := s.try("chancery state import -c server.yaml backup.json --dry-run"); err == nil || !strings.Contains(out, "an export can be restored with the sealing key that it was made with only") {
+	if out, err := s.try("chancery state import -c server.yaml backup.json --dry-run"); err == nil || !strings.Contains(out, "restoring an export requires the sealing key that it was created with") {
 		t.Errorf("without the sealing key: %v %s", err, out)
 	}
 	s.sh(blocks[0])
@@ -591,7 +594,7 @@ func keyLostTest(t *testing.T, blocks []string) {
 	s.serve()
 	s.sh("rm agent.sock.bundle") // a new authority has another bundle key
 	s.trusts()
-	if out, err := s.try("chancery state import -c server.yaml backup.json --dry-run"); err == nil || !strings.Contains(out, "it was made with the sealing key of ID") {
+	if out, err := s.try("chancery state import -c server.yaml backup.json --dry-run"); err == nil || !strings.Contains(out, "it was created with sealing key ID") {
 		t.Errorf("with another sealing key: %v %s", err, out)
 	}
 }
@@ -645,7 +648,7 @@ func moveTest(t *testing.T, blocks []string) {
 func lookTest(t *testing.T, blocks []string) {
 	s := initialized(t, "")
 	s.serve()
-	if out := s.sh(blocks[0]); !strings.Contains(out, "replica server, log ") || !strings.Contains(out, "store sqlite, ") {
+	if out := s.sh(blocks[0]); !strings.Contains(out, "replica          server, log ") || !strings.Contains(out, "store            sqlite, ") {
 		t.Error(out)
 	}
 }

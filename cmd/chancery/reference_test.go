@@ -11,11 +11,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func init() {
-	if flag.Lookup("update") == nil {
-		flag.Bool("update", false, "rewrite the generated docs")
-	}
-}
+var update = flag.Bool("update", false, "rewrite docs/cli.md")
 
 const cliReferenceIntro = `# Command reference
 
@@ -83,7 +79,7 @@ func TestCLIReference(t *testing.T) {
 	const file = "../../docs/cli.md"
 	t.Setenv("XDG_STATE_HOME", "/xdg-state-home")
 	want := cliReference()
-	if flag.Lookup("update").Value.String() == "true" {
+	if *update {
 		if err := os.WriteFile(file, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
 		}

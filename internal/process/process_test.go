@@ -41,10 +41,10 @@ type outer struct {
 
 func TestDecodeConfigErrorsNameTheField(t *testing.T) {
 	for _, c := range []struct{ yaml, want string }{
-		{"titel: x", `there is no field "titel"; known are title, list, words, uids, one`},
-		{"Title: x", `there is no field "Title"`},
-		{"list: [{name: a}, {nam: b}]", `there is no field "list[1].nam"; known are name, rate, count, enabled`},
-		{"one: {x/y: 1}", `there is no field "one.x/y"`},
+		{"titel: x", `unknown field "titel"; known fields are title, list, words, uids, one`},
+		{"Title: x", `unknown field "Title"`},
+		{"list: [{name: a}, {nam: b}]", `unknown field "list[1].nam"; known fields are name, rate, count, enabled`},
+		{"one: {x/y: 1}", `unknown field "one.x/y"`},
 		{"title: 3", "title should be text; put it in quotes"},
 		{"list: {name: a}", "list should be a list"},
 		{"list: [a]", "list[0] should be a group of fields, such as name, rate"},
@@ -53,11 +53,11 @@ func TestDecodeConfigErrorsNameTheField(t *testing.T) {
 		{"list: [{enabled: maybe}]", "list[0].enabled should be true or false"},
 		{"uids: [-1]", "uids[0] should be a whole number from 0"},
 		{"title: a\ntitle: b", `line 2: key "title" occurs twice`},
-		{"- a", "it should hold fields, such as title, list"},
+		{"- a", "expected a mapping with fields such as title, list"},
 		{"  title: x\nuids: [1]", "line 1: more follows"},
 		{"a: b: c", "mapping values are not allowed"},
-		{"title: x\n---\nbogus: 1", "line 3: a second YAML document begins"},
-		{"---\ntitle: x\n...\n# and\n--- {bogus: 1}", "line 5: a second YAML document begins"},
+		{"title: x\n---\nbogus: 1", "line 3: unexpected second YAML document"},
+		{"---\ntitle: x\n...\n# and\n--- {bogus: 1}", "line 5: unexpected second YAML document"},
 	} {
 		err := DecodeConfig([]byte(c.yaml), new(outer))
 		if err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "\n") {
@@ -151,7 +151,7 @@ func TestReasonsOnLoopbackOnly(t *testing.T) {
 	for host, told := range map[string]bool{"127.0.0.1": true, "::1": true, "0.0.0.0": false, "::": false, "192.0.2.1": false} {
 		w := httptest.NewRecorder()
 		h.handler(&net.TCPAddr{IP: net.ParseIP(host), Port: 1}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/readyz", nil))
-		if got := strings.Contains(w.Body.String(), "token"); got != told || w.Code != 503 || !told && w.Body.String() != "not ready; the log says why\n" {
+		if got := strings.Contains(w.Body.String(), "token"); got != told || w.Code != 503 || !told && w.Body.String() != "not ready; see the log\n" {
 			t.Errorf("/readyz on %s: status %d, %q", host, w.Code, w.Body)
 		}
 	}
@@ -303,7 +303,7 @@ func TestListenNamesFieldAndAddress(t *testing.T) {
 	}
 	defer l.Close()
 	addr := l.Addr().String()
-	if _, err := Listen("metrics", addr); err == nil || err.Error() != "metrics: "+addr+" is in use; stop what listens there, or name another address" {
+	if _, err := Listen("metrics", addr); err == nil || err.Error() != "metrics: "+addr+" is in use; stop the process that listens there, or choose another address" {
 		t.Errorf("an address in use: %v", err)
 	}
 	if _, err := Listen("listen", "192.0.2.1:1"); err == nil || !strings.HasPrefix(err.Error(), "listen: ") {

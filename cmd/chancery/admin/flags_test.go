@@ -70,13 +70,13 @@ func serveWith(t *testing.T, handler grpc.StreamHandler, s **grpc.Server) string
 
 // TestCallSaysWhatIsWrong: above all, that it is not known whether a change was made, where that is so.
 func TestCallSaysWhatIsWrong(t *testing.T) {
-	if got := ask(t, filepath.Join(t.TempDir(), "none")); !strings.Contains(got, "no server answers on the admin socket") {
+	if got := ask(t, filepath.Join(t.TempDir(), "none")); !strings.Contains(got, "no server is listening on admin socket") {
 		t.Error(got)
 	}
-	if got := ask(t, serve(t, false)); !strings.Contains(got, "is no admin socket of a server") {
+	if got := ask(t, serve(t, false)); !strings.Contains(got, "is not a server's admin socket") {
 		t.Error(got)
 	}
-	if got := ask(t, serve(t, true)); !strings.Contains(got, "whether it was done is not known") {
+	if got := ask(t, serve(t, true)); !strings.Contains(got, "its outcome is unknown") {
 		t.Error(got)
 	}
 }
@@ -100,7 +100,7 @@ func TestCallWithoutTheRight(t *testing.T) {
 	if err := os.Chmod(socket, 0); err != nil {
 		t.Fatal(err)
 	}
-	if got := ask(t, socket); !strings.Contains(got, "may be used by root and the server's user only") {
+	if got := ask(t, socket); !strings.Contains(got, "run this command as root or as the server's user") {
 		t.Error(got)
 	}
 }

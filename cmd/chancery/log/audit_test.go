@@ -55,13 +55,13 @@ func TestAuditFindsCertificatesThatNoLogHas(t *testing.T) {
 		return out.String(), err
 	}
 	good := []*chanceryv1.ServedSvid{svid(0, issuelogtest.ID(0)), svid(299, issuelogtest.ID(299)), svid(1000, issuelogtest.ID(1000))}
-	if out, err := run("", good...); err != nil || !strings.Contains(out, "1 agents serve 3 certificates; 0 of them are in no log") {
+	if out, err := run("", good...); err != nil || !strings.Contains(out, "1 agents serve 3 certificates; 0 of them are not in any log") {
 		t.Errorf("%q, %v", out, err)
 	}
 	another := svid(2, issuelogtest.ID(2))
 	another.CertificateHash = make([]byte, 32)
 	out, err := run("", append(good, svid(5000, issuelogtest.ID(5000)), svid(1, issuelogtest.ID(7)), another)...)
-	if err == nil || !strings.Contains(err.Error(), "3 certificates in use are in no log") {
+	if err == nil || !strings.Contains(err.Error(), "3 certificates in use are not in any log") {
 		t.Errorf("%v", err)
 	}
 	if e, ok := errors.AsType[*cli.ExitError](err); ok {
@@ -69,7 +69,7 @@ func TestAuditFindsCertificatesThatNoLogHas(t *testing.T) {
 	}
 	for _, want := range []string{
 		issuelogtest.ID(5000) + "  serial " + issuelogtest.Serial(5000), "served by spiffe://cluster.local/ns/a/sa/agent at 192.0.2.1:1: no log has this serial",
-		"the log has this serial for " + issuelogtest.ID(1), "the log has another certificate with this serial",
+		"the log has this serial for " + issuelogtest.ID(1), "the log has a different certificate with this serial",
 	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("%q is not in\n%s", want, out)

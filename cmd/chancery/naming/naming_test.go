@@ -74,11 +74,11 @@ func TestShow(t *testing.T) {
 		resp         *chanceryv1.ShowNamingResponse
 		want, err    string
 	}{
-		{"short", "text", false, full, "spiffe://td/new\nspiffe://td/old  (leaves in 1m10s: nothing names it any more)\ntrouble: cluster east: pods cannot be read\n", ""},
-		{"why", "text", true, full, "spiffe://td/new\n  pod a\n  pod b\n  and 3 more\nspiffe://td/old  (leaves in 1m10s: nothing names it any more)\n  nothing\nproblem: service shop/web: \ufffd[2J\ntrouble: cluster east: pods cannot be read\n", ""},
-		{"nobody", "text", true, one(&chanceryv1.NamedService{Service: "shop/web"}), "nobody may serve shop/web\ntrouble: cluster east: pods cannot be read\n", ""},
-		{"unknown", "text", false, one(&chanceryv1.NamedService{Service: "shop/web", Unknown: true}), "trouble: cluster east: pods cannot be read\n", "nothing says that there is a service shop/web"},
-		{"unknown, json", "json", false, one(&chanceryv1.NamedService{Service: "shop/web", Unknown: true}), `"known": false`, "nothing says"},
+		{"short", "text", false, full, "spiffe://td/new\nspiffe://td/old  (removed in 1m10s: no object grants it any more)\nerror: cluster east: pods cannot be read\n", ""},
+		{"why", "text", true, full, "spiffe://td/new\n  pod a\n  pod b\n  and 3 more\nspiffe://td/old  (removed in 1m10s: no object grants it any more)\n  nothing\nproblem: service shop/web: \ufffd[2J\nerror: cluster east: pods cannot be read\n", ""},
+		{"nobody", "text", true, one(&chanceryv1.NamedService{Service: "shop/web"}), "no identity may serve shop/web\nerror: cluster east: pods cannot be read\n", ""},
+		{"unknown", "text", false, one(&chanceryv1.NamedService{Service: "shop/web", Unknown: true}), "error: cluster east: pods cannot be read\n", "unknown service shop/web"},
+		{"unknown, json", "json", false, one(&chanceryv1.NamedService{Service: "shop/web", Unknown: true}), `"known": false`, "unknown service"},
 		{"json", "json", true, full, `"moreReasons": 3`, ""},
 		{"json, short", "json", false, full, `"until": "2026-11-30T12:01:10Z"`, ""},
 	} {
@@ -94,7 +94,7 @@ func TestShow(t *testing.T) {
 	var out bytes.Buffer
 	full.Omitted = 7
 	full.Services = append(full.Services, &chanceryv1.NamedService{Service: "shop/z"})
-	if err := list(&out, "text", full); err != nil || out.String() != "shop/web:\n  spiffe://td/new\n  spiffe://td/old\nshop/z: nobody\nand 7 more services\ntrouble: cluster east: pods cannot be read\n" {
+	if err := list(&out, "text", full); err != nil || out.String() != "shop/web:\n  spiffe://td/new\n  spiffe://td/old\nshop/z: nobody\nand 7 more services\nerror: cluster east: pods cannot be read\n" {
 		t.Errorf("%v: %q", err, out.String())
 	}
 }

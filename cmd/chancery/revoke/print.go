@@ -176,10 +176,12 @@ func (a audienceJSON) print(out io.Writer) {
 func (a audienceJSON) incomplete(delayed string) error {
 	var words []string
 	if len(a.MissingLogs) > 0 {
-		words = append(words, "INCOMPLETE: certificates issued by these replicas were not checked: "+strings.Join(a.MissingLogs, "; "))
+		words = append(words, "INCOMPLETE: certificates issued by these replicas were not checked: "+
+			strings.Join(a.MissingLogs, "; "))
 	}
 	if delayed != "" {
-		words = append(words, "INCOMPLETE: the stored revocations are not all in effect yet; the server is retrying: "+delayed)
+		words = append(words,
+			"INCOMPLETE: the stored revocations are not all in effect yet; the server is retrying: "+delayed)
 	}
 	if len(words) == 0 {
 		return nil

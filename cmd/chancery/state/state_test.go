@@ -91,10 +91,10 @@ func TestD9ImportNeedsANamedAdmin(t *testing.T) {
 		ask  options
 		want string
 	}{
-		{options{confirm: "cluster.local"}, "who restores? Use --as NAME"},
+		{options{confirm: "cluster.local"}, "--as NAME is required"},
 		{options{as: "Alice"}, "confirm it with --confirm cluster.local"},
 		{options{as: "Alice", confirm: "other.local"}, "confirm it with --confirm cluster.local"},
-		{options{as: "A\x1b[2J", confirm: "cluster.local"}, "can be printed"},
+		{options{as: "A\x1b[2J", confirm: "cluster.local"}, "must be printable"},
 		{options{as: strings.Repeat("a", 101), confirm: "cluster.local"}, "at most 100 bytes"},
 	} {
 		if err := restore(t.Context(), s, exported, c.ask, t.Output()); err == nil || !strings.Contains(err.Error(), c.want) {
@@ -142,7 +142,7 @@ func TestD9ImportAfterAMigration(t *testing.T) {
 		now.Store.Close()
 	}
 	as := load(t, filepath.Dir(filepath.Dir(s.State.SQLite)), strings.Replace(config, "cluster.local", "new.example", 1))
-	if err := restore(t.Context(), as, before, options{as: "Alice", confirm: "new.example"}, t.Output()); err == nil || !strings.Contains(err.Error(), "it is of trust domain cluster.local") {
+	if err := restore(t.Context(), as, before, options{as: "Alice", confirm: "new.example"}, t.Output()); err == nil || !strings.Contains(err.Error(), "it belongs to trust domain cluster.local") {
 		t.Errorf("an export of before, under the new name: %v", err)
 	}
 }
@@ -177,19 +177,19 @@ func TestImportRefuses(t *testing.T) {
 			}
 			os.WriteFile(exported, bytes.Replace(data, []byte(`"replica": "server"`), []byte(`"replica": "Server"`), 1), 0o600)
 			return nil
-		}, "it was changed since it was made"},
+		}, "it was modified or truncated"},
 		{"no sealing key", func(t *testing.T, s *server.Settings, _ string) *server.Settings {
 			os.Remove(s.State.SealingKey)
 			return nil
-		}, "with the sealing key that it was made with only"},
+		}, "requires the sealing key that it was created with"},
 		{"another sealing key", func(t *testing.T, s *server.Settings, _ string) *server.Settings {
 			os.Remove(s.State.SealingKey)
 			keys.CreateSealer(s.State.SealingKey)
 			return nil
-		}, "it was made with the sealing key of ID"},
+		}, "it was created with sealing key ID"},
 		{"another trust domain", func(t *testing.T, s *server.Settings, _ string) *server.Settings {
 			return load(t, filepath.Dir(s.AuditLog), strings.Replace(config, "cluster.local", "other.local", 1))
-		}, "it is of trust domain cluster.local, and the config is of other.local"},
+		}, "it belongs to trust domain cluster.local, but the config is for other.local"},
 		{"a server that runs", func(t *testing.T, s *server.Settings, _ string) *server.Settings {
 			st, err := store.OpenSQLite(t.Context(), s.State.SQLite)
 			if err != nil {
@@ -197,7 +197,7 @@ func TestImportRefuses(t *testing.T) {
 			}
 			t.Cleanup(func() { st.Close() })
 			return nil
-		}, "which is a server or another command; stop it first"},
+		}, "(a server or another command); stop it first"},
 		{"a store of somebody else", func(t *testing.T, s *server.Settings, _ string) *server.Settings {
 			os.RemoveAll(filepath.Dir(s.State.SQLite))
 			os.Mkdir(filepath.Dir(s.State.SQLite), 0o700)
@@ -210,11 +210,11 @@ func TestImportRefuses(t *testing.T) {
 				t.Fatal(err)
 			}
 			return nil
-		}, "holds something that is not of this authority"},
+		}, "contains data that does not belong to this CA"},
 		{"a damaged mark", func(t *testing.T, s *server.Settings, _ string) *server.Settings {
 			os.WriteFile(s.Place().Mark(), []byte("{}"), 0o600)
 			return nil
-		}, "give the highest version that is known as --above"},
+		}, "pass the highest known version as --above"},
 		{"an audit log that cannot be written", func(t *testing.T, s *server.Settings, _ string) *server.Settings {
 			os.Remove(s.AuditLog)
 			os.Mkdir(s.AuditLog, 0o700)
@@ -229,7 +229,7 @@ func TestImportRefuses(t *testing.T) {
 				t.Fatal(err)
 			}
 			return nil
-		}, "no epoch after it"},
+		}, "last possible epoch"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s, exported := made(t)
@@ -320,7 +320,7 @@ func TestExport(t *testing.T) {
 	if info, err := os.Stat(exported); err != nil || info.Mode() != 0o600 {
 		t.Errorf("%v, %v", info, err)
 	}
-	if err := export(t.Context(), s, exported, t.Output(), t.Output()); err == nil || !strings.Contains(err.Error(), "exists already; name another file") {
+	if err := export(t.Context(), s, exported, t.Output(), t.Output()); err == nil || !strings.Contains(err.Error(), "already exists; choose another file name") {
 		t.Errorf("over another: %v", err)
 	}
 	var out, say bytes.Buffer
@@ -328,7 +328,7 @@ func TestExport(t *testing.T) {
 		t.Errorf("%v, %.60q, %q", err, out.String(), say.String())
 	}
 	say.Reset()
-	if err := export(t.Context(), s, filepath.Join(filepath.Dir(s.State.SealingKey), "e.json"), t.Output(), &say); err != nil || !strings.Contains(say.String(), "both together are the CA") {
+	if err := export(t.Context(), s, filepath.Join(filepath.Dir(s.State.SealingKey), "e.json"), t.Output(), &say); err != nil || !strings.Contains(say.String(), "Anyone with both files controls the CA") {
 		t.Errorf("beside the sealing key: %v, %s", err, say.String())
 	}
 	if log, err := os.ReadFile(s.AuditLog); err != nil || strings.Count(string(log), `"detail":"state export"`) != 3 {
@@ -424,7 +424,7 @@ func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 	if held, _, err := st.Store.Hold(t.Context(), importName+"0123456789ab", time.Minute); err != nil || !held {
 		t.Fatal(err)
 	}
-	if err := try(sure); err == nil || !strings.Contains(err.Error(), "another `chancery state import` works on") || strings.Contains(err.Error(), "stop all servers") {
+	if err := try(sure); err == nil || !strings.Contains(err.Error(), "another `chancery state import` is running on") || strings.Contains(err.Error(), "stop all servers") {
 		t.Errorf("while another import is under way: %v", err)
 	}
 	if err := st.Store.GiveUp(t.Context(), importName+"0123456789ab"); err != nil {
@@ -436,7 +436,7 @@ func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 	if err := b.Write(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if err := try(sure); err == nil || !strings.Contains(err.Error(), "replica ca-1 wrote into the store") || !strings.Contains(err.Error(), "--stopped ca-1") {
+	if err := try(sure); err == nil || !strings.Contains(err.Error(), "replica ca-1 wrote to the store") || !strings.Contains(err.Error(), "--stopped ca-1") {
 		t.Errorf("while another writes notes: %v", err)
 	}
 	stopped := sure
@@ -446,7 +446,7 @@ func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := try(stopped); err == nil || !strings.Contains(err.Error(), "a server answers on "+s.AdminSocket()) {
+	if err := try(stopped); err == nil || !strings.Contains(err.Error(), "a server is running on "+s.AdminSocket()) {
 		t.Errorf("while a server runs here: %v", err)
 	}
 	l.Close()
@@ -494,7 +494,7 @@ func TestTwoImportsAtOnce(t *testing.T) {
 				switch {
 				case err == nil:
 					won++
-				case !strings.Contains(err.Error(), "another `chancery state import`") && !strings.Contains(err.Error(), "changed by somebody else") && !strings.Contains(err.Error(), "in use by another process"):
+				case !strings.Contains(err.Error(), "another `chancery state import`") && !strings.Contains(err.Error(), "modified concurrently") && !strings.Contains(err.Error(), "in use by another process"):
 					t.Error(err)
 				}
 			}

@@ -75,7 +75,7 @@ func TestServersThatDoNotAnswer(t *testing.T) {
 	defer older.Stop()
 	go older.Serve(l)
 	_, err = Ask(t.Context(), socket+".old")
-	if _, ok := FindingOf(err, socket); err == nil || ok || !strings.Contains(err.Error(), "older version") {
+	if _, ok := FindingOf(err, socket); err == nil || ok || !strings.Contains(err.Error(), "too old") {
 		t.Errorf("an older server: %v", err)
 	}
 }
@@ -126,15 +126,34 @@ func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 	var out bytes.Buffer
 	Print(&out, s)
 	for _, want := range []string{
-		"server of trust domain cluster.local, NOT READY, started 3 h 0 min ago", "version 7, bundle generation 3", "log 16909060  k", "requested 1 h 0 min ago",
-		"bundle key " + trust.KeyFingerprint([]byte("public")) + ", FAILS: changed", "  in use  TAINTED since 2026-11-30T11:00:00Z",
-		"renewed by: import", "key of issuer a, token: signs, in 2ms, checked 1 min 0 s ago", "root b, token: DOES NOT SIGN: gone", "issuer c, : not checked yet",
-		"issued 1 in the last minute, 2 in the last hour, 3 since", "refused 10 in the last minute, 25 in", "  BUSY: 10 in", "audit log /a, 5 kB, FAILS: full",
-		"issuance log /l, 9 entries, last checkpoint over 8, made 1 min 0 s ago, FAILS: x, FAILS: y", "revocations 4, of 5 certificates, there are no CRLs, FAILS: z", "agents 7, 6 of them have", "cluster east ready", "cluster west NOT READY",
-		"rotation a1 of the root, started 1 h 0 min ago, in phase distribute since 2026-11-30T11:59:00Z, ROLLED BACK, PAUSED, waits for consumers (1 of 2), FAILS: no key\n",
-		"store postgres, db, confirmed 1 min 0 s ago, FAILS: refused", "restored from an export 1 d 0 h ago, by Alice\uFFFD[2J",
-		"replica ca-1, log 16777216 of 12 entries, this server, works by version 7\n", "replica ca-2, log 33554432, seen 1 min 0 s ago, works by version 6, renews issuers\n",
-		"replica ca-3, log 67108864, never seen, declared dead 1 h 0 min ago\n", "replica ca-4, log 134217728, never seen, CANNOT BE USED: changed\n",
+		"server           NOT READY, started 3 h 0 min ago\ntrust domain     cluster.local\n",
+		"rotation         rotation a1 of the root, started 1 h 0 min ago, in phase distribute since " +
+			"2026-11-30T11:59:00Z, ROLLED BACK, PAUSED, waiting for consumers (1 of 2), FAILS: no key\n",
+		"  in use  TAINTED since 2026-11-30T11:00:00Z\n",
+		"issuer           renewed by: import\n",
+		"issuer           requested 1 h 0 min ago",
+		"key              issuer a, token: signs in 2ms, checked 1 min 0 s ago\n",
+		"key              root b, token: CANNOT SIGN: gone\n",
+		"key              issuer c, : not checked yet\n",
+		"issued           1 in the last minute, 2 in the last hour, 3 since startup\n",
+		"refused          10 in the last minute, 25 in",
+		"refused          BUSY: 10 in",
+		"revocations      4, covering 5 certificates\n",
+		"CRLs             none, FAILS: z\n",
+		"agents           7 connected, 6 with the latest",
+		"cluster          east ready\n",
+		"cluster          west NOT READY\n",
+		"document         version 7, bundle generation 3\n",
+		"bundle key       " + trust.KeyFingerprint([]byte("public")) + ", FAILS: changed\n",
+		"log              16909060  k\n",
+		"store            postgres, db, confirmed 1 min 0 s ago, FAILS: refused\n",
+		"store            restored from an export 1 d 0 h ago, by Alice\uFFFD[2J\n",
+		"replica          ca-1, log 16777216 with 12 entries, this server, at version 7\n",
+		"replica          ca-2, log 33554432, seen 1 min 0 s ago, at version 6, leader\n",
+		"replica          ca-3, log 67108864, never seen, declared dead 1 h 0 min ago\n",
+		"replica          ca-4, log 134217728, never seen, UNUSABLE: changed\n",
+		"audit log        /a, 5 kB, FAILS: full\n",
+		"issuance log     /l, 9 entries, checkpoint of 8 signed 1 min 0 s ago, FAILS: x, FAILS: y\n",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("it does not print %q:\n%s", want, out.String())
@@ -170,6 +189,21 @@ func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 	} else {
 		Print(&out, s) // must not panic
 		checkup.Judge(s)
+	}
+}
+
+func TestSummaryStartsWithTheWorstProblem(t *testing.T) {
+	r := NewReport([]checkup.Finding{
+		checkup.Unchecked("the clock", errors.New("denied")),
+		checkup.Found("server.not-ready", checkup.Critical, "server", "is not ready"),
+	})
+	r.CA = &checkup.State{Running: true, TrustDomain: "cluster.local"}
+	var out strings.Builder
+	r.PrintSummary(&out)
+	problems, summary, _ := strings.Cut(out.String(), "\n\n")
+	if !strings.HasPrefix(problems, "critical  server.not-ready") || !strings.Contains(problems, "\nwarning ") ||
+		!strings.HasPrefix(summary, "server           ready") || strings.Contains(problems, "No problems") {
+		t.Error(out.String())
 	}
 }
 

@@ -140,7 +140,7 @@ func TestWriteSetForeignFiles(t *testing.T) {
 				t.Fatal(err)
 			}
 			err = writeSet(dir, set("a"))
-			if err == nil || !strings.Contains(err.Error(), path+" is in the way") || !strings.Contains(err.Error(), "another folder") {
+			if err == nil || !strings.Contains(err.Error(), path+" already exists and was not created by this command") || !strings.Contains(err.Error(), "another directory") {
 				t.Errorf("%s as a %s: got %v", name, kind, err)
 			}
 			if after, err := os.Lstat(path); err != nil || !os.SameFile(before, after) || after.Mode() != before.Mode() {
@@ -159,7 +159,7 @@ func TestWriteSetUnwritable(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, dir := range []string{file, filepath.Join(file, "sub")} {
-		if err := writeSet(dir, set("a")); err == nil || !strings.Contains(err.Error(), "name a folder") {
+		if err := writeSet(dir, set("a")); err == nil || !strings.Contains(err.Error(), "specify a directory") {
 			t.Errorf("%s: got %v", dir, err)
 		}
 	}

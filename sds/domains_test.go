@@ -223,7 +223,7 @@ func TestD1AContextThatAMigrationNarrows(t *testing.T) {
 		return len(st.Resources) == 3 && !slices.ContainsFunc(st.Resources, func(r ResourceStatus) bool { return r.Acked.Generation < 2 })
 	})
 	waitState(t, table, "behind with the one context of the old domain alone", 2, func(s consumers.State) bool {
-		return s.Generation == 1 && len(s.Lagging) == 1 && strings.Contains(s.Lagging[0].Why, "newest roots in spiffe://old.test")
+		return s.Generation == 1 && len(s.Lagging) == 1 && strings.Contains(s.Lagging[0].Why, "latest roots in spiffe://old.test")
 	})
 	c.ack("default", "ROOTCA") // asks for these alone
 	c.next()
@@ -412,7 +412,7 @@ func TestD25AServiceIsAskedFor(t *testing.T) {
 	other := a.sotw("service:foo/web", "service:foo/api")
 	a.waitForAll("asking", 2, func(st StreamStatus) bool { return len(st.Resources) > 1 })
 	want(t, "asked for", h.String(), "foo/api:1 foo/web:2")
-	if !strings.Contains(a.log.String(), "service name refused") {
+	if !strings.Contains(a.log.String(), "cannot subscribe to the service") {
 		t.Error("nobody hears of the name that there was no room for")
 	}
 

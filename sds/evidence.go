@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/xds"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -92,21 +94,21 @@ func (sub *subscription) dues(s *Server, v *View) []due {
 			return
 		}
 		d := due{name: name, version: a.Version, id: a.Identity}
-		if e := sub.names[name]; e != nil && e.sent != nil {
-			d.has, d.chain = e.sent.Version, e.chain
+		if e := sub.Names[name]; e != nil && e.Sent != nil {
+			d.has, d.chain = e.Sent.Version, e.chain
 		}
 		out = append(out, d)
 	}
-	for name := range sub.names {
+	for name := range sub.Names {
 		add(name)
 	}
-	if sub.wildcard {
+	if sub.Wildcard() {
 		names := []string{NameDefault}
 		for _, id := range v.Identities {
 			names = append(names, id.ID.String())
 		}
 		for _, name := range names {
-			if sub.names[name] == nil {
+			if sub.Names[name] == nil {
 				add(name)
 			}
 		}
@@ -182,7 +184,7 @@ func (s *Server) waits(sub *subscription, v *View, d due) bool {
 	}
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
-	e := sub.names[d.name]
+	e := sub.Names[d.name]
 	if e == nil {
 		return false
 	}
@@ -199,7 +201,7 @@ func (s *Server) waits(sub *subscription, v *View, d due) bool {
 	if d.chain != nil {
 		works = StillWorks(d.chain, v.Own(), now)
 	}
-	args := []any{"node", sub.node, "uid", sub.peer.UID, "resource", clip(d.name, maxNodeID), "root", fmt.Sprintf("%x", root)}
+	args := []any{"node", sub.Node, "uid", sub.peer.UID, "resource", text.Clip(d.name, maxLoggedName), "root", fmt.Sprintf("%x", root)}
 	switch {
 	case !works:
 		s.cfg.Logger.Warn(
@@ -218,8 +220,8 @@ func (s *Server) waits(sub *subscription, v *View, d due) bool {
 func (sub *subscription) lacks(v *View, root []byte) bool {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
-	for name, e := range sub.names {
-		if v.TrustsOwn(name) && e.sent != nil && e.acked.Version != "" && !HasRoot(e.trusts, root) {
+	for name, e := range sub.Names {
+		if v.TrustsOwn(name) && e.Sent != nil && e.acked.Version != "" && !HasRoot(e.trusts, root) {
 			return true
 		}
 	}
@@ -232,8 +234,8 @@ func (s *Server) observe(sub *subscription, v *View) {
 	o := consumers.Observed{SVIDs: map[string]string{}, Contexts: map[string]uint64{}, Rejected: map[string]string{}}
 	var acked []string
 	sub.mu.Lock()
-	o.Node = sub.node
-	for name, e := range sub.names {
+	o.Node = sub.Node
+	for name, e := range sub.Names {
 		k := KindOf(name)
 		narrowed := v.Narrowed(name) // what was acknowledged of it before stands, and is behind
 		svid, context := k == KindDefault || k == KindIdentity, v.TrustsOwn(name) || narrowed
@@ -242,11 +244,11 @@ func (s *Server) observe(sub *subscription, v *View) {
 			continue
 		case e.rejected != "":
 			o.Rejected[name] = e.rejected
-		case e.sent != nil && e.acked.Version == e.sent.Version:
+		case e.Sent != nil && e.acked.Version == e.Sent.Version:
 			o.Taken = append(o.Taken, name)
 		}
 		switch {
-		case svid && e.sent != nil:
+		case svid && e.Sent != nil:
 			o.SVIDs[name] = e.acked.Version
 		case context:
 			o.Contexts[name] = 0
@@ -316,10 +318,10 @@ func (sub *subscription) again() <-chan time.Time {
 // delivered notes what a stream of the Workload API holds. Its clients do not acknowledge: what was delivered counts.
 func (s *Server) delivered(sub *subscription, version string, v *View) {
 	sub.mu.Lock()
-	e := sub.names[sub.api]
-	if e == nil || e.sent.Version != version {
-		e = &entry{sent: &Secret{Name: sub.api, Version: version}}
-		sub.names[sub.api] = e
+	e := sub.Names[sub.api]
+	if e == nil || e.Sent.Version != version {
+		e = &entry{Entry: xds.Entry{Sent: &Secret{Name: sub.api, Version: version}}}
+		sub.Names[sub.api] = e
 	}
 	e.current = v.Generation
 	sub.mu.Unlock()

@@ -274,7 +274,7 @@ func TestD5RootsBeforeTheLeafThatNeedsThem(t *testing.T) {
 		roots.nackWith("no room")
 		time.Sleep(20 * time.Minute)
 		want(t, "the SVID while the roots are rejected", sent(), second)
-		if n := strings.Count(a.log.String(), "a proxy does not acknowledge new roots"); n != 1 {
+		if n := strings.Count(a.log.String(), "proxy has not acknowledged the new roots"); n != 1 {
 			t.Errorf("it is said %d times", n)
 		}
 		// Its end is near: what peers take counts now.

@@ -458,7 +458,7 @@ func TestPendingNamesWait(t *testing.T) {
 		a := startInBubble(t, Config{Attest: box.attest})
 		c, d := a.sotw("default", "ROOTCA"), a.delta(map[string]string{"default": "kept from before"}, "default")
 		_, err := a.fetch("default")
-		wantCode(t, err, codes.Unavailable, "nothing has been issued")
+		wantCode(t, err, codes.Unavailable, "no identity has been issued")
 		synctest.Wait()
 		want(t, "pushes", a.metric("pushes_total", APIStateOfTheWorld)+a.metric("pushes_total", APIDelta), 0)
 		want(t, "unknown", a.metric("unknown_names_total", "default"), 0)
@@ -689,10 +689,9 @@ func TestSharedMarshalling(t *testing.T) {
 	must(t, err)
 	var made []*Secret
 	for range 2 {
-		sub := &subscription{api: APIDelta, names: make(map[string]*entry)}
-		_, err := sub.replace(s, []string{"default", "ALL"})
-		must(t, err)
-		made = append(made, s.compare(sub, box.view).full...)
+		sub := s.newSubscription(APIDelta, Peer{}, nil)
+		must(t, sub.Replace([]string{"default", "ALL"}))
+		made = append(made, s.compare(sub, box.view).Full...)
 	}
 	if made[0] != made[2] || made[1] != made[3] {
 		t.Error("two streams were given resources of their own")
@@ -741,7 +740,7 @@ func TestFilesByName(t *testing.T) {
 		if _, err := c.stream.Recv(); err != io.EOF {
 			t.Fatal(err)
 		}
-		want(t, "refused", strings.Count(a.log.String(), "file name refused"), 4)
+		want(t, "refused", strings.Count(a.log.String(), "cannot watch the files"), 4)
 	})
 }
 

@@ -12,13 +12,12 @@ import (
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/chancery-project/chancery/internal/xds"
 )
 
-// Secret is one secret under one name, ready for the wire. It is immutable.
-type Secret struct {
-	Name, Version string
-	Packed        *anypb.Any
-}
+// Secret is one version of a secret: its Name, its Version, and Packed, the marshaled resource. It is immutable.
+type Secret = xds.Resource
 
 // SecretCache shares resources between streams: each is marshalled once, and lives as long as somebody holds it. The zero
 // value is ready; its methods are safe for concurrent use.
@@ -47,7 +46,7 @@ func (c *SecretCache) Get(name, version string, build func() (*tlsv3.Secret, err
 	if err != nil {
 		return nil, err
 	}
-	r := &Secret{name, version, packed}
+	r := &Secret{Name: name, Version: version, Packed: packed}
 	if c.made == nil {
 		c.made = make(map[cacheKey]weak.Pointer[Secret])
 	}

@@ -190,7 +190,7 @@ func (s *Server) open(ctx context.Context, api string) (*subscription, Source, e
 		return nil, nil, err
 	}
 	first, _ := source()
-	sub := &subscription{api: api, peer: p, pod: first.Pod, since: time.Now(), names: make(map[string]*entry)}
+	sub := s.newSubscription(api, p, first.Pod)
 	sub.pump = &xds.Pump[*View]{
 		Wakes: &s.wakes, Source: source, After: func(v *View) { s.observe(sub, v) }, Ended: func() { sub.unsettled(0) },
 	}
@@ -212,7 +212,7 @@ func (s *Server) open(ctx context.Context, api string) (*subscription, Source, e
 
 func (s *Server) close(sub *subscription) {
 	s.leave(sub)
-	sub.forget(s)
+	sub.forget()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.streams, sub)

@@ -55,11 +55,11 @@ func (s *Server) Streams() []StreamStatus {
 func (sub *subscription) status() StreamStatus {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
-	st := StreamStatus{API: sub.api, Peer: sub.peer, Node: sub.node, Since: sub.since, LastNACK: sub.nack}
-	for name, e := range sub.names {
-		r := ResourceStatus{Name: name, Unknown: e.told && e.sent == nil, Acked: e.acked}
-		if e.sent != nil {
-			r.Sent = Confirmed{e.sent.Version, e.current}
+	st := StreamStatus{API: sub.api, Peer: sub.peer, Node: sub.Node, Since: sub.since, LastNACK: sub.nack}
+	for name, e := range sub.Names {
+		r := ResourceStatus{Name: name, Unknown: e.Reported && e.Sent == nil, Acked: e.acked}
+		if e.Sent != nil {
+			r.Sent = Confirmed{e.Sent.Version, e.current}
 		}
 		st.Resources = append(st.Resources, r)
 	}

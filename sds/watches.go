@@ -2,8 +2,8 @@ package sds
 
 import (
 	"log/slog"
-	"strings"
 
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds/files"
 )
 
@@ -37,7 +37,7 @@ func (h *Subscriptions) Hold(name string) bool {
 		return false
 	}
 	if err != nil {
-		h.Logger.Warn(what, "resource", strings.ToValidUTF8(name[:min(len(name), 256)], ""), "reason", err.Error())
+		h.Logger.Warn(what, "resource", text.Clip(name, maxLoggedName), "reason", err.Error())
 	}
 	return err == nil
 }

@@ -18,7 +18,7 @@ func TestD23NotEnforcing(t *testing.T) {
 		return st
 	}
 	workload := func(api string) sds.StreamStatus { return sds.StreamStatus{API: api} }
-	const all, elsewhere, api = " subscriptions of ALL", " proxies with an SVID from here", " streams of the Workload API"
+	const all, elsewhere, api = " subscriptions to ALL", " proxies with an SVID from this agent", " Workload API streams"
 	for _, tc := range []struct {
 		name    string
 		streams []sds.StreamStatus

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/trust"
@@ -21,10 +22,10 @@ const (
 	unfitSpread = 5 * time.Second
 	// unfitTime is how long such roots wait for another SVID.
 	unfitTime = time.Minute
-	// againSpread and maxAgain bound within which time an SVID is replaced that has replaced one of the same issuer just so.
-	againSpread = 10 * time.Second
-	maxAgain    = 10 * time.Minute
 )
+
+// repeatSpread widens the window for an early renewal when the previous one returned an SVID from the same issuer.
+var repeatSpread = backoff.Backoff{Initial: 10 * time.Second, Max: 10 * time.Minute}
 
 // apply takes over roots and CRLs. Roots that do not vouch for the SVID in use come with the next one, which is asked for at once;
 // if there is none within a minute, they count nevertheless, where the authority itself has signed them: whoever has them takes
@@ -60,12 +61,13 @@ func (k *Keeper) urge(leaf *x509.Certificate, within time.Duration) {
 		return
 	}
 	if k.urged != nil && bytes.Equal(k.urged.AuthorityKeyId, leaf.AuthorityKeyId) {
-		k.calm = min(max(2*k.calm, againSpread), maxAgain)
+		within = max(within, repeatSpread.Delay(k.repeats))
+		k.repeats++
 	} else {
-		k.calm = 0
+		k.repeats = 0
 	}
 	k.urged = leaf
-	k.Renew(max(within, k.calm))
+	k.Renew(within)
 }
 
 // reissue replaces the SVID within a time if one of these issuers has signed it.

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
@@ -33,11 +34,11 @@ type Keeper struct {
 	naming       *client.NamingTable       // nil: nothing is asked for
 	streams      func() []sds.StreamStatus // of whoever is served; nil: they name nothing
 
-	mu    sync.Mutex        // guards all below
-	urged *x509.Certificate // that was to be replaced before its time last
-	calm  time.Duration     // the least time that the next gets, if it is of the same issuer
-	unfit uint64            // generation of the roots that the SVID in use does not verify against, as they came last
-	since time.Time         // when they first came
+	mu      sync.Mutex        // guards all below
+	urged   *x509.Certificate // that was to be replaced before its time last
+	repeats int               // consecutive early renewals that did not change the issuer
+	unfit   uint64            // generation of the roots that the SVID in use does not verify against, as they came last
+	since   time.Time         // when they first came
 }
 
 // KeeperConfig is what a Keeper is made of.
@@ -129,7 +130,7 @@ func ready(k *Keeper) error {
 		return errors.New("no identity yet")
 	}
 	if time.Now().After(id.NotAfter()) {
-		return fmt.Errorf("the identity expired at %s", id.NotAfter().UTC().Format(time.RFC3339))
+		return fmt.Errorf("the identity expired at %s", text.Time(id.NotAfter()))
 	}
 	return nil
 }

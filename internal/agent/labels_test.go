@@ -22,8 +22,8 @@ func TestOf(t *testing.T) {
 		{"spiffe://td/ns/foo/sa/web", "", "foo/sa/web web"},
 		{"spiffe://td/ns/foo/sa/web", "no name", "foo/sa/web web"},
 		{"spiffe://td/ns/foo/sa/web", strings.Repeat("h", 300), "foo/sa/web web"},
-		{"spiffe://td/other", "web-1", "should be /ns/NAMESPACE/sa/ACCOUNT"},
-		{"spiffe://td/ns/foo/sa/web/more", "web-1", "should be /ns/NAMESPACE/sa/ACCOUNT"},
+		{"spiffe://td/other", "web-1", "must be /ns/NAMESPACE/sa/ACCOUNT"},
+		{"spiffe://td/ns/foo/sa/web/more", "web-1", "must be /ns/NAMESPACE/sa/ACCOUNT"},
 	} {
 		id, err := trust.ParseID(c.id)
 		if err != nil {

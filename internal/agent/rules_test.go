@@ -95,7 +95,7 @@ func TestWhatIsShown(t *testing.T) {
 		t.Fatal(err)
 	}
 	r = NewRules(file, rulesWeb, slog.New(slog.DiscardHandler))
-	has("in its next life", "policies that were kept", "DENY AuthorizationPolicy foo/admin")
+	has("in its next life", "cached policies", "DENY AuthorizationPolicy foo/admin")
 	if shown(t, r, "unconfirmed") != 1 || r.Ready() != nil {
 		t.Error("what was kept is not told from what a server has said")
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -188,7 +189,7 @@ func namesOf(streams []sds.StreamStatus, own *trust.Bundle) (unknown, former []s
 					unknown = append(unknown, host)
 				}
 			case rank(d) >= 0:
-				ranked[strings.ToValidUTF8(r.Name[:min(len(r.Name), maxNameBytes)], "")] = rank(d) // what is cut in a letter could not be sent
+				ranked[text.Clip(r.Name, maxNameBytes)] = rank(d)
 			}
 		}
 	}

@@ -120,7 +120,7 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 			t.Errorf("with an identity the view is %q", got)
 		}
 	}
-	if got := said.String(); strings.Count(got, "left out of a service's context") != 1 || !strings.Contains(got, "spiffe://foreign.test/b") {
+	if got := said.String(); strings.Count(got, "omitted from a service's validation context") != 1 || !strings.Contains(got, "spiffe://foreign.test/b") {
 		t.Errorf("of what is left out is said: %s", got)
 	}
 }

@@ -85,7 +85,7 @@ func TestD23WithheldCRLsAreTold(t *testing.T) {
 	}()
 	<-first
 	must(k.Adopt(bundle(other, otherKey)))
-	if got := k.notices(); len(got) != 2 || !strings.Contains(got[0], "are not served to its proxies") || got[1] != "a proxy" {
+	if got := k.notices(); len(got) != 2 || !strings.Contains(got[0], "are withheld from its proxies") || got[1] != "a proxy" {
 		t.Errorf("CRLs without that of the own issuer: %q", got)
 	}
 	must(k.Adopt(bundle(own, ownKey)))

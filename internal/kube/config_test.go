@@ -26,10 +26,10 @@ func TestConfigRefuses(t *testing.T) {
 	}
 	for name, tc := range map[string]struct{ file, want string }{
 		"missing":       {"/nonexistent/kubeconfig", "/nonexistent/kubeconfig"},
-		"no cluster":    {empty, "it holds no cluster"},
+		"no cluster":    {empty, "no cluster is defined"},
 		"insecure":      {kubeconfig(t, "https://api.example", ", insecure-skip-tls-verify: true"), "insecure-skip-tls-verify"},
 		"without TLS":   {kubeconfig(t, "http://api.example", ""), "https"},
-		"outside a pod": {"", "no kubeconfig is given"},
+		"outside a pod": {"", "no kubeconfig is set"},
 	} {
 		if _, err := Config(tc.file); err == nil || !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s: got %v, want an error with %q", name, err, tc.want)

@@ -192,11 +192,3 @@ func (h *handed) check() error {
 	}
 	return nil
 }
-
-// clip bounds a text and keeps it UTF-8.
-func clip(s string, n int) string {
-	if len(s) > n {
-		s = s[:n]
-	}
-	return strings.ToValidUTF8(s, "")
-}

@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Bounds of a State.
@@ -119,18 +121,18 @@ func (c *consumer) hold(all map[string]*Held, now moment, n int) {
 
 // why says why a row is behind.
 func (c *consumer) why(until time.Time) string {
-	end := until.UTC().Format(time.RFC3339)
+	end := text.Time(until)
 	switch {
 	case len(c.Rejected) > 0:
 		r := c.Rejected[0]
-		return clip(fmt.Sprintf("rejected %s: %s", clip(r.Name, maxNode), r.Words), maxWords)
+		return text.Clip(fmt.Sprintf("rejected %s: %s", text.Clip(r.Name, maxNode), r.Words), maxWords)
 	case len(c.streams) == 0:
 		return "not connected; its SVID expires at " + end
 	case len(c.Contexts) == 0:
 		return "has an SVID but no validation context from this agent; its SVID expires at " + end
 	}
 	oldest := slices.MinFunc(c.Contexts, func(a, b trusts) int { return compare(a.Generation, b.Generation) })
-	return "has not acknowledged the latest roots in " + clip(oldest.Name, maxNode)
+	return "has not acknowledged the latest roots in " + text.Clip(oldest.Name, maxNode)
 }
 
 // String is for logs.

@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -154,7 +155,7 @@ func (t *Table) Join(p Process, api string) *Stream {
 func (s *Stream) SetPod(name, uid string) {
 	s.table.mu.Lock()
 	defer s.table.mu.Unlock()
-	s.of.Pod, s.of.PodUID = clip(name, maxPod), clip(uid, maxNode)
+	s.of.Pod, s.of.PodUID = text.Clip(name, maxPod), text.Clip(uid, maxNode)
 }
 
 // Hand enters SVIDs that are about to be sent, and returns once the file has them. After an error they must not be sent.
@@ -235,10 +236,10 @@ func (s *Stream) See(o Observed) {
 	s.seen = o
 	changed := false
 	if o.Node != "" && o.Node != c.Node {
-		c.Node, changed = clip(o.Node, maxNode), true
+		c.Node, changed = text.Clip(o.Node, maxNode), true
 	}
 	for name, words := range o.Rejected {
-		changed = c.reject(name, clip(words, maxWords)) || changed
+		changed = c.reject(name, text.Clip(words, maxWords)) || changed
 	}
 	for _, name := range o.Taken {
 		n := len(c.Rejected)

@@ -62,7 +62,7 @@ func acked(name, version string, contexts ...any) Observed {
 // ends; the table has the name that it had.
 func TestD1SurvivesARestart(t *testing.T) {
 	first, log := open(t, t.TempDir())
-	if !strings.Contains(log, "a table of consumers is begun") {
+	if !strings.Contains(log, "creating a new consumer table") {
 		t.Errorf("it said %q", log)
 	}
 	a, b := Process{1000, 7, 100}, Process{1000, 8, 100}
@@ -109,7 +109,7 @@ func TestD1LostTable(t *testing.T) {
 				t.Fatal(err)
 			}
 			table, log := open(t, dir)
-			if !strings.Contains(log, "the table of consumers is lost") {
+			if !strings.Contains(log, "consumer table is unreadable") {
 				t.Errorf("it said %q", log)
 			}
 			next, log := table.again(t)
@@ -454,7 +454,7 @@ func TestSVIDsOfOneConsumerAreBounded(t *testing.T) {
 // One file has one agent.
 func TestOneAgentHasTheFile(t *testing.T) {
 	table, _ := open(t, t.TempDir())
-	if _, err := Open(Config{File: table.file}); err == nil || !strings.Contains(err.Error(), "held by another agent") {
+	if _, err := Open(Config{File: table.file}); err == nil || !strings.Contains(err.Error(), "locked by another agent") {
 		t.Errorf("got %v", err)
 	}
 	if err := errors.Join(table.Close()); err != nil {

@@ -117,11 +117,11 @@ func TestWatch(t *testing.T) {
 				}
 			}
 		}
-		before := strings.Count(log.String(), "last good content stays")
+		before := strings.Count(log.String(), "serving the last valid content")
 		must(t, os.Remove(ref.Key))
 		time.Sleep(3 * pollInterval)
 		synctest.Wait()
-		if n := strings.Count(log.String(), "last good content stays") - before; n != 1 {
+		if n := strings.Count(log.String(), "serving the last valid content") - before; n != 1 {
 			t.Errorf("trouble that stays the same was logged %d times; want once", n)
 		}
 		if strings.Contains(log.String(), "PRIVATE") {
@@ -191,7 +191,7 @@ func TestBoundOfWatchedFiles(t *testing.T) {
 		must(t, w.Hold(ref(i)))
 	}
 	must(t, w.Hold(ref(0))) // one that is held already
-	if err := w.Hold(ref(maxRefs)); err == nil || !strings.Contains(err.Error(), "1000 sets of files are watched") {
+	if err := w.Hold(ref(maxRefs)); err == nil || !strings.Contains(err.Error(), "limit of 1000 watched file sets") {
 		t.Errorf("one more: %v", err)
 	}
 	w.Drop(ref(1))

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/chancery-project/chancery/internal/xds"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
 )
@@ -29,11 +30,8 @@ type policies struct {
 	kept map[uint16]bool
 }
 
-// resource is one filter's config as it is sent.
-type resource struct {
-	name, version string
-	packed        *anypb.Any // nil of what a client has kept from an earlier stream
-}
+// resource is the configuration of one filter.
+type resource = xds.Resource
 
 // unknown are the filters while nothing is known; New says whether there is an error.
 var unknown = sync.OnceValues(func() (map[string]*corev3.TypedExtensionConfig, error) { return envoy.Nothing().ECDS() })
@@ -55,6 +53,17 @@ func parse(name string) (filter string, port uint16, ok bool) {
 	}
 	_, ok = nothing()[filter]
 	return filter, port, ok
+}
+
+// resourceOf returns what a name of ours holds. With an error it is what denies everything.
+func (p *policies) resourceOf(name string) (*resource, error) {
+	filter, port, _ := parse(name)
+	r, err := p.get(filter, port)
+	if err == nil {
+		return r, nil
+	}
+	r, _ = deny(filter, port)
+	return r, err
 }
 
 // get returns what a filter of ours holds.
@@ -132,7 +141,8 @@ func pack(filter string, port uint16, f *corev3.TypedExtensionConfig) (*resource
 		return nil, fmt.Errorf("encoding %s: %w", name, err)
 	}
 	sum := sha256.Sum256(data)
-	return &resource{name, hex.EncodeToString(sum[:12]), &anypb.Any{TypeUrl: typeURL, Value: data}}, nil
+	packed := &anypb.Any{TypeUrl: typeURL, Value: data}
+	return &resource{Name: name, Version: hex.EncodeToString(sum[:12]), Packed: packed}, nil
 }
 
 // deny is what a filter holds of which nothing can be compiled: it denies everything.

@@ -437,7 +437,7 @@ func TestVersionsLast(t *testing.T) {
 		for _, n := range allNames {
 			r, err := p.resourceOf(n)
 			must(t, err)
-			out[n] = r.version
+			out[n] = r.Version
 		}
 		return out
 	}
@@ -457,7 +457,7 @@ func TestVersionsLast(t *testing.T) {
 		must(t, err)
 	}
 	r, err := p.resourceOf("chancery.http.deny@60000")
-	if err == nil || r == nil || denies(t, unpack(t, r.packed)["chancery.http.deny@60000"]) != "nothing-known" {
+	if err == nil || r == nil || denies(t, unpack(t, r.Packed)["chancery.http.deny@60000"]) != "nothing-known" {
 		t.Errorf("beyond the bound it is %v, %v", r, err)
 	}
 }

@@ -7,11 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/chancery-project/chancery/policy/envoy"
-	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // TestSchedules: changes, answers, NACKs, names that are asked for again, streams that come anew and mute phases in an order that is drawn. What is said to
@@ -29,9 +27,7 @@ func TestSchedules(t *testing.T) {
 			}
 			flights := map[string][]flight{}
 			held := map[string]string{} // version by filter
-			for _, sub := range m.subs {
-				sub.delta = seed%2 == 0
-			}
+			m.delta = seed%2 == 0
 			number := map[uint64]*policies{}
 			change := func() {
 				n, err := m.w.Enforce(setOf(1, sets[draw.IntN(len(sets))]...))
@@ -43,8 +39,8 @@ func TestSchedules(t *testing.T) {
 			look := func(name string) {
 				now, _ := m.w.current()
 				d := m.server.compare(m.subs[name], now)
-				if len(d.changed) > 0 {
-					flights[name] = append(flights[name], flight{d.changed[0], m.subs[name].launch(d.full)})
+				if len(d.Changed) > 0 {
+					flights[name] = append(flights[name], flight{d.Changed[0], m.send(m.subs[name], d)})
 				}
 			}
 			answer := func(name string, reject bool) {
@@ -55,18 +51,18 @@ func TestSchedules(t *testing.T) {
 				flights[name] = flights[name][1:]
 				if reject {
 					rejected++
-					m.server.settle(m.subs[name], nil, f.nonce, status3("no"))
+					m.answer(name, f.nonce, status3("no"))
 					return
 				}
-				held[name], m.has[name] = f.r.version, unpackOne(t, f.r, name)
-				m.server.settle(m.subs[name], nil, f.nonce, nil)
+				held[name], m.has[name] = f.r.Version, unpackOne(t, f.r, name)
+				m.answer(name, f.nonce, nil)
 			}
 			check := func(at string) {
 				m.w.mu.Lock()
 				defer m.w.mu.Unlock()
 				least := ^uint64(0)
 				for name, sub := range m.subs {
-					if e := sub.names[name]; e == nil {
+					if e := sub.Names[name]; e == nil {
 						least = 0
 					} else {
 						least = min(least, e.taken)
@@ -80,7 +76,7 @@ func TestSchedules(t *testing.T) {
 					taken++
 				}
 				for _, name := range httpChain {
-					if r, _ := newest.get(name, 0); held[name] != r.version {
+					if r, _ := newest.get(name, 0); held[name] != r.Version {
 						t.Fatalf("seed %d, %s: %d is said to be taken, and %s is another one", seed, at, least, name)
 					}
 				}
@@ -98,17 +94,14 @@ func TestSchedules(t *testing.T) {
 					answer(name, false)
 				case what == 34 && (name == envoy.HTTPDeny || name == envoy.HTTPAllow): // of which the end has others
 					answer(name, true)
-				case what == 35 && m.subs[name].delta:
+				case what == 35 && m.delta:
 					again++
-					must(t, m.subs[name].update(&discoveryv3.DeltaDiscoveryRequest{ResourceNamesSubscribe: []string{name}}))
+					m.resubscribe(name)
 				case what == 36:
 					anew++
 					m.w.leave(m.subs[name])
-					sub := &subscription{workload: m.w, peer: socket.Peer{PID: 7}, names: map[string]*entry{}, delta: m.subs[name].delta}
-					m.w.join(sub)
-					_, err := sub.replace(nil, []string{name})
-					must(t, err)
-					m.subs[name], flights[name] = sub, nil
+					m.open(name)
+					flights[name] = nil
 				case what == 37:
 					time.Sleep(time.Duration(draw.IntN(1500)) * time.Millisecond)
 					synctest.Wait()
@@ -149,5 +142,5 @@ func TestSchedules(t *testing.T) {
 
 func unpackOne(t *testing.T, r *resource, name string) *anypb.Any {
 	t.Helper()
-	return unpack(t, r.packed)[name]
+	return unpack(t, r.Packed)[name]
 }

@@ -2,27 +2,19 @@ package rbac
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
-	"strings"
 
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	extensionv3 "github.com/envoyproxy/go-control-plane/envoy/service/extension/v3"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
-	rpcstatus "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/chancery-project/chancery/internal/xds"
 	"github.com/chancery-project/chancery/sds/socket"
 )
-
-// typeURL is the one type of resource that is served.
-const typeURL = "type.googleapis.com/envoy.config.core.v3.TypedExtensionConfig"
 
 // Config is what a Server is made of.
 type Config struct {
@@ -89,13 +81,13 @@ func (s *Server) attest(ctx context.Context) (socket.Peer, *Workload, error) {
 	return p, w, nil
 }
 
-// open attests the caller of a stream and has its workload know it.
-func (s *Server) open(ctx context.Context, delta bool) (*subscription, *xds.Pump[*policies], error) {
+// open attests the caller of a stream and registers the stream with its workload.
+func (s *Server) open(ctx context.Context) (*subscription, *xds.Pump[*policies], error) {
 	p, w, err := s.attest(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	sub := &subscription{workload: w, peer: p, delta: delta, names: map[string]*entry{}}
+	sub := s.newSubscription(w, p)
 	w.join(sub)
 	s.streams.Inc()
 	return sub, &xds.Pump[*policies]{Wakes: &s.wakes, Source: w.current}, nil
@@ -106,127 +98,81 @@ func (s *Server) close(sub *subscription) {
 	s.streams.Dec()
 }
 
-// StreamExtensionConfigs serves the state of the world.
-func (s *Server) StreamExtensionConfigs(stream extensionv3.ExtensionConfigDiscoveryService_StreamExtensionConfigsServer) error {
-	sub, p, err := s.open(stream.Context(), false)
-	if err != nil {
-		return err
+// handler returns a function that applies each request of a stream under the workload's lock.
+func handler[R any](sub *subscription, apply func(R) error) func(R) error {
+	return func(r R) error {
+		sub.workload.mu.Lock()
+		defer sub.workload.mu.Unlock()
+		return apply(r)
 	}
-	defer s.close(sub)
-	asked := false // a request has changed the names, so it is answered even if it holds nothing new
-	handle := func(r *discoveryv3.DiscoveryRequest) error {
-		if err := checkType(r.GetTypeUrl()); err != nil {
-			return err
-		}
-		if r.GetResponseNonce() != "" && !s.settle(sub, r.GetNode(), r.GetResponseNonce(), r.GetErrorDetail()) {
-			return nil // answers a response that a later one has overtaken
-		}
-		changed, err := sub.replace(r.GetNode(), r.GetResourceNames())
-		asked = asked || changed
-		return err
-	}
-	return xds.Follow(stream, p, handle, func(now *policies) error {
-		d := s.compare(sub, now)
-		if now == nil || len(d.changed) == 0 && !asked {
-			return nil
-		}
-		asked = false
-		s.pushes.Inc()
-		return stream.Send(&discoveryv3.DiscoveryResponse{VersionInfo: d.version(), Resources: packed(d.full), TypeUrl: typeURL, Nonce: sub.launch(d.full)})
-	})
 }
 
-// DeltaExtensionConfigs serves changes.
-func (s *Server) DeltaExtensionConfigs(stream extensionv3.ExtensionConfigDiscoveryService_DeltaExtensionConfigsServer) error {
-	sub, p, err := s.open(stream.Context(), true)
+// StreamExtensionConfigs serves state-of-the-world ECDS.
+func (s *Server) StreamExtensionConfigs(
+	stream extensionv3.ExtensionConfigDiscoveryService_StreamExtensionConfigsServer,
+) error {
+	sub, p, err := s.open(stream.Context())
 	if err != nil {
 		return err
 	}
 	defer s.close(sub)
-	handle := func(r *discoveryv3.DeltaDiscoveryRequest) error {
-		if err := checkType(r.GetTypeUrl()); err != nil {
-			return err
-		}
-		if r.GetResponseNonce() != "" {
-			s.settle(sub, r.GetNode(), r.GetResponseNonce(), r.GetErrorDetail())
-		}
-		return sub.update(r)
-	}
-	return xds.Follow(stream, p, handle, func(now *policies) error {
+	return xds.Follow(stream, p, handler(sub, sub.Handle), func(now *policies) error {
 		d := s.compare(sub, now)
-		if len(d.changed)+len(d.absent) == 0 {
+		if now == nil { // do not answer at all before there are policies, even for unknown names
 			return nil
 		}
-		resp := &discoveryv3.DeltaDiscoveryResponse{SystemVersionInfo: d.version(), TypeUrl: typeURL, RemovedResources: d.absent, Nonce: sub.launch(d.changed)}
-		for _, r := range d.changed {
-			resp.Resources = append(resp.Resources, &discoveryv3.Resource{Name: r.name, Version: r.version, Resource: r.packed})
+		sub.workload.mu.Lock()
+		resp := sub.Response(d, sub.itemOf)
+		sub.workload.mu.Unlock()
+		if resp == nil {
+			return nil
 		}
 		s.pushes.Inc()
 		return stream.Send(resp)
 	})
 }
 
-// FetchExtensionConfigs answers once with what there is now.
-func (s *Server) FetchExtensionConfigs(ctx context.Context, r *discoveryv3.DiscoveryRequest) (*discoveryv3.DiscoveryResponse, error) {
-	if err := checkType(r.GetTypeUrl()); err != nil {
+// DeltaExtensionConfigs serves delta ECDS.
+func (s *Server) DeltaExtensionConfigs(
+	stream extensionv3.ExtensionConfigDiscoveryService_DeltaExtensionConfigsServer,
+) error {
+	sub, p, err := s.open(stream.Context())
+	if err != nil {
+		return err
+	}
+	defer s.close(sub)
+	return xds.Follow(stream, p, handler(sub, sub.HandleDelta), func(now *policies) error {
+		d := s.compare(sub, now)
+		sub.workload.mu.Lock()
+		resp := sub.DeltaResponse(d, sub.itemOf)
+		sub.workload.mu.Unlock()
+		if resp == nil {
+			return nil
+		}
+		s.pushes.Inc()
+		return stream.Send(resp)
+	})
+}
+
+// FetchExtensionConfigs returns the requested filters of the current policies.
+func (s *Server) FetchExtensionConfigs(
+	ctx context.Context, r *discoveryv3.DiscoveryRequest,
+) (*discoveryv3.DiscoveryResponse, error) {
+	if err := filterType.CheckURL(r.GetTypeUrl()); err != nil {
 		return nil, err
 	}
 	p, w, err := s.attest(ctx)
 	if err != nil {
 		return nil, err
 	}
-	sub := &subscription{workload: w, peer: p, names: map[string]*entry{}} // which the workload does not know: it acknowledges nothing
-	if _, err := sub.replace(r.GetNode(), r.GetResourceNames()); err != nil {
+	sub := s.newSubscription(w, p) // not registered with the workload, because it never acknowledges
+	sub.Identify(r.GetNode())
+	if err := sub.Replace(r.GetResourceNames()); err != nil {
 		return nil, err
 	}
 	now, _ := w.current()
 	if now == nil {
 		return nil, status.Error(codes.Unavailable, "no policies have been received for this caller yet; try again")
 	}
-	d := s.compare(sub, now)
-	return &discoveryv3.DiscoveryResponse{VersionInfo: d.version(), Resources: packed(d.full), TypeUrl: typeURL}, nil
-}
-
-func checkType(got string) error {
-	if got == "" || got == typeURL { // a service of one type may leave it out
-		return nil
-	}
-	return status.Errorf(codes.InvalidArgument, "unsupported type_url %.200q; this service serves only %q",
-		got, typeURL)
-}
-
-func packed(rs []*resource) []*anypb.Any {
-	out := make([]*anypb.Any, len(rs))
-	for i, r := range rs {
-		out[i] = r.packed
-	}
-	return out
-}
-
-// settle records an ACK or NACK; false means that it is stale. What was rejected is not sent again: the proxy keeps what it has until there is
-// something else.
-func (s *Server) settle(sub *subscription, node *corev3.Node, nonce string, e *rpcstatus.Status) bool {
-	words := ""
-	if e != nil {
-		words = clip(e.GetMessage(), maxWhy)
-		if words == "" {
-			words = fmt.Sprintf("rejected with code %d", e.GetCode())
-		}
-	}
-	items, ok := sub.settle(nonce, words)
-	switch {
-	case items == nil:
-	case e == nil:
-		s.acks.Inc()
-	default:
-		names := make([]string, len(items))
-		for i, it := range items {
-			names[i] = it.name
-			filter, _, _ := strings.Cut(it.name, "@") // one of ours, else it would not have been sent
-			s.nacks.WithLabelValues(filter).Inc()
-		}
-		s.cfg.Logger.Warn("proxy rejected policies; it keeps its current filters",
-			"node", clip(node.GetId(), maxNode), "uid", sub.peer.UID, "pid", sub.peer.PID, "resources", names, "reason", words)
-	}
-	return ok
+	return filterType.Snapshot(s.compare(sub, now).Full), nil
 }

@@ -1,6 +1,7 @@
 package rbac
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -9,265 +10,133 @@ import (
 	"slices"
 	"strings"
 
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+	rpcstatus "google.golang.org/genproto/googleapis/rpc/status"
 
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/internal/xds"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// Bounds of what one stream may ask for.
+// Limits of one stream.
 const (
 	maxNames   = 200
 	maxNameLen = 256
-	maxNode    = 100 // bytes of what a consumer calls itself
+	maxNode    = 100 // bytes of a node ID
 )
 
-// subscription is one stream: which filters it has asked for, what it was sent and has taken. Its fields are guarded by the workload's lock.
+const typeURL = "type.googleapis.com/envoy.config.core.v3.TypedExtensionConfig"
+
+// filterType has no wildcard: a listener requests each of its filters by name.
+var filterType = &xds.Type{
+	URL: typeURL, Version: versionOf,
+	MaxNames: maxNames, MaxNameLen: maxNameLen, MaxNodeID: maxNode,
+	LimitDeltaRequests: true,
+}
+
+func versionOf(resources []*resource) string {
+	h := sha256.New()
+	for _, r := range resources {
+		io.WriteString(h, r.Version)
+	}
+	return hex.EncodeToString(h.Sum(nil)[:12])
+}
+
+// subscription is one stream or Fetch call. It implements xds.Owner and is guarded by the workload's lock.
 type subscription struct {
+	server   *Server
 	workload *Workload
-	process  *process // nil of a single answer
+	process  *process // nil for a Fetch call
 	peer     socket.Peer
-	delta    bool
 
-	node    string
-	started bool
-	names   map[string]*entry
-	flights xds.Flights[item]
-	sends   uint64 // of all entries
+	*xds.Subscription[*entry, item]
+	sends uint64 // resources sent on this stream
 }
 
-// entry is one name of a subscription.
+// entry is the state of one subscribed name.
 type entry struct {
-	sent     *resource // last; nil before
-	number   uint64    // of the newest policies of which sent is what the name holds
-	nth      uint64    // which of the stream's sends sent was; a version may be sent again
-	heard    uint64    // the send that was answered last
-	acked    string    // the version that was acknowledged last; empty: it is not known which
-	some     bool      // a version was acknowledged
-	taken    uint64    // the number of the newest policies of which that is what the name holds; 0 before
-	awaited  string    // the version whose answer the process's passage waits for; empty: none
-	rejected string    // the client's words on what it was sent last, if it has not taken that
-	unknown  bool      // it is none of ours,
-	told     bool      // and that was said
+	xds.Entry
+	unknown  bool   // the name is not that of a Chancery filter
+	number   uint64 // the latest policy set in which Sent is current
+	nth      uint64 // the sequence number of the last send; the same version can be sent twice
+	heard    uint64 // the sequence number of the last send that was answered
+	acked    string // the last version acknowledged; empty if unknown
+	some     bool   // any version has been acknowledged
+	taken    uint64 // the latest policy set in which acked is current; 0 before the first ACK
+	awaited  string // the version whose answer the process's transition waits for; empty if none
+	rejected string // the client's error message, if it rejected the last version sent
 }
 
-// item is one resource of a response.
+// has reports whether the client has a version: it acknowledged it, and has answered everything sent since.
+func (e *entry) has(version string) bool { return e.acked == version && e.heard == e.nth }
+
+// item records one resource of a response.
 type item struct {
 	name, version string
 	number, nth   uint64
 }
 
-// has says whether the client holds a version: it took it, and nothing that was sent since is without an answer.
-func (e *entry) has(version string) bool { return e.acked == version && e.heard == e.nth }
-
-// difference is what a stream should be told.
-type difference struct {
-	full    []*resource // what its names hold
-	changed []*resource // of these, what it does not have
-	absent  []string    // names that hold nothing, told for the first time
+func (sub *subscription) itemOf(r *resource) item {
+	e := sub.Names[r.Name] // still there: names are removed only by this stream's own requests
+	return item{r.Name, r.Version, e.number, e.nth}
 }
 
-// version stands for all that the names hold.
-func (d *difference) version() string {
-	h := sha256.New()
-	for _, r := range d.full {
-		io.WriteString(h, r.version)
-	}
-	return hex.EncodeToString(h.Sum(nil)[:12])
+func (s *Server) newSubscription(w *Workload, p socket.Peer) *subscription {
+	sub := &subscription{server: s, workload: w, peer: p}
+	sub.Subscription = xds.NewSubscription(filterType, sub)
+	return sub
 }
 
-// who says which consumer it is. The lock is held.
+// who describes the consumer for status output.
 func (sub *subscription) who() string {
-	return strings.TrimSpace(fmt.Sprintf("%s pid %d uid %d", sub.node, sub.peer.PID, sub.peer.UID))
+	return strings.TrimSpace(fmt.Sprintf("%s pid %d uid %d", sub.Node, sub.peer.PID, sub.peer.UID))
 }
 
-// greet notes what the client calls itself, with its first request. The lock is held.
-func (sub *subscription) greet(n *corev3.Node) {
-	if sub.node == "" {
-		sub.node = clip(n.GetId(), maxNode)
-	}
-}
-
-// replace takes over the names of a state-of-the-world request and reports whether they differ from before.
-func (sub *subscription) replace(n *corev3.Node, names []string) (asked bool, err error) {
-	if err := checkNames(names); err != nil {
-		return false, err
-	}
-	sub.workload.mu.Lock()
-	defer sub.workload.mu.Unlock()
-	sub.greet(n)
-	added := false
-	asked, sub.started = !sub.started, true
-	wanted := make(map[string]bool, len(names))
-	for _, name := range names {
-		wanted[name] = true
-	}
-	for name := range sub.names {
-		if !wanted[name] {
-			sub.drop(name)
-			asked = true
-		}
-	}
-	for name := range wanted {
-		if sub.names[name] == nil {
-			sub.add(name)
-			asked, added = true, true
-		}
-	}
-	sub.proceed(added)
-	return asked, nil
-}
-
-// update takes over a delta request's changes. A first request without names asks for nothing: filters are asked for by name.
-func (sub *subscription) update(r *discoveryv3.DeltaDiscoveryRequest) error {
-	if err := checkNames(r.GetResourceNamesSubscribe()); err != nil {
-		return err
-	}
-	sub.workload.mu.Lock()
-	defer sub.workload.mu.Unlock()
-	sub.greet(r.GetNode())
-	first := !sub.started
-	sub.started = true
-	for _, name := range r.GetResourceNamesUnsubscribe() {
-		sub.drop(name)
-	}
-	for _, name := range r.GetResourceNamesSubscribe() {
-		sub.add(name) // subscribed to again: sent again, for the client may have forgotten it
-	}
-	if len(sub.names) > maxNames {
-		return status.Errorf(codes.InvalidArgument, "stream subscribes to more than %d names", maxNames)
-	}
-	for name, version := range r.GetInitialResourceVersions() {
-		if e := sub.names[name]; first && e != nil && !e.unknown {
-			e.sent, e.acked, e.some = &resource{name: name, version: clip(version, maxNameLen)}, clip(version, maxNameLen), true
-		}
-	}
-	sub.proceed(len(r.GetResourceNamesSubscribe()) > 0)
-	return nil
-}
-
-// proceed has a passage of the process go on, if that is all that it waited for, and the state be brought up to date. A passage waits for names that
-// were added, too: the client may still hold what it was sent before. The lock is held.
-func (sub *subscription) proceed(added bool) {
-	if sub.process != nil {
-		if added && sub.process.passage != nil {
-			sub.workload.await(sub.process)
-		}
-		sub.workload.follow(sub.process)
-		sub.workload.look()
-	}
-}
-
-// add begins a name anew. The lock is held.
-func (sub *subscription) add(name string) {
+func (sub *subscription) OnSubscribe(name string) *entry {
 	_, _, ours := parse(name)
-	e := &entry{unknown: !ours}
-	if old := sub.names[name]; old != nil {
-		e.acked, e.some, e.taken, e.nth, e.heard = old.acked, old.some, old.taken, old.nth, old.heard
-		sub.drop(name)
-	}
-	sub.names[name] = e
+	return &entry{unknown: !ours}
 }
 
-func checkNames(names []string) error {
-	if n := len(names); n > maxNames {
-		return status.Errorf(codes.InvalidArgument, "request has %d names; at most %d are allowed", n, maxNames)
-	}
-	for _, n := range names {
-		if len(n) > maxNameLen {
-			return status.Errorf(codes.InvalidArgument, "name %.80q... is %d bytes long; at most %d are allowed", n, len(n), maxNameLen)
-		}
-	}
-	return nil
+// OnResubscribe forgets what was sent, but not what the client acknowledged.
+func (sub *subscription) OnResubscribe(e *entry) {
+	sub.answered(e, e.awaited)
+	e.Sent, e.number, e.rejected = nil, 0, ""
 }
 
-// compare returns what a stream lacks of what there is now. What it returns counts as sent.
-func (s *Server) compare(sub *subscription, now *policies) (d difference) {
-	w := sub.workload
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, name := range slices.Sorted(maps.Keys(sub.names)) {
-		e := sub.names[name]
-		if e.unknown {
-			if !e.told {
-				e.told = true
-				d.absent = append(d.absent, name)
-				s.unknown.Inc()
-				s.cfg.Logger.Info("unknown filter requested", "node", sub.node, "uid", sub.peer.UID, "resource", name)
-			}
-			continue
-		}
-		if now == nil {
-			continue
-		}
-		r, of, err := sub.holds(name, now)
-		if err != nil {
-			s.cfg.Logger.Error(
-				"cannot compile policies; proxies keep their current filter, or deny all traffic if they have none",
-				"resource", name, "reason", err.Error())
-			if e.sent != nil && e.sent.packed != nil {
-				d.full = append(d.full, e.sent)
-				continue
-			}
-		}
-		if r == nil {
-			continue
-		}
-		d.full = append(d.full, r)
-		if e.sent == nil || e.sent.version != r.version {
-			d.changed = append(d.changed, r)
-			e.rejected = ""
-			sub.sends++
-			e.nth = sub.sends
-		}
-		e.sent = r
-		if of == nil {
-			continue
-		}
-		if e.number = of.number; e.has(r.version) {
-			e.taken = of.number
-		}
+func (sub *subscription) OnUnsubscribe(_ string, e *entry) { sub.answered(e, e.awaited) }
+
+func (sub *subscription) OnRestore(e *entry) {
+	if e.unknown {
+		e.Sent = nil
+		return
 	}
-	w.look()
-	return d
+	e.acked, e.some = text.Clip(e.Sent.Version, maxNameLen), true
+	e.Sent = &resource{Name: e.Sent.Name, Version: e.acked}
 }
 
-// resourceOf returns what a name of ours holds. With an error it is what denies everything.
-func (p *policies) resourceOf(name string) (*resource, error) {
-	filter, port, _ := parse(name)
-	r, err := p.get(filter, port)
-	if err == nil {
-		return r, nil
+// OnUpdate advances the process's transition if it can, and schedules an update of the workload's State. A transition
+// also waits for newly subscribed names, because the client may still have an earlier version of them.
+func (sub *subscription) OnUpdate(subscribed bool) {
+	if sub.process == nil {
+		return
 	}
-	r, _ = deny(filter, port)
-	return r, err
+	if subscribed && sub.process.passage != nil {
+		sub.workload.await(sub.process)
+	}
+	sub.workload.follow(sub.process)
+	sub.workload.look()
 }
 
-// launch gives a response its nonce and remembers what is in it.
-func (sub *subscription) launch(sent []*resource) (nonce string) {
-	sub.workload.mu.Lock()
-	defer sub.workload.mu.Unlock()
-	items := make([]item, 0, len(sent))
-	for _, r := range sent {
-		e := sub.names[r.name] // only the stream's own turn takes names away
-		items = append(items, item{r.name, r.version, e.number, e.nth})
+func (sub *subscription) OnAnswer(items []item, nack *rpcstatus.Status) {
+	message := ""
+	if nack == nil {
+		sub.server.acks.Inc()
+	} else {
+		message = cmp.Or(text.Clip(nack.GetMessage(), maxWhy), fmt.Sprintf("rejected with code %d", nack.GetCode()))
+		sub.reportNACK(items, message)
 	}
-	return sub.flights.Launch(items)
-}
-
-// settle takes the answer to the response with this nonce: an ACK, or a NACK with the client's words. It returns what was in the response (nil if
-// that has been answered before), and false if the answer is stale.
-func (sub *subscription) settle(nonce, words string) ([]item, bool) {
-	w := sub.workload
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	items, ok := sub.flights.Land(nonce, !sub.delta)
 	for _, it := range items {
-		e := sub.names[it.name]
-		if e == nil || e.sent == nil {
+		e := sub.Names[it.name]
+		if e == nil || e.Sent == nil {
 			continue
 		}
 		latest, had := e.nth == it.nth, e.has(it.version)
@@ -276,22 +145,76 @@ func (sub *subscription) settle(nonce, words string) ([]item, bool) {
 			sub.answered(e, it.version)
 		}
 		switch {
-		case words == "":
+		case nack == nil:
 			if e.acked, e.some, e.taken = it.version, true, it.number; latest {
 				e.taken, e.rejected = e.number, ""
 			}
-		case !latest || had: // of a response with several, it has what it had
+		case !latest || had: // a NACK of several resources does not affect one that the client already had
 		default:
-			if e.rejected = words; e.acked == it.version {
-				e.acked = "" // it may have taken another in between, and have said so too late
+			if e.rejected = message; e.acked == it.version {
+				e.acked = "" // it may have accepted another version in between, whose ACK was stale
 			}
 		}
 	}
-	sub.proceed(false)
-	return items, ok
+	sub.OnUpdate(false)
 }
 
-// clip bounds a text from a client and drops what is not UTF-8.
-func clip(s string, n int) string {
-	return strings.ToValidUTF8(s[:min(len(s), n)], "")
+func (sub *subscription) reportNACK(items []item, message string) {
+	names := make([]string, len(items))
+	for i, it := range items {
+		names[i] = it.name
+		filter, _, _ := strings.Cut(it.name, "@") // a bounded label: only known filters are sent
+		sub.server.nacks.WithLabelValues(filter).Inc()
+	}
+	sub.server.cfg.Logger.Warn("proxy rejected policies; it keeps its current filters",
+		"node", sub.Node, "uid", sub.peer.UID, "pid", sub.peer.PID, "resources", names, "reason", message)
+}
+
+// compare resolves a subscription's names. now is nil until there are policies. The result counts as sent.
+func (s *Server) compare(sub *subscription, now *policies) xds.Diff {
+	w := sub.workload
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	d := xds.Diff{Resolved: now != nil}
+	for _, name := range slices.Sorted(maps.Keys(sub.Names)) {
+		if e := sub.Names[name]; e.unknown {
+			d.Withdraw(&e.Entry, name)
+		} else if now != nil {
+			sub.offer(&d, name, now)
+		}
+	}
+	for _, name := range d.Absent {
+		s.unknown.Inc()
+		s.cfg.Logger.Info("unknown filter requested", "node", sub.Node, "uid", sub.peer.UID, "resource", name)
+	}
+	w.look()
+	return d
+}
+
+// offer adds the filter that the client should have now to d.
+func (sub *subscription) offer(d *xds.Diff, name string, now *policies) {
+	e := sub.Names[name]
+	r, of, err := sub.holds(name, now)
+	if err != nil {
+		sub.server.cfg.Logger.Error(
+			"cannot compile policies; proxies keep their current filter, or deny all traffic if they have none",
+			"resource", name, "reason", err.Error())
+		if e.Sent != nil && e.Sent.Packed != nil {
+			d.Offer(&e.Entry, e.Sent)
+			return
+		}
+	}
+	if r == nil {
+		return
+	}
+	if d.Offer(&e.Entry, r) {
+		sub.sends++
+		e.nth, e.rejected = sub.sends, ""
+	}
+	if of == nil {
+		return
+	}
+	if e.number = of.number; e.has(r.Version) {
+		e.taken = of.number
+	}
 }

@@ -97,9 +97,7 @@ func (w *Workload) leave(sub *subscription) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	p := sub.process
-	for name := range sub.names {
-		sub.drop(name)
-	}
+	sub.Clear()
 	delete(p.streams, sub)
 	if len(p.streams) == 0 {
 		delete(w.processes, consumers.ProcessOf(sub.peer))
@@ -158,13 +156,13 @@ func (w *Workload) arrive(p *process) {
 // hold stops the chains in which the proxy has rejected a filter in place of one that it had before. One that it never had refuses all that comes.
 func (g *passage) hold(p *process) {
 	for sub := range p.streams {
-		for name, e := range sub.names {
+		for name, e := range sub.Names {
 			if e.unknown || e.rejected == "" || !e.some {
 				continue
 			}
 			c := chainOf(name)
 			r, of, err := g.resourceOf(name)
-			if err == nil && of != g.from && r.version == e.sent.version && g.at(c) < last { // else it has what it rejects, as far as is known
+			if err == nil && of != g.from && r.Version == e.Sent.Version && g.at(c) < last { // else it has what it rejects, as far as is known
 				g.held[c] = g.at(c)
 			}
 		}
@@ -226,7 +224,7 @@ func (w *Workload) follow(p *process) {
 func (w *Workload) await(p *process) (news bool) {
 	p.waiting = 0
 	for sub := range p.streams {
-		for name, e := range sub.names {
+		for name, e := range sub.Names {
 			e.awaited = ""
 			if p.passage == nil || e.unknown {
 				continue
@@ -236,9 +234,9 @@ func (w *Workload) await(p *process) (news bool) {
 				news = true // the stream says so
 				continue
 			}
-			unsent := e.sent == nil || r.version != e.sent.version
-			if news = news || unsent; unsent || !e.has(r.version) && e.rejected == "" {
-				e.awaited = r.version
+			unsent := e.Sent == nil || r.Version != e.Sent.Version
+			if news = news || unsent; unsent || !e.has(r.Version) && e.rejected == "" {
+				e.awaited = r.Version
 				p.waiting++
 			}
 		}
@@ -251,14 +249,6 @@ func (sub *subscription) answered(e *entry, version string) {
 	if e.awaited == version && version != "" {
 		e.awaited = ""
 		sub.process.waiting--
-	}
-}
-
-// drop forgets a name. follow is called after it. The lock is held.
-func (sub *subscription) drop(name string) {
-	if e := sub.names[name]; e != nil {
-		sub.answered(e, e.awaited)
-		delete(sub.names, name)
 	}
 }
 
@@ -290,9 +280,9 @@ func (g *passage) resourceOf(name string) (*resource, *policies, error) {
 	between := plan.between[filter]
 	switch {
 	case g.at(c) >= plan.steps[filter]:
-	case between != nil && between.version != to.version:
+	case between != nil && between.Version != to.Version:
 		return between, nil, nil
-	case between == nil && from.version != to.version:
+	case between == nil && from.Version != to.Version:
 		return from, g.from, nil
 	}
 	return to, g.to, nil
@@ -319,7 +309,7 @@ func newPlan(c chain, from, to map[string]*resource) plan {
 	if c.tcp {
 		custom, ask, jwt, deny, allow = envoy.TCPCustom, envoy.TCPExtAuthz, "", envoy.TCPDeny, envoy.TCPAllow
 	}
-	changed := func(filter string) bool { return filter != "" && from[filter].version != to[filter].version }
+	changed := func(filter string) bool { return filter != "" && from[filter].Version != to[filter].Version }
 	p, changes := plan{map[string]step{}, map[string]*resource{}}, 0
 	merge := map[string]func(before, after *anypb.Any) (*anypb.Any, error){}
 	if changed(custom) || changed(ask) {
@@ -359,18 +349,18 @@ func newPlan(c chain, from, to map[string]*resource) plan {
 
 // readsTokens says whether a set's rules look at tokens.
 func readsTokens(all map[string]*resource) bool {
-	return envoy.ReadsTokens(all[envoy.HTTPDeny].packed.GetValue()) || envoy.ReadsTokens(all[envoy.HTTPAllow].packed.GetValue())
+	return envoy.ReadsTokens(all[envoy.HTTPDeny].Packed.GetValue()) || envoy.ReadsTokens(all[envoy.HTTPAllow].Packed.GetValue())
 }
 
 // appears says in which step a filter becomes the new one that either does something or nothing.
 func appears(from, to *resource, port uint16) step {
-	filter, _, _ := strings.Cut(from.name, "@")
+	filter, _, _ := strings.Cut(from.Name, "@")
 	nothing, err := pack(filter, port, idles()[filter])
 	switch {
 	case err != nil:
-	case from.version == nothing.version:
+	case from.Version == nothing.Version:
 		return first
-	case to.version == nothing.version:
+	case to.Version == nothing.Version:
 		return last
 	}
 	return middle
@@ -380,7 +370,7 @@ func appears(from, to *resource, port uint16) step {
 func between(filter string, port uint16, from, to *resource, f func(before, after *anypb.Any) (*anypb.Any, error)) *resource {
 	r, err := func() (*resource, error) {
 		before, after := new(corev3.TypedExtensionConfig), new(corev3.TypedExtensionConfig)
-		if err := errors.Join(proto.Unmarshal(from.packed.GetValue(), before), proto.Unmarshal(to.packed.GetValue(), after)); err != nil {
+		if err := errors.Join(proto.Unmarshal(from.Packed.GetValue(), before), proto.Unmarshal(to.Packed.GetValue(), after)); err != nil {
 			return nil, err
 		}
 		config, err := f(before.GetTypedConfig(), after.GetTypedConfig())

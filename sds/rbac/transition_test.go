@@ -16,6 +16,7 @@ import (
 	rpcstatus "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/chancery-project/chancery/internal/xds"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/envoy/evaluate"
@@ -37,6 +38,7 @@ type model struct {
 	has    map[string]*anypb.Any
 	reject string   // this filter
 	trail  []string // what it has taken
+	delta  bool     // it answers as a delta client
 	mute   string   // it never answers for this filter
 }
 
@@ -47,13 +49,41 @@ func newModel(t *testing.T, draw *rand.Rand, chain []string) *model {
 	m.server, err = New(Config{})
 	must(t, err)
 	for _, name := range chain {
-		sub := &subscription{workload: m.w, peer: socket.Peer{PID: 7}, names: map[string]*entry{}}
-		m.w.join(sub)
-		_, err := sub.replace(nil, []string{name})
-		must(t, err)
-		m.subs[name] = sub
+		m.open(name)
 	}
 	return m
+}
+
+// open starts the stream of one filter.
+func (m *model) open(name string) {
+	sub := m.server.newSubscription(m.w, socket.Peer{PID: 7})
+	m.w.join(sub)
+	must(m.t, handler(sub, sub.Replace)([]string{name}))
+	m.subs[name] = sub
+}
+
+// resubscribe requests a filter again, as a delta client does.
+func (m *model) resubscribe(name string) {
+	sub := m.subs[name]
+	must(m.t, handler(sub, sub.HandleDelta)(&discoveryv3.DeltaDiscoveryRequest{ResourceNamesSubscribe: []string{name}}))
+}
+
+// send builds the response for a non-empty diff and returns its nonce.
+func (m *model) send(sub *subscription, d xds.Diff) string {
+	m.w.mu.Lock()
+	defer m.w.mu.Unlock()
+	return sub.Response(d, sub.itemOf).GetNonce()
+}
+
+// answer sends an ACK or, with a status, a NACK for one filter.
+func (m *model) answer(name, nonce string, nack *rpcstatus.Status) {
+	sub := m.subs[name]
+	if m.delta {
+		must(m.t, handler(sub, sub.HandleDelta)(&discoveryv3.DeltaDiscoveryRequest{ResponseNonce: nonce, ErrorDetail: nack}))
+		return
+	}
+	r := &discoveryv3.DiscoveryRequest{ResourceNames: []string{name}, ResponseNonce: nonce, ErrorDetail: nack}
+	must(m.t, handler(sub, sub.Handle)(r))
 }
 
 // enforce sets policies, and lets the proxy take one filter after the other until there is nothing new; after each one look is called.
@@ -67,7 +97,6 @@ func (m *model) enforce(s *policy.Set, look func()) {
 func (m *model) settle(look func()) {
 	m.t.Helper()
 	type flight struct {
-		sub   *subscription
 		r     *resource
 		nonce string
 	}
@@ -76,8 +105,8 @@ func (m *model) settle(look func()) {
 		for _, i := range m.draw.Perm(len(m.chain)) { // each stream looks what is new
 			sub := m.subs[m.chain[i]]
 			now, _ := m.w.current()
-			if d := m.server.compare(sub, now); len(d.changed) > 0 {
-				flights = append(flights, flight{sub, d.changed[0], sub.launch(d.full)})
+			if d := m.server.compare(sub, now); len(d.Changed) > 0 {
+				flights = append(flights, flight{d.Changed[0], m.send(sub, d)})
 			}
 		}
 		if len(flights) == 0 {
@@ -86,19 +115,19 @@ func (m *model) settle(look func()) {
 		i := m.draw.IntN(len(flights))
 		f := flights[i]
 		flights = append(flights[:i], flights[i+1:]...)
-		switch f.r.name {
+		switch f.r.Name {
 		case m.mute:
 			continue
 		case m.reject:
-			m.server.settle(f.sub, nil, f.nonce, status3("no"))
+			m.answer(f.r.Name, f.nonce, status3("no"))
 			continue
 		}
-		for name, config := range unpack(m.t, f.r.packed) {
+		for name, config := range unpack(m.t, f.r.Packed) {
 			m.has[name] = config
 			m.trail = append(m.trail, name)
 		}
 		look()
-		m.server.settle(f.sub, nil, f.nonce, nil)
+		m.answer(f.r.Name, f.nonce, nil)
 	}
 }
 
@@ -259,7 +288,7 @@ func TestPassageOfRejected(t *testing.T) {
 		want("and again", "1 0", "0 1 0 1")
 		m.w.mu.Lock()
 		p := m.subs[envoy.HTTPAllow].process
-		e := m.subs[envoy.HTTPAllow].names[envoy.HTTPAllow]
+		e := m.subs[envoy.HTTPAllow].Names[envoy.HTTPAllow]
 		if p.passage == nil || !p.passage.rests || e.taken >= m.w.policies.number || e.rejected == "" {
 			t.Errorf("the passage is %+v, of ALLOW is known %+v", p.passage, e)
 		}
@@ -331,7 +360,7 @@ func TestPassagesInTurn(t *testing.T) {
 	m.w.mu.Lock()
 	defer m.w.mu.Unlock()
 	for name, sub := range m.subs {
-		eq(t, "what the state says of "+name, sub.names[name].taken, m.w.policies.number)
+		eq(t, "what the state says of "+name, sub.Names[name].taken, m.w.policies.number)
 	}
 }
 
@@ -341,7 +370,6 @@ func TestSameVersionAgain(t *testing.T) {
 		m := newModel(t, rand.New(rand.NewPCG(1, 1)), httpChain)
 		nothing := func() {}
 		m.enforce(setOf(1, "DENY a"), nothing)
-		sub := m.subs[envoy.HTTPDeny]
 		var nonces []string
 		send := func(texts ...string) {
 			m.mute = envoy.HTTPDeny
@@ -351,12 +379,12 @@ func TestSameVersionAgain(t *testing.T) {
 				for _, name := range httpChain {
 					now, _ := m.w.current()
 					d := m.server.compare(m.subs[name], now)
-					if len(d.changed) == 0 {
+					if len(d.Changed) == 0 {
 						continue
 					}
-					nonce := m.subs[name].launch(d.full)
+					nonce := m.send(m.subs[name], d)
 					if name != envoy.HTTPDeny {
-						m.server.settle(m.subs[name], nil, nonce, nil)
+						m.answer(name, nonce, nil)
 						continue
 					}
 					nonces = append(nonces, nonce)
@@ -379,11 +407,11 @@ func TestSameVersionAgain(t *testing.T) {
 			t.Fatalf("responses: %v", nonces)
 		}
 		eq(t, "taken, while two responses are without an answer", state(), 1)
-		m.server.settle(sub, nil, nonces[0], nil)
+		m.answer(envoy.HTTPDeny, nonces[0], nil)
 		if got := state(); got > 2 {
 			t.Errorf("taken is %d after the answer to the first of them", got)
 		}
-		m.server.settle(sub, nil, nonces[len(nonces)-1], nil)
+		m.answer(envoy.HTTPDeny, nonces[len(nonces)-1], nil)
 		eq(t, "taken in the end", state(), m.w.policies.number)
 		for _, sub := range m.subs {
 			m.w.leave(sub)
@@ -400,12 +428,11 @@ func TestPassageWaitsForNames(t *testing.T) {
 		m.enforce(setOf(1, "DENY a"), nothing)
 		m.mute = envoy.HTTPAllow
 		m.enforce(setOf(2, "ALLOW b"), nothing)
-		sub := m.subs[envoy.HTTPAllow]
-		must(t, sub.update(&discoveryv3.DeltaDiscoveryRequest{ResourceNamesSubscribe: []string{envoy.HTTPAllow}}))
+		m.resubscribe(envoy.HTTPAllow)
 		m.settle(nothing)
 		eq(t, "denials while ALLOW is not there", len(rulesOf(t, m.has[envoy.HTTPDeny])), 1)
 		m.mute = ""
-		must(t, sub.update(&discoveryv3.DeltaDiscoveryRequest{ResourceNamesSubscribe: []string{envoy.HTTPAllow}}))
+		m.resubscribe(envoy.HTTPAllow)
 		m.settle(nothing)
 		eq(t, "denials at the end", len(rulesOf(t, m.has[envoy.HTTPDeny])), 0)
 		eq(t, "what is allowed at the end", len(rulesOf(t, m.has[envoy.HTTPAllow])), 1)

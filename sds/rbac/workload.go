@@ -15,10 +15,9 @@ const (
 	// patience is how long consumers are left to wait for the first word on their policies. After that they are told to deny all (decision D26).
 	patience = 5 * time.Second
 	// gather is how long acknowledgements are gathered before they are counted.
-	gather       = 10 * time.Millisecond
-	maxRejected  = 5
-	maxWhy       = 1000
-	maxNodeShown = 100
+	gather      = 10 * time.Millisecond
+	maxRejected = 5
+	maxWhy      = 1000
 )
 
 // Workload has the policies of one workload, and knows who enforces them. Its methods are safe for concurrent use.
@@ -116,8 +115,8 @@ func (w *Workload) asked() map[uint16]bool {
 	ports := map[uint16]bool{}
 	for _, p := range w.processes {
 		for sub := range p.streams {
-			for name, e := range sub.names {
-				if _, port, _ := parse(name); !e.unknown && e.sent != nil && e.sent.packed != nil {
+			for name, e := range sub.Names {
+				if _, port, _ := parse(name); !e.unknown && e.Sent != nil && e.Sent.Packed != nil {
 					ports[port] = true
 				}
 			}
@@ -169,7 +168,7 @@ func (w *Workload) count() {
 	for _, p := range w.processes {
 		enforces := false
 		for sub := range p.streams {
-			for name, e := range sub.names {
+			for name, e := range sub.Names {
 				if e.unknown {
 					continue
 				}

@@ -4,22 +4,33 @@ import (
 	"github.com/chancery-project/chancery/internal/server/admin"
 )
 
-// service answers admins.
+// service assembles the admin service.
 func (s *Server) service() admin.Service {
-	return admin.Service{Desk: *s.desk, Rotations: s.rotating, Federation: s.federation, Naming: s.naming, Policies: s.policies, Authority: s.authority, Log: s.log, Report: s.report, Replicas: s.replicas, Export: s.exporter().Export, Reseal: s.reseal}
+	return admin.Service{
+		Desk: *s.distributor, Rotations: s.rotations, Federation: s.federation, Naming: s.naming, Policies: s.policies,
+		Authority: s.authority, Log: s.log, Report: s.report, Replicas: s.replicas,
+		Export: s.exporter().Export, Reseal: s.reseal,
+	}
 }
 
 func (s *Server) exporter() admin.Exporter {
-	return admin.Exporter{Store: s.store, Authority: s.authority, Sealer: s.sealer, Replica: s.settings.place.Replica(), Logger: s.logger}
+	return admin.Exporter{
+		Store: s.store, Authority: s.authority, Sealer: s.sealer, Replica: s.settings.stateStore.Replica(),
+		Logger: s.logger,
+	}
 }
 
-// newReport joins the parts of a server to what it says of its health.
+// newReport connects the server's components to its status report.
 func (s *Server) newReport() *admin.Reporter {
 	c := s.settings
 	r := admin.ReportConfig{
-		Domain: c.domain, MaxTTL: c.profile.MaxTTL(), Plugged: c.Issuer != nil, Parented: c.parent != nil, Ready: s.ready, WasReady: s.wasReady.Load, Authority: s.authority, Health: s.health,
-		Own: s.own, Recent: s.requests.Recent(), Log: s.log, AuditLog: c.AuditLog, Issuance: s.issuance, IssuanceLog: c.IssuanceLog, Crls: s.desk.Status, Store: s.replicas.Status, Rotation: s.rotating.Current, Notes: s.notes, Federation: s.federation.Report, BundleKey: s.desk.BundleKey,
-		Signing: s.signer.Trouble, Publishing: s.publisher.Trouble, Naming: s.naming.Trouble, Policies: s.policies.Status,
+		Domain: c.domain, MaxTTL: c.profile.MaxTTL(), Plugged: c.Issuer != nil, Parented: c.parent != nil,
+		Ready: s.ready, WasReady: s.wasReady.Load, Authority: s.authority, Health: s.health,
+		Own: s.own, Recent: s.requests.Recent(), Log: s.log, AuditLog: c.AuditLog, Issuance: s.issuance,
+		IssuanceLog: c.IssuanceLog, Crls: s.distributor.Status, Store: s.replicas.Status, Rotation: s.rotations.Current,
+		Notes: s.notes, Federation: s.federation.Report, BundleKey: s.distributor.BundleKey,
+		Signing: s.signer.Trouble, Publishing: s.publisher.Trouble, Naming: s.naming.Trouble,
+		Policies: s.policies.Status,
 	}
 	for _, k := range s.clusters {
 		r.Clusters = append(r.Clusters, admin.ReportCluster{Name: k.Name, Ready: k.Ready, WasReady: k.WasReady})

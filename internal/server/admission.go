@@ -8,10 +8,6 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// This file owns what a server's config says of load: its group `admission`.
-//
-// It refuses bounds that could not be followed. How requests wait is package csr's.
-
 // AdmissionConfig limits load. Concurrency and queueing are always bounded; rates apply only where they are set.
 type AdmissionConfig struct {
 	// MaxInFlight is the number of concurrent requests. Default 128.
@@ -37,7 +33,7 @@ type RateConfig struct {
 	Burst int `json:"burst,omitempty"`
 }
 
-// ParseAdmission checks a config.
+// ParseAdmission validates the group `admission`.
 func ParseAdmission(c AdmissionConfig) (admission.Config, error) {
 	wait, err := process.Duration("admission.maxWait", c.MaxWait)
 	if err != nil {
@@ -53,11 +49,13 @@ func ParseAdmission(c AdmissionConfig) (admission.Config, error) {
 	}{{"perIdentity", c.PerIdentity}, {"perNode", c.PerNode}, {"global", c.Global}} {
 		if r.rate != (RateConfig{}) && (r.rate.PerSecond <= 0 || r.rate.Burst < 0) {
 			return admission.Config{}, fmt.Errorf(
-				"admission.%s: perSecond must be above 0 and burst must not be negative; omit %[1]s for no limit", r.name)
+				"admission.%s: perSecond must be above 0 and burst must not be negative; omit %[1]s for no limit",
+				r.name)
 		}
 	}
 	return admission.Config{
 		MaxInFlight: c.MaxInFlight, MaxQueue: c.MaxQueue, MaxWait: wait,
-		PerIdentity: admission.Rate(c.PerIdentity), PerNode: admission.Rate(c.PerNode), Global: admission.Rate(c.Global),
+		PerIdentity: admission.Rate(c.PerIdentity), PerNode: admission.Rate(c.PerNode),
+		Global: admission.Rate(c.Global),
 	}, nil
 }

@@ -24,7 +24,8 @@ func (s *Server) issueOwn(ctx context.Context, key crypto.Signer) (rotate.Issued
 
 func (s *Server) issueOwnBy(ctx context.Context, issuer *ca.Issuer, key crypto.Signer) (rotate.Issued, error) {
 	token, err := issuer.Prepare(ca.ServerProfile(), ca.Request{
-		ID: trust.SystemID(issuer.Domain(), "server"), PublicKey: key.Public(), DNSNames: s.settings.dns, IPs: s.settings.ips,
+		ID: trust.SystemID(issuer.Domain(), "server"), PublicKey: key.Public(), DNSNames: s.settings.dns,
+		IPs:       s.settings.ips,
 		Requester: audit.Requester{Method: "server certificate"},
 	})
 	if err != nil {
@@ -92,7 +93,8 @@ func (s *Server) outgoing() *trust.Identity {
 		c.root, c.id, c.renew = root, nil, now
 	}
 	if c.id != nil {
-		if revoked, _ := s.desk.Revoked().Serial(c.id.Leaf().SerialNumber); revoked || now.After(c.id.NotAfter()) {
+		if revoked, _ := s.distributor.Revoked().Serial(c.id.Leaf().SerialNumber); revoked ||
+			now.After(c.id.NotAfter()) {
 			c.id, c.renew = nil, now
 		}
 	}

@@ -7,10 +7,6 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// This file owns what a server's config says of the connections of its callers: its group `connections`.
-//
-// It refuses times that would wear out callers, or hold up a stop for ever. How connections end is package csr's.
-
 // ConnectionsConfig controls when client connections close.
 type ConnectionsConfig struct {
 	// MaxAge is the age (±10%) at which a client is told to reconnect; calls in progress finish. Sync streams close at
@@ -28,13 +24,13 @@ const (
 	maxDelay = 5 * time.Minute
 )
 
-// ConnectionTimes are a config that was checked.
+// ConnectionTimes is a validated ConnectionsConfig.
 type ConnectionTimes struct {
 	MaxAge     time.Duration // 0 = the default
 	DrainDelay time.Duration
 }
 
-// ParseConnections checks a config.
+// ParseConnections validates the group `connections`.
 func ParseConnections(c ConnectionsConfig) (t ConnectionTimes, err error) {
 	if t.MaxAge, err = process.Duration("connections.maxAge", c.MaxAge); err != nil {
 		return t, err

@@ -15,15 +15,18 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// signer signs issuers of servers below. Each is in the authority document before it is given away: a root that some of them are under
-// must not be retired, though it may be another replica that does so, months later.
+// signer signs issuers for downstream servers. Each is recorded in the authority document before it is returned, so
+// that no replica retires its root, even months later.
 type signer struct {
 	domain    trust.Domain
 	authority *authority.Keeper
 }
 
-func (s signer) sign(ctx context.Context, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester) ([]*x509.Certificate, error) {
-	if r := s.authority.Document().Rotating(s.domain); r != nil && r.Migration != nil { // it would pin one root, of one trust domain
+func (s signer) sign(
+	ctx context.Context, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester,
+) ([]*x509.Certificate, error) {
+	// the downstream server would pin the root of one trust domain
+	if r := s.authority.Document().Rotating(s.domain); r != nil && r.Migration != nil {
 		return nil, fmt.Errorf("%w: cannot sign an issuer for a downstream CA while trust domain %s migrates to %s",
 			ca.ErrNotReady, r.Migration.From, r.Migration.To)
 	}

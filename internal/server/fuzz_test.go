@@ -27,11 +27,11 @@ func FuzzConfig(f *testing.F) {
 			}
 			return
 		}
-		if s.domain.IsZero() || s.profile == nil || s.profile.MaxTTL() > ca.LeafTTLLimit || len(s.Clusters) == 0 || s.clusters == nil || s.place == nil ||
+		if s.domain.IsZero() || s.profile == nil || s.profile.MaxTTL() > ca.LeafTTLLimit || len(s.Clusters) == 0 || s.clusters == nil || s.stateStore == nil ||
 			len(s.dns)+len(s.ips) == 0 {
 			t.Errorf("%q was accepted as %+v", text, s)
 		}
-		if s.place.Shared() == (s.State.SQLite != "") || s.place.Shared() && s.keys.Local() {
+		if s.stateStore.Shared() == (s.State.SQLite != "") || s.stateStore.Shared() && s.keys.Local() {
 			t.Errorf("%q was accepted as %+v", text, s.State)
 		}
 		for _, path := range []string{s.State.SealingKey, s.State.Dir, s.AuditLog} {

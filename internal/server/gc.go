@@ -8,30 +8,27 @@ import (
 	"time"
 )
 
-// This file owns how much memory the server lets become garbage before it is collected.
-//
-// It refuses to let garbage grow along with what is in use. Alone a server uses a few MB, and at Go's default the collector would run
-// every few hundred requests: three times as much garbage costs little and gives a tenth of the processor. With the streams of ten
-// thousand agents, three times as much would be a gigabyte for nothing.
+// An idle server uses a few MB, so at Go's default the collector would run every few hundred requests. Allowing three
+// times as much garbage saves a tenth of the CPU, but with ten thousand agents it would waste a gigabyte. The GC
+// percentage therefore falls as the live heap grows.
 
 const (
-	// most is how much of it there should be, as long as the collector is not kept too busy by that.
-	most = 64 << 20
-	// rare and often are percentages of what is in use: a small server collects no more seldom than by the first, a large one no more
-	// often than by the second: with half of that, new pods waited for 0.3 s while ten thousand SVIDs were reissued.
-	rare, often = 300, 100
-	// look is how often what is in use is looked at. That is known anew after each collection.
-	look = time.Second
+	// garbageTarget is the amount of garbage to allow, within the percentages below.
+	garbageTarget = 64 << 20
+	// Limits of the GC percentage. At half the minimum, new pods waited 0.3 s during a reissue of 10,000 SVIDs.
+	maxGCPercent, minGCPercent = 300, 100
+	// gcInterval is how often the live heap is sampled.
+	gcInterval = time.Second
 )
 
-// BoundGarbage bounds it until ctx ends. Who sets GOGC knows better.
+// BoundGarbage adjusts the GC percentage until ctx is canceled. It does nothing if GOGC is set.
 func BoundGarbage(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
 	set := percent(0)
 	debug.SetGCPercent(set)
-	ticker := time.NewTicker(look)
+	ticker := time.NewTicker(gcInterval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -39,7 +36,7 @@ func BoundGarbage(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
-		// Setting it stops the world for a moment: not for little.
+		// SetGCPercent stops the world, so skip small changes.
 		if p := percent(inUse()); p < set*9/10 || p > set*11/10 {
 			set = p
 			debug.SetGCPercent(p)
@@ -47,17 +44,18 @@ func BoundGarbage(ctx context.Context) {
 	}
 }
 
-// percent returns how much garbage there may be for what is in use.
+// percent returns the GC percentage for a live heap size.
 func percent(used uint64) int {
-	if used <= most*100/rare {
-		return rare
+	if used <= garbageTarget*100/maxGCPercent {
+		return maxGCPercent
 	}
-	return max(often, int(most*100/used))
+	return max(minGCPercent, int(garbageTarget*100/used))
 }
 
-// inUse returns what the collector takes percentages of: what it found in use on the heap, and the stacks.
+// inUse returns the size that the GC percentage applies to: live heap, stacks and globals.
 func inUse() uint64 {
-	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"}}
+	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"},
+		{Name: "/gc/scan/globals:bytes"}}
 	metrics.Read(samples)
 	sum := uint64(0)
 	for _, s := range samples {

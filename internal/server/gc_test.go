@@ -18,7 +18,7 @@ func TestPercent(t *testing.T) {
 		}
 	}
 	for used := uint64(22 << 20); used < 64<<20; used += 1 << 20 {
-		if garbage := used * uint64(percent(used)) / 100; garbage > most {
+		if garbage := used * uint64(percent(used)) / 100; garbage > garbageTarget {
 			t.Errorf("%d MB are in use: %d MB of garbage", used>>20, garbage>>20)
 		}
 	}
@@ -54,13 +54,13 @@ func TestBoundFollows(t *testing.T) {
 			}
 		}
 	}
-	await("a few MB", func(p int) bool { return p == rare })
+	await("a few MB", func(p int) bool { return p == maxGCPercent })
 	held := make([][]byte, 200)
 	for i := range held {
 		held[i] = make([]byte, 1<<20)
 	}
-	await("200 MB", func(p int) bool { return p == often })
+	await("200 MB", func(p int) bool { return p == minGCPercent })
 	runtime.KeepAlive(held)
 	held = nil
-	await("a few MB again", func(p int) bool { return p == rare })
+	await("a few MB again", func(p int) bool { return p == maxGCPercent })
 }

@@ -23,31 +23,31 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Init makes sealing key, document and roots.pem, in this order; a crash on the way leaves what a second call
-// completes. If there is a document already it makes roots.pem if that is missing, changes nothing else, and returns
-// store.ErrConflict.
+// Init creates the sealing key, the authority document and roots.pem, in that order; a second call completes an
+// interrupted one. If the document exists, Init only restores missing files and returns store.ErrConflict.
 func Init(ctx context.Context, s *Settings, out io.Writer) error {
 	return InitWithRoots(ctx, s, nil, out)
 }
 
-// InitWithRoots is Init. With roots, those of a CA that is kept elsewhere, none is made, and the issuer is left to
-// `authority csr` and `authority import`.
+// InitWithRoots is Init for an external root. Given roots, it creates none, and leaves the issuer to `authority csr`
+// and `authority import`.
 func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, out io.Writer) error {
-	if err := errors.Join(s.parent.CheckRoots(roots), ca.CheckDomain(s.domain)); err != nil { // before anything is made, such as a mark of that name
-		return s.wrong(err)
+	// before anything is created
+	if err := errors.Join(s.parent.CheckRoots(roots), ca.CheckDomain(s.domain)); err != nil {
+		return s.configError(err)
 	}
-	st, err := s.place.Create(ctx, slog.New(slog.DiscardHandler))
+	st, err := s.stateStore.Create(ctx, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return s.explainStore(err)
 	}
 	defer st.Close()
 	data, version, err := st.Load(ctx)
-	if err == nil { // before a sealing key is made or the audit log opened
-		return alreadyMade(ctx, s, st, data, version)
+	if err == nil { // before a sealing key is created or the audit log opened
+		return repairExisting(ctx, s, st, data, version)
 	} else if !errors.Is(err, store.ErrMissing) {
 		return err
 	}
-	if err := replica.CheckUnseen(s.place.Mark(), s.domain, s.State.SealingKey); err != nil {
+	if err := replica.CheckUnseen(s.stateStore.Mark(), s.domain, s.State.SealingKey); err != nil {
 		return fmt.Errorf("cannot create the authorities: %w", err)
 	}
 	sealer, err := keys.LoadSealer(s.State.SealingKey)
@@ -71,18 +71,20 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	}
 	if issued != nil {
 		defer issued.Close()
-		defer log.Close() // before it
+		defer log.Close() // before the issuance log
 	}
 	kept, err := s.keys.Open(ctx, sealer, slog.New(slog.DiscardHandler))
 	if err != nil {
-		return s.wrong(err)
+		return s.configError(err)
 	}
 	if kept != nil {
 		defer kept.Close()
 	}
 	doc, err := authority.Init(ctx, authority.Config{
-		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: slog.New(slog.DiscardHandler), Replica: s.place.Replica(), Mark: s.place.Mark(),
-		Plugged: s.Issuer.plugged(), IssuanceLog: listed, Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root, IssuerTTL: s.lifetimes.Issuer, Roots: roots,
+		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: slog.New(slog.DiscardHandler),
+		Replica: s.stateStore.Replica(), Mark: s.stateStore.Mark(),
+		Plugged: s.Issuer.plugged(), IssuanceLog: listed, Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
+		IssuerTTL: s.lifetimes.Issuer, Roots: roots,
 		Profiles: s.Profiles(),
 	}, process.UserName(uint32(os.Getuid())))
 	if err != nil {
@@ -91,12 +93,12 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	if err := s.WriteRoots(doc); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "Created the authorities of trust domain %s in %s.\n", s.domain, s.place)
+	fmt.Fprintf(out, "Created the authorities of trust domain %s in %s.\n", s.domain, s.stateStore)
 	s.printWarnings(out, doc, roots)
 	fmt.Fprintf(out, "Agents need the roots in %s (serverRoots).\n", s.rootsFile())
 	if s.Issuer == nil {
 		fmt.Fprintln(out, s.keys.Describe(fmt.Sprintf("Private keys are stored in %s, sealed with %s.",
-			s.place, s.State.SealingKey)))
+			s.stateStore, s.State.SealingKey)))
 	}
 	fmt.Fprintf(out, "Store %s separately from backups of the state: together they give full control of the CA.\n",
 		s.State.SealingKey)
@@ -111,7 +113,8 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	return nil
 }
 
-// existsError says that there is nothing to make. It is a store.ErrConflict, whose text would say that somebody else made it.
+// existsError reports that the authorities exist. It matches store.ErrConflict, whose own text would blame a concurrent
+// writer.
 type existsError struct{ text string }
 
 func (e *existsError) Error() string { return e.text }
@@ -119,12 +122,12 @@ func (e *existsError) Error() string { return e.text }
 // Is implements errors.Is.
 func (e *existsError) Is(target error) bool { return target == store.ErrConflict }
 
-// alreadyMade makes up for a crash between document and roots.pem, and for an issuance log that the config names since.
-func alreadyMade(ctx context.Context, s *Settings, st store.Store, data []byte, version uint64) error {
+// repairExisting writes a roots.pem lost in a crash, and creates an issuance log that was added to the config later.
+func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byte, version uint64) error {
 	have := error(&existsError{fmt.Sprintf(
 		"the authorities of this server already exist in the state %s and were not changed: `chancery "+
 			"authority show -c %s` prints them and `chancery server -c %[2]s` starts with them; to create a "+
-			"separate CA, %[3]s", s.place, s.file, s.place.Another())})
+			"separate CA, %[3]s", s.stateStore, s.file, s.stateStore.Another())})
 	_, err := os.Lstat(s.rootsFile())
 	rootsMissing := errors.Is(err, fs.ErrNotExist)
 	if !rootsMissing && s.IssuanceLog == "" {
@@ -138,7 +141,7 @@ func alreadyMade(ctx context.Context, s *Settings, st store.Store, data []byte, 
 	if err != nil {
 		return &existsError{fmt.Sprintf(
 			"the authorities of this server already exist in the state %s and were not changed, but this config "+
-				"cannot use them: %v", s.place, err)}
+				"cannot use them: %v", s.stateStore, err)}
 	}
 	if rootsMissing {
 		if err := s.WriteRoots(doc); err != nil {
@@ -146,7 +149,9 @@ func alreadyMade(ctx context.Context, s *Settings, st store.Store, data []byte, 
 		}
 		have = fmt.Errorf("%w; %s was missing and has been written", have, s.rootsFile())
 	}
-	made, err := AttachIssuanceLog(ctx, s.IssuanceLog, authority.Config{Domain: s.domain, Store: st, Sealer: sealer, Replica: s.place.Replica(), Mark: s.place.Mark()}, doc)
+	made, err := AttachIssuanceLog(ctx, s.IssuanceLog, authority.Config{
+		Domain: s.domain, Store: st, Sealer: sealer, Replica: s.stateStore.Replica(), Mark: s.stateStore.Mark(),
+	}, doc)
 	if err != nil {
 		return err
 	}
@@ -156,7 +161,7 @@ func alreadyMade(ctx context.Context, s *Settings, st store.Store, data []byte, 
 	return have
 }
 
-// WriteRoots writes the roots of a document to where agents are given them from.
+// WriteRoots writes a document's roots to roots.pem, for agents.
 func (s *Settings) WriteRoots(doc *authority.Document) error {
 	bundle, err := doc.Bundle(s.domain)
 	if err != nil {

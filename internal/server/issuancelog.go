@@ -17,12 +17,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns what ties a server to its issuance log: making the log for `authority init`, opening it beside the
-// audit log, and the list of logs in the authority document.
-//
-// It refuses to let a log that the document lists be lost or exchanged without a word.
-
-// CreateIssuanceLog makes a log for a server with the given log ID, if there is none in the folder yet. No folder gives no log.
+// CreateIssuanceLog creates a log with the given ID unless dir has one. An empty dir means no log.
 func CreateIssuanceLog(dir string, td trust.Domain, id uint32) (authority.LogState, error) {
 	if dir == "" {
 		return authority.LogState{}, nil
@@ -43,7 +38,7 @@ func state(key string) (authority.LogState, error) {
 	return authority.LogState{ID: id, Key: key}, err
 }
 
-// OpenIssuanceLog opens the log in a folder and mirrors the audit log to it. No folder gives no log.
+// OpenIssuanceLog opens the log in dir and mirrors the audit log to it. An empty dir means no log.
 func OpenIssuanceLog(dir string, log *audit.Log, logger *slog.Logger) (*issuelog.Log, authority.LogState, error) {
 	if dir == "" {
 		return nil, authority.LogState{}, nil
@@ -63,13 +58,13 @@ func OpenIssuanceLog(dir string, log *audit.Log, logger *slog.Logger) (*issuelog
 	return l, s, err
 }
 
-// FirstIssuanceLog makes the log of a replica that a document does not list as alive, if there is none in the folder.
+// FirstIssuanceLog creates the log of a replica that the document does not list as live, unless dir has one.
 func FirstIssuanceLog(dir string, c authority.Config, doc *authority.Document) (made bool, err error) {
 	if dir == "" {
 		return false, nil
 	}
 	if _, err := issuelog.PublicKey(dir); !errors.Is(err, fs.ErrNotExist) {
-		return false, nil // Open says what is wrong with it
+		return false, nil // Open reports any problem with it
 	}
 	if own := c.Own(doc); own != nil && own.DeclaredDead == nil {
 		return false, nil
@@ -78,8 +73,10 @@ func FirstIssuanceLog(dir string, c authority.Config, doc *authority.Document) (
 	return err == nil, err
 }
 
-// AttachIssuanceLog makes the log of an authority that was made before its config named one, and lists it in the document.
-func AttachIssuanceLog(ctx context.Context, dir string, c authority.Config, doc *authority.Document) (made bool, err error) {
+// AttachIssuanceLog creates a log for an authority that was initialized without one, and lists it in the document.
+func AttachIssuanceLog(
+	ctx context.Context, dir string, c authority.Config, doc *authority.Document,
+) (made bool, err error) {
 	own := c.Own(doc)
 	if dir == "" || own == nil || own.Key != "" {
 		return false, nil
@@ -96,6 +93,7 @@ func AttachIssuanceLog(ctx context.Context, dir string, c authority.Config, doc 
 // IssuanceLogEntries is the metric of a log's size.
 func IssuanceLogEntries(l *issuelog.Log) prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_ca_issuance_log_entries", Help: "Entries in the issuance log: intents, certificates and failures.",
+		Name: "chancery_ca_issuance_log_entries",
+		Help: "Entries in the issuance log: intents, certificates and failures.",
 	}, func() float64 { return float64(l.Size()) })
 }

@@ -14,10 +14,6 @@ import (
 	"github.com/chancery-project/chancery/ca/keys/pkcs11"
 )
 
-// This file owns where a server's config says that keys lie: its `keys` group, and opening what it names.
-//
-// It refuses a group that could not be followed, such as two places at once, before anything is opened.
-
 // KeysConfig selects where new private keys are created and stored.
 type KeysConfig struct {
 	// Dir is a directory of age-encrypted key files, created if missing. Not allowed with a shared store.
@@ -58,8 +54,8 @@ func (c *KeysConfig) Paths() []*string {
 	return paths
 }
 
-// places counts in how many places keys should lie.
-func (c *KeysConfig) places() (n int) {
+// backends counts the key stores that are set.
+func (c *KeysConfig) backends() (n int) {
 	for _, set := range []bool{c.Dir != "", c.Secrets != nil, c.PKCS11 != "", c.KMS != ""} {
 		if set {
 			n++
@@ -68,7 +64,7 @@ func (c *KeysConfig) places() (n int) {
 	return n
 }
 
-// KeySettings is a Config that was checked.
+// KeySettings is a validated KeysConfig.
 type KeySettings struct {
 	config KeysConfig
 	kind   ca.KeyType
@@ -92,7 +88,7 @@ func ParseKeys(c KeysConfig) (*KeySettings, error) {
 		}
 	}
 	switch {
-	case c.places() > 1:
+	case c.backends() > 1:
 		return nil, errors.New("keys: more than one of dir, secrets, pkcs11 and kms is set; set only one")
 	case (c.Dir != "") != (c.PassphraseFile != ""):
 		return nil, errors.New(
@@ -127,14 +123,16 @@ func (c *SecretsConfig) check() error {
 // Type returns the type of new keys; empty means the default.
 func (p *KeySettings) Type() ca.KeyType { return p.kind }
 
-// Local reports whether new keys would lie where other servers do not reach them.
+// Local reports whether new keys would be out of reach of other servers.
 func (p *KeySettings) Local() bool { return p.config.Dir != "" }
 
-// Open opens the store; nil if keys lie sealed in the state, which sealer is of.
+// Open opens the key store. It returns nil if keys are sealed in the state.
 func (p *KeySettings) Open(ctx context.Context, sealer *keys.Sealer, logger *slog.Logger) (store KeyStore, err error) {
 	switch {
 	case p.config.Secrets != nil:
-		store, err = kube.Open(kube.Config{Namespace: p.config.Secrets.Namespace, Kubeconfig: p.config.Secrets.Kubeconfig, Sealer: sealer})
+		store, err = kube.Open(kube.Config{
+			Namespace: p.config.Secrets.Namespace, Kubeconfig: p.config.Secrets.Kubeconfig, Sealer: sealer,
+		})
 	case p.config.Dir != "":
 		store, err = keys.OpenFiles(keys.FilesConfig{Dir: p.config.Dir, PassphraseFile: p.config.PassphraseFile})
 	case p.token != nil:
@@ -148,7 +146,7 @@ func (p *KeySettings) Open(ctx context.Context, sealer *keys.Sealer, logger *slo
 	return store, nil
 }
 
-// Describe says to an admin where keys lie; sealed is what to say if it is the state.
+// Describe tells an admin where keys are stored. It returns sealed if they are in the state.
 func (p *KeySettings) Describe(sealed string) string {
 	switch {
 	case p.config.Dir != "":

@@ -9,10 +9,6 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// This file owns the `lifetimes` group of a server's config: how long the root and issuers live that it makes.
-//
-// It refuses lifetimes under which certificates would be cut short, or that are longer than a ceremony could give.
-
 // LifetimesConfig sets the lifetimes of CA certificates.
 type LifetimesConfig struct {
 	// Root is the lifetime of a new root: at least twice `issuer`, at most 219000h (25 years). Default 87600h (10
@@ -23,13 +19,13 @@ type LifetimesConfig struct {
 	Issuer string `json:"issuer,omitempty"`
 }
 
-// Lifetimes is a Config that was checked, with defaults.
+// Lifetimes is a validated LifetimesConfig, with defaults.
 type Lifetimes struct{ Root, Issuer time.Duration }
 
-// leastIssuer leaves room for a renewal, which is thought of once a minute.
-const leastIssuer = 10 * time.Minute
+// minIssuerLifetime leaves time for a renewal, which is considered once a minute.
+const minIssuerLifetime = 10 * time.Minute
 
-// ParseLifetimes checks a config; leaf is the lifetime of a workload's certificate that names none.
+// ParseLifetimes validates the group `lifetimes`. leaf is the default lifetime of workload certificates.
 func ParseLifetimes(c LifetimesConfig, leaf time.Duration) (*Lifetimes, error) {
 	root, err := process.Duration("lifetimes.root", c.Root)
 	if err != nil {
@@ -40,12 +36,12 @@ func ParseLifetimes(c LifetimesConfig, leaf time.Duration) (*Lifetimes, error) {
 		return nil, err
 	}
 	l := &Lifetimes{cmp.Or(root, ca.DefaultRootTTL), cmp.Or(issuer, ca.DefaultIssuerTTL)}
-	switch least := max(leastIssuer, 2*leaf); {
-	case c.Issuer != "" && l.Issuer < least: // the default may cut leaves short, as it did before there was a choice
+	switch least := max(minIssuerLifetime, 2*leaf); {
+	case c.Issuer != "" && l.Issuer < least: // for compatibility, the default is allowed to shorten leaves
 		return nil, fmt.Errorf(
 			"lifetimes.issuer: %s is below %s; it must be at least twice profile.defaultTTL, because an issuer is "+
 				"renewed at half its lifetime, and at least %s",
-			l.Issuer, least, leastIssuer)
+			l.Issuer, least, minIssuerLifetime)
 	case l.Issuer > ca.IssuerTTLLimit:
 		return nil, fmt.Errorf("lifetimes.issuer: %s is above %s", l.Issuer, ca.IssuerTTLLimit)
 	case l.Root < 2*l.Issuer:

@@ -10,12 +10,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns the `serverNames` of a server's config: what clients reach it by, and its certificate names (decision
-// D15); and `trustDomainAliases`: whose identities count as its own.
-//
-// It refuses what no client could reach a server by, such as wildcards, URLs and unspecified addresses.
-
-// ParseNames splits names into DNS names and IPs. The default is the host of listen, and localhost.
+// ParseNames splits serverNames into DNS names and IPs, rejecting wildcards, URLs and unspecified addresses. The
+// default is localhost and the host of listen.
 func ParseNames(names []string, listen string) (dns []string, ips []netip.Addr, err error) {
 	if len(names) == 0 {
 		host, _, err := net.SplitHostPort(listen)
@@ -48,7 +44,7 @@ func ParseNames(names []string, listen string) (dns []string, ips []netip.Addr, 
 	return dns, ips, nil
 }
 
-// maxAliases bounds the trust domains whose identities count as ours.
+// maxAliases limits trustDomainAliases.
 const maxAliases = 32
 
 // ParseAliases reads `trustDomainAliases`.
@@ -77,7 +73,8 @@ func isHostName(s string) bool {
 		return false
 	}
 	for label := range strings.SplitSeq(s, ".") {
-		if label == "" || len(label) > 63 || strings.Trim(label, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_") != "" {
+		if label == "" || len(label) > 63 || strings.Trim(label,
+			"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_") != "" {
 			return false
 		}
 	}

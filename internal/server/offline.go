@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// RequestIssuer makes a request in a running server, or in the state if no server holds it (decision D14).
+// RequestIssuer creates a CSR for the next issuer, through the running server or directly in the state.
 func RequestIssuer(ctx context.Context, s *Settings, fresh bool) (der []byte, err error) {
 	err = s.EitherWay(ctx, func() error {
 		return s.withAuthority(ctx, func(c authority.Config, actor string) error {
@@ -28,24 +28,27 @@ func RequestIssuer(ctx context.Context, s *Settings, fresh bool) (der []byte, er
 	return der, err
 }
 
-// ImportIssuer imports into a running server, or into the state if no server holds it (decision D14).
+// ImportIssuer imports a signed issuer, through the running server or directly into the state.
 func ImportIssuer(ctx context.Context, s *Settings, chain []*x509.Certificate) error {
 	req := new(chanceryv1.ImportIssuerRequest)
 	for _, c := range chain {
 		req.Certificates = append(req.Certificates, c.Raw)
 	}
 	return s.EitherWay(ctx, func() error {
-		return s.withAuthority(ctx, func(c authority.Config, actor string) error { return authority.Import(ctx, c, actor, chain) })
+		return s.withAuthority(ctx, func(c authority.Config,
+			actor string) error {
+			return authority.Import(ctx, c, actor, chain)
+		})
 	}, func(ctx context.Context, c chanceryv1.AdminClient) error {
 		_, err := c.ImportIssuer(ctx, req)
 		return err
 	})
 }
 
-// withAuthority calls f with all that changes the authority document, while no server holds it.
+// withAuthority calls f with everything needed to change the authority document while no server is running.
 func (s *Settings) withAuthority(ctx context.Context, f func(c authority.Config, actor string) error) error {
 	logger := slog.New(slog.DiscardHandler)
-	st, err := s.place.Open(ctx, logger)
+	st, err := s.stateStore.Open(ctx, logger)
 	if err != nil {
 		return s.explainStore(err)
 	}
@@ -65,18 +68,20 @@ func (s *Settings) withAuthority(ctx context.Context, f func(c authority.Config,
 	}
 	if issued != nil {
 		defer issued.Close()
-		defer log.Close() // before it
+		defer log.Close() // before the issuance log
 	}
 	kept, err := s.keys.Open(ctx, sealer, logger)
 	if err != nil {
-		return s.wrong(err)
+		return s.configError(err)
 	}
 	if kept != nil {
 		defer kept.Close()
 	}
 	return f(authority.Config{
-		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: logger, Replica: s.place.Replica(), Mark: s.place.Mark(), Plugged: s.Issuer.plugged(), IssuanceLog: listed,
-		Profiles: s.Profiles(), Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root, IssuerTTL: s.lifetimes.Issuer,
+		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: logger, Replica: s.stateStore.Replica(),
+		Mark: s.stateStore.Mark(), Plugged: s.Issuer.plugged(), IssuanceLog: listed,
+		Profiles: s.Profiles(), Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
+		IssuerTTL: s.lifetimes.Issuer,
 	}, process.UserName(uint32(os.Getuid())))
 }
 

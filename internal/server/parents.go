@@ -26,7 +26,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// ParentEnv is what a server gives to its parent.
+// ParentEnv holds the parts of a server that a Renewer needs.
 type ParentEnv struct {
 	Domain    trust.Domain
 	Authority *authority.Keeper
@@ -36,10 +36,10 @@ type ParentEnv struct {
 	MinLife   time.Duration // see renewal.Config
 }
 
-// Renewer renews a server's issuer. The nil one, of a server without a parent, has nothing to do.
+// Renewer renews a server's issuer. A nil Renewer, for a server without a parent, does nothing.
 type Renewer struct{ renewer *renewal.Renewer }
 
-// Open makes the renewer; nobody is called. A nil Place gives nil.
+// Open creates the renewer without contacting the parent. Nil settings return nil.
 func (p *ParentSettings) Open(e ParentEnv) (*Renewer, error) {
 	if p == nil {
 		return nil, nil
@@ -49,11 +49,12 @@ func (p *ParentSettings) Open(e ParentEnv) (*Renewer, error) {
 		return nil, fmt.Errorf("parent.%s: %w", p.kind, err)
 	}
 	return &Renewer{renewal.New(renewal.Config{
-		Name: p.kind, Parent: parent, Authority: e.Authority, Domain: e.Domain, Asked: p.lifetime, MinLife: e.MinLife, Logger: e.Logger, Metrics: e.Metrics,
+		Name: p.kind, Parent: parent, Authority: e.Authority, Domain: e.Domain, Asked: p.lifetime, MinLife: e.MinLife,
+		Logger: e.Logger, Metrics: e.Metrics,
 	})}, nil
 }
 
-// Wait waits until a server has its first issuer, so that nobody asks in vain until then, with ever longer pauses.
+// Wait blocks until the server has its first issuer, so that callers do not fail and back off meanwhile.
 func (r *Renewer) Wait(ctx context.Context, a *authority.Keeper) {
 	for r != nil {
 		if _, err := a.Issuer(); err == nil {
@@ -67,7 +68,7 @@ func (r *Renewer) Wait(ctx context.Context, a *authority.Keeper) {
 	}
 }
 
-// Run renews until ctx ends.
+// Run renews until ctx is canceled.
 func (r *Renewer) Run(ctx context.Context) error {
 	if r == nil {
 		return nil
@@ -75,7 +76,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 	return r.renewer.Run(ctx)
 }
 
-// Explain adds to why nothing can be issued what the parent has to do with it.
+// Explain adds the parent's failure, if any, to the reason why nothing can be issued.
 func (r *Renewer) Explain(err error) error {
 	if r == nil || r.renewer.Err() == nil {
 		return err
@@ -86,7 +87,8 @@ func (r *Renewer) Explain(err error) error {
 func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
 	switch c := p.config; p.kind {
 	case "files":
-		cfg := parentfiles.Config{Dir: c.Files.CACerts, Layout: files.CACerts, Domain: e.Domain, TTL: p.lifetime, Log: e.Log,
+		cfg := parentfiles.Config{Dir: c.Files.CACerts, Layout: files.CACerts, Domain: e.Domain, TTL: p.lifetime,
+			Log:   e.Log,
 			LogID: e.Authority.LogID}
 		if c.Files.TLS != "" {
 			cfg.Dir, cfg.Layout = c.Files.TLS, files.TLS
@@ -102,7 +104,8 @@ func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
 		if err != nil {
 			return nil, err
 		}
-		cfg := parentkube.Config{API: api, Namespace: c.CertManager.Namespace, Issuer: c.CertManager.Issuer, Kind: c.CertManager.Kind,
+		cfg := parentkube.Config{API: api, Namespace: c.CertManager.Namespace, Issuer: c.CertManager.Issuer,
+			Kind:  c.CertManager.Kind,
 			Group: c.CertManager.Group, TTL: p.lifetime}
 		process.SetDefault(&cfg.Kind, "Issuer")
 		process.SetDefault(&cfg.Group, "cert-manager.io")
@@ -111,17 +114,21 @@ func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
 	return p.webFor(e.Domain)
 }
 
-// web is webFor where the domain plays no part.
+// web is webFor for callers that do not need the trust domain.
 func (p *ParentSettings) web() (renewal.Parent, error) { return p.webFor(trust.Domain{}) }
 
-// webFor makes the parents that are called over HTTPS.
+// webFor creates the parents that are called over HTTPS.
 func (p *ParentSettings) webFor(td trust.Domain) (renewal.Parent, error) {
 	if f := p.config.CFSSL; f != nil {
-		return cfssl.New(cfssl.Config{Address: f.Address, Roots: f.Roots, Label: f.Label, Profile: f.Profile, KeyFile: f.AuthKeyFile, Chain: f.ChainFile})
+		return cfssl.New(cfssl.Config{
+			Address: f.Address, Roots: f.Roots, Label: f.Label, Profile: f.Profile, KeyFile: f.AuthKeyFile,
+			Chain: f.ChainFile,
+		})
 	}
 	v := p.config.Vault
 	cfg := vault.Config{
-		Address: v.Address, Roots: v.Roots, Namespace: v.Namespace, Mount: v.Mount, Issuer: v.Issuer, TokenFile: v.TokenFile, Domain: td, TTL: p.lifetime,
+		Address: v.Address, Roots: v.Roots, Namespace: v.Namespace, Mount: v.Mount, Issuer: v.Issuer,
+		TokenFile: v.TokenFile, Domain: td, TTL: p.lifetime,
 	}
 	process.SetDefault(&cfg.Mount, "pki")
 	if k := v.Kubernetes; k != nil {
@@ -142,9 +149,11 @@ func (p *ParentSettings) CheckRoots(roots []*x509.Certificate) error {
 	return nil
 }
 
-// DownstreamServices describes the API by which servers below get issuers; none if the config lists nobody. A server that could not
-// sign them is an error.
-func DownstreamServices(service *csr.Service, td trust.Domain, a *authority.Keeper, grants map[trust.ID]csr.DownstreamGrant) ([]*grpc.ServiceDesc, error) {
+// DownstreamServices returns the gRPC service that signs issuers for downstream servers, if the config lists any. It
+// fails if this server cannot sign them.
+func DownstreamServices(
+	service *csr.Service, td trust.Domain, a *authority.Keeper, grants map[trust.ID]csr.DownstreamGrant,
+) ([]*grpc.ServiceDesc, error) {
 	if len(grants) == 0 {
 		return nil, nil
 	}
@@ -155,5 +164,6 @@ func DownstreamServices(service *csr.Service, td trust.Domain, a *authority.Keep
 	for id, g := range grants { // as the config names the trust domain
 		of[id.WithDomain(td)] = g
 	}
-	return []*grpc.ServiceDesc{csr.DownstreamService(service, csr.DownstreamConfig{Domain: td, Present: a.Present, Grants: of, Sign: signer{td, a}.sign})}, nil
+	return []*grpc.ServiceDesc{csr.DownstreamService(service,
+		csr.DownstreamConfig{Domain: td, Present: a.Present, Grants: of, Sign: signer{td, a}.sign})}, nil
 }

@@ -13,12 +13,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns what a server's config says of CAs above and servers below it: its groups `parent` and `issuers`, and
-// putting together what they name.
-//
-// It refuses groups that could not be followed before anything is opened, and has no default for who may have an issuer.
-
-// Bounds of lifetimes of issuers.
+// Limits of issuer lifetimes and path lengths.
 const (
 	minLifetime = 10 * time.Second
 	maxLifetime = 10 * 365 * 24 * time.Hour
@@ -160,7 +155,7 @@ func (c *ParentConfig) Paths() []*string {
 	return out
 }
 
-// Secrets returns the files of a config that must be its owner's alone, by what they hold.
+// Secrets returns the files that only their owner may read, keyed by a description.
 func (c *ParentConfig) Secrets() map[string]string {
 	out := map[string]string{}
 	if c != nil && c.Vault != nil && c.Vault.TokenFile != "" {
@@ -172,11 +167,11 @@ func (c *ParentConfig) Secrets() map[string]string {
 	return out
 }
 
-// ParentSettings is a Config that was checked.
+// ParentSettings is a validated ParentConfig.
 type ParentSettings struct {
 	config   ParentConfig
 	kind     string
-	lifetime time.Duration // 0 = the parent's to say
+	lifetime time.Duration // 0 if the parent decides
 }
 
 // Kind returns which kind of parent it is, as the config spells it.
@@ -192,13 +187,15 @@ func ParseParent(c *ParentConfig) (*ParentSettings, error) {
 	for _, k := range []struct {
 		name string
 		set  bool
-	}{{"files", c.Files != nil}, {"chancery", c.Chancery != nil}, {"certManager", c.CertManager != nil}, {"vault", c.Vault != nil}, {"cfssl", c.CFSSL != nil}} {
+	}{{"files", c.Files != nil}, {"chancery", c.Chancery != nil}, {"certManager", c.CertManager != nil},
+		{"vault", c.Vault != nil}, {"cfssl", c.CFSSL != nil}} {
 		if k.set {
 			set = append(set, k.name)
 		}
 	}
 	if len(set) != 1 {
-		return nil, fmt.Errorf("parent: %d kinds are set (%s); set exactly one of files, chancery, certManager, vault and cfssl", len(set), strings.Join(set, ", "))
+		return nil, fmt.Errorf("parent: %d kinds are set (%s); set exactly one of files, chancery, "+
+			"certManager, vault and cfssl", len(set), strings.Join(set, ", "))
 	}
 	p.kind = set[0]
 	if err := p.parseLifetime(); err != nil {
@@ -284,7 +281,8 @@ func ParseDownstream(all []DownstreamConfig, td trust.Domain) (map[trust.ID]csr.
 			return nil, fmt.Errorf("%s.identity: %w", field, err)
 		}
 		if _, _, ok := id.Workload(); !ok || id.Reserved() || id.Domain() != td {
-			return nil, fmt.Errorf("%s.identity: %s is not the identity of a pod in this trust domain, such as %s", field, id, td.URI()+"/ns/chancery/sa/east")
+			return nil, fmt.Errorf("%s.identity: %s is not the identity of a pod in this trust domain, such as %s",
+				field, id, td.URI()+"/ns/chancery/sa/east")
 		}
 		if _, twice := grants[id]; twice {
 			return nil, fmt.Errorf("%s.identity: %s is listed twice", field, id)

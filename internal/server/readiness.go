@@ -9,26 +9,21 @@ import (
 	"github.com/chancery-project/chancery/internal/server/clusters"
 )
 
-// This file owns the watch over whether a server is ready: gRPC's health is kept in step with it, and the log says when it changes, and
-// what it lacks.
-//
-// It refuses to say the same again and again. What is needed to be ready, its caller knows.
-
-// ReadinessConfig says who is watched and who is told.
+// ReadinessConfig configures WatchReadiness.
 type ReadinessConfig struct {
 	Ready    func() error
-	Set      func(ready bool) // after each look
+	Set      func(ready bool) // called after each check
 	Clusters []*clusters.Cluster
-	Started  func() // may be nil; once, when it is ready for the first time
-	Where    []any  // for the log: the addresses
+	Started  func() // optional; called when the server first becomes ready
+	Where    []any  // log attributes: the addresses
 	Logger   *slog.Logger
 }
 
-// tellAfter is how long a server may be on its way to be ready before the log says what it lacks.
-const tellAfter = 10 * time.Second
+// reasonInterval is how long a server may take to become ready before the reason is logged.
+const reasonInterval = 10 * time.Second
 
-// reasons decides when the log says why a server is not ready: each reason once, and no more than one in tellAfter, since some
-// hold numbers that change.
+// reasons limits the logging of why a server is not ready: once per reason, and once per reasonInterval, because some
+// reasons contain changing numbers.
 type reasons struct {
 	last string
 	next time.Time
@@ -38,14 +33,16 @@ func (r *reasons) due(err error, now time.Time) bool {
 	return err.Error() != r.last && !now.Before(r.next)
 }
 
-func (r *reasons) told(err error, now time.Time) { r.last, r.next = err.Error(), now.Add(tellAfter) }
+func (r *reasons) logged(err error, now time.Time) {
+	r.last, r.next = err.Error(), now.Add(reasonInterval)
+}
 
-// WatchReadiness looks until ctx ends: often while the server starts, then each second.
+// WatchReadiness polls readiness and logs changes until ctx is canceled: often during startup, then every second.
 func WatchReadiness(ctx context.Context, c ReadinessConfig) {
 	ticker := time.NewTicker(100 * time.Millisecond)
 	defer ticker.Stop()
 	var was error = errors.New("starting")
-	why := reasons{next: time.Now().Add(tellAfter)}
+	why := reasons{next: time.Now().Add(reasonInterval)}
 	for {
 		for _, k := range c.Clusters {
 			k.Note(c.Logger)
@@ -61,10 +58,10 @@ func WatchReadiness(ctx context.Context, c ReadinessConfig) {
 				c.Started = nil
 			}
 		case err != nil && was == nil:
-			why.told(err, time.Now())
+			why.logged(err, time.Now())
 			c.Logger.Error("no longer ready", "reason", err.Error())
-		case err != nil && why.due(err, time.Now()): // /readyz says it on loopback only
-			why.told(err, time.Now())
+		case err != nil && why.due(err, time.Now()): // /readyz gives the reason only on loopback
+			why.logged(err, time.Now())
 			c.Logger.Warn("not ready", "reason", err.Error())
 		}
 		was = err

@@ -10,7 +10,7 @@ import (
 // a pause.
 func TestReasonsInTheLog(t *testing.T) {
 	begin := time.Unix(0, 0)
-	why := reasons{next: begin.Add(tellAfter)}
+	why := reasons{next: begin.Add(reasonInterval)}
 	for _, step := range []struct {
 		after  time.Duration
 		reason string
@@ -23,7 +23,7 @@ func TestReasonsInTheLog(t *testing.T) {
 		if got := why.due(err, now); got != step.said {
 			t.Errorf("%s after %s: said %t", step.reason, step.after, got)
 		} else if got {
-			why.told(err, now)
+			why.logged(err, now)
 		}
 	}
 }

@@ -20,7 +20,8 @@ func (s *Server) reseal(ctx context.Context) (remaining []string, err error) {
 		return nil, err
 	}
 	if !onDisk.Primary().CheckMAC(nil, s.sealer.MAC(nil)) {
-		return nil, fmt.Errorf("the first key in %s has changed since this server started; restart it first", s.settings.State.SealingKey)
+		return nil, fmt.Errorf("the first key in %s has changed since this server started; restart it first",
+			s.settings.State.SealingKey)
 	}
 	var live []string
 	for _, l := range s.authority.Document().Live() {
@@ -29,7 +30,10 @@ func (s *Server) reseal(ctx context.Context) (remaining []string, err error) {
 	if err := s.board.Reseal(ctx, live); err != nil {
 		return nil, err
 	}
-	if err := s.authority.Change(ctx, func(d *document.Document) error { return resealDocument(d, s.sealer) }); err != nil {
+	if err := s.authority.Change(ctx, func(d *document.Document) error {
+		return resealDocument(d,
+			s.sealer)
+	}); err != nil {
 		return nil, err
 	}
 	if err := s.awaitReplicas(ctx, live); err != nil {
@@ -48,7 +52,10 @@ func (s *Server) awaitReplicas(ctx context.Context, names []string) error {
 		case <-tick:
 		}
 		for _, n := range s.board.All() {
-			names = slices.DeleteFunc(names, func(name string) bool { return name == n.Replica && n.Acknowledged >= version })
+			names = slices.DeleteFunc(names, func(name string) bool {
+				return name == n.Replica &&
+					n.Acknowledged >= version
+			})
 		}
 	}
 	return nil

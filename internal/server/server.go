@@ -42,47 +42,47 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Server is all that `chancery server` runs. Open makes it, Listen and Run use it, Close ends it.
+// Server is everything that `chancery server` runs. Call Open, Listen, Run and Close, in that order.
 type Server struct {
-	settings   *Settings
-	logger     *slog.Logger
-	log        *audit.Log
-	issuance   *issuelog.Log // nil without one
-	logs       *logs.Manager
-	store      store.Store
-	sealer     *keys.Sealer
-	keys       KeyStore // nil if keys lie sealed in the state
-	health     *keys.Health
-	authority  *authority.Keeper
-	board      *board.Board // where it tells others on the store how it is
-	replicas   *admin.Replicas
-	desk       *distribution.Distributor
-	rotation   *staged.Manager
-	rotating   *admin.Rotations
-	federation *federating.Controller
-	naming     *naming.Controller   // nil without
-	policies   *policies.Controller // nil without
-	notes      *adminsocket.Notes
-	parent     *Renewer // nil without one
-	clusters   []*clusters.Cluster
-	signer     *signing.Signer       // of Kubernetes' own requests; nil for none
-	publisher  *publishing.Publisher // of roots in Kubernetes; nil for none
-	sampler    *ca.Sampler
-	requests   *csr.Metrics
-	report     *admin.Reporter
-	keeper     *rotate.Keeper // of the server's own certificate
-	grpc       *csr.Server
-	registry   *prometheus.Registry
-	wasReady   atomic.Bool  // once since the start
-	listener   net.Listener // set by Listen
-	metrics    net.Listener // set by Listen
-	admin      net.Listener // set by Listen
+	settings    *Settings
+	logger      *slog.Logger
+	log         *audit.Log
+	issuance    *issuelog.Log // nil without one
+	logs        *logs.Manager
+	store       store.Store
+	sealer      *keys.Sealer
+	keys        KeyStore // nil if keys are sealed in the state
+	health      *keys.Health
+	authority   *authority.Keeper
+	board       *board.Board // replica status records
+	replicas    *admin.Replicas
+	distributor *distribution.Distributor
+	rotation    *staged.Manager
+	rotations   *admin.Rotations
+	federation  *federating.Controller
+	naming      *naming.Controller   // nil if not configured
+	policies    *policies.Controller // nil if not configured
+	notes       *adminsocket.Notes
+	parent      *Renewer // nil without one
+	clusters    []*clusters.Cluster
+	signer      *signing.Signer       // signs Kubernetes requests; may be nil
+	publisher   *publishing.Publisher // publishes roots to Kubernetes; may be nil
+	sampler     *ca.Sampler
+	requests    *csr.Metrics
+	report      *admin.Reporter
+	keeper      *rotate.Keeper // renews the server's own certificate
+	grpc        *csr.Server
+	registry    *prometheus.Registry
+	wasReady    atomic.Bool  // at least once since startup
+	listener    net.Listener // set by Listen
+	metrics     net.Listener // set by Listen
+	admin       net.Listener // set by Listen
 
 	outgoingCert outgoingCertificate
 }
 
-// Open puts a server together. What it cannot work without is an error here, before anything listens; what is wrong in
-// the config, before the state and the audit log are touched.
+// Open assembles a server. It reports missing dependencies before anything listens, and config errors before it touches
+// the state or the audit log.
 func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Server, err error) {
 	s := &Server{settings: settings, logger: logger, registry: process.NewRegistry()}
 	defer func() {
@@ -92,7 +92,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	}()
 	var byName map[string]csr.ClusterConfig
 	if s.clusters, byName, err = settings.clusters.Open(logger, s.registry); err != nil {
-		return nil, settings.wrong(err)
+		return nil, settings.configError(err)
 	}
 	if err := s.openState(ctx); err != nil {
 		return nil, err
@@ -102,33 +102,41 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	}
 	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Keys, Logger: logger, Metrics: s.registry})
 	if err := s.openNaming(); err != nil {
-		return nil, settings.wrong(err)
+		return nil, settings.configError(err)
 	}
-	s.desk = distribution.Open(distribution.Config{
-		Domain: settings.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, Board: s.board, Log: s.log, Clusters: slices.Collect(maps.Keys(byName)),
-		ActorOf: adminsocket.ActorOf, Naming: s.naming.Source(), Policies: s.policies.Follow(), Own: s.ownSerial, Leaf: s.ownLeaf, Profile: settings.profile, Logger: logger, Metrics: s.registry,
-		ConsumersFile: filepath.Join(settings.State.Dir, "consumers.sealed"), ReissueRate: settings.Rotation.ReissueRate,
-		Siblings: settings.Siblings, SiblingsDir: settings.State.Dir,
+	s.distributor = distribution.Open(distribution.Config{
+		Domain: settings.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, Board: s.board,
+		Log: s.log, Clusters: slices.Collect(maps.Keys(byName)),
+		ActorOf: adminsocket.ActorOf, Naming: s.naming.Source(), Policies: s.policies.Follow(), Own: s.ownSerial,
+		Leaf: s.ownLeaf, Profile: settings.profile, Logger: logger, Metrics: s.registry,
+		ConsumersFile: filepath.Join(settings.State.Dir, "consumers.sealed"),
+		ReissueRate:   settings.Rotation.ReissueRate,
+		Siblings:      settings.Siblings, SiblingsDir: settings.State.Dir,
 	})
 	for _, c := range s.clusters {
-		c.OnTerminated(s.desk.Consumers().PodTerminated)
+		c.OnTerminated(s.distributor.Consumers().PodTerminated)
 	}
-	s.naming.OnChange(s.desk.Agents().NamingChanged)
-	s.policies.Reported(s.desk.Agents().Policies)
+	s.naming.OnChange(s.distributor.Agents().NamingChanged)
+	s.policies.Reported(s.distributor.Agents().Policies)
 	if err := s.openPublishing(); err != nil {
-		return nil, settings.wrong(err)
+		return nil, settings.configError(err)
 	}
 	s.openRotation()
 	if err := s.openFederation(); err != nil {
-		return nil, settings.wrong(err)
+		return nil, settings.configError(err)
 	}
-	s.replicas = admin.OpenReplicas(admin.ReplicasConfig{Place: settings.place, Authority: s.authority, Board: s.board, Log: s.log, ActorOf: adminsocket.ActorOf, Metrics: s.registry})
+	s.replicas = admin.OpenReplicas(admin.ReplicasConfig{
+		Place: settings.stateStore, Authority: s.authority, Board: s.board, Log: s.log, ActorOf: adminsocket.ActorOf,
+		Metrics: s.registry,
+	})
 	s.sampler = newSampler(s.registry, logger)
 	s.requests = csr.NewMetrics(s.registry)
 	service, err := csr.NewService(csr.Config{
-		Domain: settings.domain, Present: s.authority.Present, Issuers: s.authority.Issuers, Aliases: settings.aliases, Profile: settings.profile, Clusters: byName, Admission: settings.admission,
+		Domain: settings.domain, Present: s.authority.Present, Issuers: s.authority.Issuers, Aliases: settings.aliases,
+		Profile: settings.profile, Clusters: byName, Admission: settings.admission,
 		Log: s.log, Sampler: s.sampler, Logger: logger, Metrics: s.requests,
-		Revocations: s.desk.Revoked, Agents: s.desk.Agents(), Checkpoints: s.desk.Checkpoints, Bundles: s.desk.Bundles(), Tainted: s.desk.Tainted,
+		Revocations: s.distributor.Revoked, Agents: s.distributor.Agents(), Checkpoints: s.distributor.Checkpoints,
+		Bundles: s.distributor.Bundles(), Tainted: s.distributor.Tainted,
 		MaxConnectionAge: settings.connections.MaxAge, DrainDelay: settings.connections.DrainDelay,
 		Outgoing: s.outgoing, MinTLSVersion: settings.minTLS,
 	})
@@ -136,83 +144,100 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		return nil, err
 	}
 	s.signer, err = settings.signing.Open(signing.Env{
-		Domain: settings.domain, Authority: s.authority, Profile: settings.profile, Clusters: byName, Log: s.log, Sampler: s.sampler, Agents: s.desk.Agents(),
-		Revocations: s.desk.Revoked, Logger: logger, Metrics: s.registry,
+		Domain: settings.domain, Authority: s.authority, Profile: settings.profile, Clusters: byName, Log: s.log,
+		Sampler: s.sampler, Agents: s.distributor.Agents(),
+		Revocations: s.distributor.Revoked, Logger: logger, Metrics: s.registry,
 	})
 	if err != nil {
-		return nil, settings.wrong(err)
+		return nil, settings.configError(err)
 	}
-	s.keeper = rotate.NewKeeper(rotate.KeeperConfig{ID: trust.SystemID(s.authority.Present(), "server"), Issue: s.issueOwn, Logger: logger})
-	s.authority.OnUse(func() { s.keeper.Renew(0) }) // it has the roots along; and one that ended while there was no issuer need not wait for its next try
+	s.keeper = rotate.NewKeeper(rotate.KeeperConfig{
+		ID: trust.SystemID(s.authority.Present(), "server"), Issue: s.issueOwn, Logger: logger,
+	})
+	// Picks up new roots, and replaces at once a certificate that expired while there was no issuer.
+	s.authority.OnUse(func() { s.keeper.Renew(0) })
 	below, err := DownstreamServices(service, settings.domain, s.authority, settings.grants)
 	if err != nil {
-		return nil, settings.wrong(err)
+		return nil, settings.configError(err)
 	}
-	s.grpc = csr.NewServer(service, s.own, append(below, s.desk.SiblingService())...)
+	s.grpc = csr.NewServer(service, s.own, append(below, s.distributor.SiblingService())...)
 	s.report = s.newReport()
-	s.registry.MustRegister(process.Expiries{Help: "Seconds until a certificate of the authority, or the server's own, expires.",
-		Name: "chancery_ca_certificate_expiry_seconds", Read: s.expiries})
+	s.registry.MustRegister(process.Expiries{
+		Name: "chancery_ca_certificate_expiry_seconds", Read: s.expiries,
+		Help: "Seconds until a certificate of the authority, or the server's own, expires.",
+	})
 	return s, nil
 }
 
-// openNaming comes before the desk that tells agents.
+// openNaming opens naming and policies. It precedes the distributor, which sends their data to agents.
 func (s *Server) openNaming() (err error) {
 	s.notes = adminsocket.NewNotes(s.log)
 	s.naming, err = s.settings.naming.Open(naming.Env{
-		Document: s.authority.Document, Domain: s.settings.domain, Aliases: s.settings.aliases, ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
+		Document: s.authority.Document, Domain: s.settings.domain, Aliases: s.settings.aliases,
+		ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
 	})
 	if err != nil {
 		return err
 	}
 	c := s.settings
 	s.policies, err = c.policies.Open(policies.Env{
-		Document: s.authority.Document, Domain: c.domain, Aliases: c.aliases, Foreign: c.federation.Domains(), ActorOf: adminsocket.ActorOf, Note: s.notes.Note,
-		Pods: s.naming.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Drives: s.authority.Drives, Own: s.own, Logger: s.logger, Metrics: s.registry,
+		Document: s.authority.Document, Domain: c.domain, Aliases: c.aliases, Foreign: c.federation.Domains(),
+		ActorOf: adminsocket.ActorOf, Note: s.notes.Note,
+		Pods: s.naming.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Drives: s.authority.Drives,
+		Own: s.own, Logger: s.logger, Metrics: s.registry,
 	})
 	return err
 }
 
-// former returns what still has to do with a trust domain that a migration leaves.
+// former returns the remaining uses of a trust domain that a migration is leaving.
 func (s *Server) former(from trust.Domain) []staged.Use {
-	return append(append(admin.FormerUses(s.desk.Agents().Former)(from), s.naming.Former(from)...), s.policies.Former(from)...)
+	return append(append(admin.FormerUses(s.distributor.Agents().Former)(from), s.naming.Former(from)...),
+		s.policies.Former(from)...)
 }
 
-// openRotation comes after the desk that publishes: a rotation goes by what replicas say that they have published.
+// openRotation follows the distributor: a rotation relies on what replicas report as published.
 func (s *Server) openRotation() {
 	c := s.settings
 	s.rotation = staged.New(staged.Config{
-		Domain: c.domain, Authority: s.authority, Notes: s.board.All, Changed: s.board.Changed, Floor: c.rotation.Readers, Propagation: c.publishing.Floor(),
+		Domain: c.domain, Authority: s.authority, Notes: s.board.All, Changed: s.board.Changed,
+		Floor: c.rotation.Readers, Propagation: c.publishing.Floor(),
 		Unpublished: s.publisher.Unpublished, LeafTTL: c.profile.MaxTTL(), Typical: c.profile.DefaultTTL(),
-		RootMaxAge: c.rotation.RootMaxAge, Blind: func() []string { return s.desk.Agents().NotEnforcing(time.Now()) }, Former: s.former,
-		Refuses: admin.RefusesMigration(c.aliases, c.federation.Domains()), Log: s.log, Logger: s.logger, Metrics: s.registry,
+		RootMaxAge: c.rotation.RootMaxAge, Former: s.former,
+		Blind:   func() []string { return s.distributor.Agents().NotEnforcing(time.Now()) },
+		Refuses: admin.RefusesMigration(c.aliases, c.federation.Domains()), Log: s.log, Logger: s.logger,
+		Metrics: s.registry,
 	})
-	s.rotating = admin.OpenRotations(admin.RotationsConfig{Manager: s.rotation, ActorOf: adminsocket.ActorOf, Note: s.notes.Note})
+	s.rotations = admin.OpenRotations(admin.RotationsConfig{
+		Manager: s.rotation, ActorOf: adminsocket.ActorOf, Note: s.notes.Note,
+	})
 }
 
-// openFederation comes after the notes of who reads what.
+// openFederation follows openNaming, which creates s.notes.
 func (s *Server) openFederation() (err error) {
 	c := s.settings
 	s.federation, err = federating.Open(federating.Config{
-		Place: c.federation, Domain: c.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log, Own: s.own, ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Notes: s.board.All, Logger: s.logger, Metrics: s.registry,
+		Place: c.federation, Domain: c.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log, Own: s.own,
+		ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Notes: s.board.All, Logger: s.logger, Metrics: s.registry,
 	})
 	if err == nil {
-		s.desk.Agents().OnUnknown(s.federation.Unknown)
+		s.distributor.Agents().OnUnknown(s.federation.Unknown)
 	}
 	return err
 }
 
-// rootsFile is for agents that are new: missing on a server that is new on a shared store, and other roots after a rotation.
+// rootsFile maintains roots.pem, which a new replica lacks and a rotation changes.
 func (s *Server) rootsFile() admin.RootsFile {
 	return admin.RootsFile{
-		Path: s.settings.rootsFile(), Logger: s.logger, Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
-		Write: func() error { return s.settings.WriteRoots(s.authority.Document()) },
+		Path: s.settings.rootsFile(), Logger: s.logger,
+		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
+		Write:  func() error { return s.settings.WriteRoots(s.authority.Document()) },
 	}
 }
 
 // openState opens store, sealing key, audit log and authority; the caller closes s on error.
 func (s *Server) openState(ctx context.Context) (err error) {
 	c := s.settings
-	if s.store, err = c.place.Open(ctx, s.logger); err != nil {
+	if s.store, err = c.stateStore.Open(ctx, s.logger); err != nil {
 		return c.explainStore(err)
 	}
 	if s.sealer, err = keys.LoadSealer(c.State.SealingKey); err != nil {
@@ -232,30 +257,37 @@ func (s *Server) openState(ctx context.Context) (err error) {
 		Config: c.Logs, Audit: s.log, AuditPath: c.AuditLog, Issuance: s.issuance, StateDir: c.State.Dir,
 		Profile: c.profile.Name(), MaxTTL: c.profile.MaxTTL(), Logger: s.logger, Metrics: s.registry,
 	})
-	if err := s.log.Append(audit.Record{Event: audit.Started, Detail: "server of trust domain " + c.TrustDomain}); err != nil {
+	if err := s.log.Append(audit.Record{
+		Event: audit.Started, Detail: "server of trust domain " + c.TrustDomain,
+	}); err != nil {
 		return err
 	}
 	if s.keys, err = c.keys.Open(ctx, s.sealer, s.logger); err != nil {
-		return c.wrong(err)
+		return c.configError(err)
 	}
 	s.authority, err = authority.Open(ctx, authority.Config{
-		Domain: c.domain, Store: s.store, Sealer: s.sealer, Log: s.log, Logger: s.logger, Replica: c.place.Replica(), Mark: c.place.Mark(), Plugged: c.Issuer.plugged(), Keys: s.keys, KeyType: c.keys.Type(),
-		RootTTL: c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: c.Profiles(), Parented: c.parent != nil,
+		Domain: c.domain, Store: s.store, Sealer: s.sealer, Log: s.log, Logger: s.logger,
+		Replica: c.stateStore.Replica(), Mark: c.stateStore.Mark(), Plugged: c.Issuer.plugged(), Keys: s.keys,
+		KeyType: c.keys.Type(),
+		RootTTL: c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: c.Profiles(),
+		Parented: c.parent != nil,
 	})
 	if err != nil {
 		return err
 	}
 	s.board = board.Open(board.Config{
-		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.place.Replica(), Format: document.Format, Logger: s.logger,
+		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(), Format: document.Format,
+		Logger: s.logger,
 	})
 	s.parent, err = c.parent.Open(ParentEnv{
-		Domain: c.domain, Authority: s.authority, Log: s.log, Logger: s.logger, Metrics: s.registry, MinLife: c.profile.DefaultTTL(),
+		Domain: c.domain, Authority: s.authority, Log: s.log, Logger: s.logger, Metrics: s.registry,
+		MinLife: c.profile.DefaultTTL(),
 	})
 	return err
 }
 
-// firstLog makes the issuance log of a replica that the document does not list, or not as alive. One that is listed has a log, or had
-// one, whose loss must not pass in silence.
+// firstLog creates the issuance log of a replica that the document does not list as live. A listed replica already had
+// a log, and its loss must be reported.
 func (s *Server) firstLog(ctx context.Context) error {
 	c := s.settings
 	data, version, err := s.store.Load(ctx)
@@ -272,16 +304,19 @@ func (s *Server) firstLog(ctx context.Context) error {
 			"trustDomain in the config is not the authority's current trust domain because of a migration; the "+
 				"config still works", "trustDomain", c.TrustDomain, "present", now)
 	}
-	made, err := FirstIssuanceLog(c.IssuanceLog, authority.Config{Domain: c.domain, Replica: c.place.Replica()}, doc)
+	made, err := FirstIssuanceLog(c.IssuanceLog, authority.Config{
+		Domain: c.domain, Replica: c.stateStore.Replica(),
+	}, doc)
 	if made {
-		s.logger.Info("issuance log created", "dir", c.IssuanceLog, "replica", c.place.Replica())
+		s.logger.Info("issuance log created", "dir", c.IssuanceLog, "replica", c.stateStore.Replica())
 	}
 	return err
 }
 
 func newSampler(reg prometheus.Registerer, logger *slog.Logger) *ca.Sampler {
 	found := prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "chancery_ca_lint_findings_total", Help: "Sampled certificates that failed an RFC lint after issuance. Each one is a bug.",
+		Name: "chancery_ca_lint_findings_total",
+		Help: "Sampled certificates that failed an RFC lint after issuance. Each one is a bug.",
 	})
 	reg.MustRegister(found)
 	return &ca.Sampler{Logger: logger, Found: found.Inc}
@@ -299,7 +334,7 @@ func (s *Server) Bundle() (*trust.Bundle, error) {
 	return issuer.Bundle(), nil
 }
 
-// expiries returns the end of each certificate that the server's work depends on.
+// expiries returns the expiry of each certificate that the server depends on.
 func (s *Server) expiries() map[string]time.Time {
 	out := s.authority.Expiries()
 	if own := s.own(); own != nil {
@@ -320,7 +355,8 @@ func (s *Server) ready() error {
 	if end := own.NotAfter(); time.Now().After(end) {
 		return fmt.Errorf("the server's own certificate expired at %s", text.Time(end))
 	}
-	for _, err := range []error{s.health.Err(s.authority.KeyName()), s.authority.Whole(), s.health.Err(s.authority.SecondKey()), s.authority.Err(), s.board.Err()} {
+	for _, err := range []error{s.health.Err(s.authority.KeyName()), s.authority.Whole(),
+		s.health.Err(s.authority.SecondKey()), s.authority.Err(), s.board.Err()} {
 		if err != nil {
 			return err
 		}
@@ -336,8 +372,8 @@ func (s *Server) ready() error {
 	return cmp.Or(s.log.Err(), s.logs.Err())
 }
 
-// wanted returns nil if the server can work and should get requests: not so once it is told to stop, though it serves on.
-func (s *Server) wanted() error {
+// readyToServe is like ready, but also fails while the server is draining.
+func (s *Server) readyToServe() error {
 	if s.grpc.Stopping() {
 		return errors.New("the server is stopping")
 	}
@@ -347,29 +383,29 @@ func (s *Server) wanted() error {
 // Listen opens the two addresses and the admin socket, so that one in use is an error before anything runs.
 func (s *Server) Listen() (listen, metrics net.Addr, err error) {
 	if s.listener, err = process.Listen("listen", s.settings.Listen); err != nil {
-		return nil, nil, s.settings.wrong(err)
+		return nil, nil, s.settings.configError(err)
 	}
 	if s.metrics, err = process.Listen("metrics", s.settings.Metrics); err != nil {
-		return nil, nil, s.settings.wrong(err)
+		return nil, nil, s.settings.configError(err)
 	}
 	if s.admin, err = adminsocket.Listen(s.settings.AdminSocket()); err != nil {
 		return nil, nil, err
 	}
 	if err := errors.Join(s.federation.Listen(), s.policies.Listen()); err != nil {
-		return nil, nil, s.settings.wrong(err)
+		return nil, nil, s.settings.configError(err)
 	}
 	return s.listener.Addr(), s.metrics.Addr(), nil
 }
 
-// Run serves until it is told to stop by the end of a context, on what Listen opened. Started, if not nil, is called once the server is ready for the
-// first time. What requests need goes on until the last one has been answered, and /readyz says meanwhile that it is over.
-func (s *Server) Run(told context.Context, started func()) error {
-	rest, answered := context.WithCancel(context.WithoutCancel(told))
+// Run serves on the listeners until stopCtx is canceled. It calls started, if not nil, when the server first becomes
+// ready. During shutdown /readyz fails, and everything that requests need keeps running until the last one is answered.
+func (s *Server) Run(stopCtx context.Context, started func()) error {
+	rest, answered := context.WithCancel(context.WithoutCancel(stopCtx))
 	defer answered()
 	g, ctx := errgroup.WithContext(rest)
 	serving, stop := context.WithCancel(ctx) // until told to stop, or until something else fails
 	defer stop()
-	defer context.AfterFunc(told, stop)()
+	defer context.AfterFunc(stopCtx, stop)()
 	g.Go(func() error { return s.authority.Run(ctx) })
 	g.Go(func() error { return s.logs.Run(ctx) })
 	g.Go(func() error { return s.board.Run(ctx) })
@@ -391,7 +427,7 @@ func (s *Server) Run(told context.Context, started func()) error {
 	if s.issuance != nil {
 		g.Go(func() error { return s.issuance.Run(ctx) })
 	}
-	g.Go(func() error { return s.desk.Run(ctx) })
+	g.Go(func() error { return s.distributor.Run(ctx) })
 	g.Go(func() error { return s.naming.Run(ctx) })
 	g.Go(func() error { return s.policies.Run(ctx) })
 	g.Go(func() error {
@@ -401,12 +437,12 @@ func (s *Server) Run(told context.Context, started func()) error {
 	for _, c := range s.clusters {
 		g.Go(func() error { return c.Run(ctx) })
 	}
-	g.Go(func() error { return process.HTTP{Metrics: s.registry, Ready: s.wanted}.Run(ctx, s.metrics) })
+	g.Go(func() error { return process.HTTP{Metrics: s.registry, Ready: s.readyToServe}.Run(ctx, s.metrics) })
 	g.Go(func() error {
 		return adminsocket.Serve(ctx, s.admin, s.service())
 	})
 	g.Go(func() error { return ReopenAuditLog(ctx, s.log, s.logger) })
-	go RetryAuditLog(ctx, s.log, s.logger) // not waited for: a write to a disk that hangs does not end
+	go RetryAuditLog(ctx, s.log, s.logger) // not waited for: a write to a hung disk never returns
 	g.Go(func() error { return s.watchReady(serving, started) })
 	g.Go(func() error {
 		defer answered()
@@ -417,12 +453,14 @@ func (s *Server) Run(told context.Context, started func()) error {
 
 // watchReady keeps gRPC health in step with readiness and writes the address file.
 func (s *Server) watchReady(ctx context.Context, started func()) error {
-	addrs := fmt.Sprintf("%s%slisten=%s\nmetrics=%s\n", s.federation.AddrLine(), s.policies.AddrLine(), s.listener.Addr(), s.metrics.Addr())
+	addrs := fmt.Sprintf("%s%slisten=%s\nmetrics=%s\n", s.federation.AddrLine(), s.policies.AddrLine(),
+		s.listener.Addr(), s.metrics.Addr())
 	if err := process.WriteAddrFile(s.settings.AddrFile, addrs); err != nil {
 		return err
 	}
 	WatchReadiness(ctx, ReadinessConfig{
-		Ready: s.ready, Clusters: s.clusters, Logger: s.logger, Started: started, Where: []any{"listen", s.listener.Addr().String(), "metrics", s.metrics.Addr().String()},
+		Ready: s.ready, Clusters: s.clusters, Logger: s.logger, Started: started,
+		Where: []any{"listen", s.listener.Addr().String(), "metrics", s.metrics.Addr().String()},
 		Set: func(ready bool) {
 			s.grpc.SetReady(ready)
 			s.wasReady.Store(ready || s.wasReady.Load())
@@ -431,7 +469,7 @@ func (s *Server) watchReady(ctx context.Context, started func()) error {
 	return nil
 }
 
-// Close ends what Open and Listen opened. It works on a server that is only half made.
+// Close releases what Open and Listen opened. It works on a partly opened server.
 func (s *Server) Close() {
 	for _, l := range []net.Listener{s.listener, s.metrics, s.admin} {
 		if l != nil {

@@ -67,7 +67,7 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 	for name, more := range map[string]func(t *testing.T, s *Settings){
 		"store lost":                 func(*testing.T, *Settings) {},
 		"store and sealing key lost": func(t *testing.T, s *Settings) { os.Remove(s.State.SealingKey) },
-		"mark damaged":               func(t *testing.T, s *Settings) { os.WriteFile(s.place.Mark(), []byte("{}"), 0o600) },
+		"mark damaged":               func(t *testing.T, s *Settings) { os.WriteFile(s.stateStore.Mark(), []byte("{}"), 0o600) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := configIn(t, t.TempDir(), "issuanceLog: log\n")
@@ -85,7 +85,7 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 				os.Remove(s.State.SQLite + file)
 			}
 			more(t, s)
-			mark, err := os.ReadFile(s.place.Mark())
+			mark, err := os.ReadFile(s.stateStore.Mark())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -94,7 +94,7 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 					t.Errorf("%s: %v", what, err)
 				}
 			}
-			if now, err := os.ReadFile(s.place.Mark()); err != nil || !bytes.Equal(now, mark) {
+			if now, err := os.ReadFile(s.stateStore.Mark()); err != nil || !bytes.Equal(now, mark) {
 				t.Errorf("the mark is %s, %v", now, err)
 			}
 			if now, err := os.ReadFile(s.rootsFile()); err != nil || !bytes.Equal(now, roots) {
@@ -103,7 +103,7 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 			if _, err := os.Stat(s.State.SealingKey); name == "store and sealing key lost" && err == nil {
 				t.Error("a sealing key was made")
 			}
-			if err := os.Rename(s.place.Mark(), s.place.Mark()+".old"); err != nil { // it is meant
+			if err := os.Rename(s.stateStore.Mark(), s.stateStore.Mark()+".old"); err != nil { // it is meant
 				t.Fatal(err)
 			}
 			if err := Init(t.Context(), s, t.Output()); err != nil {
@@ -140,11 +140,11 @@ func TestAnotherSealingKey(t *testing.T) {
 	if err := os.WriteFile(key, []byte("AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	wrong := "it was not written with the sealing key " + key
-	if err := Init(t.Context(), s, io.Discard); !errors.Is(err, store.ErrConflict) || !strings.Contains(err.Error(), wrong) || strings.Contains(err.Error(), "starts with them") {
+	configError := "it was not written with the sealing key " + key
+	if err := Init(t.Context(), s, io.Discard); !errors.Is(err, store.ErrConflict) || !strings.Contains(err.Error(), configError) || strings.Contains(err.Error(), "starts with them") {
 		t.Errorf("init: %v", err)
 	}
-	if _, err := Open(t.Context(), s, discard); err == nil || !strings.Contains(err.Error(), wrong) {
+	if _, err := Open(t.Context(), s, discard); err == nil || !strings.Contains(err.Error(), configError) {
 		t.Errorf("server: %v", err)
 	}
 }

@@ -27,12 +27,12 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Settings are a config file that was read and checked: defaults are set, paths absolute, values parsed.
+// Settings is a validated config file, with defaults set, paths absolute and values parsed.
 type Settings struct {
 	Config
 	file        string
-	domain      trust.Domain   // names the line in the authority document once that is known; see InLine
-	aliases     []trust.Domain // of identities that count as ours
+	domain      trust.Domain   // the lineage's name once known; see InLine
+	aliases     []trust.Domain // trustDomainAliases
 	profile     *ca.Profile
 	keys        *KeySettings
 	lifetimes   *Lifetimes
@@ -42,12 +42,12 @@ type Settings struct {
 	admission   queue.Config
 	connections ConnectionTimes
 	minTLS      uint16
-	dns         []string // with ips, what the server's certificate names
+	dns         []string // with ips, the names in the server's certificate
 	ips         []netip.Addr
 	clusters    *clusters.Clusters
-	naming      *naming.Settings   // nil without
-	policies    *policies.Settings // nil without
-	place       *stores.Settings   // where the state lies
+	naming      *naming.Settings   // nil if not configured
+	policies    *policies.Settings // nil if not configured
+	stateStore  *stores.Settings   // where the state is stored
 	federation  *federating.Settings
 	signing     *signing.Plan
 	publishing  *publishing.Plan
@@ -62,56 +62,57 @@ func Load(file string) (*Settings, error) {
 	return parseConfig(data, file)
 }
 
-// parseConfig reads a config as if it lay in the file.
+// parseConfig parses data as the contents of file.
 func parseConfig(data []byte, file string) (*Settings, error) {
 	s := &Settings{file: file}
 	if err := process.DecodeConfig(data, &s.Config); err != nil {
-		return nil, s.wrong(err)
+		return nil, s.configError(err)
 	}
 	if err := s.setDefaults(file); err != nil {
-		return nil, s.wrong(err)
+		return nil, s.configError(err)
 	}
 	for _, check := range []func() error{s.parse, s.parseState, s.checkPresent, s.checkFiles, s.parseNames} {
 		if err := check(); err != nil {
-			return nil, s.wrong(err)
+			return nil, s.configError(err)
 		}
 	}
 	return s, nil
 }
 
-// wrong names the file of what is wrong in it.
-func (s *Settings) wrong(err error) error { return fmt.Errorf("config %s: %w", s.file, err) }
+// configError prefixes err with the name of the config file.
+func (s *Settings) configError(err error) error { return fmt.Errorf("config %s: %w", s.file, err) }
 
-// explainStore says what to do about a state that cannot be opened.
+// explainStore adds a remedy to an error from opening the state.
 func (s *Settings) explainStore(err error) error {
-	if seen := replica.CheckUnseen(s.place.Mark(), s.domain, s.State.SealingKey); seen != nil && errors.Is(err, store.ErrMissing) {
+	if seen := replica.CheckUnseen(s.stateStore.Mark(), s.domain, s.State.SealingKey); seen != nil &&
+		errors.Is(err, store.ErrMissing) {
 		return fmt.Errorf("%w: %w", err, seen)
 	}
-	return s.place.Explain(err, s.file)
+	return s.stateStore.Explain(err, s.file)
 }
 
-// InLine goes by the line of trust domains that a document has, whichever of its names the config gives: what is noted and authenticated by a
-// trust domain's name is by that of the line.
+// InLine switches to the name of the document's trust domain lineage, whichever of its names the config uses. Records
+// and MACs are keyed by that name.
 func (s *Settings) InLine(doc *authority.Document) {
 	if doc != nil {
 		s.domain, _ = doc.Line(s.domain)
 	}
 }
 
-// rootsFile is where `authority init` writes the roots, for agents: beside the state.
-func (s *Settings) rootsFile() string { return s.place.Beside("roots.pem") }
+// rootsFile is the file in the state directory with the roots for agents.
+func (s *Settings) rootsFile() string { return s.stateStore.Beside("roots.pem") }
 
-// PolicyObjects is where the last good states of policies are kept.
-func (s *Settings) PolicyObjects() string { return s.place.Beside("policy-objects.json") }
+// PolicyObjects is the file with the last valid version of each policy.
+func (s *Settings) PolicyObjects() string { return s.stateStore.Beside("policy-objects.json") }
 
-// PolicyKeys is where keys that were fetched for policies are kept.
-func (s *Settings) PolicyKeys() string { return s.place.Beside("policy-keys.json") }
+// PolicyKeys is the JWKS cache file.
+func (s *Settings) PolicyKeys() string { return s.stateStore.Beside("policy-keys.json") }
 
-// AdminSocket is where the server answers admins. It lies beside the state (decision D14).
-func (s *Settings) AdminSocket() string { return s.place.AdminSocket() }
+// AdminSocket is the path of the admin socket, in the state directory.
+func (s *Settings) AdminSocket() string { return s.stateStore.AdminSocket() }
 
-// Place is where the state lies.
-func (s *Settings) Place() *stores.Settings { return s.place }
+// Place returns the settings of the state store.
+func (s *Settings) Place() *stores.Settings { return s.stateStore }
 
 func (s *Settings) parse() (err error) {
 	if s.domain, err = trust.ParseDomain(s.TrustDomain); err != nil {
@@ -135,7 +136,8 @@ func (s *Settings) parse() (err error) {
 	if s.federation, err = federating.Parse(s.Federation, s.BundleEndpoint, s.domain, s.aliases); err != nil {
 		return err
 	}
-	if s.rotation, err = admin.ParseRotation(s.Rotation.AtLeast(s.federation.Readers()), s.profile.MaxTTL(), s.lifetimes.Root, s.Issuer != nil || s.Parent != nil); err != nil {
+	if s.rotation, err = admin.ParseRotation(s.Rotation.AtLeast(s.federation.Readers()), s.profile.MaxTTL(),
+		s.lifetimes.Root, s.Issuer != nil || s.Parent != nil); err != nil {
 		return err
 	}
 	if s.admission, err = ParseAdmission(s.Admission); err != nil {
@@ -177,16 +179,16 @@ func (s *Settings) parse() (err error) {
 	return process.CheckAddress("metrics", s.Metrics)
 }
 
-// parseState comes after the keys: not all of them go with every store.
+// parseState follows the keys, because not every key store works with every state store.
 func (s *Settings) parseState() (err error) {
-	if s.place, err = stores.Parse(s.State); err != nil {
+	if s.stateStore, err = stores.Parse(s.State); err != nil {
 		return err
 	}
-	if s.place.Shared() && s.keys.Local() {
+	if s.stateStore.Shared() && s.keys.Local() {
 		return fmt.Errorf(
 			"keys.dir and state.%s are both set; every server on a shared store needs access to the keys, and a "+
 				"directory is local to one: remove keys to seal them in the state, or use pkcs11, kms or secrets",
-			s.place.Kind())
+			s.stateStore.Kind())
 	}
 	return nil
 }
@@ -220,12 +222,15 @@ func (s *Settings) checkPresent() error {
 	return nil
 }
 
-// checkFiles refuses one file for two things.
+// checkFiles rejects a path that is used for two purposes.
 func (s *Settings) checkFiles() error {
 	written := []process.File{
-		{Field: "state.sqlite", Path: s.State.SQLite}, {Field: "state.sealingKey", Path: s.State.SealingKey}, {Field: "auditLog", Path: s.AuditLog},
-		{Field: "the high-water mark file", Path: s.place.Mark()},
-		{Field: "issuanceLog", Path: s.IssuanceLog}, {Field: "addrFile", Path: s.AddrFile}, {Field: "keys.dir", Path: s.Keys.Dir},
+		{Field: "state.sqlite", Path: s.State.SQLite}, {
+			Field: "state.sealingKey", Path: s.State.SealingKey,
+		}, {Field: "auditLog", Path: s.AuditLog},
+		{Field: "the high-water mark file", Path: s.stateStore.Mark()},
+		{Field: "issuanceLog", Path: s.IssuanceLog}, {Field: "addrFile", Path: s.AddrFile},
+		{Field: "keys.dir", Path: s.Keys.Dir},
 		{Field: "the roots file for agents",
 			Path: s.rootsFile()}, {Field: "the admin socket", Path: s.AdminSocket()}, {Field: "the JWKS cache",
 			Path: s.PolicyKeys()}, {Field: "the policy cache",
@@ -235,9 +240,12 @@ func (s *Settings) checkFiles() error {
 	if err != nil {
 		return err
 	}
-	read := []process.File{{Field: "this config", Path: file}, {Field: "keys.passphraseFile", Path: s.Keys.PassphraseFile}}
+	read := []process.File{{Field: "this config", Path: file}, {
+		Field: "keys.passphraseFile", Path: s.Keys.PassphraseFile,
+	}}
 	if i := s.Issuer; i != nil {
-		read = append(read, process.File{Field: "issuer.cacerts", Path: i.CACerts}, process.File{Field: "issuer.tls", Path: i.TLS})
+		read = append(read, process.File{Field: "issuer.cacerts", Path: i.CACerts},
+			process.File{Field: "issuer.tls", Path: i.TLS})
 	}
 	if p := s.State.Postgres; p != nil {
 		read = append(read, process.File{Field: "state.postgres.passwordFile", Path: p.PasswordFile})
@@ -277,7 +285,7 @@ func (s *Settings) Profiles() []*ca.Profile {
 	return []*ca.Profile{s.profile, ca.ServerProfile().Requiring(s.dns, s.ips)}
 }
 
-// RootsFile is where the roots lie for agents.
+// RootsFile is the file with the roots for agents.
 func (s *Settings) RootsFile() string { return s.rootsFile() }
 
 // MaxTTL is the longest lifetime of workload certificates.
@@ -286,5 +294,5 @@ func (s *Settings) MaxTTL() time.Duration { return s.profile.MaxTTL() }
 // Domain is the trust domain.
 func (s *Settings) Domain() trust.Domain { return s.domain }
 
-// KeyPlace is where new keys are made and kept.
+// KeyPlace returns the settings of the key store.
 func (s *Settings) KeyPlace() *KeySettings { return s.keys }

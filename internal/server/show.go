@@ -8,7 +8,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/admin"
 )
 
-// Show prints the authorities: as a running server says, or from the store if none runs here (decision D14).
+// Show prints the authorities, from the running server or else from the store.
 func Show(ctx context.Context, s *Settings, format string, out io.Writer) error {
 	var resp *chanceryv1.GetAuthoritiesResponse
 	err := s.EitherWay(ctx, func() error {

@@ -19,10 +19,13 @@ import (
 // adminTimeout bounds a call to a running server: an import may wait 10 s for agents.
 const adminTimeout = 30 * time.Second
 
-// EitherWay does what changes or shows the state: through the server that runs here, or directly while none does (decision
-// D14). On a shared store the server is asked first: others may run on it, and it takes no lock that would tell.
-func (s *Settings) EitherWay(ctx context.Context, direct func() error, ask func(context.Context, chanceryv1.AdminClient) error) error {
-	if err := adminsocket.Probe(ctx, s.AdminSocket()); errors.Is(err, adminsocket.ErrDown) || err != nil && !s.place.Shared() {
+// EitherWay reads or changes the state through the local server if one is running, and directly otherwise. The socket
+// is probed first, because a shared store has no lock that would reveal a running server.
+func (s *Settings) EitherWay(
+	ctx context.Context, direct func() error, ask func(context.Context, chanceryv1.AdminClient) error,
+) error {
+	if err := adminsocket.Probe(ctx, s.AdminSocket()); errors.Is(err, adminsocket.ErrDown) || err != nil &&
+		!s.stateStore.Shared() {
 		if err := direct(); !errors.Is(err, store.ErrLocked) {
 			return err
 		}
@@ -52,7 +55,7 @@ func (s *Settings) Listed(ctx context.Context) (keys []string, err error) {
 	return keys, err
 }
 
-// Stored is a store that was opened, and the document in it.
+// Stored is an open store and its document.
 type Stored struct {
 	Store    store.Store
 	Sealer   *keys.Sealer
@@ -63,10 +66,10 @@ type Stored struct {
 // OpenState opens the store, which the caller closes, and reads and authenticates the document.
 func (s *Settings) OpenState(ctx context.Context) (*Stored, error) {
 	sealer, err := keys.LoadSealer(s.State.SealingKey)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // else it is said first that there is no state
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a missing state is reported before a missing key
 		return nil, err
 	}
-	st, openErr := s.place.Open(ctx, slog.New(slog.DiscardHandler))
+	st, openErr := s.stateStore.Open(ctx, slog.New(slog.DiscardHandler))
 	if openErr != nil {
 		return nil, s.explainStore(openErr)
 	}
@@ -103,7 +106,7 @@ func (s *Settings) Direct(ctx context.Context, f func(*Stored, *audit.Log) error
 
 // OpenAuditLog opens the audit log. For a new server it also turns on log retention.
 func (s *Settings) OpenAuditLog() (*audit.Log, error) {
-	if err := logs.MarkIfNew(s.AuditLog, s.place.Mark()); err != nil {
+	if err := logs.MarkIfNew(s.AuditLog, s.stateStore.Mark()); err != nil {
 		return nil, err
 	}
 	return audit.Open(s.AuditLog)

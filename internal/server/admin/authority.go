@@ -17,15 +17,17 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// DescribeAuthority turns a document into its public form, domains by name.
+// DescribeAuthority converts a document to its public form, sorted by trust domain.
 func DescribeAuthority(d *authority.Document) (*chanceryv1.GetAuthoritiesResponse, error) {
 	resp := new(chanceryv1.GetAuthoritiesResponse)
 	for _, name := range slices.Sorted(maps.Keys(d.Domains)) {
 		state := d.Domains[name]
-		if td, err := trust.ParseDomain(name); err == nil { // what the line is now
+		if td, err := trust.ParseDomain(name); err == nil { // the lineage's current name
 			name = state.Present(td).String()
 		}
-		out := &chanceryv1.DomainAuthorities{TrustDomain: name, Generation: state.Generation, BundleKey: state.PublicBundleKey()}
+		out := &chanceryv1.DomainAuthorities{
+			TrustDomain: name, Generation: state.Generation, BundleKey: state.PublicBundleKey(),
+		}
 		for i := range state.Authorities {
 			one, err := DescribeDocument(&state.Authorities[i])
 			if err != nil {
@@ -38,8 +40,10 @@ func DescribeAuthority(d *authority.Document) (*chanceryv1.GetAuthoritiesRespons
 	return resp, nil
 }
 
-// GetAuthorities returns the document's authorities without keys. Who asked goes into the audit log first.
-func (s Service) GetAuthorities(ctx context.Context, _ *chanceryv1.GetAuthoritiesRequest) (*chanceryv1.GetAuthoritiesResponse, error) {
+// GetAuthorities returns the document's authorities, without keys.
+func (s Service) GetAuthorities(
+	ctx context.Context, _ *chanceryv1.GetAuthoritiesRequest,
+) (*chanceryv1.GetAuthoritiesResponse, error) {
 	if err := access.Audited(ctx, adminsocket.ActorOf, s.Log, "authority show"); err != nil {
 		return nil, err
 	}
@@ -50,8 +54,10 @@ func (s Service) GetAuthorities(ctx context.Context, _ *chanceryv1.GetAuthoritie
 	return resp, nil
 }
 
-// RequestIssuer makes the next issuer's key and request. Who asked goes into the audit log.
-func (s Service) RequestIssuer(ctx context.Context, r *chanceryv1.RequestIssuerRequest) (*chanceryv1.RequestIssuerResponse, error) {
+// RequestIssuer creates the next issuer's key and CSR. The authority audits the call.
+func (s Service) RequestIssuer(
+	ctx context.Context, r *chanceryv1.RequestIssuerRequest,
+) (*chanceryv1.RequestIssuerResponse, error) {
 	actor, err := adminsocket.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -63,8 +69,10 @@ func (s Service) RequestIssuer(ctx context.Context, r *chanceryv1.RequestIssuerR
 	return &chanceryv1.RequestIssuerResponse{Request: der}, nil
 }
 
-// ImportIssuer takes the answer to a request into use. Who asked goes into the audit log.
-func (s Service) ImportIssuer(ctx context.Context, r *chanceryv1.ImportIssuerRequest) (*chanceryv1.ImportIssuerResponse, error) {
+// ImportIssuer activates the certificate signed for that CSR. The authority audits the call.
+func (s Service) ImportIssuer(
+	ctx context.Context, r *chanceryv1.ImportIssuerRequest,
+) (*chanceryv1.ImportIssuerResponse, error) {
 	actor, err := adminsocket.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -93,7 +101,9 @@ func DescribeDocument(a *authority.Authority) (*chanceryv1.Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := &chanceryv1.Authority{Id: a.ID, Kind: string(a.Kind), State: string(a.State), Generation: a.Generation, Certificate: cert.Raw}
+	out := &chanceryv1.Authority{
+		Id: a.ID, Kind: string(a.Kind), State: string(a.State), Generation: a.Generation, Certificate: cert.Raw,
+	}
 	if a.Tainted != nil {
 		out.Tainted = timestamppb.New(*a.Tainted)
 	}

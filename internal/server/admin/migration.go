@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// target reads where a migration would lead to; nil if a request is about none.
+// target returns the target of a migration, or nil if the request is not for one.
 func target(q *chanceryv1.StartRotationRequest) (*stages.Target, error) {
 	if q.GetToDomain() == "" {
 		if q.Share != nil || len(q.GetNamespaces()) > 0 {
@@ -36,14 +36,14 @@ func target(q *chanceryv1.StartRotationRequest) (*stages.Target, error) {
 	t := &stages.Target{Domain: to, Share: stages.All, Namespaces: q.GetNamespaces()}
 	switch {
 	case q.Share != nil:
-		t.Share = int(min(q.GetShare(), stages.All+1)) // what is too much is refused with the rest
-	case len(t.Namespaces) > 0: // they alone
+		t.Share = int(min(q.GetShare(), stages.All+1)) // rejected later if too large
+	case len(t.Namespaces) > 0: // only these namespaces
 		t.Share = 0
 	}
 	return t, nil
 }
 
-// RefusesMigration says why a config keeps its server from becoming another trust domain (decision D24).
+// RefusesMigration returns a check that rejects a migration to an alias or to a federated trust domain.
 func RefusesMigration(aliases, federated []trust.Domain) func(trust.Domain) error {
 	return func(to trust.Domain) error {
 		switch {
@@ -60,10 +60,10 @@ func RefusesMigration(aliases, federated []trust.Domain) func(trust.Domain) erro
 	}
 }
 
-// maxNamed bounds the names of one agent that are told.
+// maxNamed limits the resource names reported for one agent.
 const maxNamed = 5
 
-// FormerUses says which agents' consumers ask for resources of a trust domain that is left, as a hub knows them.
+// FormerUses reports the agents whose consumers still request resources of a former trust domain.
 func FormerUses(of func(trust.Domain) ([]agents.Former, int)) func(trust.Domain) []staged.Use {
 	return func(left trust.Domain) (all []staged.Use) {
 		some, n := of(left)
@@ -72,7 +72,9 @@ func FormerUses(of func(trust.Domain) ([]agents.Former, int)) func(trust.Domain)
 			if more := len(f.Names) - maxNamed; more > 0 {
 				names += fmt.Sprintf(" and %d more", more)
 			}
-			all = append(all, staged.Use{Kind: "names", Who: f.Agent, Detail: "its consumers request " + names, Count: uint64(n)})
+			all = append(all, staged.Use{
+				Kind: "names", Who: f.Agent, Detail: "its consumers request " + names, Count: uint64(n),
+			})
 		}
 		return all
 	}

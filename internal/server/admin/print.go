@@ -12,10 +12,6 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns what `chancery authority show` says of authorities, and how it prints them: as text, as JSON whose shape is stable, and as PEM.
-//
-// It refuses to leave out a tainted root, and says that it is: it is trusted until it has left the bundle.
-
 // authorityJSON is one authority in `authority show -o json`.
 type authorityJSON struct {
 	ID          string     `json:"id"` // subject key identifier
@@ -26,7 +22,7 @@ type authorityJSON struct {
 	NotBefore   time.Time  `json:"notBefore"`
 	NotAfter    time.Time  `json:"notAfter"`
 	Certificate string     `json:"certificate"`       // PEM
-	Tainted     *time.Time `json:"tainted,omitempty"` // since when others may know its key
+	Tainted     *time.Time `json:"tainted,omitempty"` // when its key was declared compromised
 }
 
 // domainJSON is one trust domain in `authority show -o json`.
@@ -50,8 +46,10 @@ func domainsOf(resp *chanceryv1.GetAuthoritiesResponse) ([]domainJSON, error) {
 				return nil, fmt.Errorf("reading authority %s: %w", a.GetId(), err)
 			}
 			one := authorityJSON{
-				ID: a.GetId(), Kind: a.GetKind(), State: a.GetState(), Generation: a.GetGeneration(), Subject: cert.Subject.String(),
-				NotBefore: cert.NotBefore.UTC(), NotAfter: cert.NotAfter.UTC(), Certificate: string(trust.EncodeCertificates(cert)),
+				ID: a.GetId(), Kind: a.GetKind(), State: a.GetState(), Generation: a.GetGeneration(),
+				Subject:   cert.Subject.String(),
+				NotBefore: cert.NotBefore.UTC(), NotAfter: cert.NotAfter.UTC(),
+				Certificate: string(trust.EncodeCertificates(cert)),
 			}
 			if t := a.GetTainted(); t != nil {
 				since := t.AsTime()
@@ -64,7 +62,8 @@ func domainsOf(resp *chanceryv1.GetAuthoritiesResponse) ([]domainJSON, error) {
 	return domains, nil
 }
 
-// PrintAuthority prints authorities as text, json or pem; the last has the roots only.
+// PrintAuthority prints authorities as text, json (a stable format) or pem (roots only). Tainted roots are included,
+// because they are trusted until they leave the bundle.
 func PrintAuthority(out io.Writer, format string, resp *chanceryv1.GetAuthoritiesResponse) error {
 	domains, err := domainsOf(resp)
 	if err != nil {
@@ -87,7 +86,8 @@ func PrintAuthority(out io.Writer, format string, resp *chanceryv1.GetAuthoritie
 				if a.Tainted != nil {
 					tainted = "  TAINTED since " + a.Tainted.Format(time.RFC3339)
 				}
-				fmt.Fprintf(out, "  %-6s  %-8s  %s  until %s  %s%s\n", a.Kind, a.State, a.ID, a.NotAfter.Format(time.RFC3339), process.Printable(a.Subject), tainted)
+				fmt.Fprintf(out, "  %-6s  %-8s  %s  until %s  %s%s\n", a.Kind, a.State, a.ID,
+					a.NotAfter.Format(time.RFC3339), process.Printable(a.Subject), tainted)
 			case a.Kind == string(authority.KindRoot):
 				fmt.Fprint(out, a.Certificate)
 			}

@@ -21,12 +21,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/stores"
 )
 
-// This file owns what a server says of the servers on its store, itself included: those that the authority document lists,
-// and what they told of themselves.
-//
-// It refuses to pass silence for health: what a server told, and when, is said apart from what the document lists.
-
-// ReplicasConfig is what a Desk is made of.
+// ReplicasConfig configures Replicas.
 type ReplicasConfig struct {
 	Place     *stores.Settings
 	Authority *authority.Keeper
@@ -36,16 +31,17 @@ type ReplicasConfig struct {
 	Metrics   prometheus.Registerer // nil: none
 }
 
-// Replicas answers.
+// Replicas reports on the servers that share the store, including this one. It keeps what the document lists apart from
+// what each replica last reported, so that a silent replica does not look healthy.
 type Replicas struct {
 	config ReplicasConfig
 
-	mu      sync.Mutex // guards both
-	version uint64     // of the document when it was looked at last
-	changed time.Time  // when it became that
+	mu      sync.Mutex // guards version and changed
+	version uint64     // last seen document version
+	changed time.Time  // when it was first seen
 }
 
-// OpenReplicas makes a desk.
+// OpenReplicas creates a Replicas and registers its metrics.
 func OpenReplicas(c ReplicasConfig) *Replicas {
 	d := &Replicas{config: c}
 	if c.Metrics != nil {
@@ -54,12 +50,12 @@ func OpenReplicas(c ReplicasConfig) *Replicas {
 	return d
 }
 
-// lookEvery is how exactly it is known when the document changed; it is judged in minutes.
-const lookEvery = 5 * time.Second
+// versionPollInterval is the precision of the document's change time, which is judged in minutes.
+const versionPollInterval = 5 * time.Second
 
-// Run looks after the document's changes until ctx ends.
+// Run tracks when the document changes, until ctx is canceled.
 func (d *Replicas) Run(ctx context.Context) error {
-	ticker := time.NewTicker(lookEvery)
+	ticker := time.NewTicker(versionPollInterval)
 	defer ticker.Stop()
 	for {
 		d.note(d.config.Authority.Document().Version)
@@ -80,8 +76,10 @@ func (d *Replicas) note(version uint64) time.Time {
 	return d.changed
 }
 
-// List implements chancery.v1.Admin. Who asked goes into the audit log first.
-func (d *Replicas) List(ctx context.Context, _ *chanceryv1.ListReplicasRequest) (*chanceryv1.ListReplicasResponse, error) {
+// List handles the ListReplicas RPC.
+func (d *Replicas) List(
+	ctx context.Context, _ *chanceryv1.ListReplicasRequest,
+) (*chanceryv1.ListReplicasResponse, error) {
 	if err := access.Audited(ctx, d.config.ActorOf, d.config.Log, "replica list"); err != nil {
 		return nil, err
 	}
@@ -92,13 +90,15 @@ func (d *Replicas) list() []*chanceryv1.Replica {
 	return ListReplicas(d.config.Authority.Document(), d.config.Place.Replica(), d.notes(), d.config.Board.Trouble())
 }
 
-// notes returns what all told, this server included.
+// notes returns the status records of all replicas, including this one.
 func (d *Replicas) notes() []board.Note {
-	return append(slices.Clip(d.config.Board.Others()), d.config.Board.Mine()) // the list is of all who ask
+	return append(slices.Clip(d.config.Board.Others()), d.config.Board.Mine()) // Others returns a shared slice
 }
 
-// Forget implements chancery.v1.Admin. Who asked goes into the audit log.
-func (d *Replicas) Forget(ctx context.Context, q *chanceryv1.ForgetReplicaRequest) (*chanceryv1.ForgetReplicaResponse, error) {
+// Forget handles the ForgetReplica RPC. The authority audits the call.
+func (d *Replicas) Forget(
+	ctx context.Context, q *chanceryv1.ForgetReplicaRequest,
+) (*chanceryv1.ForgetReplicaResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -109,12 +109,13 @@ func (d *Replicas) Forget(ctx context.Context, q *chanceryv1.ForgetReplicaReques
 	return new(chanceryv1.ForgetReplicaResponse), nil
 }
 
-// Status says how the server stands to its store, without waiting for anything.
+// Status reports the health of the store without blocking.
 func (d *Replicas) Status() *chanceryv1.GetStatusResponse_Store {
 	doc, c := d.config.Authority.Document(), d.config
 	confirmed, why := c.Authority.Fresh()
 	out := &chanceryv1.GetStatusResponse_Store{
-		Kind: c.Place.Kind(), Place: c.Place.String(), Replica: c.Place.Replica(), Changed: timestamppb.New(d.note(doc.Version)), Replicas: d.list(),
+		Kind: c.Place.Kind(), Place: c.Place.String(), Replica: c.Place.Replica(),
+		Changed: timestamppb.New(d.note(doc.Version)), Replicas: d.list(),
 	}
 	if !confirmed.IsZero() {
 		out.Confirmed = timestamppb.New(confirmed)
@@ -131,19 +132,22 @@ func (d *Replicas) Status() *chanceryv1.GetStatusResponse_Store {
 	return out
 }
 
-// ListReplicas returns the replicas that a document lists, by name, with what they told of themselves. Own is the name of who asks.
-func ListReplicas(doc *authority.Document, own string, notes []board.Note, trouble map[string]string) []*chanceryv1.Replica {
+// ListReplicas returns the replicas in a document, sorted by name, with their last status. own names this replica.
+func ListReplicas(
+	doc *authority.Document, own string, notes []board.Note, trouble map[string]string,
+) []*chanceryv1.Replica {
 	var all []*chanceryv1.Replica
 	for _, l := range doc.Logs {
 		r := &chanceryv1.Replica{Name: l.Replica, LogId: l.ID, LogKey: l.Key, LogSize: -1}
 		if l.DeclaredDead != nil {
 			r.DeclaredDead = timestamppb.New(*l.DeclaredDead)
 		} else {
-			r.Own, r.Drives, r.Trouble = l.Replica == own, doc.Driver != nil && doc.Driver.Replica == l.Replica, trouble[l.Replica]
+			r.Own, r.Drives, r.Trouble = l.Replica == own, doc.Driver != nil && doc.Driver.Replica == l.Replica,
+				trouble[l.Replica]
 		}
-		for i := range notes { // the log says whose a note is: names change, and the last note of a lost log lies elsewhere
+		for i := range notes { // match by log ID: names change, and a lost log's last record is stored elsewhere
 			if n := &notes[i]; n.LogID == l.ID && (r.Seen == nil || n.Seen.After(r.Seen.AsTime())) {
-				tell(r, n)
+				addStatus(r, n)
 			}
 		}
 		all = append(all, r)
@@ -154,8 +158,8 @@ func ListReplicas(doc *authority.Document, own string, notes []board.Note, troub
 	return all
 }
 
-// tell adds what a replica told.
-func tell(r *chanceryv1.Replica, n *board.Note) {
+// addStatus copies a replica's status record into r.
+func addStatus(r *chanceryv1.Replica, n *board.Note) {
 	r.Acknowledged, r.Format = n.Acknowledged, uint32(n.Format)
 	if !n.Seen.IsZero() {
 		r.Seen = timestamppb.New(n.Seen)

@@ -7,15 +7,16 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 )
 
-// metrics says in numbers what Status says: how long ago the store confirmed the document, who drives, and who is silent.
+// metrics exports the store status: last confirmation, leadership and replica heartbeats.
 type metrics struct {
 	status   func() *chanceryv1.GetStatusResponse_Store
 	document func() *authority.Document
 }
 
 var (
-	confirmedDesc = prometheus.NewDesc("chancery_ca_store_confirmed_timestamp_seconds", "When the store last confirmed the authority document.", nil, nil)
-	failingDesc   = prometheus.NewDesc("chancery_ca_store_failing",
+	confirmedDesc = prometheus.NewDesc("chancery_ca_store_confirmed_timestamp_seconds",
+		"When the store last confirmed the authority document.", nil, nil)
+	failingDesc = prometheus.NewDesc("chancery_ca_store_failing",
 		"1 if the last read of the store failed or returned a document that was rejected, else 0.", nil, nil)
 	versionDesc = prometheus.NewDesc("chancery_ca_document_version",
 		"Version of the authority document that this server uses.", nil, nil)
@@ -33,7 +34,7 @@ func (m metrics) Describe(ch chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect implements prometheus.Collector. It waits for nothing but memory.
+// Collect implements prometheus.Collector. It does not block.
 func (m metrics) Collect(ch chan<- prometheus.Metric) {
 	send := func(d *prometheus.Desc, value float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
@@ -46,7 +47,8 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 	send(drivesDesc, truth[s.GetDriver() == s.GetReplica()])
 	sent := map[string]bool{}
 	for _, r := range s.GetReplicas() {
-		if name := r.GetName(); !r.GetOwn() && r.GetDeclaredDead() == nil && !sent[name] { // a document may list a name twice, for a moment
+		// a name can briefly be listed twice
+		if name := r.GetName(); !r.GetOwn() && r.GetDeclaredDead() == nil && !sent[name] {
 			sent[name] = true
 			send(seenDesc, float64(r.GetSeen().GetSeconds()), name)
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// RootsFile keeps the file with the roots for new agents as the authority document has them, while a rotation changes those.
+// RootsFile keeps the roots file for new agents in step with the authority document.
 type RootsFile struct {
 	Path   string
 	Bundle func() (*trust.Bundle, error) // of the document
@@ -18,28 +18,28 @@ type RootsFile struct {
 	Logger *slog.Logger
 }
 
-// rotatingLookEvery is how soon the file follows: agents that run learn of new roots by Sync.
-const rotatingLookEvery = time.Second
+// rootsPollInterval is the file's maximum lag. Running agents get new roots over Sync.
+const rootsPollInterval = time.Second
 
-// Run keeps the file until ctx ends. What cannot be written is said once, and tried again.
+// Run maintains the file until ctx is canceled. A failed write is logged once and retried.
 func (r RootsFile) Run(ctx context.Context) error {
-	ticker := time.NewTicker(rotatingLookEvery)
+	ticker := time.NewTicker(rootsPollInterval)
 	defer ticker.Stop()
 	var written []byte // nil: not known
-	told := false
+	logged := false
 	for {
 		b, err := r.Bundle()
 		if pem := []byte(nil); err == nil {
 			if pem = trust.EncodeCertificates(b.All()...); written == nil || !bytes.Equal(pem, written) {
-				if err = r.bring(pem); err == nil {
+				if err = r.update(pem); err == nil {
 					written = pem
 				}
 			}
 		}
-		if err != nil && !told {
+		if err != nil && !logged {
 			r.Logger.Warn("cannot update the roots file for agents", "file", r.Path, "reason", err.Error())
 		}
-		told = err != nil
+		logged = err != nil
 		select {
 		case <-ctx.Done():
 			return nil
@@ -48,8 +48,8 @@ func (r RootsFile) Run(ctx context.Context) error {
 	}
 }
 
-// bring writes the file unless it is as it should be.
-func (r RootsFile) bring(pem []byte) error {
+// update writes the file unless it is current.
+func (r RootsFile) update(pem []byte) error {
 	if have, err := os.ReadFile(r.Path); err == nil && bytes.Equal(have, pem) {
 		return nil
 	}

@@ -76,7 +76,7 @@ func TestRootsFileFollows(t *testing.T) {
 		go func() { ended <- r.Run(ctx) }()
 		look := func(want *trust.Bundle, count int64) {
 			t.Helper()
-			synctest.Sleep(3 * rotatingLookEvery)
+			synctest.Sleep(3 * rootsPollInterval)
 			if have, err := os.ReadFile(path); err != nil || !bytes.Equal(have, want.PEM()) || writes.Load() != count {
 				t.Errorf("%d bytes, %d writes, %v; want %d bytes, %d writes", len(have), writes.Load(), err, len(want.PEM()), count)
 			}

@@ -27,26 +27,28 @@ type RotationManager interface {
 	Status() staged.Status
 }
 
-// RotationsConfig is what a Desk is made of.
+// RotationsConfig configures Rotations.
 type RotationsConfig struct {
 	Manager RotationManager
 	ActorOf access.ActorFunc
 	Note    access.NoteFunc
 }
 
-// Rotations answers.
+// Rotations handles the RPCs that plan, start, show and change a rotation.
 type Rotations struct{ config RotationsConfig }
 
-// OpenRotations makes a desk.
+// OpenRotations creates a Rotations.
 func OpenRotations(c RotationsConfig) *Rotations { return &Rotations{c} }
 
 // PlanRotation implements chancery.v1.Admin. It changes nothing.
-func (d *Rotations) PlanRotation(ctx context.Context, q *chanceryv1.StartRotationRequest) (*chanceryv1.PlanRotationResponse, error) {
+func (d *Rotations) PlanRotation(
+	ctx context.Context, q *chanceryv1.StartRotationRequest,
+) (*chanceryv1.PlanRotationResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
 	}
-	what, err := asked(q)
+	what, err := parseRequest(q)
 	if err != nil {
 		return nil, err
 	}
@@ -62,19 +64,22 @@ func (d *Rotations) PlanRotation(ctx context.Context, q *chanceryv1.StartRotatio
 	resp := &chanceryv1.PlanRotationResponse{FromRoot: plan.FromRoot, FromIssuer: plan.FromIssuer, Notes: plan.Notes}
 	for _, p := range plan.Phases {
 		resp.Phases = append(resp.Phases, &chanceryv1.PlannedPhase{
-			Phase: string(p.Phase), Does: p.Does, WaitsFor: p.WaitsFor, Least: durationpb.New(p.Least), Most: durationpb.New(p.Most),
+			Phase: string(p.Phase), Does: p.Does, WaitsFor: p.WaitsFor, Least: durationpb.New(p.Least),
+			Most: durationpb.New(p.Most),
 		})
 	}
 	return resp, nil
 }
 
-// StartRotation implements chancery.v1.Admin. Who asked goes into the audit log first, which is the manager's to do, as for changes.
-func (d *Rotations) StartRotation(ctx context.Context, q *chanceryv1.StartRotationRequest) (*chanceryv1.RotationStatus, error) {
+// StartRotation implements chancery.v1.Admin. The manager audits the call, as it does for ChangeRotation.
+func (d *Rotations) StartRotation(
+	ctx context.Context, q *chanceryv1.StartRotationRequest,
+) (*chanceryv1.RotationStatus, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
 	}
-	what, err := asked(q)
+	what, err := parseRequest(q)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +90,9 @@ func (d *Rotations) StartRotation(ctx context.Context, q *chanceryv1.StartRotati
 }
 
 // GetRotation implements chancery.v1.Admin.
-func (d *Rotations) GetRotation(ctx context.Context, _ *chanceryv1.GetRotationRequest) (*chanceryv1.RotationStatus, error) {
+func (d *Rotations) GetRotation(
+	ctx context.Context, _ *chanceryv1.GetRotationRequest,
+) (*chanceryv1.RotationStatus, error) {
 	if err := access.Noted(ctx, d.config.ActorOf, d.config.Note, "rotate status"); err != nil {
 		return nil, err
 	}
@@ -93,7 +100,9 @@ func (d *Rotations) GetRotation(ctx context.Context, _ *chanceryv1.GetRotationRe
 }
 
 // ChangeRotation implements chancery.v1.Admin.
-func (d *Rotations) ChangeRotation(ctx context.Context, q *chanceryv1.ChangeRotationRequest) (*chanceryv1.RotationStatus, error) {
+func (d *Rotations) ChangeRotation(
+	ctx context.Context, q *chanceryv1.ChangeRotationRequest,
+) (*chanceryv1.RotationStatus, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -101,9 +110,12 @@ func (d *Rotations) ChangeRotation(ctx context.Context, q *chanceryv1.ChangeRota
 	if err := d.check(q); err != nil {
 		return nil, err
 	}
-	c := staged.Change{What: q.GetChange(), Gate: q.GetGate(), Because: q.GetBecause(), Rotation: q.GetRotation(), Namespaces: q.GetNamespaces()}
+	c := staged.Change{
+		What: q.GetChange(), Gate: q.GetGate(), Because: q.GetBecause(), Rotation: q.GetRotation(),
+		Namespaces: q.GetNamespaces(),
+	}
 	if q.Share != nil {
-		c.Share = new(int(min(q.GetShare(), stages.All+1))) // what is too much is refused with the rest
+		c.Share = new(int(min(q.GetShare(), stages.All+1))) // rejected later if too large
 	}
 	if err := d.config.Manager.Change(ctx, actor, c); err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
@@ -111,8 +123,8 @@ func (d *Rotations) ChangeRotation(ctx context.Context, q *chanceryv1.ChangeRota
 	return d.Describe(), nil
 }
 
-// asked reads what a request is about.
-func asked(q *chanceryv1.StartRotationRequest) (what staged.Asked, err error) {
+// parseRequest validates a request to plan or start a rotation.
+func parseRequest(q *chanceryv1.StartRotationRequest) (what staged.Asked, err error) {
 	what = staged.Asked{Kind: document.AuthorityKind(q.GetKind()), Reason: document.ReasonAsked}
 	if what.Kind != document.KindRoot && what.Kind != document.KindIssuer {
 		return what, status.Errorf(codes.InvalidArgument, "cannot rotate %.40q; use root or issuer", q.GetKind())
@@ -131,10 +143,10 @@ func asked(q *chanceryv1.StartRotationRequest) (what staged.Asked, err error) {
 	return what, err
 }
 
-// RotationChanges are what ChangeRotation knows.
+// RotationChanges are the changes that ChangeRotation accepts.
 var RotationChanges = []string{"pause", "resume", "abort", "rollback", "override", "issue", "retire"}
 
-// check looks whether there is what a change names. The manager looks again, at the document that it changes.
+// check verifies that the rotation and gate of a change exist. The manager checks again when it updates the document.
 func (d *Rotations) check(q *chanceryv1.ChangeRotationRequest) error {
 	if !slices.Contains(RotationChanges, q.GetChange()) {
 		return status.Errorf(codes.InvalidArgument, "unknown change %.40q; use one of %s",
@@ -163,7 +175,7 @@ func (d *Rotations) check(q *chanceryv1.ChangeRotationRequest) error {
 	return checkGate(&s, q.GetGate())
 }
 
-// CheckBecause checks the reason of an override: it stays in the document and in logs.
+// CheckBecause validates the reason for an override, which is stored in the document and in logs.
 func CheckBecause(text string) error {
 	switch {
 	case strings.TrimSpace(text) == "":
@@ -184,7 +196,8 @@ func checkGate(s *staged.Status, gate string) error {
 				return status.Errorf(codes.FailedPrecondition, "gate %s has already passed", gate)
 			}
 			if g.Name == gate {
-				return status.Errorf(codes.FailedPrecondition, "gate %s of phase %s cannot be overridden: %s", gate, s.Rotation.Phase, strings.Join(g.Waiting, "; "))
+				return status.Errorf(codes.FailedPrecondition, "gate %s of phase %s cannot be overridden: %s", gate,
+					s.Rotation.Phase, strings.Join(g.Waiting, "; "))
 			}
 			continue
 		}
@@ -200,9 +213,11 @@ func checkGate(s *staged.Status, gate string) error {
 	case len(known) == 0:
 		return status.Errorf(codes.FailedPrecondition, "phase %s has no gate that can be overridden", s.Rotation.Phase)
 	case len(open) == 0:
-		return status.Errorf(codes.FailedPrecondition, "phase %s has no gate %.40q; it has %s, which have passed", s.Rotation.Phase, gate, strings.Join(known, ", "))
+		return status.Errorf(codes.FailedPrecondition, "phase %s has no gate %.40q; it has %s, which have passed",
+			s.Rotation.Phase, gate, strings.Join(known, ", "))
 	}
-	return status.Errorf(codes.FailedPrecondition, "phase %s has no gate %.40q; it has %s, and waits for %s", s.Rotation.Phase, gate, strings.Join(known, ", "), strings.Join(open, ", "))
+	return status.Errorf(codes.FailedPrecondition, "phase %s has no gate %.40q; it has %s, and waits for %s",
+		s.Rotation.Phase, gate, strings.Join(known, ", "), strings.Join(open, ", "))
 }
 
 // Compromised is the reason of a rotation that taints what it replaces.

@@ -20,8 +20,8 @@ type RotationConfig struct {
 	ReissueRate int `json:"reissueRate,omitempty"`
 }
 
-// AtLeast returns the config with Readers of so long at least (decision D3): as long as a bundle endpoint's readers take. What does not
-// parse stays as it is, for Parse.
+// AtLeast returns the config with Readers raised to at least readers. An invalid value is left for ParseRotation to
+// report.
 func (c RotationConfig) AtLeast(readers time.Duration) RotationConfig {
 	if have, err := process.Duration("", c.Readers); err == nil && have < readers {
 		c.Readers = readers.String()
@@ -29,14 +29,14 @@ func (c RotationConfig) AtLeast(readers time.Duration) RotationConfig {
 	return c
 }
 
-// RotationTimes are a Config that was checked.
+// RotationTimes is a validated RotationConfig.
 type RotationTimes struct{ RootMaxAge, Readers time.Duration }
 
-// maxReaders bounds what each rotation waits for in vain.
+// maxReaders limits the fixed wait in every rotation.
 const maxReaders = 7 * 24 * time.Hour
 
-// ParseRotation checks a config. Leaf is the longest lifetime of a workload's certificate, root that of a root; elsewhere says that the root
-// is not the server's own.
+// ParseRotation validates the group `rotation`. leaf and root are the longest workload lifetime and the root's
+// lifetime; elsewhere means that the root is external.
 func ParseRotation(c RotationConfig, leaf, root time.Duration, elsewhere bool) (t RotationTimes, err error) {
 	if t.RootMaxAge, err = process.Duration("rotation.rootMaxAge", c.RootMaxAge); err != nil {
 		return t, err

@@ -13,12 +13,16 @@ import (
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
-// Describe returns the rotation under way, and those that have ended.
+// Describe returns the current rotation and past ones.
 func (d *Rotations) Describe() *chanceryv1.RotationStatus {
 	s, now := d.config.Manager.Status(), time.Now()
-	resp := &chanceryv1.RotationStatus{Time: timestamppb.New(now), Version: s.Version, TrustDomain: s.Domain.String(), Rotation: d.current(&s, now)}
+	resp := &chanceryv1.RotationStatus{
+		Time: timestamppb.New(now), Version: s.Version, TrustDomain: s.Domain.String(), Rotation: d.current(&s, now),
+	}
 	for _, u := range s.Former {
-		resp.Former = append(resp.Former, &chanceryv1.FormerUse{Kind: u.Kind, Who: u.Who, Detail: u.Detail, Count: u.Count})
+		resp.Former = append(resp.Former, &chanceryv1.FormerUse{
+			Kind: u.Kind, Who: u.Who, Detail: u.Detail, Count: u.Count,
+		})
 	}
 	for i := range s.Past {
 		p := &s.Past[i]
@@ -29,7 +33,7 @@ func (d *Rotations) Describe() *chanceryv1.RotationStatus {
 	return resp
 }
 
-// Current returns the rotation under way; nil for none.
+// Current returns the rotation in progress, or nil.
 func (d *Rotations) Current() *chanceryv1.Rotation {
 	s := d.config.Manager.Status()
 	return d.current(&s, time.Now())
@@ -42,7 +46,9 @@ func (d *Rotations) current(s *staged.Status, now time.Time) *chanceryv1.Rotatio
 	out := describe(s.Rotation)
 	out.Trouble = s.Trouble
 	for _, g := range s.Gates {
-		one := &chanceryv1.Gate{Name: g.Name, Passed: g.Passed, Overridden: g.Overridden, Have: g.Have, Want: g.Want, Waiting: g.Waiting}
+		one := &chanceryv1.Gate{
+			Name: g.Name, Passed: g.Passed, Overridden: g.Overridden, Have: g.Have, Want: g.Want, Waiting: g.Waiting,
+		}
 		if !g.Until.IsZero() {
 			one.Until = timestamppb.New(g.Until)
 		}
@@ -50,7 +56,8 @@ func (d *Rotations) current(s *staged.Status, now time.Time) *chanceryv1.Rotatio
 	}
 	if s.Phases != nil {
 		e := estimate{s.Phases, s, now}
-		if most, ok := e.phase(s.Rotation.Phase); ok && s.Rotation.Phase != document.PhaseIssue { // it is as long as an admin wants
+		// an admin ends that phase
+		if most, ok := e.phase(s.Rotation.Phase); ok && s.Rotation.Phase != document.PhaseIssue {
 			out.PhaseEstimate = durationpb.New(most)
 		}
 		if at, ok := e.latest(); ok {
@@ -62,8 +69,10 @@ func (d *Rotations) current(s *staged.Status, now time.Time) *chanceryv1.Rotatio
 
 func describe(r *document.Rotation) *chanceryv1.Rotation {
 	out := &chanceryv1.Rotation{
-		Id: r.ID, Kind: string(r.Kind), Reason: string(r.Reason), Actor: r.Actor, FromRoot: r.FromRoot, FromIssuer: r.FromIssuer, ToRoot: r.ToRoot, ToIssuer: r.ToIssuer,
-		Started: timestamppb.New(r.Started), Phase: string(r.Phase), Since: timestamppb.New(r.Since), PausedBy: r.PausedBy, Back: r.Back,
+		Id: r.ID, Kind: string(r.Kind), Reason: string(r.Reason), Actor: r.Actor, FromRoot: r.FromRoot,
+		FromIssuer: r.FromIssuer, ToRoot: r.ToRoot, ToIssuer: r.ToIssuer,
+		Started: timestamppb.New(r.Started), Phase: string(r.Phase), Since: timestamppb.New(r.Since),
+		PausedBy: r.PausedBy, Back: r.Back,
 	}
 	if m := r.Migration; m != nil {
 		out.FromDomain, out.ToDomain, out.Share, out.Namespaces = m.From, m.To, uint32(max(0, m.Share)), m.Namespaces
@@ -72,12 +81,14 @@ func describe(r *document.Rotation) *chanceryv1.Rotation {
 		out.Paused = timestamppb.New(*r.Paused)
 	}
 	for _, o := range r.Overrides {
-		out.Overrides = append(out.Overrides, &chanceryv1.RotationOverride{Gate: o.Gate, Phase: string(o.Phase), Because: o.Because, Actor: o.Actor, Time: timestamppb.New(o.Time)})
+		out.Overrides = append(out.Overrides, &chanceryv1.RotationOverride{
+			Gate: o.Gate, Phase: string(o.Phase), Because: o.Because, Actor: o.Actor, Time: timestamppb.New(o.Time),
+		})
 	}
 	return out
 }
 
-// estimate says how long a rotation may take.
+// estimate computes upper bounds on the duration of a rotation.
 type estimate struct {
 	plan   []staged.PlannedPhase
 	status *staged.Status
@@ -97,15 +108,16 @@ func (e *estimate) index(p document.Phase) int {
 	return slices.IndexFunc(e.plan, func(x staged.PlannedPhase) bool { return x.Phase == p })
 }
 
-// latest returns when the rotation has ended at the latest: the end of its phase, and all that comes after. It cannot be told while the
-// rotation is paused, or its phase takes longer than was thought and no gate says until when.
+// latest returns the latest time at which the rotation finishes. That is unknown while it is paused, or while a phase
+// is overdue and no gate has a deadline.
 func (e *estimate) latest() (time.Time, bool) {
 	r := e.status.Rotation
 	i := e.index(r.Phase)
 	if i < 0 || r.Paused != nil {
 		return time.Time{}, false
 	}
-	if at := e.index(document.PhaseIssue); at >= i && r.Migration != nil && r.Migration.Share < stages.All { // an admin says when
+	// an admin decides
+	if at := e.index(document.PhaseIssue); at >= i && r.Migration != nil && r.Migration.Share < stages.All {
 		return time.Time{}, false
 	}
 	end := e.now

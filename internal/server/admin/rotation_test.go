@@ -66,7 +66,7 @@ func TestBadRequestsAreRefused(t *testing.T) {
 		{"leaf", "", `"leaf" cannot be rotated`},
 		{"root", "policy", `reason "policy" is not known; it should be now, empty or compromised`},
 	} {
-		_, err := asked(&chanceryv1.StartRotationRequest{Kind: c.kind, Reason: c.reason})
+		_, err := parseRequest(&chanceryv1.StartRotationRequest{Kind: c.kind, Reason: c.reason})
 		if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: %v", c, err)
 		}
@@ -117,7 +117,7 @@ func TestMigrationRequests(t *testing.T) {
 		{&chanceryv1.StartRotationRequest{Kind: "issuer", ToDomain: "new"}, "is a rotation of the root, without a reason"},
 		{&chanceryv1.StartRotationRequest{Kind: "root", Reason: Compromised, ToDomain: "new"}, "is a rotation of the root, without a reason"},
 	} {
-		what, err := asked(c.q)
+		what, err := parseRequest(c.q)
 		switch {
 		case err != nil && (status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), c.want)):
 			t.Errorf("%v: %v; want %q", c.q, err, c.want)

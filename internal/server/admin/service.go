@@ -39,47 +39,65 @@ var (
 )
 
 // ListReplicas returns the servers on the store.
-func (s Service) ListReplicas(ctx context.Context, q *chanceryv1.ListReplicasRequest) (*chanceryv1.ListReplicasResponse, error) {
+func (s Service) ListReplicas(
+	ctx context.Context, q *chanceryv1.ListReplicasRequest,
+) (*chanceryv1.ListReplicasResponse, error) {
 	return s.Replicas.List(ctx, q)
 }
 
-// ForgetReplica declares one of them dead.
-func (s Service) ForgetReplica(ctx context.Context, q *chanceryv1.ForgetReplicaRequest) (*chanceryv1.ForgetReplicaResponse, error) {
+// ForgetReplica declares a replica dead.
+func (s Service) ForgetReplica(
+	ctx context.Context, q *chanceryv1.ForgetReplicaRequest,
+) (*chanceryv1.ForgetReplicaResponse, error) {
 	return s.Replicas.Forget(ctx, q)
 }
 
-// PlanRotation says what a rotation would do.
-func (s Service) PlanRotation(ctx context.Context, q *chanceryv1.StartRotationRequest) (*chanceryv1.PlanRotationResponse, error) {
+// PlanRotation returns what a rotation would do.
+func (s Service) PlanRotation(
+	ctx context.Context, q *chanceryv1.StartRotationRequest,
+) (*chanceryv1.PlanRotationResponse, error) {
 	return s.Rotations.PlanRotation(ctx, q)
 }
 
-// StartRotation starts one.
-func (s Service) StartRotation(ctx context.Context, q *chanceryv1.StartRotationRequest) (*chanceryv1.RotationStatus, error) {
+// StartRotation starts a rotation or migration.
+func (s Service) StartRotation(
+	ctx context.Context, q *chanceryv1.StartRotationRequest,
+) (*chanceryv1.RotationStatus, error) {
 	return s.Rotations.StartRotation(ctx, q)
 }
 
-// GetRotation shows the one under way.
-func (s Service) GetRotation(ctx context.Context, q *chanceryv1.GetRotationRequest) (*chanceryv1.RotationStatus, error) {
+// GetRotation returns the current and past rotations.
+func (s Service) GetRotation(
+	ctx context.Context, q *chanceryv1.GetRotationRequest,
+) (*chanceryv1.RotationStatus, error) {
 	return s.Rotations.GetRotation(ctx, q)
 }
 
-// ChangeRotation changes it.
-func (s Service) ChangeRotation(ctx context.Context, q *chanceryv1.ChangeRotationRequest) (*chanceryv1.RotationStatus, error) {
+// ChangeRotation applies one of RotationChanges to the current rotation.
+func (s Service) ChangeRotation(
+	ctx context.Context, q *chanceryv1.ChangeRotationRequest,
+) (*chanceryv1.RotationStatus, error) {
 	return s.Rotations.ChangeRotation(ctx, q)
 }
 
-// ShowNaming says who may serve a service.
-func (s Service) ShowNaming(ctx context.Context, q *chanceryv1.ShowNamingRequest) (*chanceryv1.ShowNamingResponse, error) {
+// ShowNaming returns the identities that may serve a service.
+func (s Service) ShowNaming(
+	ctx context.Context, q *chanceryv1.ShowNamingRequest,
+) (*chanceryv1.ShowNamingResponse, error) {
 	return s.Naming.ShowNaming(ctx, q)
 }
 
-// ListPolicies says what became of policies.
-func (s Service) ListPolicies(ctx context.Context, q *chanceryv1.ListPoliciesRequest) (*chanceryv1.ListPoliciesResponse, error) {
+// ListPolicies returns the status of each policy.
+func (s Service) ListPolicies(
+	ctx context.Context, q *chanceryv1.ListPoliciesRequest,
+) (*chanceryv1.ListPoliciesResponse, error) {
 	return s.Policies.ListPolicies(ctx, q)
 }
 
-// ExportPolicies returns them.
-func (s Service) ExportPolicies(ctx context.Context, q *chanceryv1.ExportPoliciesRequest) (*chanceryv1.ExportPoliciesResponse, error) {
+// ExportPolicies returns the policy objects and workloads.
+func (s Service) ExportPolicies(
+	ctx context.Context, q *chanceryv1.ExportPoliciesRequest,
+) (*chanceryv1.ExportPoliciesResponse, error) {
 	return s.Policies.ExportPolicies(ctx, q)
 }
 
@@ -88,12 +106,16 @@ func (s Service) ListTrust(ctx context.Context, q *chanceryv1.ListTrustRequest) 
 	return s.Federation.ListTrust(ctx, q)
 }
 
-// ImportTrust takes a foreign one's bundle, or forgets one.
-func (s Service) ImportTrust(ctx context.Context, q *chanceryv1.ImportTrustRequest) (*chanceryv1.ImportTrustResponse, error) {
+// ImportTrust stores or removes a federated bundle.
+func (s Service) ImportTrust(
+	ctx context.Context, q *chanceryv1.ImportTrustRequest,
+) (*chanceryv1.ImportTrustResponse, error) {
 	return s.Federation.ImportTrust(ctx, q)
 }
 
-// RefreshTrust fetches it.
-func (s Service) RefreshTrust(ctx context.Context, q *chanceryv1.RefreshTrustRequest) (*chanceryv1.RefreshTrustResponse, error) {
+// RefreshTrust fetches federated bundles now.
+func (s Service) RefreshTrust(
+	ctx context.Context, q *chanceryv1.RefreshTrustRequest,
+) (*chanceryv1.RefreshTrustResponse, error) {
 	return s.Federation.RefreshTrust(ctx, q)
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 )
 
-// exportPatience is how long an export waits for the store: the server knows the document, too.
-const exportPatience = 5 * time.Second
+// exportTimeout is how long an export waits for the store before it uses the copy in memory.
+const exportTimeout = 5 * time.Second
 
 // Exporter exports the authority document.
 type Exporter struct {
@@ -29,10 +29,10 @@ type Exporter struct {
 	Logger    *slog.Logger
 }
 
-// Export makes an export of the document as the store has it; where the store does not answer, or has one that this server
-// refuses, as this server has it.
+// Export exports the stored document. If the store fails or returns a document that this server rejects, it exports the
+// copy in memory.
 func (e Exporter) Export(ctx context.Context) ([]byte, error) {
-	waiting, cancel := context.WithTimeout(ctx, exportPatience)
+	waiting, cancel := context.WithTimeout(ctx, exportTimeout)
 	defer cancel()
 	source := document.ExportFromStore
 	data, version, err := e.Store.Load(waiting)
@@ -52,8 +52,10 @@ func (e Exporter) Export(ctx context.Context) ([]byte, error) {
 	return out, err
 }
 
-// ExportState returns an export of the document. Who asked goes into the audit log first.
-func (s Service) ExportState(ctx context.Context, _ *chanceryv1.ExportStateRequest) (*chanceryv1.ExportStateResponse, error) {
+// ExportState returns an export of the document.
+func (s Service) ExportState(
+	ctx context.Context, _ *chanceryv1.ExportStateRequest,
+) (*chanceryv1.ExportStateResponse, error) {
 	if err := access.Audited(ctx, adminsocket.ActorOf, s.Log, "state export"); err != nil {
 		return nil, err
 	}
@@ -65,7 +67,9 @@ func (s Service) ExportState(ctx context.Context, _ *chanceryv1.ExportStateReque
 }
 
 // ResealState implements chancery.v1.Sealing.
-func (s Service) ResealState(ctx context.Context, _ *chanceryv1.ResealStateRequest) (*chanceryv1.ResealStateResponse, error) {
+func (s Service) ResealState(
+	ctx context.Context, _ *chanceryv1.ResealStateRequest,
+) (*chanceryv1.ResealStateResponse, error) {
 	if err := access.Audited(ctx, adminsocket.ActorOf, s.Log, "state reseal"); err != nil {
 		return nil, err
 	}

@@ -26,11 +26,6 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns what a running server says of its own health: facts, gathered from its parts without waiting for a
-// write, a signature or an API server, so that one that is in trouble still answers.
-//
-// It refuses to judge: the thresholds are those of ca/checkup, in whoever asks.
-
 // ReportConfig holds the parts of a server.
 type ReportConfig struct {
 	Domain      trust.Domain
@@ -45,19 +40,19 @@ type ReportConfig struct {
 	Recent      *csr.Tally
 	Log         *audit.Log
 	Notes       *adminsocket.Notes
-	AuditLog    string // its file
+	AuditLog    string // file
 	Issuance    *issuelog.Log
-	IssuanceLog string                              // its folder; empty for none
+	IssuanceLog string                              // directory; empty if none
 	Logs        func(*chanceryv1.GetStatusResponse) // adds disks and retention; optional
 	Clusters    []ReportCluster
-	Signing     func() string                                 // what keeps it from signing in Kubernetes,
-	Publishing  func() string                                 // and from publishing there; empty: nothing does
-	Naming      func() (trouble string, unread bool)          // what it cannot read of who may serve what, and whether it never did
-	Policies    func() *chanceryv1.GetStatusResponse_Policies // nil without
-	BundleKey   func() ([]byte, error)                        // its public part, and why it signs nothing
-	Crls        func() *chanceryv1.GetStatusResponse_Crls     // nil without any
+	Signing     func() string                                 // why signing in Kubernetes fails, or empty
+	Publishing  func() string                                 // why publishing fails, or empty
+	Naming      func() (trouble string, unread bool)          // watch failures, and whether it has never synced
+	Policies    func() *chanceryv1.GetStatusResponse_Policies // may be nil
+	BundleKey   func() ([]byte, error)                        // the public key, and why it cannot sign
+	Crls        func() *chanceryv1.GetStatusResponse_Crls     // may be nil
 	Store       func() *chanceryv1.GetStatusResponse_Store
-	Rotation    func() *chanceryv1.Rotation // nil for none under way
+	Rotation    func() *chanceryv1.Rotation // the rotation in progress, or nil
 	Federation  func() ([]*chanceryv1.GetStatusResponse_Federated, *chanceryv1.GetStatusResponse_BundleEndpoint)
 }
 
@@ -68,7 +63,8 @@ type ReportCluster struct {
 	WasReady func() bool
 }
 
-// Reporter answers for a server.
+// Reporter collects a server's health. It never waits for a write, a signature or an API server, so that a failing
+// server still answers. It reports facts; the client judges them with ca/checkup.
 type Reporter struct {
 	config  ReportConfig
 	started time.Time
@@ -79,12 +75,13 @@ func NewReporter(c ReportConfig) *Reporter {
 	return &Reporter{config: c, started: time.Now()}
 }
 
-// Status returns what is known. The actor goes into the audit log (decision D14), once an hour.
+// Status returns the server's health. The actor is recorded in the audit log once an hour.
 func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 	r.config.Notes.Note(actor, "status")
 	c, now := r.config, time.Now()
 	resp := &chanceryv1.GetStatusResponse{
-		Time: timestamppb.New(now), Started: timestamppb.New(r.started), TrustDomain: c.Authority.Present().String(), NotReady: errorText(c.Ready()), WasReady: c.WasReady(),
+		Time: timestamppb.New(now), Started: timestamppb.New(r.started), TrustDomain: c.Authority.Present().String(),
+		NotReady: errorText(c.Ready()), WasReady: c.WasReady(),
 		MaxTtl: durationpb.New(c.MaxTTL),
 	}
 	stores, err := r.authorities(resp, now)
@@ -92,7 +89,10 @@ func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
 	for _, v := range c.Health.Verdicts() {
-		k := &chanceryv1.GetStatusResponse_Key{Name: v.Name, Store: stores[v.Name], Error: errorText(v.Err), Checked: stampOf(v.Checked), Waiting: stampOf(v.Waiting)}
+		k := &chanceryv1.GetStatusResponse_Key{
+			Name: v.Name, Store: stores[v.Name], Error: errorText(v.Err), Checked: optionalTime(v.Checked),
+			Waiting: optionalTime(v.Waiting),
+		}
 		if !v.Checked.IsZero() {
 			k.Took = durationpb.New(v.Took)
 		}
@@ -101,7 +101,9 @@ func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 	counts := c.Recent.Counts()
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		n := counts[name]
-		resp.Outcomes = append(resp.Outcomes, &chanceryv1.GetStatusResponse_Outcome{Outcome: name, Minute: n.Minute, Hour: n.Hour, Total: n.Total})
+		resp.Outcomes = append(resp.Outcomes, &chanceryv1.GetStatusResponse_Outcome{
+			Outcome: name, Minute: n.Minute, Hour: n.Hour, Total: n.Total,
+		})
 	}
 	r.logs(resp)
 	if c.Crls != nil {
@@ -123,12 +125,14 @@ func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 		resp.Federation, resp.BundleEndpoint = c.Federation()
 	}
 	for _, k := range c.Clusters {
-		resp.Clusters = append(resp.Clusters, &chanceryv1.GetStatusResponse_Cluster{Name: k.Name, NotReady: errorText(k.Ready()), WasReady: k.WasReady()})
+		resp.Clusters = append(resp.Clusters, &chanceryv1.GetStatusResponse_Cluster{
+			Name: k.Name, NotReady: errorText(k.Ready()), WasReady: k.WasReady(),
+		})
 	}
 	return resp, nil
 }
 
-// authorities fills in document and certificates, and returns where each key lies.
+// authorities fills in the document and certificates, and returns the store of each key.
 func (r *Reporter) authorities(resp *chanceryv1.GetStatusResponse, now time.Time) (map[string]string, error) {
 	c := r.config
 	var chain, roots []*x509.Certificate
@@ -159,7 +163,9 @@ func (r *Reporter) authorities(resp *chanceryv1.GetStatusResponse, now time.Time
 	}
 	for i := range inv.Certs {
 		x := &inv.Certs[i]
-		one := &chanceryv1.GetStatusResponse_Certificate{Kind: x.Kind, State: x.State, InUse: x.InUse, Certificate: x.DER}
+		one := &chanceryv1.GetStatusResponse_Certificate{
+			Kind: x.Kind, State: x.State, InUse: x.InUse, Certificate: x.DER,
+		}
 		if x.Tainted != nil {
 			one.Tainted = timestamppb.New(*x.Tainted)
 		}
@@ -171,7 +177,7 @@ func (r *Reporter) authorities(resp *chanceryv1.GetStatusResponse, now time.Time
 	return inv.Stores, nil
 }
 
-// chainOf returns what signs, the issuing certificate first; that is the root itself where it issues.
+// chainOf returns the signing chain, issuing certificate first. That is the root if the root issues directly.
 func chainOf(i *ca.Issuer) []*x509.Certificate {
 	if chain := i.Chain(); len(chain) > 0 {
 		return chain
@@ -184,7 +190,9 @@ func (r *Reporter) logs(resp *chanceryv1.GetStatusResponse) {
 	if c.Logs != nil {
 		c.Logs(resp)
 	}
-	resp.AuditLog = &chanceryv1.GetStatusResponse_AuditLog{Path: c.AuditLog, Error: errorText(c.Log.Err()), Moved: c.Log.Moved()}
+	resp.AuditLog = &chanceryv1.GetStatusResponse_AuditLog{
+		Path: c.AuditLog, Error: errorText(c.Log.Err()), Moved: c.Log.Moved(),
+	}
 	if info, err := os.Stat(c.AuditLog); err == nil {
 		resp.AuditLog.Size = info.Size()
 	}
@@ -193,8 +201,9 @@ func (r *Reporter) logs(resp *chanceryv1.GetStatusResponse) {
 	}
 	p := c.Issuance.Progress()
 	resp.IssuanceLog = &chanceryv1.GetStatusResponse_IssuanceLog{
-		Dir: c.IssuanceLog, Size: p.Size, CheckpointSize: p.Covered, Checkpoint: stampOf(p.Checkpoint), Sequenced: stampOf(p.Sequenced),
-		Error: errorText(p.Err), CheckpointError: errorText(p.Failed),
+		Dir: c.IssuanceLog, Size: p.Size, CheckpointSize: p.Covered, Checkpoint: optionalTime(p.Checkpoint),
+		Sequenced: optionalTime(p.Sequenced),
+		Error:     errorText(p.Err), CheckpointError: errorText(p.Failed),
 	}
 }
 
@@ -205,15 +214,15 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-// stampOf leaves out a time that is not known.
-func stampOf(t time.Time) *timestamppb.Timestamp {
+// optionalTime converts t, or returns nil if it is zero.
+func optionalTime(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil
 	}
 	return timestamppb.New(t)
 }
 
-// GetStatus returns what the server knows of its health.
+// GetStatus returns the server's health.
 func (s Service) GetStatus(ctx context.Context, _ *chanceryv1.GetStatusRequest) (*chanceryv1.GetStatusResponse, error) {
 	actor, err := adminsocket.ActorOf(ctx)
 	if err != nil {

@@ -68,7 +68,8 @@ func Prepare(ctx context.Context, c Config, out io.Writer) error {
 	case err != nil:
 		return err
 	case hasCA && !hasKey:
-		return fmt.Errorf("namespace %s holds a CA, but its sealing key is missing; restore Secret %s/%s from your backup",
+		return fmt.Errorf("namespace %s holds a CA, but its sealing key is missing; restore Secret %s/%s "+
+			"from your backup",
 			c.State.Namespace, c.Namespace, keySecret)
 	case hasCA:
 		return verify(ctx, c, sealer, out)
@@ -79,7 +80,8 @@ func Prepare(ctx context.Context, c Config, out io.Writer) error {
 	}
 	if !hasKey {
 		if err := k.create(ctx, "secrets", c.Namespace, &corev1.Secret{
-			ObjectMeta: metav1.ObjectMeta{Name: keySecret}, StringData: map[string]string{keyField: keys.NewSealingKey()},
+			ObjectMeta: metav1.ObjectMeta{Name: keySecret},
+			StringData: map[string]string{keyField: keys.NewSealingKey()},
 		}); err != nil {
 			return err
 		}
@@ -106,7 +108,8 @@ func verify(ctx context.Context, c Config, sealer *keys.Sealer, out io.Writer) e
 		return fmt.Errorf("cannot open the existing CA: %w", err)
 	}
 	if _, ok := doc.Line(c.Domain); !ok {
-		return fmt.Errorf("the existing CA is for trust domain %s, not %s; correct trustDomain, or use `chancery trust migrate`",
+		return fmt.Errorf("the existing CA is for trust domain %s, not %s; correct trustDomain, or use "+
+			"`chancery trust migrate`",
 			strings.Join(slices.Sorted(maps.Keys(doc.Domains)), ", "), c.Domain)
 	}
 	fmt.Fprintf(out, "Keeping the existing CA of %s.\n", c.Domain)

@@ -32,7 +32,9 @@ func connect(c statestore.Config) (*cluster, error) {
 	scheme := runtime.NewScheme()
 	scheme.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Secret{}, &corev1.Namespace{})
 	metav1.AddToGroupVersion(scheme, corev1.SchemeGroupVersion)
-	core, err := kube.Group(cfg, &http.Client{Transport: client.Transport, Timeout: 30 * time.Second}, scheme, corev1.SchemeGroupVersion)
+	core, err := kube.Group(cfg, &http.Client{
+		Transport: client.Transport, Timeout: 30 * time.Second,
+	}, scheme, corev1.SchemeGroupVersion)
 	c.Name = cmp.Or(c.Name, statestore.DefaultName)
 	return &cluster{core, c}, err
 }

@@ -1,7 +1,5 @@
-// Package clusters owns the `clusters` of a server's config, whose tokens are accepted: checking them, opening them, and what each
-// means for the server's readiness.
-//
-// It refuses two clusters of one name, and to take a server out of rotation for a cluster that was there and is lost.
+// Package clusters validates and opens the clusters whose tokens a server accepts, and tracks how each affects the
+// server's readiness.
 package clusters
 
 import (
@@ -17,9 +15,8 @@ import (
 	api "github.com/chancery-project/chancery/internal/kube"
 )
 
-// Cluster is a cluster as the server's readiness sees it. One that has never been ready since the start, such as with
-// a wrong address in its config, keeps the server from being ready, so that a bad rollout stops. One that was ready
-// and is lost harms its own requests only, which are answered Unavailable.
+// Cluster tracks a cluster's readiness. One that has never been ready keeps the server unready, so that a bad rollout
+// stops. One that fails later affects only its own requests, which get Unavailable.
 type Cluster struct {
 	Name  string
 	Ready func() error // nil if its requests can be answered now
@@ -27,11 +24,13 @@ type Cluster struct {
 	// OnTerminated registers, before Run, a function to call for each terminated pod.
 	OnTerminated func(func(pod []byte, hostPath bool))
 	seen         atomic.Bool // was ready once
-	lost         bool        // was logged as lost; of the goroutine that calls Note
+	lost         bool        // logged as unavailable; owned by the caller of Note
 }
 
 // Open makes the clusters. It changes nothing outside the process.
-func (cs *Clusters) Open(logger *slog.Logger, reg prometheus.Registerer) ([]*Cluster, map[string]csr.ClusterConfig, error) {
+func (cs *Clusters) Open(
+	logger *slog.Logger, reg prometheus.Registerer,
+) ([]*Cluster, map[string]csr.ClusterConfig, error) {
 	var all []*Cluster
 	byName := map[string]csr.ClusterConfig{}
 	for i, c := range cs.configs {
@@ -50,7 +49,8 @@ func (cs *Clusters) Open(logger *slog.Logger, reg prometheus.Registerer) ([]*Clu
 func (cs *Clusters) open(c Config, mode kube.Mode, logger *slog.Logger,
 	reg prometheus.Registerer) (*kube.Cluster, error) {
 	cfg := kube.Config{
-		Name: c.Name, Issuer: c.Issuer, Audiences: c.Audiences, JWKSFile: c.JWKSFile, TokenReview: mode, NodeAgents: c.NodeAgents,
+		Name: c.Name, Issuer: c.Issuer, Audiences: c.Audiences, JWKSFile: c.JWKSFile, TokenReview: mode,
+		NodeAgents:         c.NodeAgents,
 		AllowUnboundTokens: c.AllowUnboundTokens, Logger: logger, Metrics: reg,
 		Discovery: c.Discovery, DiscoveryCAFile: c.DiscoveryCAFile, CheckAccounts: true,
 		AdditionalIssuers: c.AdditionalIssuers, ForeignIssuers: cs.issuers(),
@@ -76,7 +76,8 @@ func (c *Cluster) WasReady() bool { return c.seen.Load() }
 
 func (c *Cluster) gauge() prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_server_cluster_ready", Help: "1 if the cluster's tokens can be verified and its pods are synced, else 0.",
+		Name:        "chancery_server_cluster_ready",
+		Help:        "1 if the cluster's tokens can be verified and its pods are synced, else 0.",
 		ConstLabels: prometheus.Labels{"cluster": c.Name},
 	}, func() float64 {
 		if c.Ready() != nil {
@@ -98,7 +99,7 @@ func (c *Cluster) Blocks() error {
 	return err
 }
 
-// Note logs when a cluster that was ready is lost, and when it is back.
+// Note logs when a ready cluster fails, and when it recovers.
 func (c *Cluster) Note(logger *slog.Logger) {
 	err := c.Ready()
 	switch lost := err != nil && c.seen.Load(); {

@@ -51,7 +51,7 @@ type Config struct {
 // Paths are the fields that name files.
 func (c *Config) Paths() []*string { return []*string{&c.JWKSFile, &c.Kubeconfig, &c.DiscoveryCAFile} }
 
-// Clusters are configs that were checked.
+// Clusters holds the validated cluster configs.
 type Clusters struct {
 	configs     []Config
 	reviews     []kube.Mode     // parallel to configs
@@ -93,7 +93,8 @@ func (cs *Clusters) issuers() (all []string) {
 	return all
 }
 
-// WithServer returns the cluster of a name whose API server is reached: the only such one where the name is empty. Field is whose name it is.
+// WithServer returns the named cluster, which must have API server access, or the only such cluster if name is empty.
+// field is the config key, for errors.
 func (cs *Clusters) WithServer(field, name string) (Config, error) {
 	var found []Config
 	for _, c := range cs.configs {

@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// maxWait bounds how long an answer waits for agents.
+// maxWait limits how long a response waits for agents.
 const maxWait = 30 * time.Second
 
 // Revoke implements chancery.v1.Admin.
@@ -45,7 +45,7 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 			return nil, err
 		}
 	}
-	// Who asked may go away; what was begun is done.
+	// Finish the revocation even if the caller disconnects.
 	result, err := d.manager.Revoke(context.WithoutCancel(ctx), r, q.GetDryRun())
 	if err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
@@ -75,14 +75,14 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 	return resp, nil
 }
 
-// notEnforcing says who does not enforce CRLs (decision D23).
+// notEnforcing lists the proxies that do not enforce CRLs, and why.
 func (d Distributor) notEnforcing() []string {
 	s, crls := d.manager.State(), d.selection()
 	return slices.Concat(s.Off, withheld(crls.Disabled, crls.Missing), s.Stale, crls.Stale,
 		d.hub.NotEnforcing(time.Now()))
 }
 
-// Status says how revocations and agents are, without waiting for anything. Nil before the first look.
+// Status reports on revocations and agents without blocking. It is nil until CRLs have first been computed.
 func (d Distributor) Status() *chanceryv1.GetStatusResponse_Crls {
 	select {
 	case <-d.manager.Looked():
@@ -92,7 +92,8 @@ func (d Distributor) Status() *chanceryv1.GetStatusResponse_Crls {
 	s := d.manager.State()
 	all, have := d.hub.Counts()
 	out := &chanceryv1.GetStatusResponse_Crls{
-		Off: s.Off, Stale: s.Stale, Revocations: uint64(len(s.Revocations)), Agents: uint32(all), Acknowledged: uint32(have),
+		Off: s.Off, Stale: s.Stale, Revocations: uint64(len(s.Revocations)), Agents: uint32(all),
+		Acknowledged: uint32(have),
 	}
 	for _, n := range s.Counts {
 		out.Certificates += n
@@ -102,7 +103,7 @@ func (d Distributor) Status() *chanceryv1.GetStatusResponse_Crls {
 	}
 	crls := d.selection()
 	out.Off, out.Stale = slices.Concat(out.Off, withheld(crls.Missing)), slices.Concat(out.Stale, crls.Stale)
-	if crls.Revoking { // until then the declaration costs nothing
+	if crls.Revoking { // noCRL is harmless while nothing is revoked
 		out.Off = append(out.Off, withheld(crls.Disabled)...)
 	}
 	if s.Err != nil {
@@ -119,7 +120,7 @@ func (d Distributor) Status() *chanceryv1.GetStatusResponse_Crls {
 	return out
 }
 
-// predicate reads a predicate.
+// predicate converts and validates a revocation predicate.
 func (d Distributor) predicate(p *chanceryv1.Predicate) (out authority.Predicate, err error) {
 	out = authority.Predicate{Serial: p.GetSerial(), SPIFFEID: p.GetSpiffeId()}
 	if t := p.GetIssuedBefore(); t != nil {
@@ -150,7 +151,8 @@ func (d Distributor) predicate(p *chanceryv1.Predicate) (out authority.Predicate
 
 // reasons of RFC 5280 section 5.3.1 that a leaf can have; certificateHold is not offered, since nothing lifts it.
 var reasons = map[string]int{
-	"": 0, "keyCompromise": 1, "affiliationChanged": 3, "superseded": 4, "cessationOfOperation": 5, "privilegeWithdrawn": 9,
+	"": 0, "keyCompromise": 1, "affiliationChanged": 3, "superseded": 4, "cessationOfOperation": 5,
+	"privilegeWithdrawn": 9,
 }
 
 // Reasons returns the names of the reasons, by number.
@@ -184,7 +186,9 @@ func (d Distributor) Restore(ctx context.Context, q *chanceryv1.RestoreRequest) 
 }
 
 // ListRevocations implements chancery.v1.Admin.
-func (d Distributor) ListRevocations(ctx context.Context, _ *chanceryv1.ListRevocationsRequest) (*chanceryv1.ListRevocationsResponse, error) {
+func (d Distributor) ListRevocations(
+	ctx context.Context, _ *chanceryv1.ListRevocationsRequest,
+) (*chanceryv1.ListRevocationsResponse, error) {
 	if err := access.Audited(ctx, d.config.ActorOf, d.config.Log, "revoke list"); err != nil {
 		return nil, err
 	}
@@ -192,7 +196,7 @@ func (d Distributor) ListRevocations(ctx context.Context, _ *chanceryv1.ListRevo
 	case <-d.manager.Looked():
 	case <-ctx.Done():
 		return nil, status.FromContextError(ctx.Err()).Err()
-	case <-time.After(maxWait): // a long log, or a key that does not answer: then what is known has to do
+	case <-time.After(maxWait): // a long log or an unresponsive key: report what is known
 	}
 	s := d.manager.State()
 	all, have := d.hub.Counts()
@@ -224,7 +228,9 @@ func (d Distributor) ListRevocations(ctx context.Context, _ *chanceryv1.ListRevo
 }
 
 // ListServed implements chancery.v1.Admin.
-func (d Distributor) ListServed(ctx context.Context, _ *chanceryv1.ListServedRequest) (*chanceryv1.ListServedResponse, error) {
+func (d Distributor) ListServed(
+	ctx context.Context, _ *chanceryv1.ListServedRequest,
+) (*chanceryv1.ListServedResponse, error) {
 	if err := access.Audited(ctx, d.config.ActorOf, d.config.Log, "log audit --against agents"); err != nil {
 		return nil, err
 	}

@@ -18,13 +18,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns what a server says of roots beside its issuer: the bundle of the document in use, what signs it (decision D6),
-// and whether an authority is tainted (D16). All of it is asked on each request: what a document says is worked out once.
-//
-// It refuses to sign while a taint is known of that the document does not have (D4). It makes the key that signs bundles where an
-// authority of an older version has none; everything else in the document it leaves to others.
-
-// BundlesConfig says of whom it is.
+// BundlesConfig configures a BundleSource.
 type BundlesConfig struct {
 	Domain    trust.Domain
 	Authority *authority.Keeper
@@ -33,16 +27,17 @@ type BundlesConfig struct {
 	Logger    *slog.Logger
 }
 
-// BundleSource answers. Its methods are safe for concurrent use, but for Mind.
+// BundleSource provides the current document's bundle, its signer and the tainted authorities. Every request needs
+// them, so they are computed once per document. All methods but Mind are safe for concurrent use.
 type BundleSource struct {
-	config BundlesConfig
-	known  atomic.Pointer[known]
-	told   string    // why there was no key, when the log was told last; of Mind,
-	next   time.Time // which does not try to make one before
+	config   BundlesConfig
+	snapshot atomic.Pointer[snapshot]
+	logged   string    // last logged reason for having no key; used by Mind
+	next     time.Time // earliest time of Mind's next attempt to create it
 }
 
-// known is what one document says.
-type known struct {
+// snapshot holds what is derived from one document.
+type snapshot struct {
 	doc     *authority.Document
 	bundle  *trust.Bundle
 	noRoots error // why there is no bundle
@@ -56,20 +51,21 @@ type known struct {
 // NewBundleSource returns a source.
 func NewBundleSource(c BundlesConfig) *BundleSource { return &BundleSource{config: c} }
 
-// ErrNoBundleKey: the authority was made by an older version, and nobody has made the key since.
+// ErrNoBundleKey means that an older version created the authority and no bundle key has been added yet.
 var ErrNoBundleKey = errors.New("the authority document has no bundle key yet; the leader creates it")
 
-// of works out what the document in use says, unless that was done.
-func (s *BundleSource) of() *known {
-	doc, was := s.config.Authority.Document(), s.known.Load()
+// of returns the snapshot of the current document, computing it if needed.
+func (s *BundleSource) of() *snapshot {
+	doc, was := s.config.Authority.Document(), s.snapshot.Load()
 	if was != nil && was.doc == doc {
 		return was
 	}
 	td := s.config.Domain
-	k := &known{doc: doc, noKey: ErrNoBundleKey}
+	k := &snapshot{doc: doc, noKey: ErrNoBundleKey}
 	k.bundle, k.noRoots = doc.Bundle(td)
-	if was != nil && k.bundle != nil && k.bundle.SameRoots(was.bundle) && k.bundle.Generation() == was.bundle.Generation() {
-		k.bundle = was.bundle // who keeps something by it need not do it anew
+	if was != nil && k.bundle != nil && k.bundle.SameRoots(was.bundle) &&
+		k.bundle.Generation() == was.bundle.Generation() {
+		k.bundle = was.bundle // keeps caches keyed by this pointer valid
 	}
 	if state := doc.Domains[td.String()]; state != nil {
 		if b := state.BundleKey; b != nil {
@@ -93,17 +89,18 @@ func (s *BundleSource) of() *known {
 			}
 		}
 	}
-	s.known.CompareAndSwap(was, k)
+	s.snapshot.CompareAndSwap(was, k)
 	return k
 }
 
-// Bundle returns the roots of the document in use, whether anything can be issued or not.
+// Bundle returns the current document's roots, even if nothing can be issued.
 func (s *BundleSource) Bundle() (*trust.Bundle, error) {
 	k := s.of()
 	return k.bundle, k.noRoots
 }
 
-// Signer returns what signs bundles; the same one, as long as the key is the same.
+// Signer returns the bundle signer, which stays the same while the key does. It fails while this server knows of a
+// taint that its document lacks.
 func (s *BundleSource) Signer() (*trust.BundleSigner, error) {
 	if err := s.config.Authority.MaySign(); err != nil {
 		return nil, err
@@ -112,7 +109,7 @@ func (s *BundleSource) Signer() (*trust.BundleSigner, error) {
 	return k.signer, k.noKey
 }
 
-// Key returns the public part of the key, and why it signs nothing; nothing of both while there is none.
+// Key returns the public key, and why it cannot sign. Both are nil while there is no key.
 func (s *BundleSource) Key() (public []byte, err error) {
 	k := s.of()
 	if errors.Is(k.noKey, ErrNoBundleKey) {
@@ -127,28 +124,27 @@ func (s *BundleSource) Tainted(cert *x509.Certificate) bool {
 	return t != nil && t[string(cert.RawSubjectPublicKeyInfo)]
 }
 
-// makeEvery is how often it is tried to make the key: each try is a line in the audit log.
-const makeEvery = time.Minute
+// keyRetryInterval spaces the attempts to create the key, each of which is audited.
+const keyRetryInterval = time.Minute
 
-// Mind makes the key where there is none and this server drives changes, and says in the log why bundles are not signed. It is called
-// again and again.
+// Mind creates a missing key if this server is the leader, and logs why bundles are unsigned. Call it periodically.
 func (s *BundleSource) Mind(ctx context.Context) {
 	k := s.of()
 	if k.noKey == nil {
-		s.told = ""
+		s.logged = ""
 		return
 	}
 	err := k.noKey
 	if now := time.Now(); errors.Is(err, ErrNoBundleKey) && s.config.Authority.Drives() && !now.Before(s.next) {
-		s.next = now.Add(makeEvery)
+		s.next = now.Add(keyRetryInterval)
 		if err = s.make(ctx); err == nil || errors.Is(err, replica.ErrNotDriver) {
 			return
 		}
 	}
-	if s.told == err.Error() {
+	if s.logged == err.Error() {
 		return
 	}
-	s.told = err.Error()
+	s.logged = err.Error()
 	if errors.Is(err, ErrNoBundleKey) {
 		s.config.Logger.Warn("bundles are not signed yet; agents that start now pin no key", "reason", err.Error())
 		return
@@ -159,13 +155,16 @@ func (s *BundleSource) Mind(ctx context.Context) {
 		"reason", err.Error())
 }
 
-// make makes the key. The audit log has it first (invariant 10).
+// make creates the key, after recording that in the audit log.
 func (s *BundleSource) make(ctx context.Context) error {
 	c := s.config
 	if c.Authority.Document().Domains[c.Domain.String()] == nil {
 		return fmt.Errorf("the authority document has no entry for trust domain %s", c.Domain)
 	}
-	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: "server", Detail: "making the bundle key, which an authority of an older version lacks"}); err != nil {
+	if err := c.Log.Append(audit.Record{
+		Event: audit.Admin, Actor: "server",
+		Detail: "making the bundle key, which an authority of an older version lacks",
+	}); err != nil {
 		return err
 	}
 	err := c.Authority.Drive(ctx, func(next *authority.Document) error {

@@ -14,19 +14,18 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 )
 
-// This file is about the consumers of this server: what it knows of them goes into its note, and they hear that they should leave an issuer.
-
 // defaultReissueRate is how many SVIDs per second this server asks its agents to replace. It leaves room for new pods.
 const defaultReissueRate = 600
 
-// Consumers returns what is known of those who have certificates of this server.
+// Consumers returns the ledger of the holders of this server's certificates.
 func (d Distributor) Consumers() *evidence.Ledger { return d.ledger }
 
-// consumers says what the ledger is made of.
+// consumers returns the ledger's config.
 func (d *Distributor) consumers() evidence.Config {
 	c := evidence.Config{
 		Board: d.config.Board, Life: ca.DefaultTTL, MaxLife: ca.DefaultMaxTTL, Logger: d.config.Logger,
-		Served: !d.config.Authority.First(), Line: d.config.Authority.Domain(), File: d.config.ConsumersFile, Sealer: d.config.Sealer,
+		Served: !d.config.Authority.First(), Line: d.config.Authority.Domain(), File: d.config.ConsumersFile,
+		Sealer: d.config.Sealer,
 	}
 	c.Kin = func() bool {
 		b, err := d.source.Bundle()
@@ -47,7 +46,7 @@ func (d *Distributor) consumers() evidence.Config {
 	return c
 }
 
-// acknowledge says in the own note that this replica works by a document, and what it knows of its consumers for what that document asks.
+// acknowledge records in this replica's status that it uses doc, with the evidence that doc's rotation needs.
 func (d *Distributor) acknowledge(ctx context.Context, doc *authority.Document) error {
 	d.awaitSiblings(ctx)
 	state, since := doc.Domains[d.config.Domain.String()], uint64(0)
@@ -57,7 +56,7 @@ func (d *Distributor) acknowledge(ctx context.Context, doc *authority.Document) 
 	return d.ledger.Acknowledge(ctx, doc.Version, since, state.Goal())
 }
 
-// reissue has agents replace what they have of some issuers, spread over a time.
+// reissue tells agents to replace the SVIDs of the given issuers, spread over time.
 func (d *Distributor) reissue(leave []string) *chanceryv1.Reissue {
 	var ids [][]byte
 	for _, id := range leave {
@@ -69,5 +68,7 @@ func (d *Distributor) reissue(leave []string) *chanceryv1.Reissue {
 		return nil
 	}
 	n, rate := d.hub.SVIDs(), time.Duration(cmp.Or(d.config.ReissueRate, defaultReissueRate))
-	return &chanceryv1.Reissue{Issuers: ids, Within: durationpb.New(max(time.Second, time.Duration(n)*time.Second/rate))}
+	return &chanceryv1.Reissue{
+		Issuers: ids, Within: durationpb.New(max(time.Second, time.Duration(n)*time.Second/rate)),
+	}
 }

@@ -1,8 +1,8 @@
-// Package distribution owns what a server does about revocation towards agents and admins: it carries new CRLs, signed roots and
-// checkpoints to the agents, and answers the admin calls about revocations and about what agents serve.
+// Package distribution sends signed roots, CRLs, federated bundles and checkpoints to agents, and handles the admin
+// RPCs about revocation and about what agents serve.
 //
-// It refuses to say that something is revoked before it is stored, and to leave out what it does not reach: logs of other
-// replicas, agents that are behind, consumers that do not look at CRLs.
+// A revocation is reported only once it is stored, and the response lists what it does not reach: other replicas' logs,
+// lagging agents, and consumers that ignore CRLs.
 package distribution
 
 import (
@@ -35,24 +35,24 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Config is what a Distributor is made of.
+// Config configures a Distributor.
 type Config struct {
 	Domain        trust.Domain
 	Authority     *authority.Keeper
 	Sealer        *keys.Sealer  // opens the bundle key
 	Issuance      *issuelog.Log // nil without one
-	Board         *board.Board  // where replicas tell each other
+	Board         *board.Board  // replica status records
 	Log           *audit.Log
 	ReissueRate   int                      // SVIDs per second; 0 for the default
 	ConsumersFile string                   // keeps the consumers across a clean restart; optional
-	Clusters      []string                 // names of those that are configured
+	Clusters      []string                 // configured cluster names
 	Own           func() string            // serial of the server's own certificate, hex; empty if it has none
 	Leaf          func() *x509.Certificate // the server's own certificate; nil if it has none. May be nil
-	Profile       *ca.Profile              // of what is issued; nil: one with the default lives
+	Profile       *ca.Profile              // workload profile; nil for the default lifetimes
 	ActorOf       access.ActorFunc
-	// Naming says who may serve a service, for agents; nil: they are told nothing. See agents.Config.
+	// Naming returns the identities that may serve a service; nil disables it. See agents.Config.
 	Naming func(service string) (ids []string, known bool)
-	// Policies has the policies of a workload followed, for agents; nil: they are told nothing, likewise.
+	// Policies subscribes agents to a workload's policies; the zero value disables it.
 	Policies agents.PolicySource
 	// Siblings are the other CAs under the same roots. Their last good CRLs are kept in SiblingsDir.
 	Siblings    []siblings.Config
@@ -61,24 +61,24 @@ type Config struct {
 	Metrics     prometheus.Registerer
 }
 
-// Distributor answers.
+// Distributor sends bundles and CRLs to agents and handles the revocation RPCs.
 type Distributor struct {
 	chanceryv1.UnimplementedAdminServer
-	config   Config
-	manager  *revocation.Manager
-	hub      *agents.Hub
-	ledger   *evidence.Ledger
-	strange  *rate.Sometimes // says that a mark is none
-	source   *BundleSource
-	bundles  *answers.Bundles
-	told     *told
-	siblings *siblings.Set
-	service  *siblings.Service
+	config     Config
+	manager    *revocation.Manager
+	hub        *agents.Hub
+	ledger     *evidence.Ledger
+	badMarkLog *rate.Sometimes // limits warnings about invalid high-water marks
+	source     *BundleSource
+	bundles    *answers.Bundles
+	sent       *sent
+	siblings   *siblings.Set
+	service    *siblings.Service
 }
 
-// told is what agents were told last.
-type told struct {
-	mu         sync.Mutex // guards all; held while it is passed on
+// sent is the last update sent to agents.
+type sent struct {
+	mu         sync.Mutex // guards all fields; held while sending
 	lists      *revocation.Lists
 	signature  []byte // of the bundle; empty if it was sent without one
 	federation federation
@@ -89,23 +89,29 @@ type told struct {
 }
 
 const (
-	// announceTime is how long a new issuer that an admin brings waits for agents to have its CRL, and for other replicas.
+	// announceTime is how long an imported issuer waits for agents and other replicas to have its CRL.
 	announceTime = 10 * time.Second
-	// maxLogs is how many logs agents keep in mind.
+	// maxLogs is how many issuance logs agents track.
 	maxLogs = 100
 )
 
-// Open makes a desk. What the document says is refused from here on.
+// Open creates a Distributor. The document's revocations are enforced from this point.
 func Open(c Config) *Distributor {
-	d := &Distributor{config: c, strange: &rate.Sometimes{Interval: time.Minute}, told: new(told)}
-	d.source = NewBundleSource(BundlesConfig{Domain: c.Domain, Authority: c.Authority, Sealer: c.Sealer, Log: c.Log, Logger: c.Logger})
+	d := &Distributor{config: c, badMarkLog: &rate.Sometimes{Interval: time.Minute}, sent: new(sent)}
+	d.source = NewBundleSource(BundlesConfig{
+		Domain: c.Domain, Authority: c.Authority, Sealer: c.Sealer, Log: c.Log, Logger: c.Logger,
+	})
 	d.service = new(siblings.Service)
 	d.siblings = siblings.Open(c.Siblings, siblings.Env{Dir: c.SiblingsDir, Bundle: d.source.Bundle, Logger: c.Logger})
 	d.bundles = answers.NewBundles(answers.Config{Bundle: d.source.Bundle, Signer: d.source.Signer})
 	d.ledger = evidence.New(d.consumers())
-	d.hub = agents.New(agents.Config{Checkpoints: d.Checkpoints, Mark: d.mark, Seen: d.seen, Naming: c.Naming, Policies: c.Policies, Logger: c.Logger, Ledger: d.ledger, Metrics: c.Metrics})
+	d.hub = agents.New(agents.Config{
+		Checkpoints: d.Checkpoints, Mark: d.mark, Seen: d.seen, Naming: c.Naming, Policies: c.Policies,
+		Logger: c.Logger, Ledger: d.ledger, Metrics: c.Metrics,
+	})
 	d.manager = revocation.New(revocation.Config{
-		Domain: c.Domain, Authority: c.Authority, Issuance: c.Issuance, Board: c.Board, Logger: c.Logger, Metrics: c.Metrics, Publish: d.publish,
+		Domain: c.Domain, Authority: c.Authority, Issuance: c.Issuance, Board: c.Board, Logger: c.Logger,
+		Metrics: c.Metrics, Publish: d.publish,
 		Acknowledge: d.acknowledge,
 	})
 	c.Authority.Announce(d.announce)
@@ -120,20 +126,20 @@ func (d Distributor) Revoked() *revocation.Set {
 	return d.manager.Set().Including(d.selection().Revoked)
 }
 
-// Bundles returns the roots as the bundle key signs them.
+// Bundles returns the roots, signed by the bundle key.
 func (d Distributor) Bundles() *answers.Bundles { return d.bundles }
 
-// BundleKey returns the public key that agents pin, and why it signs nothing.
+// BundleKey returns the public key that agents pin, and why it cannot sign.
 func (d Distributor) BundleKey() ([]byte, error) { return d.source.Key() }
 
 // Tainted reports whether a certificate's key is that of an authority that is tainted.
 func (d Distributor) Tainted(cert *x509.Certificate) bool { return d.source.Tainted(cert) }
 
-// Agents returns who serves Sync.
+// Agents returns the hub that serves Sync streams.
 func (d Distributor) Agents() *agents.Hub { return d.hub }
 
-// Checkpoints returns the last checkpoint of each log that is known here: the own one first, as of this moment, then those that other
-// replicas told. None if there is no own one.
+// Checkpoints returns the latest checkpoint of each known issuance log, this server's first. It returns nil if this
+// server has no log.
 func (d Distributor) Checkpoints() []string {
 	if d.config.Issuance == nil {
 		return nil
@@ -149,22 +155,22 @@ func (d Distributor) Checkpoints() []string {
 	return all
 }
 
-// mark is what agents are told of the document, to bring back to any server (decision D9).
+// mark returns the high-water mark, which agents present to any server so that it can detect a rollback.
 func (d *Distributor) mark() *chanceryv1.DocumentMark {
 	version, tainted, mac := d.config.Authority.Mark()
 	return &chanceryv1.DocumentMark{Version: version, Tainted: tainted, Mac: mac}
 }
 
-// seen takes what an agent brought back.
+// seen checks a high-water mark from an agent.
 func (d *Distributor) seen(_ context.Context, m *chanceryv1.DocumentMark) {
 	if err := d.config.Authority.CheckMark(m.GetVersion(), m.GetTainted(), m.GetMac()); err != nil {
-		d.strange.Do(func() { // an agent can make up as many as it likes
+		d.badMarkLog.Do(func() { // an agent can send any number of these
 			d.config.Logger.Warn("agent sent an invalid high-water mark", "reason", err.Error())
 		})
 	}
 }
 
-// Run keeps CRLs and agents up to date until ctx ends.
+// Run keeps CRLs and agents up to date until ctx is canceled.
 func (d Distributor) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return d.siblings.Run(ctx) })
@@ -177,7 +183,7 @@ func (d Distributor) Run(ctx context.Context) error {
 	g.Go(func() error {
 		return eachSecond(ctx, func() {
 			d.source.Mind(ctx)
-			d.signAnew()
+			d.resend()
 		})
 	})
 	return g.Wait()
@@ -198,54 +204,53 @@ func eachSecond(ctx context.Context, do func()) error {
 
 // publish sends a new state to the agents.
 func (d *Distributor) publish(l *revocation.Lists) {
-	d.told.mu.Lock()
-	defer d.told.mu.Unlock()
-	if last := d.told.lists; last != nil && slices.ContainsFunc(l.Issuers, func(der []byte) bool {
+	d.sent.mu.Lock()
+	defer d.sent.mu.Unlock()
+	if last := d.sent.lists; last != nil && slices.ContainsFunc(l.Issuers, func(der []byte) bool {
 		return !slices.ContainsFunc(last.Issuers, func(have []byte) bool { return bytes.Equal(have, der) })
 	}) {
-		d.told.newIssuer = time.Now()
+		d.sent.newIssuer = time.Now()
 	}
-	d.told.lists, d.told.selected = l, selected{}
+	d.sent.lists, d.sent.selected = l, selected{}
 	d.service.Publish(siblings.Lists{CRLs: l.CRLs, Issuers: l.Issuers})
 	d.reselect()
-	signed, _ := d.bundles.Signed(l.Bundle) // why it is not, the source says
-	d.tell(signed)
+	signed, _ := d.bundles.Signed(l.Bundle) // the source logs any error
+	d.send(signed)
 }
 
-// signAnew sends what agents have again, once it can be signed that was not before, or is signed by another key; or there is something else
-// to say of foreign trust domains, or the CRLs of siblings changed.
-func (d Distributor) signAnew() {
-	d.told.mu.Lock()
-	defer d.told.mu.Unlock()
-	if d.told.lists == nil {
+// resend sends an update if the bundle's signature, the federated bundles or the siblings' CRLs have changed.
+func (d Distributor) resend() {
+	d.sent.mu.Lock()
+	defer d.sent.mu.Unlock()
+	if d.sent.lists == nil {
 		return
 	}
-	signed, err := d.bundles.Signed(d.told.lists.Bundle)
+	signed, err := d.bundles.Signed(d.sent.lists.Bundle)
 	if d.reselect() ||
-		err == nil && (!bytes.Equal(signed.GetSignature(), d.told.signature) || d.federation() != d.told.foreign) {
-		d.tell(signed)
+		err == nil && (!bytes.Equal(signed.GetSignature(), d.sent.signature) || d.federation() != d.sent.foreign) {
+		d.send(signed)
 	}
 }
 
-// tell sends the lists to the agents. Caller holds told's lock.
-func (d Distributor) tell(signed *chanceryv1.SignedBundle) {
-	l, crls := d.told.lists, d.selection()
-	d.told.signature, d.told.foreign = signed.GetSignature(), d.federation()
+// send sends the lists to the agents. The caller holds sent.mu.
+func (d Distributor) send(signed *chanceryv1.SignedBundle) {
+	l, crls := d.sent.lists, d.selection()
+	d.sent.signature, d.sent.foreign = signed.GetSignature(), d.federation()
 	m := &chanceryv1.SyncUpdate{Bundle: answers.Roots(l.Bundle), SignedBundle: signed}
 	m.Crls, m.Issuers = inOrder(crls.CRLs), inOrder(crls.Issuers)
-	m.Federation = d.told.foreign
+	m.Federation = d.sent.foreign
 	m.Reissue = d.reissue(l.Leave)
-	if err := d.hub.Publish(m); err != nil { // a fault of ours
+	if err := d.hub.Publish(m); err != nil { // a bug
 		d.config.Logger.Error("cannot send roots and CRLs to agents", "reason", err.Error())
 	}
 }
 
-// inOrder sorts, so that the same is the same whichever issuer signs: it need not be sent again then.
+// inOrder sorts, so that a change of the active issuer alone does not cause a resend.
 func inOrder(all [][]byte) [][]byte { return slices.SortedFunc(slices.Values(all), bytes.Compare) }
 
-// announce returns once the agents that are connected have the CRL of an issuer that waits to sign: without it they would refuse its
-// leaves. Of agents elsewhere their replicas know: each of those that live has to say that it has published that CRL, and that it can
-// sign with the issuer's key (decision D4); else the error names it.
+// announce waits until connected agents have the CRL of a prepared issuer, without which they would reject its leaves.
+// Every other live replica must also report that it has published the CRL and can sign with the key; the error names
+// any that has not.
 func (d *Distributor) announce(ctx context.Context) error {
 	if err := d.manager.Refresh(ctx); err != nil {
 		return err
@@ -262,10 +267,10 @@ func (d *Distributor) announce(ctx context.Context) error {
 
 // CRLBundle returns the bundle for which CRLs were last published, or nil before the first time.
 func (d Distributor) CRLBundle() *trust.Bundle {
-	d.told.mu.Lock()
-	defer d.told.mu.Unlock()
-	if d.told.lists == nil {
+	d.sent.mu.Lock()
+	defer d.sent.mu.Unlock()
+	if d.sent.lists == nil {
 		return nil
 	}
-	return d.told.lists.Bundle
+	return d.sent.lists.Bundle
 }

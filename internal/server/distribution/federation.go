@@ -13,37 +13,37 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// federation is what agents are told of the foreign trust domains in the document. Its fields belong to the lock of what agents were told.
+// federation caches the federated bundles sent to agents. sent.mu guards it.
 type federation struct {
-	signed  answers.Federation
-	doc     *authority.Document // that was looked at last
-	from    map[string]*document.FederatedDomain
-	bundles []*trust.Bundle // of these
-	last    *chanceryv1.SignedFederation
-	trouble string // that was said last
+	signed    answers.Federation
+	doc       *authority.Document // last document read
+	from      map[string]*document.FederatedDomain
+	bundles   []*trust.Bundle // parsed from the field above
+	last      *chanceryv1.SignedFederation
+	lastError string // last logged
 }
 
-// federation returns what there is to say of foreign trust domains; nil as long as nothing signs it. What cannot be said anew stays as it
-// was said. Caller holds told's lock.
+// federation returns the signed federated bundles, or nil until they can be signed. On failure it returns the previous
+// ones. The caller holds sent.mu.
 func (d Distributor) federation() *chanceryv1.SignedFederation {
-	f := &d.told.federation
-	m, err := d.sayForeign(f)
+	f := &d.sent.federation
+	m, err := d.signFederation(f)
 	if err == nil {
-		f.last, f.trouble = m, ""
+		f.last, f.lastError = m, ""
 		return m
 	}
-	if f.trouble != err.Error() {
-		f.trouble = err.Error()
+	if f.lastError != err.Error() {
+		f.lastError = err.Error()
 		d.config.Logger.Error("cannot send updated federated bundles to agents; they keep the previous ones",
-			"reason", f.trouble)
+			"reason", f.lastError)
 	}
 	return f.last
 }
 
-func (d Distributor) sayForeign(f *federation) (*chanceryv1.SignedFederation, error) {
+func (d Distributor) signFederation(f *federation) (*chanceryv1.SignedFederation, error) {
 	by, err := d.source.Signer()
 	if err != nil {
-		return f.last, nil // the source says why
+		return f.last, nil // the source logs the error
 	}
 	own, err := d.source.Bundle()
 	if err != nil {
@@ -51,20 +51,22 @@ func (d Distributor) sayForeign(f *federation) (*chanceryv1.SignedFederation, er
 	}
 	doc := d.config.Authority.Document()
 	if f.doc != doc {
-		if f.doc == nil || !maps.EqualFunc(doc.Foreign, f.from, func(a, b *document.FederatedDomain) bool { return bytes.Equal(a.Bundle, b.Bundle) }) {
-			if f.bundles, err = foreignOf(doc); err != nil {
+		if f.doc == nil || !maps.EqualFunc(doc.Foreign, f.from,
+			func(a, b *document.FederatedDomain) bool { return bytes.Equal(a.Bundle, b.Bundle) }) {
+			if f.bundles, err = federatedBundles(doc); err != nil {
 				return nil, err
 			}
 			f.from = doc.Foreign
 		}
 		f.doc = doc
 	}
-	told := slices.DeleteFunc(slices.Clone(f.bundles), func(b *trust.Bundle) bool { return own.Of(b.Domain()) != nil }) // D24
-	return f.signed.Signed(own.Domain(), doc.Version, told, by)
+	// a local trust domain is never federated
+	sent := slices.DeleteFunc(slices.Clone(f.bundles), func(b *trust.Bundle) bool { return own.Of(b.Domain()) != nil })
+	return f.signed.Signed(own.Domain(), doc.Version, sent, by)
 }
 
-// foreignOf reads the bundles of foreign trust domains.
-func foreignOf(doc *authority.Document) ([]*trust.Bundle, error) {
+// federatedBundles parses the document's federated bundles.
+func federatedBundles(doc *authority.Document) ([]*trust.Bundle, error) {
 	var out []*trust.Bundle
 	for _, name := range slices.Sorted(maps.Keys(doc.Foreign)) {
 		td, err := trust.ParseDomain(name)

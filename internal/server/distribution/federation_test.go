@@ -82,10 +82,10 @@ func TestD24AgentsAreToldOfForeignDomains(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	a.told.mu.Lock()
+	a.sent.mu.Lock()
 	m := a.federation()
-	trouble := a.told.federation.trouble
-	a.told.mu.Unlock()
+	trouble := a.sent.federation.lastError
+	a.sent.mu.Unlock()
 	if m == nil || trouble == "" {
 		t.Errorf("of a bundle that cannot be read it says %q", trouble)
 	}

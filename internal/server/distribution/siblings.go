@@ -26,7 +26,7 @@ func (d Distributor) SiblingService() *grpc.ServiceDesc { return d.service.Desc(
 // ProxyCRLs returns the CRLs that are safe to give to proxies. They are empty if proxies must have none. Before the
 // first CRLs are signed, known is false, and a publisher should leave in place what it published before.
 func (d Distributor) ProxyCRLs() (_ siblings.Lists, known bool) {
-	if s := d.told.selection.Load(); s != nil {
+	if s := d.sent.selection.Load(); s != nil {
 		return s.Lists, true
 	}
 	return siblings.Lists{}, false
@@ -48,30 +48,30 @@ func (d Distributor) topology(now time.Time) (t siblings.Topology) {
 }
 
 // reselect updates the selection if it may be outdated, and reports whether the CRLs for proxies changed. The caller
-// holds told's lock.
+// holds sent.mu.
 func (d Distributor) reselect() bool {
-	now, last := time.Now(), d.told.selected
+	now, last := time.Now(), d.sent.selected
 	next := selected{d.siblings.Revision(), d.config.Authority.Document().Version, now}
 	if next.revision == last.revision && next.version == last.version && now.Sub(last.at) < reselectEvery {
 		return false
 	}
-	l := d.told.lists
+	l := d.sent.lists
 	s := d.siblings.Select(siblings.Lists{CRLs: l.CRLs, Issuers: l.Issuers}, l.Bundle, d.topology(now), now)
-	d.told.selected = next
-	before := d.told.selection.Swap(s)
+	d.sent.selected = next
+	before := d.sent.selection.Swap(s)
 	if s.Undeclared && len(s.CRLs) > 0 && (before == nil || len(before.CRLs) == 0) {
 		d.config.Logger.Warn(undeclared)
 	}
 	return before == nil || !s.Equal(&before.Lists)
 }
 
-const undeclared = "the root's key is external and no siblings are declared. While a certificate is revoked, Envoy has " +
-	"only this CA's CRLs and rejects all workloads of any other CA under the same roots. If there is one, " +
-	"such as another cluster's CA or istiod, declare it under siblings in the server's config"
+const undeclared = "the root's key is external and no siblings are declared. While a certificate is revoked, " +
+	"Envoy has only this CA's CRLs and rejects all workloads of any other CA under the same roots. " +
+	"If there is one, such as another cluster's CA or istiod, declare it under siblings in the server's config"
 
 // selection never returns nil.
 func (d Distributor) selection() *siblings.Selection {
-	if s := d.told.selection.Load(); s != nil {
+	if s := d.sent.selection.Load(); s != nil {
 		return s
 	}
 	return new(siblings.Selection)
@@ -95,9 +95,9 @@ func (d Distributor) warnings() []string {
 
 // awaitSiblings returns once siblings have had time to fetch the CRL of this CA's newest issuer.
 func (d Distributor) awaitSiblings(ctx context.Context) {
-	d.told.mu.Lock()
-	wait := time.Until(d.told.newIssuer.Add(siblings.Lead))
-	d.told.mu.Unlock()
+	d.sent.mu.Lock()
+	wait := time.Until(d.sent.newIssuer.Add(siblings.Lead))
+	d.sent.mu.Unlock()
 	if wait > 0 && d.siblings.HasServers() {
 		select {
 		case <-ctx.Done():

@@ -101,7 +101,7 @@ func TestD6AgentsAreSentSignedBundles(t *testing.T) {
 	for tries := 0; ; tries++ { // what is signed already is not sent again; CRLs may be, for a moment
 		sent := a.Agents().Published()
 		for range 10 {
-			a.signAnew()
+			a.resend()
 		}
 		if a.Agents().Published().Equal(sent) {
 			break

@@ -22,16 +22,18 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// Standings of a trust domain.
+// The relation of a trust domain to this CA.
 const (
 	Own       = "own"
 	Kin       = "kin"    // the other end of a migration
-	Former    = "former" // was our own
+	Former    = "former" // local before a migration
 	Federated = "federated"
 )
 
 // ListTrust implements chancery.v1.Admin.
-func (d *Controller) ListTrust(ctx context.Context, q *chanceryv1.ListTrustRequest) (*chanceryv1.ListTrustResponse, error) {
+func (d *Controller) ListTrust(
+	ctx context.Context, q *chanceryv1.ListTrustRequest,
+) (*chanceryv1.ListTrustResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -48,8 +50,10 @@ func (d *Controller) ListTrust(ctx context.Context, q *chanceryv1.ListTrustReque
 	return &chanceryv1.ListTrustResponse{Domains: all, Time: timestamppb.Now()}, nil
 }
 
-// RefreshTrust implements chancery.v1.Admin. How it went is in what it returns of each domain.
-func (d *Controller) RefreshTrust(ctx context.Context, q *chanceryv1.RefreshTrustRequest) (*chanceryv1.RefreshTrustResponse, error) {
+// RefreshTrust implements chancery.v1.Admin. Fetch errors are reported per trust domain.
+func (d *Controller) RefreshTrust(
+	ctx context.Context, q *chanceryv1.RefreshTrustRequest,
+) (*chanceryv1.RefreshTrustResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -69,7 +73,7 @@ func (d *Controller) RefreshTrust(ctx context.Context, q *chanceryv1.RefreshTrus
 	if err := access.Record(d.config.Log, actor, strings.TrimSpace("trust refresh "+td.String())); err != nil {
 		return nil, err
 	}
-	_ = d.poller.Refresh(ctx, td) // what failed is said with each
+	_ = d.poller.Refresh(ctx, td) // errors are reported per trust domain
 	if err := ctx.Err(); err != nil {
 		return nil, status.FromContextError(err).Err()
 	}
@@ -81,8 +85,10 @@ func (d *Controller) RefreshTrust(ctx context.Context, q *chanceryv1.RefreshTrus
 	return &chanceryv1.RefreshTrustResponse{Domains: all}, nil
 }
 
-// ImportTrust implements chancery.v1.Admin. Who asked goes into the audit log first.
-func (d *Controller) ImportTrust(ctx context.Context, q *chanceryv1.ImportTrustRequest) (*chanceryv1.ImportTrustResponse, error) {
+// ImportTrust implements chancery.v1.Admin. The change is audited before it is stored.
+func (d *Controller) ImportTrust(
+	ctx context.Context, q *chanceryv1.ImportTrustRequest,
+) (*chanceryv1.ImportTrustResponse, error) {
 	actor, err := d.config.ActorOf(ctx)
 	if err != nil {
 		return nil, err
@@ -117,7 +123,8 @@ func (d *Controller) ImportTrust(ctx context.Context, q *chanceryv1.ImportTrustR
 		if err := d.refuses(next, td); err != nil {
 			return err
 		}
-		if next.Foreign, resp.Changed, err = document.StoreFederated(next.Foreign, b, actor, q.GetOlder(), time.Now()); err == nil && !resp.Changed {
+		if next.Foreign, resp.Changed, err = document.StoreFederated(next.Foreign, b, actor, q.GetOlder(),
+			time.Now()); err == nil && !resp.Changed {
 			err = replica.ErrUnchanged
 		}
 		return err
@@ -128,7 +135,9 @@ func (d *Controller) ImportTrust(ctx context.Context, q *chanceryv1.ImportTrustR
 	return resp, nil
 }
 
-func (d *Controller) forgetFor(ctx context.Context, actor string, td trust.Domain, q *chanceryv1.ImportTrustRequest) (*chanceryv1.ImportTrustResponse, error) {
+func (d *Controller) forgetFor(
+	ctx context.Context, actor string, td trust.Domain, q *chanceryv1.ImportTrustRequest,
+) (*chanceryv1.ImportTrustResponse, error) {
 	r := d.relation[td]
 	switch {
 	case len(q.GetBundle()) > 0 || q.GetOlder():
@@ -142,7 +151,8 @@ func (d *Controller) forgetFor(ctx context.Context, actor string, td trust.Domai
 		return nil, status.Errorf(codes.FailedPrecondition,
 			"no bundle is stored for federated trust domain %s; `chancery trust list` shows the stored ones", td)
 	}
-	err := d.forget(ctx, td, actor, "trust forget "+td.String(), d.config.Authority.Change, func(*document.FederatedDomain) bool { return true })
+	err := d.forget(ctx, td, actor, "trust forget "+td.String(), d.config.Authority.Change,
+		func(*document.FederatedDomain) bool { return true })
 	if err != nil {
 		return nil, access.ChangeError(err, "chancery trust list")
 	}
@@ -160,8 +170,8 @@ func domainOf(name string, maybe bool) (trust.Domain, error) {
 	return td, nil
 }
 
-// domains describes the trust domains that there are roots of, or shall be: our own first, then its kin, then foreign ones by name. One that
-// is asked for must be among them.
+// domains describes the known trust domains: the local one, those of migrations, then federated ones by name. If only
+// is set, it must be among them.
 func (d *Controller) domains(only trust.Domain) ([]*chanceryv1.TrustedDomain, error) {
 	k := d.known()
 	if k.ownErr != nil {
@@ -219,7 +229,9 @@ func (d *Controller) ours(k *known) (all []*chanceryv1.TrustedDomain, err error)
 		}
 	}
 	for i, b := range append([]*trust.Bundle{k.own}, k.own.Kin()...) {
-		one := &chanceryv1.TrustedDomain{TrustDomain: b.Domain().String(), Standing: Kin, Sequence: b.Generation(), Since: timestamppb.New(since)}
+		one := &chanceryv1.TrustedDomain{
+			TrustDomain: b.Domain().String(), Standing: Kin, Sequence: b.Generation(), Since: timestamppb.New(since),
+		}
 		switch {
 		case i == 0:
 			one.Standing = Own
@@ -236,8 +248,10 @@ func (d *Controller) ours(k *known) (all []*chanceryv1.TrustedDomain, err error)
 
 func (d *Controller) relationship(s federation.Status) *chanceryv1.Relationship {
 	r := &chanceryv1.Relationship{
-		Url: s.Relationship.URL, Profile: string(s.Relationship.Profile), EndpointSpiffeId: s.Relationship.EndpointID.String(),
-		LastSuccess: stamp(s.LastSuccess), LastTry: stamp(s.LastTry), NextTry: stamp(s.Next), Error: s.Error,
+		Url: s.Relationship.URL, Profile: string(s.Relationship.Profile),
+		EndpointSpiffeId: s.Relationship.EndpointID.String(),
+		LastSuccess:      optionalTime(s.LastSuccess), LastTry: optionalTime(s.LastTry), NextTry: optionalTime(s.Next),
+		Error: s.Error,
 	}
 	if hint, ok := d.hint(s.Relationship.Domain); ok && hint > 0 {
 		r.RefreshHint = durationpb.New(hint)
@@ -245,27 +259,32 @@ func (d *Controller) relationship(s federation.Status) *chanceryv1.Relationship 
 	return r
 }
 
-// stamp leaves out a time that is not known.
-func stamp(t time.Time) *timestamppb.Timestamp {
+// optionalTime converts t, or returns nil if it is zero.
+func optionalTime(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil
 	}
 	return timestamppb.New(t)
 }
 
-// Report is what the server's status says of federation.
-func (d *Controller) Report() (all []*chanceryv1.GetStatusResponse_Federated, e *chanceryv1.GetStatusResponse_BundleEndpoint) {
+// Report returns the federation part of the server's status.
+func (d *Controller) Report() (
+	all []*chanceryv1.GetStatusResponse_Federated, e *chanceryv1.GetStatusResponse_BundleEndpoint,
+) {
 	domains, err := d.domains(trust.Domain{})
 	if err != nil {
-		return nil, nil // the status says so itself
+		return nil, nil // reported elsewhere in the status
 	}
 	k := d.known()
 	for _, x := range domains {
 		if x.GetStanding() != Federated {
 			continue
 		}
-		one := &chanceryv1.GetStatusResponse_Federated{TrustDomain: x.GetTrustDomain(), Since: x.GetSince(), Relationship: x.GetRelationship()}
-		if td, err := trust.ParseDomain(x.GetTrustDomain()); err == nil && k.foreign[td] != nil && k.foreign[td].bundle != nil {
+		one := &chanceryv1.GetStatusResponse_Federated{
+			TrustDomain: x.GetTrustDomain(), Since: x.GetSince(), Relationship: x.GetRelationship(),
+		}
+		if td, err := trust.ParseDomain(x.GetTrustDomain()); err == nil && k.foreign[td] != nil &&
+			k.foreign[td].bundle != nil {
 			one.Roots = uint32(len(k.foreign[td].bundle.Roots))
 		}
 		all = append(all, one)

@@ -9,21 +9,21 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// known is what one version of the document says of roots, read once.
+// known holds the parsed bundles of one version of the document.
 type known struct {
 	document *document.Document
-	own      *trust.Bundle // with its kin; nil: it does not parse
+	own      *trust.Bundle // with migration bundles; nil if invalid
 	ownErr   error
 	foreign  map[trust.Domain]*federated
 }
 
 type federated struct {
 	stored *document.FederatedDomain
-	bundle *spiffebundle.Bundle // nil: it does not parse,
-	err    error                // and why
+	bundle *spiffebundle.Bundle // nil if invalid
+	err    error                // the parse error
 }
 
-// known returns what the newest document says. Bundles that did not change since the one before are not read again.
+// known returns the bundles of the latest document, parsing only those that changed.
 func (d *Controller) known() *known {
 	doc := d.config.Authority.Document()
 	was := d.last.Load()
@@ -56,14 +56,14 @@ func (d *Controller) known() *known {
 	return k
 }
 
-// bundle returns the own bundle, with its kin.
+// bundle returns the local bundle, with its migration bundles.
 func (d *Controller) bundle() (*trust.Bundle, error) {
 	k := d.known()
 	return k.own, k.ownErr
 }
 
-// verifier returns the bundle by which the endpoint of a relationship is verified, of its endpoint's trust domain: our own, or one that is
-// federated. The bootstrap file counts until there is any.
+// verifier returns the local or federated bundle that verifies a relationship's endpoint, or the bootstrap bundle until
+// one is stored.
 func (d *Controller) verifier(r *relation, of trust.Domain) (*trust.Bundle, error) {
 	k := d.known()
 	if b := k.own.Of(of); b != nil {
@@ -89,8 +89,7 @@ func (d *Controller) verifier(r *relation, of trust.Domain) (*trust.Bundle, erro
 	return b.Trust()
 }
 
-// refuseOurs refuses a trust domain that is no foreign one (decision D24): one of our own, now, before or at the other end of a migration, as
-// a document has it; or an alias, by the config.
+// refuseOurs rejects a trust domain that cannot be federated: a current, former or future local one, or an alias.
 func (d *Controller) refuseOurs(doc *document.Document, td trust.Domain) error {
 	switch key, ok := doc.Line(td); {
 	case ok && td == doc.Present(key):

@@ -44,7 +44,7 @@ type EndpointConfig struct {
 // Paths are the fields that name files.
 func (c *RelationshipConfig) Paths() []*string { return []*string{&c.Roots, &c.Bootstrap} }
 
-// Paths are the fields that name files; of no endpoint none.
+// Paths are the fields that name files. c may be nil.
 func (c *EndpointConfig) Paths() []*string {
 	if c == nil {
 		return nil
@@ -57,11 +57,11 @@ const (
 	defaultHint  = federation.DefaultEvery
 	shortestHint = time.Minute
 	longestHint  = 24 * time.Hour
-	// periods is how many refresh hints a new root is shown before it signs (decision D3).
+	// periods is how many refresh hints a new root is published for before it signs.
 	periods = 5
 )
 
-// Settings is a config that was checked: with whom a server federates, and how it shows its own roots.
+// Settings holds the validated groups `federation` and `bundleEndpoint`.
 type Settings struct {
 	relations []relation
 	endpoint  *EndpointConfig // nil: there is none
@@ -73,10 +73,11 @@ type relation struct {
 	roots, bootstrap string // files; empty for none
 }
 
-// Parse checks a config, for a server whose own domain and aliases of it are given: what is ours cannot be federated (decision D24).
+// Parse validates both groups. The local trust domain and its aliases cannot be federated.
 func Parse(all []RelationshipConfig, e *EndpointConfig, own trust.Domain, aliases []trust.Domain) (*Settings, error) {
 	if len(all) > federation.MaxRelationships {
-		return nil, fmt.Errorf("federation has %d entries; at most %d are allowed", len(all), federation.MaxRelationships)
+		return nil, fmt.Errorf("federation has %d entries; at most %d are allowed", len(all),
+			federation.MaxRelationships)
 	}
 	p := &Settings{endpoint: e}
 	seen := map[trust.Domain]int{}
@@ -87,7 +88,8 @@ func Parse(all []RelationshipConfig, e *EndpointConfig, own trust.Domain, aliase
 			return nil, fmt.Errorf("%s.%w", field, err)
 		}
 		if first, twice := seen[r.Domain]; twice {
-			return nil, fmt.Errorf("%s.trustDomain: %s is already used by federation[%d]; a trust domain has one bundle",
+			return nil, fmt.Errorf("%s.trustDomain: %s is already used by federation[%d]; a trust domain "+
+				"has one bundle",
 				field, r.Domain, first)
 		}
 		seen[r.Domain] = i
@@ -97,7 +99,8 @@ func Parse(all []RelationshipConfig, e *EndpointConfig, own trust.Domain, aliase
 		for k, a := range aliases {
 			if r.Domain == a {
 				return nil, fmt.Errorf(
-					"%s.trustDomain: %s is also trustDomainAliases[%d]; an alias shares the local roots and a federated "+
+					"%s.trustDomain: %s is also trustDomainAliases[%d]; an alias shares the local roots and "+
+						"a federated "+
 						"trust domain has its own, so list it in only one of the two", field, a, k)
 			}
 		}
@@ -107,8 +110,10 @@ func Parse(all []RelationshipConfig, e *EndpointConfig, own trust.Domain, aliase
 }
 
 func parseRelation(c *RelationshipConfig) (r relation, err error) {
-	r = relation{Relationship: federation.Relationship{URL: c.URL, Profile: federation.Profile(c.Profile)}, roots: c.Roots, bootstrap: c.Bootstrap}
-	if c.TrustDomain != "" { // else Check says that it is missing
+	r = relation{Relationship: federation.Relationship{
+		URL: c.URL, Profile: federation.Profile(c.Profile),
+	}, roots: c.Roots, bootstrap: c.Bootstrap}
+	if c.TrustDomain != "" { // otherwise Check reports it as missing
 		if r.Domain, err = trust.ParseDomain(c.TrustDomain); err != nil {
 			return r, fmt.Errorf("trustDomain: %w", err)
 		}
@@ -123,7 +128,8 @@ func parseRelation(c *RelationshipConfig) (r relation, err error) {
 	}
 	switch {
 	case c.Roots != "" && r.Profile != federation.Web:
-		return r, fmt.Errorf("roots: with %s the endpoint is verified against the bundle of %s; remove roots, or use %s",
+		return r, fmt.Errorf("roots: with %s the endpoint is verified against the bundle of %s; remove "+
+			"roots, or use %s",
 			r.Profile, r.EndpointID.Domain(), federation.Web)
 	case c.Bootstrap != "" && !r.SelfServing():
 		return r, fmt.Errorf(
@@ -172,7 +178,7 @@ func (p *Settings) parseEndpoint() (err error) {
 	return nil
 }
 
-// Domains returns those that are federated.
+// Domains returns the federated trust domains.
 func (p *Settings) Domains() (all []trust.Domain) {
 	for i := range p.relations {
 		all = append(all, p.relations[i].Domain)
@@ -180,7 +186,7 @@ func (p *Settings) Domains() (all []trust.Domain) {
 	return all
 }
 
-// Readers is how long those who federate need to get a new root (decision D3): 0 if nobody can, for want of an endpoint.
+// Readers is how long federated peers need to get a new root: 0 without a bundle endpoint.
 func (p *Settings) Readers() time.Duration {
 	if p.endpoint == nil {
 		return 0
@@ -188,13 +194,15 @@ func (p *Settings) Readers() time.Duration {
 	return periods * p.hint
 }
 
-// Files are those that the config names, for a check that each has one use.
+// Files returns the input files, for the check that no path has two uses.
 func (p *Settings) Files() (all []process.File) {
 	for i, r := range p.relations {
-		all = append(all, process.File{Field: fmt.Sprintf("federation[%d].roots", i), Path: r.roots}, process.File{Field: fmt.Sprintf("federation[%d].bootstrap", i), Path: r.bootstrap})
+		all = append(all, process.File{Field: fmt.Sprintf("federation[%d].roots", i), Path: r.roots},
+			process.File{Field: fmt.Sprintf("federation[%d].bootstrap", i), Path: r.bootstrap})
 	}
 	if e := p.endpoint; e != nil {
-		all = append(all, process.File{Field: "bundleEndpoint.certificate", Path: e.Certificate}, process.File{Field: "bundleEndpoint.key", Path: e.Key})
+		all = append(all, process.File{Field: "bundleEndpoint.certificate", Path: e.Certificate},
+			process.File{Field: "bundleEndpoint.key", Path: e.Key})
 	}
 	return all
 }

@@ -1,8 +1,8 @@
-// Package federating owns what a server does about federation: it keeps the bundles of the foreign trust domains that its config names up to
-// date in the authority document, shows its own at a bundle endpoint, and answers the admin calls about roots.
+// Package federating keeps the bundles of federated trust domains up to date in the authority document, serves the
+// local bundle endpoint, and handles the trust admin RPCs.
 //
-// It refuses to federate with what is our own, or an alias of it (decision D24), and to change what is trusted before the audit log says so
-// (invariant 10). Only the server that drives polls; who is asked by an admin, or hears of an unknown authority, fetches whether it does or not.
+// Every change of trust is audited before it is stored. Only the leader polls, but any replica fetches when an admin
+// asks or an agent meets an unknown authority.
 package federating
 
 import (
@@ -32,7 +32,7 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// Config is what a Controller is made of.
+// Config configures a Controller.
 type Config struct {
 	Place     *Settings
 	Domain    trust.Domain   // the server's
@@ -42,38 +42,39 @@ type Config struct {
 	Own       func() *trust.Identity // the server's own certificate; nil if it has none
 	ActorOf   access.ActorFunc
 	Note      access.NoteFunc
-	Notes     func() []board.Note // of all replicas: the first foreign bundle waits until each reads such documents; nil: it does not
+	Notes     func() []board.Note // replica status records, to check format support; optional
 	Logger    *slog.Logger
 	Metrics   prometheus.Registerer // nil: none
 }
 
-// Controller answers.
+// Controller fetches federated bundles and serves the bundle endpoint.
 type Controller struct {
 	config   Config
 	poller   *federation.Poller
 	relation map[trust.Domain]*relation
-	pair     *keyPair // nil without an endpoint that has one
+	pair     *keyPair // nil without an https_web endpoint
 	listener net.Listener
 	last     atomic.Pointer[known]
 }
 
 const (
-	// storeTime is how long a bundle that was fetched may take to be stored.
+	// storeTime is the timeout for storing a fetched bundle.
 	storeTime = 30 * time.Second
-	// A bundle whose relationship has left the config stays for a while after this server has begun to drive: during an update of several
-	// servers, who drives may have the old config still, or again.
+	// A bundle that is no longer configured is kept for a while after this server becomes leader, because during a
+	// rolling update the leader may have the old config.
 	leaveAfter = 10 * time.Minute
 	leaveEvery = 30 * time.Second
 )
 
-// Open makes a desk. What is wrong with files that must be there is an error.
+// Open creates a Controller. It fails if a required file is unusable.
 func Open(c Config) (*Controller, error) {
 	d := &Controller{config: c, relation: map[trust.Domain]*relation{}}
 	var clients []*federation.Client
 	for i := range c.Place.relations {
 		r := &c.Place.relations[i]
 		client, err := federation.NewClient(federation.ClientConfig{
-			Relationship: r.Relationship, Roots: r.pool, Bundle: func(of trust.Domain) (*trust.Bundle, error) { return d.verifier(r, of) },
+			Relationship: r.Relationship, Roots: r.pool,
+			Bundle: func(of trust.Domain) (*trust.Bundle, error) { return d.verifier(r, of) },
 		})
 		if err != nil {
 			return nil, fmt.Errorf("federation[%d].%w", i, err)
@@ -90,7 +91,9 @@ func Open(c Config) (*Controller, error) {
 					"also be an alias; remove the alias, or run `chancery trust forget %s` before adding it", i, a, a)
 		}
 	}
-	d.poller = federation.NewPoller(federation.PollerConfig{Clients: clients, Polls: c.Authority.Drives, Hint: d.hint, Take: d.take, Logger: c.Logger})
+	d.poller = federation.NewPoller(federation.PollerConfig{
+		Clients: clients, Polls: c.Authority.Drives, Hint: d.hint, Take: d.take, Logger: c.Logger,
+	})
 	if e := c.Place.endpoint; e != nil && e.Certificate != "" {
 		d.pair = &keyPair{certificate: e.Certificate, key: e.Key, logger: c.Logger}
 		if err := d.pair.read(); err != nil {
@@ -103,7 +106,7 @@ func Open(c Config) (*Controller, error) {
 	return d, nil
 }
 
-// pool returns the roots of the file that is named; nil, for the system's, if none is.
+// pool returns the configured roots, or nil for the system roots.
 func (r *relation) pool() (*x509.CertPool, error) {
 	if r.roots == "" {
 		return nil, nil
@@ -123,7 +126,8 @@ func (r *relation) pool() (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// Listen opens the address of the bundle endpoint, if there is one, so that one in use is an error before anything runs.
+// Listen opens the address of the bundle endpoint, if there is one, so that one in use is an error before anything
+// runs.
 func (d *Controller) Listen() (err error) {
 	if e := d.config.Place.endpoint; e != nil {
 		d.listener, err = process.Listen("bundleEndpoint.listen", e.Listen)
@@ -131,7 +135,7 @@ func (d *Controller) Listen() (err error) {
 	return err
 }
 
-// AddrLine is what the server's address file has of the bundle endpoint.
+// AddrLine returns the bundle endpoint's line of the address file.
 func (d *Controller) AddrLine() string {
 	if d.listener == nil {
 		return ""
@@ -139,14 +143,14 @@ func (d *Controller) AddrLine() string {
 	return fmt.Sprintf("bundleEndpoint=%s\n", d.listener.Addr())
 }
 
-// Close ends what Listen opened. It works on a desk that was never made.
+// Close closes the listener. It works on a nil Controller.
 func (d *Controller) Close() {
 	if d != nil && d.listener != nil {
 		d.listener.Close()
 	}
 }
 
-// Run polls, and serves the bundle endpoint, until ctx ends.
+// Run polls and serves the bundle endpoint until ctx is canceled.
 func (d *Controller) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return d.poller.Run(ctx) })
@@ -161,7 +165,7 @@ func (d *Controller) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// tls shows the certificate of the moment, and asks for none: anybody may read roots.
+// tls presents the current certificate and requests none, because the roots are public.
 func (d *Controller) tls() *tls.Config {
 	return &tls.Config{
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
@@ -176,8 +180,8 @@ func (d *Controller) tls() *tls.Config {
 	}
 }
 
-// Unknown is told of a trust domain of which a peer showed a certificate that no known root vouches for. Its bundle is fetched soon, if we
-// federate with it, and as often as that may be. It does not wait.
+// Unknown schedules a rate-limited fetch for a federated trust domain whose peer presented a certificate under an
+// unknown root. It does not block.
 func (d *Controller) Unknown(td trust.Domain) { d.poller.Unknown(td) }
 
 // hint returns the refresh hint of the stored bundle of a trust domain.
@@ -189,8 +193,10 @@ func (d *Controller) hint(td trust.Domain) (time.Duration, bool) {
 	return f.bundle.RefreshHint, true
 }
 
-// take stores a bundle that was fetched. The audit log has it before the document does.
-func (d *Controller) take(ctx context.Context, r federation.Relationship, b *spiffebundle.Bundle, polled bool) (bool, error) {
+// take audits and then stores a fetched bundle.
+func (d *Controller) take(
+	ctx context.Context, r federation.Relationship, b *spiffebundle.Bundle, polled bool,
+) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
 	a := d.config.Authority
@@ -212,7 +218,9 @@ func (d *Controller) take(ctx context.Context, r federation.Relationship, b *spi
 		return false, err
 	}
 	detail := fmt.Sprintf("federation: %s, from %s", describe(b), r.URL)
-	if err := d.config.Log.Append(audit.Record{Event: audit.Admin, Actor: "server " + a.Replica(), Detail: detail}); err != nil {
+	if err := d.config.Log.Append(audit.Record{
+		Event: audit.Admin, Actor: "server " + a.Replica(), Detail: detail,
+	}); err != nil {
 		return false, err
 	}
 	changed := false
@@ -220,7 +228,8 @@ func (d *Controller) take(ctx context.Context, r federation.Relationship, b *spi
 		if err := d.refuses(next, r.Domain); err != nil {
 			return err
 		}
-		if next.Foreign, changed, err = document.StoreFederated(next.Foreign, b, r.URL, false, time.Now()); err == nil && !changed {
+		if next.Foreign, changed, err = document.StoreFederated(next.Foreign, b, r.URL, false,
+			time.Now()); err == nil && !changed {
 			err = replica.ErrUnchanged
 		}
 		return err
@@ -232,13 +241,13 @@ func (d *Controller) take(ctx context.Context, r federation.Relationship, b *spi
 		return false, err
 	}
 	if changed {
-		d.say(b, v)
+		d.logUpdate(b, v)
 	}
 	return changed, nil
 }
 
-// say tells the log what came, and what is odd about it.
-func (d *Controller) say(b *spiffebundle.Bundle, v document.FederationVerdict) {
+// logUpdate logs a new bundle and any anomalies in it.
+func (d *Controller) logUpdate(b *spiffebundle.Bundle, v document.FederationVerdict) {
 	td := b.Domain.String()
 	d.config.Logger.Info("federated bundle updated", "trust_domain", td, "sequence", b.Sequence, "roots", len(b.Roots))
 	if v.Unordered {
@@ -255,7 +264,7 @@ func (d *Controller) say(b *spiffebundle.Bundle, v document.FederationVerdict) {
 	}
 }
 
-// describe says in a line what a bundle is.
+// describe summarizes a bundle in one line.
 func describe(b *spiffebundle.Bundle) string {
 	number := "no sequence"
 	if b.HasSequence {
@@ -264,8 +273,7 @@ func describe(b *spiffebundle.Bundle) string {
 	return fmt.Sprintf("bundle of %s, %s, roots %d", b.Domain, number, len(b.Roots))
 }
 
-// dropLeft drops bundles that came from an endpoint and whose relationship the config names no more. What an admin imported stays until an
-// admin forgets it.
+// dropLeft removes fetched bundles that are no longer configured. Imported ones stay until an admin forgets them.
 func (d *Controller) dropLeft(ctx context.Context) error {
 	ticker := time.NewTicker(leaveEvery)
 	defer ticker.Stop()
@@ -292,7 +300,8 @@ func (d *Controller) drop(ctx context.Context) {
 		if d.relation[td] != nil || !f.stored.Fetched() {
 			continue
 		}
-		err := d.forget(ctx, td, "server "+d.config.Authority.Replica(), "federation: forget "+td.String()+", with which the config does not federate any more",
+		err := d.forget(ctx, td, "server "+d.config.Authority.Replica(),
+			"federation: forget "+td.String()+", with which the config does not federate any more",
 			d.config.Authority.Drive, (*document.FederatedDomain).Fetched)
 		if err != nil {
 			d.config.Logger.Warn("cannot yet remove a federated trust domain that is no longer in the config",
@@ -304,8 +313,11 @@ func (d *Controller) drop(ctx context.Context) {
 	}
 }
 
-// forget drops a trust domain that is as it is wanted to be.
-func (d *Controller) forget(ctx context.Context, td trust.Domain, actor, detail string, change func(context.Context, func(*document.Document) error) error, wanted func(*document.FederatedDomain) bool) error {
+// forget removes a trust domain if it still meets the given condition.
+func (d *Controller) forget(
+	ctx context.Context, td trust.Domain, actor, detail string,
+	change func(context.Context, func(*document.Document) error) error, wanted func(*document.FederatedDomain) bool,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
 	if err := d.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: detail}); err != nil {

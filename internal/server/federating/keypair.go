@@ -15,17 +15,17 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// readEvery is how often the endpoint's certificate is read again: files that others renew are judged by content, on a ticker.
+// readEvery is how often the endpoint's certificate files are checked for new contents.
 const readEvery = 10 * time.Second
 
-// keyPair is a certificate with its key in files that others renew. What does not fit together is not used, and the last one stays.
+// keyPair is an externally renewed certificate and key. An invalid pair is ignored, and the last good one stays.
 type keyPair struct {
 	certificate, key string // files
 	logger           *slog.Logger
 
 	current atomic.Pointer[tls.Certificate]
-	failed  atomic.Pointer[error] // of the last look; nil if it did not fail
-	seen    [2][]byte             // what was read last; of who calls read
+	failed  atomic.Pointer[error] // error of the last read
+	seen    [2][]byte             // contents last read; owned by the caller of read
 }
 
 func (k *keyPair) read() error {
@@ -43,7 +43,8 @@ func (k *keyPair) read() error {
 	if err != nil {
 		return fmt.Errorf("certificate %s and key %s: %w", k.certificate, k.key, err)
 	}
-	// At the start one that has ended is shown, and reported: that nothing can be issued would be worse than that nobody federates.
+	// At startup an expired certificate is served and reported: stopping issuance would be worse than failing to
+	// federate.
 	if end := pair.Leaf.NotAfter; time.Now().After(end) && k.current.Load() != nil {
 		return fmt.Errorf("certificate %s expired at %s", k.certificate, text.Time(end))
 	}
@@ -52,7 +53,7 @@ func (k *keyPair) read() error {
 	return nil
 }
 
-// run reads the files again and again until ctx ends.
+// run reloads the files until ctx is canceled.
 func (k *keyPair) run(ctx context.Context) {
 	ticker := time.NewTicker(readEvery)
 	defer ticker.Stop()
@@ -87,7 +88,7 @@ func (k *keyPair) err() error {
 	return nil
 }
 
-// readFile reads a file that others wrote, bounded.
+// readFile reads a file of limited size.
 func readFile(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {

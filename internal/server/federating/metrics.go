@@ -6,8 +6,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// metrics says in numbers how old bundles are, and how getting them goes.
-type metrics struct{ desk *Controller }
+// metrics exports the age of bundles and the results of fetches.
+type metrics struct{ controller *Controller }
 
 var (
 	rootsDesc = prometheus.NewDesc("chancery_trust_bundle_roots",
@@ -34,12 +34,12 @@ func (m metrics) Describe(ch chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect implements prometheus.Collector. It waits for nothing but memory.
+// Collect implements prometheus.Collector. It does not block.
 func (m metrics) Collect(ch chan<- prometheus.Metric) {
 	send := func(d *prometheus.Desc, kind prometheus.ValueType, value float64, td trust.Domain) {
 		ch <- prometheus.MustNewConstMetric(d, kind, value, td.String())
 	}
-	k := m.desk.known()
+	k := m.controller.known()
 	if k.own != nil {
 		for _, b := range append([]*trust.Bundle{k.own}, k.own.Kin()...) {
 			send(rootsDesc, prometheus.GaugeValue, float64(len(b.Roots())), b.Domain())
@@ -55,7 +55,7 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 		send(sinceDesc, prometheus.GaugeValue, float64(f.stored.Since.Unix()), td)
 	}
 	truth := map[bool]float64{true: 1}
-	for _, s := range m.desk.poller.Status() {
+	for _, s := range m.controller.poller.Status() {
 		td := s.Relationship.Domain
 		at := 0.0
 		if !s.LastSuccess.IsZero() {

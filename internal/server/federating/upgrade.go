@@ -11,14 +11,14 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// A server that has just started has not heard of the others yet: that long it waits for their word.
+// How long a newly started server waits for the other replicas' status records.
 const (
 	wordWait  = 5 * time.Second
 	wordEvery = 100 * time.Millisecond
 )
 
-// allRead returns why there can be no foreign bundle in the document yet: a server of the version before would be shut out by it, in the
-// middle of an update of all of them.
+// allRead fails unless every live replica can read federated bundles. Storing one during a rolling upgrade would lock
+// out servers of the previous version.
 func (d *Controller) allRead(ctx context.Context) error {
 	if d.config.Notes == nil {
 		return nil
@@ -45,9 +45,9 @@ func mayNotRead(less []string) error {
 		strings.Join(less, ", "), document.Format)
 }
 
-// lagging returns the other replicas that live and would be shut out by what is new in a document's format.
+// lagging returns the other live replicas that cannot read the new document format.
 func (d *Controller) lagging(doc *document.Document) []string {
-	if d.config.Notes == nil || doc.Needs() >= document.Format { // who cannot read that is shut out already
+	if d.config.Notes == nil || doc.Needs() >= document.Format { // older replicas are already locked out
 		return nil
 	}
 	var others []string
@@ -59,7 +59,7 @@ func (d *Controller) lagging(doc *document.Document) []string {
 	return board.Lagging(others, d.config.Notes(), document.Format)
 }
 
-// refuses is refuseOurs for a document that is about to be stored: a replica may have come since allRead.
+// refuses repeats the checks on the document about to be stored, since a replica may have joined after allRead.
 func (d *Controller) refuses(next *document.Document, td trust.Domain) error {
 	if less := d.lagging(next); len(less) > 0 {
 		return mayNotRead(less)

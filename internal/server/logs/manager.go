@@ -59,7 +59,8 @@ func New(e Env) *Manager {
 	m.failure.Store(new(error))
 	m.checkDisks(time.Now())
 	e.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_server_disk_days_left", Help: "Days until the first of the server's disks is full, at the last day's growth.",
+		Name: "chancery_server_disk_days_left",
+		Help: "Days until the first of the server's disks is full, at the last day's growth.",
 	}, func() float64 {
 		days := math.Inf(1)
 		for _, d := range *m.status.Load() {
@@ -76,7 +77,8 @@ func New(e Env) *Manager {
 func (m *Manager) Run(ctx context.Context) error {
 	go every(ctx, time.Second, m.checkDisks) // not awaited: a disk can hang
 	if m.enabled {
-		every(ctx, min(10*time.Second, cmp.Or(m.retention.Entries/4, time.Hour)), func(now time.Time) { m.maintain(ctx, now) })
+		every(ctx, min(10*time.Second, cmp.Or(m.retention.Entries/4, time.Hour)),
+			func(now time.Time) { m.maintain(ctx, now) })
 	}
 	return nil
 }
@@ -135,7 +137,8 @@ func (m *Manager) checkDisks(now time.Time) {
 func (m *Manager) Err() error {
 	for _, d := range *m.status.Load() {
 		if d.GetFull() {
-			return fmt.Errorf("no space left on the disk of %s, except for admin actions; free some or lower logs.retention", d.GetPath())
+			return fmt.Errorf("no space left on the disk of %s, except for admin actions; free some or "+
+				"lower logs.retention", d.GetPath())
 		}
 	}
 	return nil

@@ -13,11 +13,13 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
-// maxShown bounds the services of an answer.
+// maxShown limits the services in a response.
 const maxShown = 1000
 
 // ShowNaming implements chancery.v1.Admin.
-func (d *Controller) ShowNaming(ctx context.Context, q *chanceryv1.ShowNamingRequest) (*chanceryv1.ShowNamingResponse, error) {
+func (d *Controller) ShowNaming(
+	ctx context.Context, q *chanceryv1.ShowNamingRequest,
+) (*chanceryv1.ShowNamingResponse, error) {
 	if d == nil {
 		return nil, status.Error(codes.FailedPrecondition,
 			"secure naming is not enabled: the server's config has no `naming`")

@@ -1,7 +1,5 @@
-// Package naming owns the group `naming` of a server's config, and what the server does about secure naming: the engine and a reader for each
-// cluster, what revocation and migration mean to them, metrics, and the admin call that shows who may serve what.
-//
-// It refuses to read anything where the config does not ask for it, and decides nothing itself: trust/naming does.
+// Package naming runs secure naming in the server: it feeds the engine of trust/naming from clusters, rules,
+// revocations and migrations, and serves its metrics and admin RPC.
 package naming
 
 import (
@@ -46,14 +44,14 @@ type RuleConfig struct {
 	Identities []string `json:"identities"`
 }
 
-// Settings is a Config that was checked.
+// Settings is a validated Config.
 type Settings struct {
 	clusters            []cluster
 	rules               []naming.RuleConfig
 	root, clusterDomain string
 }
 
-// cluster is one that is read.
+// cluster is a watched cluster.
 type cluster struct {
 	name, kubeconfig string // no kubeconfig: inCluster
 	domain           trust.Domain
@@ -62,7 +60,7 @@ type cluster struct {
 // maxRules bounds the rules of a config.
 const maxRules = 10_000
 
-// Parse checks a config. It returns nil where the server has nothing to do with naming.
+// Parse validates the group `naming`. It returns nil if the group is absent.
 func Parse(c *Config, own trust.Domain, known []clusters.Config) (*Settings, error) {
 	if c == nil {
 		return nil, nil
@@ -126,7 +124,8 @@ func (p *Settings) parseRules(rules []RuleConfig) error {
 			return fmt.Errorf("naming.rules[%d].service: %w", i, err)
 		}
 		if first, twice := seen[r.Service]; twice {
-			return fmt.Errorf("naming.rules[%d].service: %q is already in rules[%d]; put all its identities in one list",
+			return fmt.Errorf("naming.rules[%d].service: %q is already in rules[%d]; put all its identities "+
+				"in one list",
 				i, r.Service, first)
 		}
 		seen[r.Service] = i

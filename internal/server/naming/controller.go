@@ -23,25 +23,25 @@ import (
 	"github.com/chancery-project/chancery/trust/naming/kube"
 )
 
-// Env is what a Controller needs of its server.
+// Env holds the parts of a server that a Controller needs.
 type Env struct {
 	Document func() *document.Document // the newest one
 	Domain   trust.Domain
-	Aliases  []trust.Domain // trust domains that count as ours, by the config
+	Aliases  []trust.Domain // trustDomainAliases
 	ActorOf  access.ActorFunc
 	Note     access.NoteFunc
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer
 }
 
-// Controller keeps naming up to date and answers who may serve what. Nil where the config has no naming.
+// Controller keeps secure naming up to date. It is nil if naming is not configured.
 type Controller struct {
-	env     Env
-	engine  *naming.Engine
-	readers []reader
-	changed func(services ...string)
-	counted prometheus.Counter
-	word    atomic.Pointer[word]
+	env      Env
+	engine   *naming.Engine
+	readers  []reader
+	changed  func(services ...string)
+	counted  prometheus.Counter
+	snapshot atomic.Pointer[snapshot]
 }
 
 type reader struct {
@@ -50,7 +50,7 @@ type reader struct {
 	*kube.Reader
 }
 
-// Open makes a desk. It asks no API server anything before Run.
+// Open creates a Controller. It contacts no API server before Run.
 func (p *Settings) Open(env Env) (*Controller, error) {
 	if p == nil {
 		return nil, nil
@@ -58,9 +58,10 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 	d := &Controller{env: env, changed: func(...string) {}, counted: prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "chancery_naming_changes_total", Help: "Changes to the identities that may serve a service.",
 	})}
-	d.bring()
+	d.update()
 	c := naming.Config{
-		Naming: trust.NewNaming(), Rules: p.rules, RootNamespace: p.root, ClusterDomain: p.clusterDomain, Aliases: d.aliases, Revoked: d.revoked,
+		Naming: trust.NewNaming(), Rules: p.rules, RootNamespace: p.root, ClusterDomain: p.clusterDomain,
+		Aliases: d.aliases, Revoked: d.revoked,
 		Changed: func(services []string) {
 			d.counted.Add(float64(len(services)))
 			d.changed(services...)
@@ -78,7 +79,9 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 		if err != nil {
 			return nil, fmt.Errorf("naming.clusters[%d]: %w", i, err)
 		}
-		r, err := kube.New(kube.Config{REST: cfg, HTTP: client, Cluster: d.engine.Cluster(one.name), Logger: env.Logger.With("cluster", one.name)})
+		r, err := kube.New(kube.Config{
+			REST: cfg, HTTP: client, Cluster: d.engine.Cluster(one.name), Logger: env.Logger.With("cluster", one.name),
+		})
 		if err != nil {
 			return nil, fmt.Errorf("naming.clusters[%d]: %w", i, err)
 		}
@@ -88,14 +91,16 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 	return d, nil
 }
 
-// OnChange is told which services' lists have changed; without names, that all is known from now on. It is set before Run.
+// OnChange sets the function that receives changed services, or no names once everything has synced. Call it before
+// Run.
 func (d *Controller) OnChange(f func(services ...string)) {
 	if d != nil {
 		d.changed = f
 	}
 }
 
-// Source says who may serve a service, for agents; nil where the config has no naming.
+// Source returns the lookup that agents use. It is nil if naming is not configured: the server then sends nothing,
+// since another one may have the data.
 func (d *Controller) Source() func(service string) (ids []string, known bool) {
 	if d == nil {
 		return nil
@@ -110,7 +115,7 @@ func (d *Controller) Source() func(service string) (ids []string, known bool) {
 	}
 }
 
-// Run keeps naming up to date until ctx ends.
+// Run keeps naming up to date until ctx is canceled.
 func (d *Controller) Run(ctx context.Context) error {
 	if d == nil {
 		return nil
@@ -127,18 +132,18 @@ func (d *Controller) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// lookEvery is how soon naming follows the authority document.
-const lookEvery = time.Second
+// pollInterval is how often the authority document is checked.
+const pollInterval = time.Second
 
-// follow looks for what changes aliases and revocations: a new version of the document.
+// follow polls the document for changes to aliases and revocations.
 func (d *Controller) follow(ctx context.Context) error {
-	ticker := time.NewTicker(lookEvery)
+	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	var seen uint64
 	for {
 		if v := d.env.Document().Version; v != seen {
 			seen = v
-			if d.bring() { // each list is made anew: not for versions that say nothing of this
+			if d.update() { // recomputes every list, so skip unrelated versions
 				d.engine.Refresh()
 			}
 		}
@@ -150,17 +155,16 @@ func (d *Controller) follow(ctx context.Context) error {
 	}
 }
 
-// word is what one version of the document says.
-type word struct {
+// snapshot holds what naming needs from one version of the document.
+type snapshot struct {
 	aliases trust.Aliases
-	tainted bool              // an authority of ours is,
-	before  time.Time         // or all that was issued before some time is revoked, until then,
-	revoked map[trust.ID]bool // or these identities are
+	tainted bool              // a local authority is tainted
+	before  time.Time         // expiry of a revocation by issue time
+	revoked map[trust.ID]bool // revoked identities
 }
 
-// bring takes a new version of the document: which trust domains count as ours (its own, with its kin, and those of the config), and who has no
-// grace. It reports whether that is something else than before.
-func (d *Controller) bring() (news bool) {
+// update reads the aliases and revocations from a new version of the document, and reports whether they changed.
+func (d *Controller) update() (news bool) {
 	doc := d.env.Document()
 	others := slices.Clone(d.env.Aliases)
 	if b, err := doc.Bundle(d.env.Domain); err == nil {
@@ -169,7 +173,7 @@ func (d *Controller) bring() (news bool) {
 			others = append(others, k.Domain())
 		}
 	}
-	w := &word{revoked: map[trust.ID]bool{}}
+	w := &snapshot{revoked: map[trust.ID]bool{}}
 	var err error
 	if w.aliases, err = trust.NewAliases(d.env.Domain, others...); err != nil {
 		d.env.Logger.Error("secure naming is using only the trust domain from the config", "reason", err.Error())
@@ -181,19 +185,20 @@ func (d *Controller) bring() (news bool) {
 			w.take(&state.Revocations[i])
 		}
 	}
-	was := d.word.Swap(w)
+	was := d.snapshot.Swap(w)
 	return was == nil || !was.equal(w)
 }
 
-func (w *word) equal(o *word) bool {
-	return w.tainted == o.tainted && w.before.Equal(o.before) && maps.Equal(w.revoked, o.revoked) && slices.Equal(w.aliases.All(), o.aliases.All())
+func (w *snapshot) equal(o *snapshot) bool {
+	return w.tainted == o.tainted && w.before.Equal(o.before) && maps.Equal(w.revoked, o.revoked) &&
+		slices.Equal(w.aliases.All(), o.aliases.All())
 }
 
-// forever is when a revocation without an end ends.
+// forever is the expiry of a permanent revocation.
 var forever = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// take takes a revocation. One of a certificate or a node says nothing of an identity.
-func (w *word) take(r *document.Revocation) {
+// take adds a revocation. One by serial or node does not affect an identity.
+func (w *snapshot) take(r *document.Revocation) {
 	switch {
 	case r.SPIFFEID != "" && r.Restored == nil:
 		if id, err := trust.ParseID(r.SPIFFEID); err == nil {
@@ -212,19 +217,20 @@ func (w *word) take(r *document.Revocation) {
 	}
 }
 
-func (d *Controller) aliases(id trust.ID) []trust.ID { return d.word.Load().aliases.Equivalent(id) }
+func (d *Controller) aliases(id trust.ID) []trust.ID { return d.snapshot.Load().aliases.Equivalent(id) }
 
-// revoked reports whether an identity has no grace (decision D25): an authority of ours is tainted, so that anybody might be it; or it, or all that
-// was issued before some time, is revoked.
+// revoked reports whether an identity gets no grace period: a local authority is tainted, so that anyone could hold it,
+// or the identity or everything issued before some time is revoked.
 func (d *Controller) revoked(id trust.ID) bool {
-	w := d.word.Load()
+	w := d.snapshot.Load()
 	return w.aliases.Has(id.Domain()) && (w.tainted || w.revoked[id] || time.Now().Before(w.before))
 }
 
-// maxFormer bounds what is said of those who name a former trust domain.
+// maxFormer limits the uses that Former lists.
 const maxFormer = 20
 
-// Former returns who names identities of a trust domain in so many words, for a migration that leaves it. Accounts follow by themselves.
+// Former returns the objects and rules that name a trust domain literally, for a migration that leaves it. Service
+// accounts migrate automatically.
 func (d *Controller) Former(from trust.Domain) (uses []staged.Use) {
 	if d == nil {
 		return nil
@@ -240,16 +246,18 @@ func (d *Controller) Former(from trust.Domain) (uses []staged.Use) {
 	return uses
 }
 
-// maxPods bounds those that are told of.
+// maxPods limits the result of Pods.
 const maxPods = 20_000
 
-// Pods returns the pods that were read, the first of them where there are many, with their labels.
+// Pods returns up to maxPods watched pods, with their labels.
 func (d *Controller) Pods() (all []policy.Workload) {
 	if d == nil {
 		return nil
 	}
 	for _, p := range d.engine.Pods(maxPods) {
-		w := policy.Workload{Namespace: p.Namespace, ServiceAccount: p.Account, Name: p.Name, Labels: map[string]string{}}
+		w := policy.Workload{
+			Namespace: p.Namespace, ServiceAccount: p.Account, Name: p.Name, Labels: map[string]string{},
+		}
 		if p.Labels != "" {
 			for l := range strings.SplitSeq(string(p.Labels), ",") {
 				k, v, _ := strings.Cut(l, "=")
@@ -261,10 +269,10 @@ func (d *Controller) Pods() (all []policy.Workload) {
 	return all
 }
 
-// troubling is how long something cannot be read before that is trouble: an API server that starts anew is none.
-const troubling = time.Minute
+// failureGrace is how long a watch may fail before it is reported, to allow for an API server restart.
+const failureGrace = time.Minute
 
-// Trouble says what cannot be read for long, for people, and whether nothing is said of any service for that; empty if nothing is wrong.
+// Trouble describes lasting watch failures, if any, and reports whether naming has yet to sync.
 func (d *Controller) Trouble() (trouble string, unread bool) {
 	if d == nil {
 		return "", false
@@ -273,10 +281,10 @@ func (d *Controller) Trouble() (trouble string, unread bool) {
 	if unread = standing == trust.NamingUnread; unread {
 		return strings.Join(d.trouble(0), "; "), true
 	}
-	return strings.Join(d.trouble(troubling), "; "), false
+	return strings.Join(d.trouble(failureGrace), "; "), false
 }
 
-// trouble says what cannot be read now, and could not for so long, and what has not been read yet.
+// trouble lists the watches that have failed for at least long, or have not synced.
 func (d *Controller) trouble(long time.Duration) (all []string) {
 	for _, r := range d.readers {
 		trouble := r.Trouble(long)
@@ -292,7 +300,8 @@ func (d *Controller) trouble(long time.Duration) (all []string) {
 
 func (d *Controller) register() {
 	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
-		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, value))
+		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help,
+			ConstLabels: labels}, value))
 	}
 	d.env.Metrics.MustRegister(d.counted)
 	gauge("chancery_naming_services", "Services with secure naming data.", nil, func() float64 {

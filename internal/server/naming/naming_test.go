@@ -158,7 +158,7 @@ func TestOnlyNewsMakesListsAnew(t *testing.T) {
 		{"a tainted issuer", document.DomainState{Authorities: []document.Authority{{Kind: document.KindIssuer, Tainted: &now}}}, true},
 	} {
 		state(c.next)
-		if got := d.bring(); got != c.news {
+		if got := d.update(); got != c.news {
 			t.Errorf("%s: %t", c.name, got)
 		}
 	}

@@ -15,16 +15,16 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Bounds of answers.
+// Limits of responses.
 const (
 	maxListed   = 10_000
 	maxNamed    = 20
-	maxWords    = 300
-	maxExported = 48 << 20 // an answer of the admin API has room for it
+	maxMessage  = 300
+	maxExported = 48 << 20 // fits in an admin API response
 )
 
-// known says who asks, or why nobody is answered.
-func (d *Controller) known(ctx context.Context, what string) error {
+// admit checks that policies are enabled, then identifies and records the caller.
+func (d *Controller) admit(ctx context.Context, what string) error {
 	if d == nil {
 		return status.Error(codes.FailedPrecondition, "policies are not enabled: the server's config has no `policy`")
 	}
@@ -32,16 +32,21 @@ func (d *Controller) known(ctx context.Context, what string) error {
 }
 
 // ListPolicies implements chancery.v1.Admin.
-func (d *Controller) ListPolicies(ctx context.Context, q *chanceryv1.ListPoliciesRequest) (*chanceryv1.ListPoliciesResponse, error) {
-	if err := d.known(ctx, "policy status"); err != nil {
+func (d *Controller) ListPolicies(
+	ctx context.Context, q *chanceryv1.ListPoliciesRequest,
+) (*chanceryv1.ListPoliciesResponse, error) {
+	if err := d.admit(ctx, "policy status"); err != nil {
 		return nil, err
 	}
 	said := d.reports()
 	_, older := Older(said)
-	resp := &chanceryv1.ListPoliciesResponse{Trouble: append(d.trouble(0), older...), Generation: d.attacher.Generation()}
+	resp := &chanceryv1.ListPoliciesResponse{
+		Trouble: append(d.trouble(0), older...), Generation: d.attacher.Generation(),
+	}
 	reached := RolloutOf(said)
 	for _, s := range d.attacher.Statuses(d.env.Pods()) {
-		if q.GetNamespace() != "" && s.Ref.Namespace != q.GetNamespace() || q.GetName() != "" && s.Ref.Name != q.GetName() {
+		if q.GetNamespace() != "" && s.Ref.Namespace != q.GetNamespace() || q.GetName() != "" &&
+			s.Ref.Name != q.GetName() {
 			continue
 		}
 		if len(resp.Policies) == maxListed {
@@ -62,8 +67,10 @@ func (d *Controller) ListPolicies(ctx context.Context, q *chanceryv1.ListPolicie
 }
 
 // ExportPolicies implements chancery.v1.Admin.
-func (d *Controller) ExportPolicies(ctx context.Context, _ *chanceryv1.ExportPoliciesRequest) (*chanceryv1.ExportPoliciesResponse, error) {
-	if err := d.known(ctx, "policies exported"); err != nil {
+func (d *Controller) ExportPolicies(
+	ctx context.Context, _ *chanceryv1.ExportPoliciesRequest,
+) (*chanceryv1.ExportPoliciesResponse, error) {
+	if err := d.admit(ctx, "policies exported"); err != nil {
 		return nil, err
 	}
 	if d.unread() {
@@ -94,7 +101,7 @@ func (d *Controller) ExportPolicies(ctx context.Context, _ *chanceryv1.ExportPol
 	return resp, nil
 }
 
-// workloads returns those that agents ask for, and other pods.
+// workloads returns the workloads that agents subscribe to, and other known pods.
 func (d *Controller) workloads() []policy.Workload {
 	all := d.attacher.Workloads()
 	seen := map[string]bool{}
@@ -109,13 +116,15 @@ func (d *Controller) workloads() []policy.Workload {
 	return all
 }
 
-// Status says how the server stands with policies, for `chancery status`; nil without.
+// Status reports on policies for `chancery status`. It is nil if they are not configured.
 func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
 	if d == nil {
 		return nil
 	}
-	out := &chanceryv1.GetStatusResponse_Policies{Unread: d.unread(), WriteError: text.Shorten(d.unwritten(troubling), maxWords)}
-	long := troubling
+	out := &chanceryv1.GetStatusResponse_Policies{
+		Unread: d.unread(), WriteError: text.Shorten(d.unwritten(failureGrace), maxMessage),
+	}
+	long := failureGrace
 	if out.Unread {
 		long = 0
 	}
@@ -123,12 +132,13 @@ func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
 		if out.Error != "" {
 			out.Error += "; "
 		}
-		out.Error = text.Shorten(out.Error+t, 10*maxWords)
+		out.Error = text.Shorten(out.Error+t, 10*maxMessage)
 	}
 	n, invalid := d.intake.Counted()
 	out.Objects, out.Invalid = uint32(n), uint32(len(invalid))
 	for _, r := range invalid[:min(len(invalid), maxNamed)] {
-		out.InvalidNames = append(out.InvalidNames, text.Shorten(fmt.Sprintf("%s at %s: %s", r.Ref, r.Source, r.Errors[0]), maxWords))
+		out.InvalidNames = append(out.InvalidNames,
+			text.Shorten(fmt.Sprintf("%s at %s: %s", r.Ref, r.Source, r.Errors[0]), maxMessage))
 	}
 	said := d.reports()
 	out.Rejected, out.Rejections = Rejected(said)
@@ -138,7 +148,8 @@ func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
 
 func (d *Controller) register() {
 	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
-		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, value))
+		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help,
+			ConstLabels: labels}, value))
 	}
 	gauge("chancery_policy_objects", "Policy objects read from all sources.", nil, func() float64 {
 		n, _ := d.intake.Counted()

@@ -13,14 +13,14 @@ import (
 	"github.com/chancery-project/chancery/policy/istio/kube"
 )
 
-// kinds is how many kinds of objects there are; a cluster is read once each was.
+// kinds is the number of policy kinds. A cluster is synced once each has been listed.
 const kinds = 3
 
-// reader follows the objects of one cluster.
+// reader watches the policies of one cluster.
 type reader struct {
 	cluster
-	source string
-	desk   *Controller
+	source     string
+	controller *Controller
 	*kube.Reader
 
 	mu     sync.Mutex // guards what follows
@@ -28,7 +28,7 @@ type reader struct {
 	failed failure // writing statuses
 }
 
-// failure is what fails, and since when.
+// failure is an error and the time when it began.
 type failure struct {
 	err   error
 	since time.Time
@@ -43,47 +43,47 @@ func (f *failure) note(err error, now time.Time) (news bool) {
 	return news
 }
 
-// openClusters makes a reader for each cluster. None is asked anything.
+// openClusters creates a reader for each cluster, without contacting any.
 func (d *Controller) openClusters() error {
-	for i, c := range d.place.clusters {
+	for i, c := range d.settings.clusters {
 		cfg, client, err := Connect(c.kubeconfig)
 		if err != nil {
 			return fmt.Errorf("policy.clusters[%d]: %w", i, err)
 		}
-		r := &reader{cluster: c, source: sourceOf(c.name), desk: d, read: map[string]bool{}}
+		r := &reader{cluster: c, source: sourceOf(c.name), controller: d, read: map[string]bool{}}
 		r.Reader, err = kube.New(kube.Config{
 			REST: cfg, HTTP: client, Source: r.source, Options: d.parse, Logger: d.env.Logger.With("cluster", c.name),
 			Put:  func(o kube.Read) { d.intake.Put(r.source, ReadObjects{Object: o.Object, JSON: o.JSON}) },
 			Drop: func(ref policy.Ref) { d.intake.Drop(r.source, ref) }, Replace: r.replace,
-			Tell: d.book.Tell(c.name),
+			Tell: d.revisions.Tell(c.name),
 		})
 		if err != nil {
 			return fmt.Errorf("policy.clusters[%d]: %w", i, err)
 		}
 		d.readers = append(d.readers, r)
-		d.book.Follow(c.name, r.Failing)
+		d.revisions.Follow(c.name, r.Failing)
 	}
 	return nil
 }
 
-// replace takes all objects of a kind. Once each kind was read, it is known what the cluster has.
+// replace replaces all objects of a kind, and marks the cluster as ready once every kind has been listed.
 func (r *reader) replace(kind string, all []kube.Read) {
 	objects := make([]ReadObjects, 0, len(all))
 	for _, o := range all {
 		objects = append(objects, ReadObjects{Object: o.Object, JSON: o.JSON})
 	}
-	r.desk.intake.Replace(r.source, kind, objects)
+	r.controller.intake.Replace(r.source, kind, objects)
 	r.mu.Lock()
 	r.read[kind] = true
-	whole := len(r.read) == kinds
+	synced := len(r.read) == kinds
 	r.mu.Unlock()
-	if whole {
-		r.desk.attacher.Ready(r.source)
+	if synced {
+		r.controller.attacher.Ready(r.source)
 	}
 }
 
-// whole reports whether each kind was read once.
-func (r *reader) whole() bool {
+// synced reports whether every kind has been listed.
+func (r *reader) synced() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.read) == kinds
@@ -98,13 +98,13 @@ func (r *reader) run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// Statuses are written when something has become of objects, and again after a while: others may have changed them.
+// Statuses are written after a change, and periodically in case another writer has changed them.
 const (
 	writeEvery = 2 * time.Second
 	writeAgain = time.Minute
 )
 
-// write writes what became of objects into their statuses, while this server has the lease.
+// write keeps the objects' statuses current while this server is the leader.
 func (r *reader) write(ctx context.Context) {
 	tick := time.NewTicker(writeEvery)
 	defer tick.Stop()
@@ -116,12 +116,12 @@ func (r *reader) write(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		if !r.desk.env.Drives() || !r.whole() {
+		if !r.controller.env.Drives() || !r.synced() {
 			r.note(nil)
 			continue
 		}
-		if now := r.desk.state(); now != seen || time.Since(last) > writeAgain {
-			err := r.Write(ctx, func() []kube.Outcome { return r.desk.outcomes(r.source) })
+		if now := r.controller.state(); now != seen || time.Since(last) > writeAgain {
+			err := r.Write(ctx, func() []kube.Outcome { return r.controller.outcomes(r.source) })
 			if ctx.Err() != nil {
 				return
 			}
@@ -136,11 +136,11 @@ func (r *reader) note(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.failed.note(err, time.Now()) && err != nil {
-		r.desk.env.Logger.Warn("cannot write policy statuses; retrying", "cluster", r.name, "reason", err.Error())
+		r.controller.env.Logger.Warn("cannot write policy statuses; retrying", "cluster", r.name, "reason", err.Error())
 	}
 }
 
-// unwritten says why statuses are not written for long; empty if they are.
+// unwritten returns the error of status writes that have failed for at least long, or "".
 func (r *reader) unwritten(long time.Duration) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -150,16 +150,16 @@ func (r *reader) unwritten(long time.Duration) string {
 	return fmt.Sprintf("cluster %s: %v", r.name, r.failed.err)
 }
 
-// trouble says what cannot be read, and could not for so long, and what was not read yet.
+// trouble lists the watches that have failed for at least long, or have not synced.
 func (r *reader) trouble(long time.Duration) []string {
 	all := r.Trouble(long)
-	if len(all) == 0 && !r.whole() {
+	if len(all) == 0 && !r.synced() {
 		all = append(all, r.source+": not synced yet")
 	}
 	return all
 }
 
-// state changes with what becomes of objects.
+// state returns a value that changes when any status would.
 func (d *Controller) state() string {
 	took, rejected := uint64(0), 0
 	all := d.reports()
@@ -172,7 +172,7 @@ func (d *Controller) state() string {
 	return fmt.Sprint(d.attacher.Generation(), len(all), took, rejected)
 }
 
-// outcomes says what became of the objects of a source.
+// outcomes returns the statuses of a source's objects.
 func (d *Controller) outcomes(source string) (all []kube.Outcome) {
 	reached := RolloutOf(d.reports())
 	for _, s := range d.attacher.Statuses(d.env.Pods()) {
@@ -183,7 +183,7 @@ func (d *Controller) outcomes(source string) (all []kube.Outcome) {
 		if r := reached[s.Ref]; r != nil {
 			o.Took, o.Of = int(r.Acknowledged), int(r.Agents)
 			for _, j := range r.Rejections {
-				o.Rejections = append(o.Rejections, text.Shorten(j.GetResource()+": "+j.GetWhy(), maxWords))
+				o.Rejections = append(o.Rejections, text.Shorten(j.GetResource()+": "+j.GetWhy(), maxMessage))
 			}
 		}
 		all = append(all, o)

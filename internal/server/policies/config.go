@@ -126,7 +126,7 @@ func (c *Config) Paths() (all []*string) {
 	return append(all, &c.MeshConfig, &c.JWKS.Roots)
 }
 
-// Read are the files that are read, for the check that no file is two things.
+// Read returns the input files, for the check that no path has two uses.
 func (c *Config) Read() (all []process.File) {
 	if c == nil {
 		return nil
@@ -134,7 +134,9 @@ func (c *Config) Read() (all []process.File) {
 	for i, path := range c.Files {
 		all = append(all, process.File{Field: fmt.Sprintf("policy.files[%d]", i), Path: path})
 	}
-	return append(all, process.File{Field: "policy.meshConfig", Path: c.MeshConfig}, process.File{Field: "policy.jwks.roots", Path: c.JWKS.Roots})
+	return append(all, process.File{Field: "policy.meshConfig", Path: c.MeshConfig}, process.File{
+		Field: "policy.jwks.roots", Path: c.JWKS.Roots,
+	})
 }
 
 // Bounds of a config.
@@ -144,29 +146,30 @@ const (
 	maxNetworks  = 100
 )
 
-// Settings is a Config that was checked.
+// Settings is a validated Config.
 type Settings struct {
 	config    Config
 	clusters  []cluster
-	mesh      policy.Mesh // as far as the config says itself
+	mesh      policy.Mesh // only what the config sets
 	networks  []netip.Prefix
 	webhook   *WebhookConfig // with defaults
 	webhookOf int            // index of clusters
 }
 
-// cluster is one that is followed.
+// cluster is a watched cluster.
 type cluster struct {
 	name, kubeconfig string // no kubeconfig: inCluster
 	status           bool
 }
 
-// Parse checks a config. It returns nil where the server has nothing to do with policies.
+// Parse validates the group `policy`. It returns nil if the group is absent.
 func Parse(c *Config, known *clusters.Clusters) (*Settings, error) {
 	if c == nil {
 		return nil, nil
 	}
 	p := &Settings{config: *c}
-	for _, check := range []func() error{p.checkSources, p.checkMesh, p.checkProviders, p.checkKeys, func() error { return p.checkClusters(known) }, p.checkWebhook} {
+	for _, check := range []func() error{p.checkSources, p.checkMesh, p.checkProviders, p.checkKeys,
+		func() error { return p.checkClusters(known) }, p.checkWebhook} {
 		if err := check(); err != nil {
 			return nil, fmt.Errorf("policy%w", err)
 		}
@@ -204,7 +207,10 @@ func (p *Settings) checkMesh() error {
 	if c.RootNamespace != "" && !isNamespace(c.RootNamespace) {
 		return fmt.Errorf(".rootNamespace: %.80q is not a valid namespace name", c.RootNamespace)
 	}
-	p.mesh = policy.Mesh{RootNamespace: c.RootNamespace, SeveralProviders: c.SeveralProviders, Paths: policy.PathNormalization(c.PathNormalization), Compat: c.Compat}
+	p.mesh = policy.Mesh{
+		RootNamespace: c.RootNamespace, SeveralProviders: c.SeveralProviders,
+		Paths: policy.PathNormalization(c.PathNormalization), Compat: c.Compat,
+	}
 	all := []policy.PathNormalization{"", policy.PathNone, policy.PathBase, policy.PathMerge, policy.PathDecodeMerge}
 	if !slices.Contains(all, p.mesh.Paths) {
 		return fmt.Errorf(".pathNormalization: %.80q must be one of %s, %s, %s or %s",
@@ -237,9 +243,12 @@ func (p *Settings) checkProviders() error {
 
 func parseProvider(c *ProviderConfig) (policy.Provider, error) {
 	out := policy.Provider{
-		Type: c.Type, Service: c.Service, Port: uint16(c.Port), FailOpen: c.FailOpen, StatusOnError: c.StatusOnError, MaxBodyBytes: c.MaxBodyBytes, PartialBody: c.PartialBody,
-		PackAsBytes: c.PackAsBytes, PathPrefix: c.PathPrefix, IncludeRequestHeaders: c.IncludeRequestHeaders, IncludeAdditionalHeaders: c.IncludeAdditionalHeaders,
-		HeadersToUpstreamOnAllow: c.HeadersToUpstreamOnAllow, HeadersToDownstreamOnAllow: c.HeadersToDownstreamOnAllow, HeadersToDownstreamOnDeny: c.HeadersToDownstreamOnDeny,
+		Type: c.Type, Service: c.Service, Port: uint16(c.Port), FailOpen: c.FailOpen, StatusOnError: c.StatusOnError,
+		MaxBodyBytes: c.MaxBodyBytes, PartialBody: c.PartialBody,
+		PackAsBytes: c.PackAsBytes, PathPrefix: c.PathPrefix, IncludeRequestHeaders: c.IncludeRequestHeaders,
+		IncludeAdditionalHeaders: c.IncludeAdditionalHeaders,
+		HeadersToUpstreamOnAllow: c.HeadersToUpstreamOnAllow, HeadersToDownstreamOnAllow: c.HeadersToDownstreamOnAllow,
+		HeadersToDownstreamOnDeny: c.HeadersToDownstreamOnDeny,
 	}
 	if c.Name == "" || len(c.Name) > 253 {
 		return out, errors.New("name: must be the name that policies use for the provider, at most 253 bytes")
@@ -248,7 +257,8 @@ func parseProvider(c *ProviderConfig) (policy.Provider, error) {
 	if out.Timeout, err = process.Duration("timeout", c.Timeout); err != nil {
 		return out, err
 	}
-	http := c.PathPrefix != "" || len(c.IncludeRequestHeaders)+len(c.IncludeAdditionalHeaders)+len(c.HeadersToUpstreamOnAllow)+len(c.HeadersToDownstreamOnAllow)+
+	http := c.PathPrefix != "" || len(c.IncludeRequestHeaders)+len(c.IncludeAdditionalHeaders)+
+		len(c.HeadersToUpstreamOnAllow)+len(c.HeadersToDownstreamOnAllow)+
 		len(c.HeadersToDownstreamOnDeny) > 0
 	ns, host, named := strings.Cut(c.Service, "/")
 	if !named {

@@ -22,56 +22,58 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Env is what a Controller needs of its server.
+// Env holds the parts of a server that a Controller needs.
 type Env struct {
 	Document func() *document.Document // the newest one
 	Domain   trust.Domain
-	Aliases  []trust.Domain // trust domains that count as ours, by the config
-	Foreign  []trust.Domain // that are federated, by the config
+	Aliases  []trust.Domain // trustDomainAliases
+	Foreign  []trust.Domain // federated trust domains in the config
 	ActorOf  access.ActorFunc
 	Note     access.NoteFunc
-	Pods     func() []policy.Workload // that are known, besides those that agents ask for
-	KeysFile string                   // where fetched keys are kept over restarts,
-	GoodFile string                   // and the last good states of objects
-	Drives   func() bool              // this server has the lease
+	Pods     func() []policy.Workload // known pods, besides subscribed workloads
+	KeysFile string                   // JWKS cache
+	GoodFile string                   // last valid version of each object
+	Drives   func() bool              // whether this server is the leader
 	Own      func() *trust.Identity
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer
 }
 
-// Controller keeps policies up to date and answers what became of them. Nil where the config has none.
+// Controller keeps policies up to date and reports their status. It is nil if policies are not configured.
 type Controller struct {
-	denied   []policy.Value // see denyRevoked
-	env      Env
-	place    *Settings
-	attacher *attach.Attacher
-	fetcher  *fetch.Fetcher
-	intake   *Intake
-	files    *Watcher // nil without
-	meshFile *Watcher // nil without
-	parse    istio.Options
-	texts    map[string][]ReadObjects // of files, by path; of the goroutine of files
-	readers  []*reader
-	book     Readings
-	reports  func() []agents.PolicyReport
-	hook     *webhook // nil without
-	mesh     meshes
-	twice    atomic.Pointer[[]string] // objects of files that are there twice
-	stored   string                   // keys, as they are in their file
-	good     LastGood
+	denied     []policy.Value // see denyRevoked
+	env        Env
+	settings   *Settings
+	attacher   *attach.Attacher
+	fetcher    *fetch.Fetcher
+	intake     *Intake
+	files      *Watcher // may be nil
+	meshFile   *Watcher // may be nil
+	parse      istio.Options
+	texts      map[string][]ReadObjects // by path; owned by followFiles
+	readers    []*reader
+	revisions  Readings
+	reports    func() []agents.PolicyReport
+	hook       *webhook // may be nil
+	mesh       meshes
+	duplicates atomic.Pointer[[]string] // objects that files define twice
+	stored     string                   // contents of the JWKS cache file
+	good       LastGood
 }
 
-// sourceFiles is the source of what lies in files. A cluster's is its name with a word before it, so that none can be the same.
+// sourceFiles names the file source. Cluster sources have a prefix, so they cannot collide with it.
 const sourceFiles = "files"
 
 func sourceOf(cluster string) string { return "cluster " + cluster }
 
-// Open makes a desk. It asks no API server anything before Run.
+// Open creates a Controller. It contacts no API server before Run.
 func (p *Settings) Open(env Env) (*Controller, error) {
 	if p == nil {
 		return nil, nil
 	}
-	d := &Controller{env: env, place: p, texts: map[string][]ReadObjects{}, reports: func() []agents.PolicyReport { return nil }}
+	d := &Controller{
+		env: env, settings: p, texts: map[string][]ReadObjects{}, reports: func() []agents.PolicyReport { return nil },
+	}
 	if err := d.openMesh(); err != nil {
 		return nil, err
 	}
@@ -102,15 +104,17 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 	return d, nil
 }
 
-// Follow says what counts for a workload, for agents; empty where the config has no policies.
+// Follow returns the source from which agents get a workload's policies. It is zero if policies are not configured.
 func (d *Controller) Follow() agents.PolicySource {
 	if d == nil {
 		return agents.PolicySource{}
 	}
-	return agents.PolicySource{Follow: func(w policy.Workload) agents.PolicySubscription { return d.attacher.Follow(w) }, At: d.book.At}
+	return agents.PolicySource{
+		Follow: func(w policy.Workload) agents.PolicySubscription { return d.attacher.Follow(w) }, At: d.revisions.At,
+	}
 }
 
-// Reported says what agents say of their policies. It is set before Run.
+// Reported sets the source of the agents' policy reports. Call it before Run.
 func (d *Controller) Reported(reports func() []agents.PolicyReport) {
 	if d != nil {
 		d.reports = reports
@@ -125,7 +129,7 @@ func (d *Controller) Former(from trust.Domain) []staged.Use {
 	return FormerUses(d.intake.Objects(), from)
 }
 
-// Run keeps policies up to date until ctx ends.
+// Run keeps policies up to date until ctx is canceled.
 func (d *Controller) Run(ctx context.Context) error {
 	if d == nil {
 		return nil
@@ -145,10 +149,10 @@ func (d *Controller) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// troubling is how long something cannot be read before that is trouble: an API server that starts anew is none.
-const troubling = time.Minute
+// failureGrace is how long a read may fail before it is reported, to allow for an API server restart.
+const failureGrace = time.Minute
 
-// trouble says what cannot be read now, and could not for so long, and what has not been read yet.
+// trouble lists the sources that have failed for at least long, or have not synced.
 func (d *Controller) trouble(long time.Duration) (all []string) {
 	if d.files != nil {
 		all = append(all, d.files.Trouble(long)...)
@@ -156,8 +160,8 @@ func (d *Controller) trouble(long time.Duration) (all []string) {
 			all = append(all, "files: not synced yet")
 		}
 	}
-	if twice := d.twice.Load(); twice != nil {
-		all = append(all, *twice...)
+	if duplicates := d.duplicates.Load(); duplicates != nil {
+		all = append(all, *duplicates...)
 	}
 	if d.meshFile != nil {
 		all = append(all, d.meshFile.Trouble(long)...)
@@ -182,7 +186,7 @@ func (d *Controller) trouble(long time.Duration) (all []string) {
 	return all
 }
 
-// unread reports whether agents are told nothing yet.
+// unread reports whether agents get no policies yet.
 func (d *Controller) unread() bool {
 	return !d.attacher.Known()
 }

@@ -1,6 +1,6 @@
-// Package policies owns the group `policy` of a server's config, and what the server does about policies: where their objects are read, what agents
-// are told of them, what admins are shown, and what a migration has to know of them.
+// Package policies reads policies from files and clusters, supplies them to agents, writes their statuses, and serves
+// the admission webhook and the policy admin RPCs.
 //
-// It refuses to read anything where the config does not ask for it, to tell agents anything before each source was read once (decision D26), and to
-// decide what an object means: package policy and those below it do.
+// Agents get nothing until every source has synced, because a partial set could lack a denial. Package policy decides
+// what an object means.
 package policies

@@ -18,44 +18,40 @@ import (
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
-// This file follows files, and those in folders, by what they hold: each is told when it is first read, when it changes, and when it
-// is gone.
-//
-// It polls: Kubernetes swaps whole folders behind symlinks, and a poll sees every way to change a file. It refuses to take what cannot be read, or
-// what its reader does not take, for something that is gone: what was told of it last stands, and Trouble says so.
-
 const (
 	pollEvery = time.Second
-	// rereadEvery is how often a file is read though nothing about it seems to have changed: some file systems keep time coarsely.
+	// rereadEvery is how often an apparently unchanged file is reread, because some file systems have coarse
+	// timestamps.
 	rereadEvery = 30 * time.Second
 	maxFile     = 8 << 20
-	maxFiles    = yamldoc.MaxFiles // of all paths
-	maxBytes    = 64 << 20         // of all files
+	maxFiles    = yamldoc.MaxFiles // over all paths
+	maxBytes    = 64 << 20         // over all files
 )
 
-// FilesConfig says what is followed, and who is told.
+// FilesConfig configures a Watcher.
 type FilesConfig struct {
-	// Paths are files, and folders of which the files count that documents.Files lists.
+	// Paths are files, and directories that are searched with yamldoc.Files.
 	Paths []string
-	// Take is told of a file's content. Its error says why it is not taken; what was taken before of this file stands then.
+	// Take receives a file's contents. If it fails, the file's previous contents stay in effect.
 	Take func(file string, data []byte) error
-	// Gone is told of a file that was taken and is in its folder no more.
+	// Gone is called when a loaded file has left its directory.
 	Gone   func(file string)
 	Logger *slog.Logger
 }
 
-// Watcher follows files.
+// Watcher reports new, changed and removed files. It polls, which also sees Kubernetes' symlink swaps. An unreadable or
+// rejected file does not count as removed: its last contents stay in effect, and Trouble reports it.
 type Watcher struct {
 	config FilesConfig
-	look   sync.Mutex // held while files are read and told
+	look   sync.Mutex // held while files are read and reported
 
 	mu      sync.Mutex // guards what follows
 	files   map[string]*file
 	trouble map[string]*trouble // by path
-	whole   bool                // each has been taken once, all in one look
+	synced  bool                // every file was loaded in one poll
 }
 
-// file is one that was read.
+// file is a file that has been read.
 type file struct {
 	path    string // of Config.Paths
 	print   fingerprint
@@ -63,7 +59,7 @@ type file struct {
 	sum     [sha256.Size]byte
 	size    int64
 	taken   bool  // at least once
-	refused error // what Take said of this content
+	refused error // Take's result for these contents
 }
 
 // fingerprint changes with most changes of a file.
@@ -83,7 +79,7 @@ func NewWatcher(c FilesConfig) *Watcher {
 	return &Watcher{config: c, files: map[string]*file{}, trouble: map[string]*trouble{}}
 }
 
-// Run looks each second until ctx ends.
+// Run polls every second until ctx is canceled.
 func (w *Watcher) Run(ctx context.Context) error {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
@@ -97,14 +93,14 @@ func (w *Watcher) Run(ctx context.Context) error {
 	}
 }
 
-// Whole reports whether each file was taken once, so that it is known what there is.
+// Whole reports whether every file has been loaded once.
 func (w *Watcher) Whole() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.whole
+	return w.synced
 }
 
-// Trouble says of what cannot be read or taken, and could not for so long, why.
+// Trouble returns the errors of the files that have failed to load for at least long.
 func (w *Watcher) Trouble(long time.Duration) (all []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -116,7 +112,7 @@ func (w *Watcher) Trouble(long time.Duration) (all []string) {
 	return all
 }
 
-// Look reads what has changed and tells it. It reports whether anything was told.
+// Look polls once, and reports whether it passed on any change.
 func (w *Watcher) Look() (told bool) {
 	w.look.Lock()
 	defer w.look.Unlock()
@@ -130,7 +126,7 @@ func (w *Watcher) Look() (told bool) {
 		}
 		bytes += f.size
 	}
-	whole := len(bad) == 0
+	synced := len(bad) == 0
 	for _, name := range slices.Sorted(maps.Keys(found)) {
 		f := w.files[name]
 		if f == nil {
@@ -141,18 +137,18 @@ func (w *Watcher) Look() (told bool) {
 		bytes += f.size - before
 		told = told || news
 		w.note(name, err)
-		whole = whole && f.taken
+		synced = synced && f.taken
 		w.mu.Lock()
 		w.files[name] = f
 		w.mu.Unlock()
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.whole = w.whole || whole
+	w.synced = w.synced || synced
 	return told
 }
 
-// list returns the files that there are, each with the path of the config that it is of, and the paths of which it is not known.
+// list returns the existing files, each with its configured path, and the paths that could not be listed.
 func (w *Watcher) list() (found map[string]string, bad map[string]bool) {
 	found, bad = map[string]string{}, map[string]bool{}
 	for _, path := range w.config.Paths {
@@ -160,7 +156,7 @@ func (w *Watcher) list() (found map[string]string, bad map[string]bool) {
 		if err == nil && len(found)+len(names) > maxFiles {
 			err = fmt.Errorf("%s: its files bring the total above %d; put several objects in one file", path, maxFiles)
 		}
-		if err != nil || !slices.Contains(names, path) { // whether a file is well, reading it shows
+		if err != nil || !slices.Contains(names, path) { // reading the file reveals any error
 			w.note(path, err)
 		}
 		if err != nil {
@@ -176,7 +172,7 @@ func (w *Watcher) list() (found map[string]string, bad map[string]bool) {
 	return found, bad
 }
 
-// read reads a file if it seems to be another than before, and tells it if it is.
+// read reads a file that may have changed, and passes it on if it has.
 func (w *Watcher) read(name string, f *file, room int64) (told bool, err error) {
 	info, err := os.Stat(name)
 	if err != nil {
@@ -230,7 +226,7 @@ func content(name string, most int64) ([]byte, error) {
 	return data, err
 }
 
-// note takes over what is wrong with a path, and logs what is new of that.
+// note records the error of a path, and logs changes.
 func (w *Watcher) note(path string, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -247,18 +243,18 @@ func (w *Watcher) note(path string, err error) {
 		return
 	}
 	if err != nil {
-		w.config.Logger.Warn(w.meaning(path), "file", path, "reason", err.Error())
+		w.config.Logger.Warn(w.failureMessage(path), "file", path, "reason", err.Error())
 	}
 }
 
-// meaning says what it means that a path cannot be taken. The lock is held.
-func (w *Watcher) meaning(path string) string {
+// failureMessage describes the effect of a path that fails to load. The caller holds the lock.
+func (w *Watcher) failureMessage(path string) string {
 	for name, f := range w.files {
 		if (name == path || f.path == path) && f.taken {
 			return "cannot load policy file; its last good version stays in effect"
 		}
 	}
-	if w.whole {
+	if w.synced {
 		return "cannot load policy file; ignoring it"
 	}
 	return "cannot load policy file at startup; no policy file takes effect until it is fixed or removed"

@@ -13,43 +13,39 @@ import (
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
 )
 
-// This file owns the way of policies from their sources to the attacher: it puts the keys of tokens into them as these are fetched, and keeps
-// what each object said for those who want all.
-//
-// It refuses to judge: what is not valid is passed on as that. It reads nothing.
-
-// ReadObjects is an object as a source has it now.
+// ReadObjects is the current version of one object in a source.
 type ReadObjects struct {
 	policy.Object
-	JSON []byte // as Istio has it
+	JSON []byte // in Istio's format
 }
 
-// Intake takes objects from their sources to the attacher. Its methods are safe for concurrent use.
+// Intake passes objects, including invalid ones, from their sources to the attacher. It adds JWT keys as they are
+// fetched, and keeps each object's JSON for export. Its methods are safe for concurrent use.
 type Intake struct {
 	attacher *attach.Attacher
 	fetcher  *fetch.Fetcher
 
-	mu      sync.Mutex // guards all below; held while the attacher is told, so that it hears all in order
+	mu      sync.Mutex // guards the rest; held while calling the attacher, to keep updates in order
 	objects map[string]map[policy.Ref]*kept
-	changed chan struct{} // closed with the next change
+	changed chan struct{} // closed at the next change
 }
 
 // kept is one object of a source.
 type kept struct {
-	now   ReadObjects
-	raw   []byte // of the newest that was valid; of the newest, if none was
-	whole bool   // raw was valid
-	// good is the newest RequestAuthentication that was valid, filled what the attacher was told of it.
+	now    ReadObjects
+	raw    []byte // of the last valid version, or else of the latest
+	synced bool   // raw was valid
+	// good is the last valid RequestAuthentication.
 	good, filled *policy.RequestAuthentication
-	problems     []policy.Problem // with its keys, as the attacher was told
+	problems     []policy.Problem // good with its keys, as passed to the attacher
 }
 
-// NewIntake returns an intake that has taken nothing.
+// NewIntake returns an empty Intake.
 func NewIntake(a *attach.Attacher, f *fetch.Fetcher) *Intake {
 	return &Intake{attacher: a, fetcher: f, objects: map[string]map[policy.Ref]*kept{}, changed: make(chan struct{})}
 }
 
-// Put takes an object, or its new version.
+// Put adds or updates an object.
 func (in *Intake) Put(source string, r ReadObjects) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -61,7 +57,7 @@ func (in *Intake) Put(source string, r ReadObjects) {
 	in.touched()
 }
 
-// Drop takes that an object is gone.
+// Drop removes an object.
 func (in *Intake) Drop(source string, ref policy.Ref) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -73,7 +69,7 @@ func (in *Intake) Drop(source string, ref policy.Ref) {
 	in.touched()
 }
 
-// Replace takes all objects of a source, or of one kind where a source has it apart.
+// Replace replaces all objects of a source, or only those of kind if it is not empty.
 func (in *Intake) Replace(source string, kind string, all []ReadObjects) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -101,7 +97,7 @@ func (in *Intake) Replace(source string, kind string, all []ReadObjects) {
 		put = append(put, in.filled(k))
 	}
 	in.touched()
-	in.attacher.Change(source, put, gone) // at one stroke: of a denial that is replaced by another one, one always counts
+	in.attacher.Change(source, put, gone) // atomically, so that there is no gap when one denial replaces another
 }
 
 func (r *ReadObjects) same(o *ReadObjects) bool {
@@ -115,22 +111,22 @@ func (in *Intake) source(name string) map[policy.Ref]*kept {
 	return in.objects[name]
 }
 
-// keep returns an object with what is kept of its former states. Caller holds mu.
+// keep merges an object with its last valid version. The caller holds mu.
 func (in *Intake) keep(source string, r ReadObjects) *kept {
-	k := &kept{now: r, raw: r.JSON, whole: len(r.Errors) == 0, good: r.Request}
+	k := &kept{now: r, raw: r.JSON, synced: len(r.Errors) == 0, good: r.Request}
 	if was := in.source(source)[r.Ref]; was != nil {
 		k.filled = was.filled
-		if !k.whole {
+		if !k.synced {
 			k.good = was.good
 		}
-		if !k.whole && was.whole {
-			k.raw, k.whole = was.raw, true
+		if !k.synced && was.synced {
+			k.raw, k.synced = was.raw, true
 		}
 	}
 	return k
 }
 
-// want tells the fetcher whose keys are wanted. Caller holds mu.
+// want tells the fetcher which keys are needed. The caller holds mu.
 func (in *Intake) want() {
 	var all []*policy.RequestAuthentication
 	for _, objects := range in.objects {
@@ -143,7 +139,7 @@ func (in *Intake) want() {
 	in.fetcher.Want(all)
 }
 
-// filled returns an object as the attacher is told of it. Caller holds mu.
+// filled returns an object with its JWT keys. The caller holds mu.
 func (in *Intake) filled(k *kept) policy.Object {
 	o := k.now.Object
 	if o.Request != nil {
@@ -155,7 +151,7 @@ func (in *Intake) filled(k *kept) policy.Object {
 	return o
 }
 
-// Refill tells the attacher of the objects whose keys have changed, or what is wrong with these.
+// Refill updates the attacher for objects whose keys or fetch errors have changed.
 func (in *Intake) Refill() {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -166,13 +162,15 @@ func (in *Intake) Refill() {
 				continue
 			}
 			next := in.fetcher.Fill(k.good)
-			if sameKeys(next, k.filled) && (k.now.Request == nil || slices.Equal(in.fetcher.Problems(k.now.Request), k.problems)) {
+			if sameKeys(next, k.filled) && (k.now.Request == nil ||
+				slices.Equal(in.fetcher.Problems(k.now.Request), k.problems)) {
 				continue
 			}
 			k.filled = next
-			if k.now.Request == nil { // not valid now: its last good state counts, and gets the new keys
+			if k.now.Request == nil { // invalid now: the last valid version gets the new keys
 				good := k.now.Object
-				good.Request, good.Target, good.Errors = next, next.Target, nil // not where the invalid one would be
+				// not the location of the invalid version
+				good.Request, good.Target, good.Errors = next, next.Target, nil
 				put = append(put, good)
 			}
 			put = append(put, in.filled(k))
@@ -182,10 +180,11 @@ func (in *Intake) Refill() {
 }
 
 func sameKeys(a, b *policy.RequestAuthentication) bool {
-	return a == b || a != nil && b != nil && slices.EqualFunc(a.Rules, b.Rules, func(x, y policy.JWTRule) bool { return x.JWKS == y.JWKS })
+	return a == b || a != nil && b != nil && slices.EqualFunc(a.Rules, b.Rules,
+		func(x, y policy.JWTRule) bool { return x.JWKS == y.JWKS })
 }
 
-// Counted is how many objects there are, and those that are not valid, by name.
+// Counted returns the number of objects, and the invalid ones sorted by name.
 func (in *Intake) Counted() (n int, invalid []ReadObjects) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -201,20 +200,21 @@ func (in *Intake) Counted() (n int, invalid []ReadObjects) {
 	return n, invalid
 }
 
-// Raw returns each object as JSON, the last state that was valid where the newest is not, by name.
+// Raw returns the last valid JSON of each object, sorted by name.
 func (in *Intake) Raw() (all [][]byte) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for _, source := range slices.Sorted(maps.Keys(in.objects)) {
 		objects := in.objects[source]
-		for _, ref := range slices.SortedFunc(maps.Keys(objects), func(a, b policy.Ref) int { return cmp.Compare(a.String(), b.String()) }) {
+		for _, ref := range slices.SortedFunc(maps.Keys(objects),
+			func(a, b policy.Ref) int { return cmp.Compare(a.String(), b.String()) }) {
 			all = append(all, objects[ref].raw)
 		}
 	}
 	return all
 }
 
-// Objects returns each object as it counts.
+// Objects returns the version of each object that is in effect.
 func (in *Intake) Objects() (all []policy.Object) {
 	in.mu.Lock()
 	defer in.mu.Unlock()

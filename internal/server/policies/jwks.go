@@ -14,14 +14,17 @@ import (
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
 )
 
-// maxKeys bounds the file of fetched keys.
+// maxKeys limits the size of the JWKS cache file.
 const maxKeys = 64 << 20
 
-// openKeys makes what fetches the keys of tokens. What was fetched before the last stop counts until there is something newer: agents that had
-// those keys should not be told that there are none.
+// openKeys creates the JWKS fetcher. Cached keys apply until newer ones are fetched, so that a restart does not take
+// keys away from agents.
 func (d *Controller) openKeys() error {
-	c := fetch.Config{AllowHTTP: d.place.config.JWKS.AllowHTTP, AllowAddresses: d.place.networks, Logger: d.env.Logger, Metrics: d.env.Metrics}
-	if file := d.place.config.JWKS.Roots; file != "" {
+	c := fetch.Config{
+		AllowHTTP: d.settings.config.JWKS.AllowHTTP, AllowAddresses: d.settings.networks, Logger: d.env.Logger,
+		Metrics: d.env.Metrics,
+	}
+	if file := d.settings.config.JWKS.Roots; file != "" {
 		data, err := os.ReadFile(file)
 		if err != nil {
 			return fmt.Errorf("policy.jwks.roots: %w", err)
@@ -45,13 +48,13 @@ func (d *Controller) openKeys() error {
 	return nil
 }
 
-// New keys are told and stored this far apart; what could not be stored is stored later.
+// Delays between key updates, and before a failed write is retried.
 const (
 	keysPause = 100 * time.Millisecond
 	keysAgain = time.Minute
 )
 
-// followKeys has agents told of new keys, and keeps them over restarts.
+// followKeys passes new keys to agents and caches them.
 func (d *Controller) followKeys(ctx context.Context) error {
 	for {
 		changed := d.fetcher.Changed()
@@ -69,7 +72,7 @@ func (d *Controller) followKeys(ctx context.Context) error {
 		case <-changed:
 		case <-again:
 		}
-		select { // several come together
+		select { // batch changes
 		case <-ctx.Done():
 			return nil
 		case <-time.After(keysPause):

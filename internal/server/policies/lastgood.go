@@ -18,36 +18,36 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// LastGood is where the last good state of each object is kept over restarts (decision D26): an object that is not valid when the server starts
-// counts as it did before, and is not taken for one that never was valid.
+// LastGood stores the last valid version of each object, so that it still applies after a restart while the current
+// version is invalid.
 type LastGood struct {
 	File   string
 	Logger *slog.Logger
-	stored [sha256.Size]byte // of what is in the file, which may be megabytes
+	stored [sha256.Size]byte // of the file's contents, which may be megabytes
 }
 
-// goodFile is the form of that file.
+// goodFile is the file's format.
 type goodFile struct {
 	Version int          `json:"version"`
 	Objects []goodObject `json:"objects"`
 }
 
 type goodObject struct {
-	From   string          `json:"from"`             // of the attacher's sources
-	Source string          `json:"source,omitempty"` // for people
+	From   string          `json:"from"`             // the attacher's source
+	Source string          `json:"source,omitempty"` // for messages
 	Object json.RawMessage `json:"object"`
 }
 
 const (
 	goodVersion = 1
 	maxGood     = 256 << 20 // bytes of the file
-	// Changes are stored this far apart; what could not be stored is stored later.
+	// Delays between writes, and before a failed write is retried.
 	goodPause = 2 * time.Second
 	goodAgain = time.Minute
 )
 
-// Restore puts what was kept of these sources into the intake, which has taken nothing yet. It makes no source ready. What cannot be read is
-// left out, and the log says so: it counts only for objects that are not valid now.
+// Restore loads the stored objects of these sources into an empty intake, without marking any source as ready. A
+// failure is only logged, because it affects only objects that are invalid now.
 func (g *LastGood) Restore(in *Intake, parse func(data []byte, source string) policy.Object, sources []string) {
 	data, err := strictjson.Read(g.File, maxGood)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -71,7 +71,7 @@ func (g *LastGood) Restore(in *Intake, parse func(data []byte, source string) po
 	g.stored = sha256.Sum256(data)
 }
 
-// Keep stores what counts whenever it has changed, until ctx ends.
+// Keep stores the objects after each change, until ctx is canceled.
 func (g *LastGood) Keep(ctx context.Context, in *Intake) error {
 	for {
 		changed := in.changes()
@@ -88,7 +88,7 @@ func (g *LastGood) Keep(ctx context.Context, in *Intake) error {
 			case <-changed:
 			}
 		}
-		select { // several come together
+		select { // batch changes
 		case <-ctx.Done():
 			return g.store(in)
 		case <-time.After(pause):
@@ -96,7 +96,7 @@ func (g *LastGood) Keep(ctx context.Context, in *Intake) error {
 	}
 }
 
-// store writes the file. A crash in it leaves the one before.
+// store replaces the file atomically.
 func (g *LastGood) store(in *Intake) error {
 	data, err := json.Marshal(goodFile{goodVersion, in.good()})
 	if err != nil {
@@ -116,15 +116,16 @@ func (g *LastGood) store(in *Intake) error {
 	return nil
 }
 
-// good returns what counts of each object that is valid, or was.
+// good returns the last valid version of each object that has one.
 func (in *Intake) good() []goodObject {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	all := []goodObject{}
 	for _, from := range slices.Sorted(maps.Keys(in.objects)) {
 		objects := in.objects[from]
-		for _, ref := range slices.SortedFunc(maps.Keys(objects), func(a, b policy.Ref) int { return strings.Compare(a.String(), b.String()) }) {
-			if k := objects[ref]; k.whole {
+		for _, ref := range slices.SortedFunc(maps.Keys(objects),
+			func(a, b policy.Ref) int { return strings.Compare(a.String(), b.String()) }) {
+			if k := objects[ref]; k.synced {
 				all = append(all, goodObject{from, k.now.Source, k.raw})
 			}
 		}
@@ -132,14 +133,14 @@ func (in *Intake) good() []goodObject {
 	return all
 }
 
-// changes returns a channel that is closed with the next change of an object.
+// changes returns a channel that is closed at the next change.
 func (in *Intake) changes() <-chan struct{} {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return in.changed
 }
 
-// touched says that an object has changed. Caller holds mu.
+// touched signals a change. The caller holds mu.
 func (in *Intake) touched() {
 	close(in.changed)
 	in.changed = make(chan struct{})

@@ -16,21 +16,21 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// defaultRoot is the root namespace where nothing names one, Istio's.
+// defaultRoot is Istio's default root namespace.
 const defaultRoot = "istio-system"
 
-// meshes joins what the config says of the mesh, the file of Istio's mesh config, and the trust domains of the document.
+// meshes combines the policy config, Istio's mesh config and the document's trust domains.
 type meshes struct {
-	root string // stays: what an object is for hangs on it
+	root string // fixed, because the scope of objects depends on it
 
 	mu   sync.Mutex // guards what follows
 	file policy.Mesh
 }
 
-// openMesh reads the file of the mesh config, if there is one. What it says of the root namespace counts until the next start.
+// openMesh reads the mesh config file, if any. Its root namespace applies until the next start.
 func (d *Controller) openMesh() error {
-	d.mesh.root = d.place.mesh.RootNamespace
-	if file := d.place.config.MeshConfig; file != "" {
+	d.mesh.root = d.settings.mesh.RootNamespace
+	if file := d.settings.config.MeshConfig; file != "" {
 		data, err := os.ReadFile(file)
 		if err == nil {
 			err = d.takeMesh(file, data)
@@ -39,13 +39,15 @@ func (d *Controller) openMesh() error {
 			return fmt.Errorf("policy.meshConfig: %w", err)
 		}
 		process.SetDefault(&d.mesh.root, d.mesh.file.RootNamespace)
-		d.meshFile = NewWatcher(FilesConfig{Paths: []string{file}, Take: d.takeMesh, Gone: func(string) {}, Logger: d.env.Logger})
+		d.meshFile = NewWatcher(FilesConfig{
+			Paths: []string{file}, Take: d.takeMesh, Gone: func(string) {}, Logger: d.env.Logger,
+		})
 	}
 	process.SetDefault(&d.mesh.root, defaultRoot)
 	return nil
 }
 
-// takeMesh takes what the file of the mesh config says.
+// takeMesh loads the contents of the mesh config file.
 func (d *Controller) takeMesh(file string, data []byte) error {
 	next, err := istiomesh.Read(data)
 	if err != nil {
@@ -54,27 +56,29 @@ func (d *Controller) takeMesh(file string, data []byte) error {
 	for _, w := range next.Warnings {
 		d.env.Logger.Warn("part of Istio's mesh config is not applied", "file", file, "warning", w.String())
 	}
-	if d.mesh.root != "" && d.place.mesh.RootNamespace == "" && next.RootNamespace != d.mesh.root {
+	if d.mesh.root != "" && d.settings.mesh.RootNamespace == "" && next.RootNamespace != d.mesh.root {
 		return fmt.Errorf("%s: rootNamespace is now %q but was %q at startup: restart the server",
 			file, next.RootNamespace, d.mesh.root)
 	}
 	d.mesh.mu.Lock()
 	defer d.mesh.mu.Unlock()
 	d.mesh.file = next.Mesh()
-	d.mesh.file.TrustDomains = next.Aliases // what is ours, the authority says; where Istio has another name for it, that is an alias
+	// the authority decides the trust domain; Istio's name for it becomes an alias
+	d.mesh.file.TrustDomains = next.Aliases
 	return nil
 }
 
-// meshNow says what counts for all policies now.
+// meshNow returns the current mesh-wide settings.
 func (d *Controller) meshNow() policy.Mesh {
 	own, others := d.domains()
 	m := &d.mesh
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	next := d.place.mesh
+	next := d.settings.mesh
 	next.RootNamespace = m.root
 	next.Providers = map[string]policy.Provider{}
-	for _, from := range []map[string]policy.Provider{m.file.Providers, d.place.mesh.Providers} { // the config comes first
+	// the config takes precedence
+	for _, from := range []map[string]policy.Provider{m.file.Providers, d.settings.mesh.Providers} {
 		for name, p := range from {
 			next.Providers[name] = p
 		}
@@ -91,14 +95,15 @@ func (d *Controller) meshNow() policy.Mesh {
 	}
 	next.Foreign = d.foreign()
 	for _, o := range m.file.TrustDomains {
-		if !slices.Contains(next.TrustDomains, o) && !slices.Contains(next.Foreign, o) { // one that is federated is no alias (decision D24)
+		// a federated trust domain is never an alias
+		if !slices.Contains(next.TrustDomains, o) && !slices.Contains(next.Foreign, o) {
 			next.TrustDomains = append(next.TrustDomains, o)
 		}
 	}
 	return next
 }
 
-// domains returns what the authority is now, and what else counts as that: what it was or will be, and the aliases of the config.
+// domains returns the current trust domain and its aliases: former and future names, and the configured ones.
 func (d *Controller) domains() (own trust.Domain, others []trust.Domain) {
 	doc := d.env.Document()
 	own = doc.Present(d.env.Domain)
@@ -120,7 +125,7 @@ func (d *Controller) domains() (own trust.Domain, others []trust.Domain) {
 	return own, others
 }
 
-// foreign returns the domains that are federated: by the config, and by hand (`chancery trust import`), in order.
+// foreign returns the configured and imported federated trust domains, sorted.
 func (d *Controller) foreign() (all []string) {
 	all = slices.Collect(maps.Keys(d.env.Document().Foreign))
 	for _, f := range d.env.Foreign {
@@ -130,10 +135,10 @@ func (d *Controller) foreign() (all []string) {
 	return slices.Compact(all)
 }
 
-// followMesh tells the attacher what counts for all policies, when that changes.
+// followMesh passes changes of the mesh-wide settings to the attacher.
 func (d *Controller) followMesh(ctx context.Context) error {
 	var told policy.Mesh
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
 		if d.meshFile != nil {

@@ -8,15 +8,11 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns what a migration has to know of policies: which of them name the trust domain that it leaves.
-//
-// It refuses to guess: what means that domain without naming it in so many words, such as a suffix, is left out.
-
-// MaxFormerUses bounds what is said of objects that name a former trust domain.
+// MaxFormerUses limits the objects that FormerUses lists.
 const MaxFormerUses = 20
 
-// FormerUses returns the objects that name identities of a trust domain in so many words. They allow and deny as before, since the former domain is an
-// alias; whoever reads them may not know.
+// FormerUses returns the objects that name a trust domain literally; suffix matches are not included. They keep working
+// after a migration, because the former trust domain is an alias, but may mislead a reader.
 func FormerUses(objects []policy.Object, from trust.Domain) (uses []staged.Use) {
 	all := 0
 	for _, o := range objects {
@@ -34,7 +30,7 @@ func FormerUses(objects []policy.Object, from trust.Domain) (uses []staged.Use) 
 	return uses
 }
 
-// named says where a policy names a trust domain first; empty: nowhere.
+// named returns the first place where a policy names a trust domain, or "".
 func named(a *policy.Authorization, domain string) string {
 	if a == nil {
 		return ""

@@ -11,24 +11,16 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// This file owns what agents say of the policies that they were sent, put together for people: by object, and by workload.
-//
-// It refuses to mix up an agent that keeps newer policies with a proxy that rejects some.
+// maxRejections limits the rejections reported for one object.
+const maxRejections = 5
 
-// Bounds.
-const (
-	maxRejections   = 5
-	reportsMaxNamed = 20
-	reportsMaxWords = 300
-)
-
-// Rollout is what agents say of one object.
+// Rollout is what agents report about one object.
 type Rollout struct {
 	Agents, Acknowledged uint32
 	Rejections           []*chanceryv1.PolicyRejection
 }
 
-// RolloutOf says of each object what agents say of the sets that it is in.
+// RolloutOf aggregates the agents' reports by object.
 func RolloutOf(reports []agents.PolicyReport) map[policy.Ref]*Rollout {
 	all := map[policy.Ref]*Rollout{}
 	for _, r := range reports {
@@ -55,7 +47,7 @@ func RolloutOf(reports []agents.PolicyReport) map[policy.Ref]*Rollout {
 	return all
 }
 
-// rejections are those of what was compiled. That a set is older says nothing of its objects.
+// rejections returns the proxies' rejections. A set refused as stale implies nothing about its objects.
 func rejections(r *agents.PolicyReport) []*chanceryv1.PolicyRejection {
 	if len(r.Newer) > 0 {
 		return nil
@@ -80,9 +72,9 @@ func refsOf(s *policy.Set) map[policy.Ref]bool {
 	return refs
 }
 
-// Rejected returns how many workloads have proxies that reject what was compiled, and the first of these.
+// Rejected counts the workloads whose proxies reject their policies, and describes the first few.
 func Rejected(reports []agents.PolicyReport) (n uint32, some []string) {
-	return reportsNamed(reports, func(r *agents.PolicyReport) string {
+	return summarize(reports, func(r *agents.PolicyReport) string {
 		all := rejections(r)
 		if len(all) == 0 {
 			return ""
@@ -91,9 +83,9 @@ func Rejected(reports []agents.PolicyReport) (n uint32, some []string) {
 	})
 }
 
-// Older returns how many workloads have agents that keep newer policies than they were sent, and the first of these.
+// Older counts the workloads whose agents have newer policies than this server, and describes the first few.
 func Older(reports []agents.PolicyReport) (n uint32, some []string) {
-	return reportsNamed(reports, func(r *agents.PolicyReport) string {
+	return summarize(reports, func(r *agents.PolicyReport) string {
 		if len(r.Newer) == 0 {
 			return ""
 		}
@@ -112,8 +104,8 @@ func Older(reports []agents.PolicyReport) (n uint32, some []string) {
 	})
 }
 
-// reportsNamed counts the workloads of which there is something to say, and says it of the first by name.
-func reportsNamed(reports []agents.PolicyReport, say func(*agents.PolicyReport) string) (n uint32, some []string) {
+// summarize counts the workloads for which say is not empty, and returns the first few messages.
+func summarize(reports []agents.PolicyReport, say func(*agents.PolicyReport) string) (n uint32, some []string) {
 	words := map[string]string{}
 	for i := range reports {
 		r := &reports[i]
@@ -123,10 +115,10 @@ func reportsNamed(reports []agents.PolicyReport, say func(*agents.PolicyReport) 
 		}
 		n++
 		who := r.Workload.String() + " of " + r.Agent
-		words[who] = text.Shorten(who+": "+what, reportsMaxWords)
+		words[who] = text.Shorten(who+": "+what, maxMessage)
 	}
 	for _, who := range slices.Sorted(maps.Keys(words)) {
-		if len(some) < reportsMaxNamed {
+		if len(some) < maxNamed {
 			some = append(some, words[who])
 		}
 	}

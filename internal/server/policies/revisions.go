@@ -9,32 +9,29 @@ import (
 	"github.com/chancery-project/chancery/csr/agents"
 )
 
-// This file owns how far the policies of clusters were read: of each kind the highest resourceVersion of which all was told. Agents go by it to tell
-// an older word from a newer one.
-//
-// It refuses to guess: what is no number, as a resourceVersion need not be one, says nothing.
-
-// Readings keeps them. The zero value is empty. Its methods are safe for concurrent use, but for Follow, which comes before.
+// Readings tracks the last resourceVersion applied for each cluster and kind, by which agents recognize stale updates.
+// Non-numeric versions are ignored. The zero value is ready for use. After the calls to Follow, its methods are safe
+// for concurrent use.
 type Readings struct {
-	failing map[string]func() []string // by cluster: the kinds that cannot be read now
+	failing map[string]func() []string // by cluster: kinds whose watch is failing
 	names   []string                   // in the order of the config
 
-	mu sync.RWMutex                 // guards the rest; held while something is told, so that nobody sees a change without how far that was read, nor the other way round
+	mu sync.RWMutex                 // guards the rest; makes a change and its version visible together
 	of map[string]map[string]uint64 // by cluster, then by kind
 
 	last lastReadings
 }
 
-// lastReadings are kept, so that all who were told the same share them.
+// lastReadings lets subscribers share one slice while it is unchanged.
 type lastReadings struct {
 	mu  sync.Mutex // guards all
 	all []agents.Reading
 }
 
-// Follow adds a cluster. failing names the kinds that cannot be read now.
+// Follow adds a cluster. failing returns the kinds whose watch is failing.
 func (b *Readings) Follow(cluster string, failing func() []string) {
 	if len(b.names) == agents.MaxReadings/agents.PolicyKinds {
-		return // policies of more clusters count, and agents do not compare them
+		return // further clusters' policies apply, but agents do not compare their versions
 	}
 	if b.failing == nil {
 		b.failing = map[string]func() []string{}
@@ -43,7 +40,8 @@ func (b *Readings) Follow(cluster string, failing func() []string) {
 	b.names = append(b.names, cluster)
 }
 
-// Tell returns what is told changes of a cluster, to be passed on by tell: with a version up to which all of a kind was told then, all of it anew or a part.
+// Tell returns the callback for a cluster's changes. It runs tell and records version atomically; all marks a full
+// list.
 func (b *Readings) Tell(cluster string) func(kind, version string, all bool, tell func()) {
 	return func(kind, version string, all bool, tell func()) {
 		b.mu.Lock()
@@ -53,12 +51,12 @@ func (b *Readings) Tell(cluster string) func(kind, version string, all bool, tel
 	}
 }
 
-// note takes how far was read. An API server that was restored from a backup has lower versions: then all is told anew. Caller holds mu.
+// note records a version. Only a full list may lower it, as after restoring an API server. The caller holds mu.
 func (b *Readings) note(cluster, kind, version string, all bool) {
 	n, err := strconv.ParseUint(version, 10, 64)
 	switch {
 	case err != nil || n == 0:
-		if all { // what was known is of something else
+		if all { // the old version no longer applies
 			delete(b.of[cluster], kind)
 		}
 		return
@@ -73,7 +71,7 @@ func (b *Readings) note(cluster, kind, version string, all bool) {
 	b.of[cluster][kind] = n
 }
 
-// At calls look while nothing is told, and returns how far had been read then, in order. The result must not be changed.
+// At calls look while changes are blocked, and returns the sorted versions at that point. The result is read-only.
 func (b *Readings) At(look func()) []agents.Reading {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -85,7 +83,9 @@ func (b *Readings) At(look func()) []agents.Reading {
 		}
 		failing := b.failing[name]()
 		for kind, n := range b.of[name] {
-			all = append(all, agents.Reading{Cluster: name, Kind: kind, Revision: n, Failing: slices.Contains(failing, kind)})
+			all = append(all, agents.Reading{
+				Cluster: name, Kind: kind, Revision: n, Failing: slices.Contains(failing, kind),
+			})
 		}
 	}
 	slices.SortFunc(all, func(x, y agents.Reading) int {

@@ -9,7 +9,7 @@ import (
 
 const sourceRevocations = "revocations"
 
-// denyRevoked keeps a mesh-wide DENY policy for the revoked identities, because Envoy's SPIFFE validator ignores CRLs (D23).
+// denyRevoked keeps a mesh-wide DENY policy for the revoked identities, because Envoy's SPIFFE validator ignores CRLs.
 func (d *Controller) denyRevoked() {
 	doc := d.env.Document()
 	state := doc.Of(d.env.Domain)
@@ -19,7 +19,8 @@ func (d *Controller) denyRevoked() {
 	var principals []policy.Value
 	for _, r := range state.Revocations {
 		if r.SPIFFEID != "" && r.Restored == nil { // trust domain aliases are expanded later
-			principals = append(principals, policy.StringValue(doc.Present(d.env.Domain).String()+document.IdentityPath(r.SPIFFEID)))
+			principal := doc.Present(d.env.Domain).String() + document.IdentityPath(r.SPIFFEID)
+			principals = append(principals, policy.StringValue(principal))
 		}
 	}
 	if slices.Equal(principals, d.denied) {
@@ -33,6 +34,8 @@ func (d *Controller) denyRevoked() {
 	}
 	rule := policy.Rule{From: []policy.Clause{{{Field: policy.FieldPrincipal, Values: principals}}}}
 	d.attacher.Put(sourceRevocations, policy.Object{
-		Ref: revokedRef, Source: sourceRevocations, Authorization: &policy.Authorization{Ref: revokedRef, Action: policy.Deny, Rules: []policy.Rule{rule}},
+		Ref: revokedRef, Source: sourceRevocations, Authorization: &policy.Authorization{
+			Ref: revokedRef, Action: policy.Deny, Rules: []policy.Rule{rule},
+		},
 	})
 }

@@ -12,19 +12,19 @@ import (
 	"github.com/chancery-project/chancery/policy/istio"
 )
 
-// lookEvery is how soon a change of files is seen, and of the authority document.
-const lookEvery = time.Second
+// pollInterval is how often files and the authority document are checked.
+const pollInterval = time.Second
 
-// settle is how long files have to be quiet before a change of them counts, and mostSettles how often that is waited for: who writes a file empties
-// it first, and who replaces several does so one by one.
+// Changed files must be quiet for settle before they apply, up to mostSettles times: writers truncate a file first, and
+// replace several files one by one.
 const (
 	settle      = 100 * time.Millisecond
 	mostSettles = 50
 )
 
-// followFiles looks for changes of the files.
+// followFiles polls the policy files.
 func (d *Controller) followFiles(ctx context.Context) error {
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	ready := false
 	for {
@@ -32,16 +32,16 @@ func (d *Controller) followFiles(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		whole := d.files.Whole()
+		synced := d.files.Whole()
 		switch {
-		case ready && told, whole && !ready:
+		case ready && told, synced && !ready:
 			d.intake.Replace(sourceFiles, "", d.joined())
-		case told: // what else was kept from before the restart may be in a file that is not read yet
+		case told: // other restored objects may be in a file that has not loaded yet
 			for _, r := range d.joined() {
 				d.intake.Put(sourceFiles, r)
 			}
 		}
-		if whole && !ready {
+		if synced && !ready {
 			ready = true
 			d.attacher.Ready(sourceFiles)
 		}
@@ -53,7 +53,8 @@ func (d *Controller) followFiles(ctx context.Context) error {
 	}
 }
 
-// look has files looked at until nothing about them changes: of what is half written, something would be missing. It reports whether anything was told.
+// look polls until the files stop changing, because a half-written file would lack policies. It reports whether
+// anything changed.
 func look(ctx context.Context, w *Watcher) (told bool) {
 	for n := 0; n < mostSettles && w.Look(); n++ {
 		told = true
@@ -66,8 +67,8 @@ func look(ctx context.Context, w *Watcher) (told bool) {
 	return told
 }
 
-// takeFile takes what a file says. A file that is no YAML, or that has an object of which it is not known which one it is, is not taken as a whole:
-// what it said before stands.
+// takeFile parses a file. Invalid YAML, or an object without a kind or name, rejects the whole file, and its previous
+// contents stay in effect.
 func (d *Controller) takeFile(path string, data []byte) error {
 	docs, err := yamldoc.Read(data)
 	if err != nil {
@@ -97,23 +98,24 @@ func (d *Controller) takeFile(path string, data []byte) error {
 
 func (d *Controller) fileGone(path string) { delete(d.texts, path) }
 
-// joined returns the objects of all files, each once, and notes those that are there twice.
+// joined returns the objects of all files, and records and drops duplicates.
 func (d *Controller) joined() (all []ReadObjects) {
 	first := map[policy.Ref]string{}
-	var twice []string
+	var duplicates []string
 	for _, path := range slices.Sorted(maps.Keys(d.texts)) {
 		for _, r := range d.texts[path] {
 			if at, is := first[r.Ref]; is {
-				twice = append(twice, fmt.Sprintf("%s: %s is also defined at %s, which takes precedence; remove one",
-					r.Source, r.Ref, at))
+				duplicates = append(duplicates,
+					fmt.Sprintf("%s: %s is also defined at %s, which takes precedence; remove one",
+						r.Source, r.Ref, at))
 				continue
 			}
 			first[r.Ref] = r.Source
 			all = append(all, r)
 		}
 	}
-	if was := d.twice.Swap(&twice); was == nil || !slices.Equal(*was, twice) {
-		for _, t := range twice {
+	if was := d.duplicates.Swap(&duplicates); was == nil || !slices.Equal(*was, duplicates) {
+		for _, t := range duplicates {
 			d.env.Logger.Warn("a policy is defined twice in the policy files", "reason", t)
 		}
 	}

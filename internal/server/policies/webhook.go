@@ -16,34 +16,35 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// webhook answers an API server.
+// webhook is the validating admission webhook. It is deployed with failurePolicy Ignore, because invalid objects deny
+// anyway and an outage must not block a fix.
 type webhook struct {
-	desk     *Controller
-	bundle   *WebhookBundle
-	handler  *kube.Webhook
-	listener net.Listener // set by Listen
+	controller *Controller
+	bundle     *WebhookBundle
+	handler    *kube.Webhook
+	listener   net.Listener // set by Listen
 
 	mu     sync.Mutex // guards failed
-	failed failure    // keeping caBundle right
+	failed failure    // updating caBundle
 }
 
 func (d *Controller) openHook() error {
-	c := d.place.webhook
+	c := d.settings.webhook
 	if c == nil {
 		return nil
 	}
-	cfg, client, err := Connect(d.place.clusters[d.place.webhookOf].kubeconfig)
+	cfg, client, err := Connect(d.settings.clusters[d.settings.webhookOf].kubeconfig)
 	if err != nil {
 		return fmt.Errorf("policy.webhook: %w", err)
 	}
-	d.hook = &webhook{desk: d, handler: &kube.Webhook{Options: d.parse, Check: d.check, Logger: d.env.Logger}}
+	d.hook = &webhook{controller: d, handler: &kube.Webhook{Options: d.parse, Check: d.check, Logger: d.env.Logger}}
 	if d.hook.bundle, err = NewReader(cfg, client, c.Configuration); err != nil {
 		return fmt.Errorf("policy.webhook: %w", err)
 	}
 	return nil
 }
 
-// check says what to know of an object that is valid by itself.
+// check returns warnings about a valid object that depend on the mesh.
 func (d *Controller) check(o policy.Object) (errors, warnings []policy.Problem) {
 	a := o.Authorization
 	if a == nil || a.Action != policy.Custom {
@@ -63,12 +64,12 @@ func (d *Controller) check(o policy.Object) (errors, warnings []policy.Problem) 
 // Listen opens the webhook's address, so that one in use is an error before anything runs.
 func (d *Controller) Listen() (err error) {
 	if d != nil && d.hook != nil {
-		d.hook.listener, err = process.Listen("policy.webhook.listen", d.place.webhook.Listen)
+		d.hook.listener, err = process.Listen("policy.webhook.listen", d.settings.webhook.Listen)
 	}
 	return err
 }
 
-// Close ends what Listen opened. It works on a desk that was never made.
+// Close closes the listener. It works on a nil Controller.
 func (d *Controller) Close() {
 	if d != nil && d.hook != nil && d.hook.listener != nil {
 		d.hook.listener.Close()
@@ -90,17 +91,19 @@ func (h *webhook) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { h.keep(ctx); return nil })
 	if h.listener != nil {
-		g.Go(func() error { return ServeWebhook(ctx, h.listener, h.desk.env.Own, h.handler, h.desk.env.Logger) })
+		g.Go(func() error {
+			return ServeWebhook(ctx, h.listener, h.controller.env.Own, h.handler, h.controller.env.Logger)
+		})
 	}
 	return g.Wait()
 }
 
-// keepEvery is how soon caBundle follows the roots, and how soon it is put right if somebody else has changed it, such as with kubectl apply.
+// keepEvery is how often caBundle is reconciled with the roots, also after an edit such as kubectl apply.
 const keepEvery = 10 * time.Second
 
-// keep has the API server verify us by the roots of the moment, while this server has the lease.
+// keep reconciles caBundle while this server is the leader.
 func (h *webhook) keep(ctx context.Context) {
-	d := h.desk
+	d := h.controller
 	tick := time.NewTicker(keepEvery)
 	defer tick.Stop()
 	for {
@@ -110,7 +113,7 @@ func (h *webhook) keep(ctx context.Context) {
 				return
 			}
 			if h.note(err); changed && err == nil {
-				d.env.Logger.Info("policy webhook caBundle updated", "configuration", d.place.webhook.Configuration)
+				d.env.Logger.Info("policy webhook caBundle updated", "configuration", d.settings.webhook.Configuration)
 			}
 		} else {
 			h.note(nil)
@@ -124,7 +127,7 @@ func (h *webhook) keep(ctx context.Context) {
 }
 
 func (h *webhook) keepOnce(ctx context.Context) (bool, error) {
-	b, err := h.desk.env.Document().Bundle(h.desk.env.Domain)
+	b, err := h.controller.env.Document().Bundle(h.controller.env.Domain)
 	if err != nil {
 		return false, err
 	}
@@ -135,11 +138,11 @@ func (h *webhook) note(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.failed.note(err, time.Now()) && err != nil {
-		h.desk.env.Logger.Warn("cannot update the policy webhook configuration; retrying", "reason", err.Error())
+		h.controller.env.Logger.Warn("cannot update the policy webhook configuration; retrying", "reason", err.Error())
 	}
 }
 
-// unwritten says what cannot be written in clusters, and could not for long; empty if all is.
+// unwritten returns the errors of cluster writes that have failed for at least long, or "".
 func (d *Controller) unwritten(long time.Duration) string {
 	var all []string
 	for _, r := range d.readers {

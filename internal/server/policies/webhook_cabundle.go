@@ -17,25 +17,21 @@ import (
 	"github.com/chancery-project/chancery/internal/kube"
 )
 
-// This file owns the caBundle of one ValidatingWebhookConfiguration: the roots by which an API server verifies who answers it.
-//
-// It refuses to change anything else in it, and anything in another one.
-
 const (
 	resource = "validatingwebhookconfigurations"
 	patience = 10 * time.Second
 )
 
-// Connect returns how the API server of a kubeconfig is reached; empty: that of the pod.
+// Connect returns a client for a kubeconfig, or for the pod's own cluster if it is empty.
 func Connect(kubeconfig string) (*rest.Config, *http.Client, error) { return kube.Client(kubeconfig) }
 
-// WebhookBundle is the caBundle of a configuration.
+// WebhookBundle maintains the caBundle of one ValidatingWebhookConfiguration, and changes nothing else.
 type WebhookBundle struct {
 	client *rest.RESTClient
 	name   string
 }
 
-// NewReader makes a Bundle of the configuration of a name. It asks the API server nothing.
+// NewReader returns the WebhookBundle of the named configuration, without contacting the API server.
 func NewReader(cfg *rest.Config, client *http.Client, name string) (*WebhookBundle, error) {
 	scheme := runtime.NewScheme()
 	if err := admissionv1.AddToScheme(scheme); err != nil {
@@ -48,14 +44,14 @@ func NewReader(cfg *rest.Config, client *http.Client, name string) (*WebhookBund
 	return &WebhookBundle{c, name}, nil
 }
 
-// step is one of a JSON patch.
+// step is one operation of a JSON patch.
 type step struct {
 	Op    string `json:"op"`
 	Path  string `json:"path"`
 	Value any    `json:"value"`
 }
 
-// Keep has each webhook of the configuration verify by these roots, in PEM. It reports whether that was something else before.
+// Keep sets the caBundle of each webhook to the PEM roots, and reports whether any changed.
 func (b *WebhookBundle) Keep(ctx context.Context, roots []byte) (changed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -76,7 +72,8 @@ func (b *WebhookBundle) Keep(ctx context.Context, roots []byte) (changed bool, e
 	if err != nil {
 		return false, err
 	}
-	return true, b.explain(b.client.Patch(types.JSONPatchType).Resource(resource).Name(b.name).Body(patch).Do(ctx).Error())
+	err = b.client.Patch(types.JSONPatchType).Resource(resource).Name(b.name).Body(patch).Do(ctx).Error()
+	return true, b.explain(err)
 }
 
 func (b *WebhookBundle) explain(err error) error {

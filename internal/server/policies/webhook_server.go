@@ -15,15 +15,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns the HTTPS server that an API server asks before it stores a policy.
-//
-// It refuses connections beyond a bound, and says nothing of whether a policy is valid: its handler does. It asks callers for no certificate: what it
-// answers follows from the question alone, and from what anybody may know.
-
-// WebhookPath is where an API server asks.
+// WebhookPath is the URL path that the API server calls.
 const WebhookPath = "/validate"
 
-// Bounds of connections. A review is small, and answered at once.
+// Connection limits. A review is small and answered at once.
 const (
 	maxConnections = 256
 	maxHeader      = 16 << 10
@@ -32,13 +27,18 @@ const (
 	idleTimeout    = 2 * time.Minute
 )
 
-// ServeWebhook answers on a listener until ctx ends, with the certificate of the moment.
-func ServeWebhook(ctx context.Context, l net.Listener, own func() *trust.Identity, h http.Handler, logger *slog.Logger) error {
+// ServeWebhook serves h over HTTPS with the server's current certificate, until ctx is canceled. Callers are not
+// authenticated: a response depends only on the request and on public information.
+func ServeWebhook(
+	ctx context.Context, l net.Listener, own func() *trust.Identity, h http.Handler, logger *slog.Logger,
+) error {
 	mux := http.NewServeMux()
 	mux.Handle(WebhookPath, h)
 	s := &http.Server{
-		Handler: mux, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
-		ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug), // each failed handshake of anybody
+		Handler: mux, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
+		MaxHeaderBytes: maxHeader,
+		// anyone could flood the log with failed handshakes
+		ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
 		TLSConfig: &tls.Config{
 			MinVersion: tls.VersionTLS12,
 			GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
@@ -50,7 +50,8 @@ func ServeWebhook(ctx context.Context, l net.Listener, own func() *trust.Identit
 		},
 	}
 	defer context.AfterFunc(ctx, func() { s.Close() })()
-	if err := s.ServeTLS(netutil.LimitListener(l, maxConnections), "", ""); err != nil && !errors.Is(err, http.ErrServerClosed) {
+	if err := s.ServeTLS(netutil.LimitListener(l, maxConnections), "", ""); err != nil &&
+		!errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serving the webhook on %s: %w", l.Addr(), err)
 	}
 	return nil

@@ -1,7 +1,5 @@
-// Package publishing owns the group `publishing` of a server's config: where the roots are published in Kubernetes, how long its readers
-// take, and joining the publisher to the parts of the server.
-//
-// It refuses to publish nowhere. What is not configured runs nothing and keeps nothing.
+// Package publishing validates the config group `publishing` and connects the publisher of roots, CRLs and istiod's
+// certificate to the server.
 package publishing
 
 import (
@@ -63,7 +61,7 @@ const IstioName = "istio-ca-root-cert"
 
 const longest = 7 * 24 * time.Hour // of each time; a rotation waits for all of them
 
-// Plan is a Config that was checked. Nil: nothing is published.
+// Plan is a validated Config. It is nil if nothing is published.
 type Plan struct {
 	cluster  clusters.Config
 	signer   string // empty for none
@@ -77,8 +75,8 @@ type Plan struct {
 	hint     time.Duration
 }
 
-// Floor is how long readers take to have roots from when they are published (decision D3): twice a kubelet's sync and their own time; 0 where
-// nothing is. The canary's lead is not in it, since it is over by then.
+// Floor is how long readers take to get published roots: twice the kubelet's sync period plus their reload time, or 0
+// without publishing. It excludes the canary's lead, which is over by then.
 func (p *Plan) Floor() time.Duration {
 	if p == nil {
 		return 0
@@ -118,7 +116,8 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
 			return nil, err
 		}
 		p.signer = b.SignerName
-		if p.lead, err = within("publishing.clusterTrustBundle.canaryLead", b.CanaryLead, time.Minute, 0, longest); err != nil {
+		if p.lead, err = within("publishing.clusterTrustBundle.canaryLead", b.CanaryLead, time.Minute, 0,
+			longest); err != nil {
 			return nil, err
 		}
 	}

@@ -58,7 +58,8 @@ func (s *crlSource) compute(b *trust.Bundle, lists siblings.Lists, now time.Time
 		return out
 	}
 	if len(text) > maxCRLText {
-		out.Problem = fmt.Sprintf("Istio's proxies do not enforce revocation: CRLs of %d bytes do not fit in a ConfigMap",
+		out.Problem = fmt.Sprintf("Istio's proxies do not enforce revocation: CRLs of %d bytes do not fit "+
+			"in a ConfigMap",
 			len(text))
 		return out
 	}

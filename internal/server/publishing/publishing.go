@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/trust/publish/kube"
 )
 
-// Env is what a server gives to its publisher.
+// Env holds the parts of a server that a Publisher needs.
 type Env struct {
 	Bundle  func() (*trust.Bundle, error) // of the newest document
 	Drives  func() bool
@@ -32,10 +32,10 @@ type Env struct {
 	CRLs func() (*trust.Bundle, siblings.Lists)
 }
 
-// Publisher publishes roots. The nil one has nothing to do.
+// Publisher publishes roots. A nil Publisher does nothing.
 type Publisher struct{ publisher *kube.Publisher }
 
-// Open makes the publisher; nobody is asked. A nil Plan gives nil.
+// Open creates the publisher without contacting the API server. A nil Plan returns nil.
 func (p *Plan) Open(e Env) (*Publisher, error) {
 	if p == nil {
 		return nil, nil
@@ -45,12 +45,14 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 		return nil, fmt.Errorf("publishing: %w", err)
 	}
 	c := kube.Config{
-		REST: cfg, HTTP: client, Bundle: e.Bundle, Drives: e.Drives, Manager: p.manager, Force: p.force, Signer: p.signer, Lead: p.lead,
+		REST: cfg, HTTP: client, Bundle: e.Bundle, Drives: e.Drives, Manager: p.manager, Force: p.force,
+		Signer: p.signer, Lead: p.lead,
 		Namespaces: p.selector, Required: p.neededByIstio, Hint: p.hint, Logger: e.Logger, Metrics: e.Metrics,
 	}
 	if p.maps != nil {
 		roots := func(c publish.Contents) string { return c.Roots }
-		c.ConfigMaps = map[string][]kube.Key{p.maps.Name: {{Name: "roots.pem", Of: roots}, {Name: "bundle.json", Of: func(c publish.Contents) string { return c.Bundle }}}}
+		c.ConfigMaps = map[string][]kube.Key{p.maps.Name: {{Name: "roots.pem", Of: roots},
+			{Name: "bundle.json", Of: func(c publish.Contents) string { return c.Bundle }}}}
 		if p.maps.Istio {
 			c.ConfigMaps[IstioName] = []kube.Key{{Name: "root-cert.pem", Of: roots}}
 		}
@@ -65,7 +67,7 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 	return &Publisher{k}, nil
 }
 
-// Run publishes until ctx ends.
+// Run publishes until ctx is canceled.
 func (p *Publisher) Run(ctx context.Context) error {
 	if p == nil {
 		return nil
@@ -73,7 +75,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 	return p.publisher.Run(ctx)
 }
 
-// Unpublished says what does not have the newest roots yet: a rotation waits for it (decision D3).
+// Unpublished lists the objects that lack the newest roots. A rotation waits for them.
 func (p *Publisher) Unpublished() []string {
 	if p == nil {
 		return nil
@@ -81,7 +83,7 @@ func (p *Publisher) Unpublished() []string {
 	return p.publisher.Unpublished()
 }
 
-// Trouble returns what keeps roots from being published, for people; empty if nothing does.
+// Trouble describes why publishing fails, or returns "".
 func (p *Publisher) Trouble() string {
 	if p == nil {
 		return ""

@@ -24,7 +24,8 @@ func (l *Lists) CheckRustls() error {
 		seen[string(crl.RawIssuer)] = true
 		for _, e := range crl.Extensions {
 			if e.Id.Equal(tbs.OIDIssuingDistributionPoint) {
-				return fmt.Errorf("the CRL of %q has an issuing distribution point, which ztunnel cannot load", crl.Issuer)
+				return fmt.Errorf("the CRL of %q has an issuing distribution point, which ztunnel cannot load",
+					crl.Issuer)
 			}
 		}
 	}

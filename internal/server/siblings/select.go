@@ -58,12 +58,14 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 		st := src.state.Load()
 		for _, crl := range out.add(src, st, b, now) {
 			i := slices.IndexFunc(crls, func(have *x509.RevocationList) bool {
-				return bytes.Equal(have.RawIssuer, crl.RawIssuer) && bytes.Equal(have.AuthorityKeyId, crl.AuthorityKeyId)
+				return bytes.Equal(have.RawIssuer, crl.RawIssuer) &&
+					bytes.Equal(have.AuthorityKeyId, crl.AuthorityKeyId)
 			})
 			if i < 0 {
 				crls = append(crls, crl)
 			} else if !includes(crls[i], crl) {
-				out.Stale = append(out.Stale, fmt.Sprintf("sibling %s shares issuer %q with another CA, and proxies use "+
+				out.Stale = append(out.Stale, fmt.Sprintf("sibling %s shares issuer %q with another CA, and "+
+					"proxies use "+
 					"one CRL per issuer: its revocations are not enforced here", src.Name, crl.Issuer))
 			}
 		}

@@ -1,8 +1,5 @@
-// Package signing owns the group `signing` of a server's config: which of Kubernetes' own requests for certificates are signed, and joining
-// their signer to the parts of the server.
-//
-// It refuses what could never be signed: lifetimes below the API's hour, and requesters without IDs. What is not configured runs nothing and
-// keeps nothing.
+// Package signing validates the config group `signing` and connects the signer of Kubernetes certificate requests to
+// the server.
 package signing
 
 import (
@@ -53,7 +50,7 @@ type RequesterConfig struct {
 	IDs []string `json:"ids"`
 }
 
-// Plan is a Config that was checked. Nil: nothing is signed.
+// Plan is a validated Config. It is nil if nothing is signed.
 type Plan struct {
 	cluster    clusters.Config
 	pods       string // signer name; empty for none
@@ -63,7 +60,7 @@ type Plan struct {
 	root       bool
 }
 
-// The API takes no NotBefore that is five minutes ago, by its own clock.
+// The API rejects a NotBefore five minutes or more in the past, by its own clock.
 const maxBackdate = 3 * time.Minute
 
 const leastLife = time.Hour
@@ -155,7 +152,8 @@ func (p *Plan) parseNamed(c NamedConfig) error {
 		switch {
 		case r.User == "":
 			return fmt.Errorf(
-				"%s.user is missing; set a Kubernetes user name, such as system:serviceaccount:istio-system:istiod", one)
+				"%s.user is missing; set a Kubernetes user name, such as system:serviceaccount:istio-system:istiod",
+				one)
 		case p.requesters[r.User] != nil:
 			return fmt.Errorf("%s.user: %.80q is listed twice", one, r.User)
 		case len(r.IDs) == 0:

@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Env is what a server gives to its signer.
+// Env holds the parts of a server that a Signer needs.
 type Env struct {
 	Domain      trust.Domain
 	Authority   *authority.Keeper
@@ -35,20 +35,23 @@ type Env struct {
 	Metrics     prometheus.Registerer
 }
 
-// Signer signs Kubernetes' own requests. The nil one has nothing to do.
+// Signer signs Kubernetes certificate requests. A nil Signer does nothing.
 type Signer struct{ controller *kube.Controller }
 
-// Open makes the signer; nobody is asked. A nil Plan gives nil.
+// Open creates the signer without contacting the API server. A nil Plan returns nil.
 func (p *Plan) Open(e Env) (*Signer, error) {
 	if p == nil {
 		return nil, nil
 	}
 	signer := signers.New(signers.Config{
-		Domain: e.Domain, IssuerFor: e.Authority.IssuerFor, IssuerOf: e.issuerOf, Profile: e.Profile, Cluster: p.cluster.Name, Alive: e.Clusters[p.cluster.Name].Cluster.Alive, PodLife: p.life,
-		Requesters: p.requesters, Root: p.root, Log: e.Log, Sampler: e.Sampler, Ledger: e.Agents.Ledger(), Issued: e.Agents.Issued, Revocations: e.Revocations, Logger: e.Logger,
+		Domain: e.Domain, IssuerFor: e.Authority.IssuerFor, IssuerOf: e.issuerOf, Profile: e.Profile,
+		Cluster: p.cluster.Name, Alive: e.Clusters[p.cluster.Name].Cluster.Alive, PodLife: p.life,
+		Requesters: p.requesters, Root: p.root, Log: e.Log, Sampler: e.Sampler, Ledger: e.Agents.Ledger(),
+		Issued: e.Agents.Issued, Revocations: e.Revocations, Logger: e.Logger,
 	})
 	c, err := kube.New(kube.Config{
-		Kubeconfig: p.cluster.Kubeconfig, PodSigner: p.pods, NamedSigner: p.named, Drives: e.Authority.Drives, Logger: e.Logger, Metrics: e.Metrics,
+		Kubeconfig: p.cluster.Kubeconfig, PodSigner: p.pods, NamedSigner: p.named, Drives: e.Authority.Drives,
+		Logger: e.Logger, Metrics: e.Metrics,
 	}, signer)
 	if err != nil {
 		return nil, fmt.Errorf("signing: %w", err)
@@ -56,7 +59,7 @@ func (p *Plan) Open(e Env) (*Signer, error) {
 	return &Signer{c}, nil
 }
 
-// issuerOf returns the issuer of an identity that is issued exactly as it is asked for, or not at all (decision D17).
+// issuerOf returns the issuer for an identity, which is issued exactly as requested or not at all.
 func (e Env) issuerOf(id trust.ID) (*ca.Issuer, error) {
 	p, err := e.Authority.Issuers()
 	if err != nil {
@@ -68,7 +71,7 @@ func (e Env) issuerOf(id trust.ID) (*ca.Issuer, error) {
 	return p.As(id)
 }
 
-// Run signs until ctx ends.
+// Run signs until ctx is canceled.
 func (s *Signer) Run(ctx context.Context) error {
 	if s == nil {
 		return nil
@@ -76,7 +79,7 @@ func (s *Signer) Run(ctx context.Context) error {
 	return s.controller.Run(ctx)
 }
 
-// Trouble returns what keeps requests from being signed, for people; empty if nothing does.
+// Trouble describes why signing fails, or returns "".
 func (s *Signer) Trouble() string {
 	if s == nil {
 		return ""

@@ -63,7 +63,7 @@ func (c *Config) SetDefaults(auditLog string) error {
 	}
 	switch host, err := os.Hostname(); {
 	case !c.shared():
-		process.SetDefault(&c.Replica, "server") // there is no other, and hosts of containers change their names
+		process.SetDefault(&c.Replica, "server") // the only replica, and container host names change
 	case c.Replica == "" && err != nil:
 		return fmt.Errorf("state.replica: cannot use the host name as the default (%w); set a name", err)
 	default:
@@ -74,7 +74,7 @@ func (c *Config) SetDefaults(auditLog string) error {
 
 func (c *Config) shared() bool { return c.Postgres != nil || c.Kubernetes != nil }
 
-// check refuses what could not be followed.
+// check validates the config.
 func (c *Config) check() error {
 	n := 0
 	for _, set := range []bool{c.SQLite != "", c.Postgres != nil, c.Kubernetes != nil} {

@@ -1,7 +1,5 @@
-// Package stores owns where a server's config says that the state lies: its `state` group, and opening what it names.
-//
-// It refuses a group that could not be followed before anything is opened, to make a store where one is expected (invariant
-// 11), and to let a server that has others beside it keep keys that those could not use (decision D12).
+// Package stores validates the config group `state` and opens the store that it names. Only Create makes a new store,
+// so a starting server never replaces a missing one.
 package stores
 
 import (
@@ -18,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store/postgres"
 )
 
-// Settings is a Config that was checked.
+// Settings is a validated Config.
 type Settings struct{ config Config }
 
 // Parse checks a config without opening anything. Its defaults should be set, its paths absolute.
@@ -46,7 +44,7 @@ func (p *Settings) Kind() string {
 	return "sqlite"
 }
 
-// String says where the state lies, for messages.
+// String describes the store, for messages.
 func (p *Settings) String() string {
 	switch c := p.config; {
 	case c.Postgres != nil:
@@ -57,7 +55,7 @@ func (p *Settings) String() string {
 	return p.config.SQLite
 }
 
-// Another says how to name another store in the config.
+// Another tells the user how to configure a different store.
 func (p *Settings) Another() string {
 	return map[string]string{
 		"sqlite": "set another file in state.sqlite", "postgres": "set another schema in state.postgres",
@@ -65,13 +63,13 @@ func (p *Settings) Another() string {
 	}[p.Kind()]
 }
 
-// Beside is a file in the folder that belongs to this server alone.
+// Beside returns the path of a file in this server's state directory.
 func (p *Settings) Beside(name string) string { return filepath.Join(p.config.Dir, name) }
 
-// Mark is the file with the highest version of the document that this server has seen (decision D9).
+// Mark is the high-water mark file, with the highest document version that this server has seen.
 func (p *Settings) Mark() string { return p.Beside("state.mark") }
 
-// AdminSocket is where the server answers admins (decision D14).
+// AdminSocket is the path of the admin socket.
 func (p *Settings) AdminSocket() string { return p.Beside("admin.sock") }
 
 // Open opens the store; store.ErrMissing if there is none, store.ErrLocked if another process holds it alone.
@@ -79,7 +77,7 @@ func (p *Settings) Open(ctx context.Context, logger *slog.Logger) (store.Store, 
 	return p.open(ctx, logger, false)
 }
 
-// Create opens the store, and makes it if it does not exist. A document it does not make.
+// Create opens the store, creating it if needed. It writes no document.
 func (p *Settings) Create(ctx context.Context, logger *slog.Logger) (store.Store, error) {
 	return p.open(ctx, logger, true)
 }
@@ -112,8 +110,8 @@ func (p *Settings) open(ctx context.Context, logger *slog.Logger, create bool) (
 // errDir is about state.dir.
 type errDir struct{ error }
 
-// checkDir sees to it that there is a folder for what is this server's own, before a store is made or written. That of the
-// embedded store is the store's to look for.
+// checkDir ensures that the state directory exists before the store is created or written. The SQLite store checks its
+// own directory.
 func (p *Settings) checkDir() error {
 	dir := p.config.Dir
 	if !p.Shared() && dir == filepath.Dir(p.config.SQLite) {
@@ -131,7 +129,7 @@ func (p *Settings) checkDir() error {
 	return nil
 }
 
-// some returns no store beside an error: one would be an interface that holds nil.
+// some returns a nil interface on error, rather than one that holds a nil pointer.
 func some[S store.Store](s S, err error) (store.Store, error) {
 	if err != nil {
 		return nil, err
@@ -149,7 +147,7 @@ func withoutPassword(s string) string {
 	return u.Redacted()
 }
 
-// Read returns the document for who only looks: without its lock or a right to write, where the store is a file.
+// Read returns the document without locking the store or needing write access to it.
 func (p *Settings) Read(ctx context.Context) (data []byte, version uint64, err error) {
 	if !p.Shared() {
 		return store.Read(ctx, p.config.SQLite)
@@ -162,7 +160,7 @@ func (p *Settings) Read(ctx context.Context) (data []byte, version uint64, err e
 	return st.Load(ctx)
 }
 
-// Explain says what to do about a state that cannot be opened; file is the config.
+// Explain adds a remedy to an error from opening the state. file is the config file.
 func (p *Settings) Explain(err error, file string) error {
 	_, dir := errors.AsType[errDir](err)
 	switch {

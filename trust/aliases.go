@@ -7,21 +7,22 @@ import (
 	"strings"
 )
 
-// MaxAliases bounds the trust domains that count as one.
+// MaxAliases limits the number of equivalent trust domains.
 const MaxAliases = 100
 
-// clusterLocal stands, in Istio's principals, for whatever the own trust domain is.
+// clusterLocal stands for the local trust domain in Istio's principals.
 const clusterLocal = "cluster.local"
 
-// Aliases are the trust domains whose identities count as ours: the own one, its kin (both domains of a migration, and former ones) and
-// trustDomainAliases. Naming, the principals of policies and checks of who calls ask this one value, so that they cannot differ. It is about
-// names alone: which roots vouch for whom is the Bundle's (decision D10), and federation is no aliasing (D24). The zero value has no domains.
+// Aliases are the trust domains whose identities are treated as local: the local domain, its migration and former
+// domains, and trustDomainAliases. Naming, policy principals and caller checks share this value, so they cannot
+// disagree. It concerns only names: each domain still verifies against its own roots in the Bundle, and federated
+// domains are not aliases. The zero value has no domains.
 type Aliases struct {
-	domains []Domain // the own first
+	domains []Domain // the local domain first
 	foreign []Domain
 }
 
-// NewAliases returns the own domain with others, in their order; one that occurs again is dropped.
+// NewAliases returns the local domain followed by the others, without duplicates.
 func NewAliases(own Domain, others ...Domain) (Aliases, error) {
 	if own.IsZero() {
 		return Aliases{}, errors.New("aliases require a local trust domain")
@@ -41,8 +42,8 @@ func NewAliases(own Domain, others ...Domain) (Aliases, error) {
 	return a, nil
 }
 
-// WithForeign says which trust domains are federated. None of them may count as ours, too (decision D24). Where one is named cluster.local,
-// that name means it, and no longer our own domain.
+// WithForeign sets the federated trust domains, none of which may also be an alias. If one is named cluster.local, that
+// name no longer stands for the local domain.
 func (a Aliases) WithForeign(foreign ...Domain) (Aliases, error) {
 	for _, d := range foreign {
 		if a.Has(d) {
@@ -54,7 +55,7 @@ func (a Aliases) WithForeign(foreign ...Domain) (Aliases, error) {
 	return Aliases{domains: a.domains, foreign: slices.Clone(foreign)}, nil
 }
 
-// Own returns the own domain.
+// Own returns the local domain.
 func (a Aliases) Own() Domain {
 	if len(a.domains) == 0 {
 		return Domain{}
@@ -62,14 +63,14 @@ func (a Aliases) Own() Domain {
 	return a.domains[0]
 }
 
-// All returns the domains, the own first. Callers must not change them.
+// All returns the domains, the local one first. Callers must not modify the slice.
 func (a Aliases) All() []Domain { return slices.Clip(a.domains) }
 
-// Has reports whether identities of the domain count as ours.
+// Has reports whether the domain is the local one or an alias.
 func (a Aliases) Has(d Domain) bool { return slices.Contains(a.domains, d) }
 
-// Equivalent returns the IDs that count as the same identity: for one of ours its path in each of the domains, the own first; for any other
-// the ID alone. What would be longer than an ID may be is left out.
+// Equivalent returns the IDs that are the same identity. For a local ID, these are its path in each domain, the local
+// one first; for any other, the ID alone. IDs that would be too long are omitted.
 func (a Aliases) Equivalent(id ID) []ID {
 	if id.IsZero() || !a.Has(id.Domain()) {
 		return []ID{id}
@@ -83,14 +84,15 @@ func (a Aliases) Equivalent(id ID) []ID {
 	return out
 }
 
-// Same reports whether two IDs count as one identity.
+// Same reports whether two IDs are the same identity.
 func (a Aliases) Same(x, y ID) bool {
 	return x == y || !x.IsZero() && !y.IsZero() && x.Path() == y.Path() && a.Has(x.Domain()) && a.Has(y.Domain())
 }
 
-// Principals returns what a principal of a policy stands for, in Istio's form: TRUSTDOMAIN/ns/NS/sa/SA without a scheme, each part of which
-// may have a wildcard. One whose domain is one of ours, or matches one, or is cluster.local, stands for all of ours; any other for itself. It is
-// Istio's ReplaceTrustDomainAliases, but that a foreign cluster.local is no pointer to ours (decision D24).
+// Principals expands a policy principal in Istio's form TRUSTDOMAIN/ns/NS/sa/SA, where each part may have a wildcard. A
+// principal whose domain matches a local one, or is cluster.local, expands to all local domains; any other stays as it
+// is. This is Istio's ReplaceTrustDomainAliases, except that a federated cluster.local does not stand for the local
+// domain.
 func (a Aliases) Principals(pattern string) []string {
 	domain, path, _ := strings.Cut(pattern, "/")
 	if strings.Count(pattern, "/") != 4 || domain == "*" || !a.means(domain) {
@@ -109,7 +111,7 @@ func (a Aliases) Principals(pattern string) []string {
 	return out
 }
 
-// means reports whether the domain of a principal is meant to be one of ours.
+// means reports whether a principal's domain refers to a local one.
 func (a Aliases) means(domain string) bool {
 	if domain == clusterLocal {
 		return !slices.Contains(a.foreign, Domain{clusterLocal}) && len(a.domains) > 0
@@ -131,8 +133,8 @@ func hasWildSuffix(s, pattern string) bool {
 	return ok && strings.HasSuffix(s, suffix)
 }
 
-// Domains returns what the trust domains of a policy stand for: one that is ours, by its exact name, for all of ours; anything else for itself. As
-// in Istio's ExpandTrustDomainAliases cluster.local is no pointer here, and what occurs twice is dropped.
+// Domains expands a policy's trust domains: an exact local name expands to all local domains, and anything else stays
+// as it is. As in Istio's ExpandTrustDomainAliases, cluster.local is not special here, and duplicates are dropped.
 func (a Aliases) Domains(values ...string) []string {
 	out := make([]string, 0, len(values))
 	add := func(s string) {

@@ -11,8 +11,8 @@ import (
 	"github.com/chancery-project/chancery/internal/pki"
 )
 
-// Bundle is the set of root certificates that vouch for one trust domain and, where they are known, the CRLs of its
-// issuers, with the bundles of the authority's other domains (WithKin). It is immutable: a change makes a new one, of the roots with a higher generation.
+// Bundle is the set of root certificates of one trust domain, with its issuers' CRLs if known, and the bundles of the
+// authority's other domains (WithKin). It is immutable; a change of roots yields a new bundle with a higher generation.
 type Bundle struct {
 	domain     Domain
 	generation uint64
@@ -20,7 +20,7 @@ type Bundle struct {
 	pool       *x509.CertPool
 	byKey      map[string]*x509.CertPool // the roots of each subject key identifier
 	crls       *CRLs
-	kin        []*Bundle // of the same authority; none has kin of its own
+	kin        []*Bundle // migration bundles of the same authority; not nested
 }
 
 // NewBundle checks and sorts the roots: each must be a CA certificate that may sign certificates, and none may occur
@@ -56,7 +56,7 @@ func NewBundle(d Domain, generation uint64, roots []*x509.Certificate) (*Bundle,
 	return &Bundle{domain: d, generation: generation, roots: sorted, pool: pool, byKey: byKey}, nil
 }
 
-// poolFor returns those roots that a chain says it leads to, by key identifier; nil if it does not say, or names several.
+// poolFor returns the roots that match a chain's authority key identifier, or nil if it has none or several.
 func (b *Bundle) poolFor(chain []*x509.Certificate) *x509.CertPool {
 	var found *x509.CertPool
 	for _, c := range chain {
@@ -70,7 +70,7 @@ func (b *Bundle) poolFor(chain []*x509.Certificate) *x509.CertPool {
 	return found
 }
 
-// Domain returns the trust domain that the roots vouch for.
+// Domain returns the bundle's trust domain.
 func (b *Bundle) Domain() Domain { return b.domain }
 
 // Generation returns the number of this version; a later bundle of the same domain has a higher one.
@@ -82,7 +82,8 @@ func (b *Bundle) Roots() []*x509.Certificate { return slices.Clip(b.roots) }
 // CRLs returns the CRLs of the domain's issuers; nil where none are known.
 func (b *Bundle) CRLs() *CRLs { return b.crls }
 
-// WithCRLs returns the same roots with other CRLs, which NewCRLs has verified against them; nil takes them away. They are those of the kin, too.
+// WithCRLs returns the same roots with other CRLs, which NewCRLs has verified against them; nil removes them. They also
+// apply to the migration bundles.
 func (b *Bundle) WithCRLs(c *CRLs) *Bundle {
 	next := *b
 	next.crls = c
@@ -93,9 +94,9 @@ func (b *Bundle) WithCRLs(c *CRLs) *Bundle {
 	return &next
 }
 
-// WithKin returns the bundle with those of the other trust domains of the same authority: both domains of a migration, and former
-// ones, which have no roots. Their identities count as one (Aliases), their roots do not: each vouches for its own domain only
-// (decision D10). Generation and CRLs become those of b.
+// WithKin returns the bundle with its migration bundles ("kin"): those of the same authority's other trust domains,
+// either the other side of a migration or former domains, which have no roots. Identities are equivalent across them
+// (Aliases), but each root is valid only for its own domain. They take the generation and CRLs of b.
 func (b *Bundle) WithKin(kin ...*Bundle) (*Bundle, error) {
 	next := *b
 	next.kin = nil
@@ -121,10 +122,10 @@ func (b *Bundle) WithKin(kin ...*Bundle) (*Bundle, error) {
 	return &next, nil
 }
 
-// Kin returns the bundles of the other trust domains of the same authority, in the order of their names. Callers must not change them.
+// Kin returns the migration bundles, sorted by trust domain. Callers must not modify the slice.
 func (b *Bundle) Kin() []*Bundle { return slices.Clip(b.kin) }
 
-// Of returns the bundle of one of the authority's trust domains: b itself, or one of its kin; nil for any other.
+// Of returns b or the migration bundle for a trust domain, or nil.
 func (b *Bundle) Of(d Domain) *Bundle {
 	if b == nil {
 		return nil
@@ -140,7 +141,8 @@ func (b *Bundle) Of(d Domain) *Bundle {
 	return nil
 }
 
-// All returns the roots of the domain, then those of its kin: for verifiers that have one pool, such as Envoy's plain contexts.
+// All returns the domain's roots followed by those of its migration bundles, for verifiers with a single pool, such as
+// Envoy's plain validation contexts.
 func (b *Bundle) All() []*x509.Certificate {
 	all := slices.Clone(b.roots)
 	for _, k := range b.kin {
@@ -149,7 +151,7 @@ func (b *Bundle) All() []*x509.Certificate {
 	return all
 }
 
-// HasRoot reports whether a certificate is a root of the domain or of its kin.
+// HasRoot reports whether a certificate is a root of the bundle or of a migration bundle.
 func (b *Bundle) HasRoot(c *x509.Certificate) bool {
 	return slices.ContainsFunc(b.All(), c.Equal)
 }

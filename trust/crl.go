@@ -22,7 +22,7 @@ const (
 	MaxCRLBytes = 4 << 20 // of all CRLs together
 )
 
-// crlMargin is how long before its end a CRL counts as ended: whoever takes it away has until then.
+// crlMargin is how long before nextUpdate a CRL is treated as expired, which leaves time to withdraw it.
 const crlMargin = time.Minute
 
 // CRLs are the certificate revocation lists of one trust domain, one full CRL for each issuer. They are immutable: a
@@ -66,13 +66,13 @@ var (
 	oidCRLNumber      = asn1.ObjectIdentifier{2, 5, 29, 20}
 	oidIDP            = asn1.ObjectIdentifier{2, 5, 29, 28}
 
-	// userCertsOnly is an issuing distribution point (RFC 5280 section 5.2.5) that says onlyContainsUserCerts and no more.
+	// userCertsOnly is an issuing distribution point (RFC 5280 section 5.2.5) with only onlyContainsUserCerts set.
 	userCertsOnly = []byte{0x30, 0x03, 0x81, 0x01, 0xff}
 )
 
-// NewCRLs reads CRLs in DER and checks that each is one that a verifier can use without harm: whole, for one issuer
-// alone, and signed by one of the given issuers or roots, whose chain leads to a root of the bundle. A proxy refuses
-// every certificate of an issuer whose CRL it cannot verify, so one such CRL refuses the set. No CRLs make a nil set.
+// NewCRLs parses CRLs in DER. Each must be a full CRL for a single issuer, signed by one of the given issuers or roots
+// with a chain to a root of the bundle. One bad CRL rejects the set, because a proxy rejects every certificate of an
+// issuer whose CRL it cannot verify. No CRLs yield a nil set.
 func NewCRLs(b *Bundle, ders [][]byte, issuers []*x509.Certificate, now time.Time) (*CRLs, error) {
 	if len(ders) == 0 {
 		return nil, nil
@@ -91,7 +91,7 @@ func NewCRLs(b *Bundle, ders [][]byte, issuers []*x509.Certificate, now time.Tim
 	c := &CRLs{}
 	for i, der := range ders {
 		list, err := x509.ParseRevocationList(der)
-		if err == nil && len(list.Raw) != len(der) { // it passes over what follows
+		if err == nil && len(list.Raw) != len(der) { // the parser ignores trailing data
 			err = fmt.Errorf("%d bytes of trailing data", len(der)-len(list.Raw))
 		}
 		if err != nil {
@@ -129,7 +129,7 @@ func cmpFirst(order ...int) int {
 	return 0
 }
 
-// checkForm refuses what is not a full CRL for its issuer's leaves, and what verifiers do not understand.
+// checkForm rejects anything but a full CRL for the issuer's leaves that verifiers understand.
 func checkForm(l *x509.RevocationList) error {
 	switch {
 	case l.Number == nil:
@@ -161,8 +161,8 @@ func checkForm(l *x509.RevocationList) error {
 	return nil
 }
 
-// checkSigner verifies the signature with a known certificate of the issuer whose chain leads to a root. A time when
-// that certificate is valid is taken: a CRL of an issuer that has just ended is still its word.
+// checkSigner verifies the signature with a known issuer certificate that chains to a root. It verifies at a time
+// within that certificate's validity, so the CRL of a recently expired issuer is still accepted.
 func checkSigner(l *x509.RevocationList, b *Bundle, known []*x509.Certificate, now time.Time) error {
 	err := fmt.Errorf("issuer with key %x is not among the accompanying certificates", l.AuthorityKeyId)
 	for i, c := range known {
@@ -222,9 +222,8 @@ func (c *CRLs) of(cert *x509.Certificate) *crl {
 	return nil
 }
 
-// Check returns an error if the certificate is on its issuer's CRL. What a CRL lists stays revoked past its nextUpdate.
-// A certificate whose issuer has no CRL here passes: the set comes from the authority that made the issuer, so it is
-// the set that is older.
+// Check returns an error if the certificate is on its issuer's CRL, even past nextUpdate. A certificate whose issuer
+// has no CRL in the set passes, since that means the set predates the issuer.
 func (c *CRLs) Check(cert *x509.Certificate) error {
 	l := c.of(cert)
 	if l == nil {
@@ -254,9 +253,9 @@ func ReasonName(r int) string {
 	return fmt.Sprintf("reason %d", r)
 }
 
-// Covers returns nil if a verifier that wants a current CRL for each leaf, as Envoy does once it has any, would pass a
-// leaf that is not revoked; else what is wrong. Near its end a CRL does not count, nor does a set of which a part is
-// from the future.
+// Covers returns an error if a verifier that requires a current CRL for each leaf, as Envoy does once it has any, would
+// reject an unrevoked leaf. A CRL close to its nextUpdate does not qualify, nor does a set with a CRL that is not yet
+// valid.
 func (c *CRLs) Covers(leaf *x509.Certificate, now time.Time) error {
 	l := c.of(leaf)
 	if l == nil {
@@ -273,16 +272,17 @@ func (c *CRLs) Covers(leaf *x509.Certificate, now time.Time) error {
 	return nil
 }
 
-// Older is the error of what would take back CRLs, or roots: who sent it knows less than somebody before.
+// Older is the error for an update that would roll back CRLs or roots.
 type Older struct{ what string }
 
-// NewOlder returns one that says what is older than what.
+// NewOlder returns an Older with the given description.
 func NewOlder(what string) *Older { return &Older{what} }
 
-// Error says which.
+// Error returns the description.
 func (o *Older) Error() string { return o.what }
 
-// Follows returns an *Older if the set would take back a CRL of the other: CRL numbers grow (RFC 5280 section 5.2.3).
+// Follows returns an *Older if the set would roll back a CRL of the other; CRL numbers only increase (RFC 5280 section
+// 5.2.3).
 func (c *CRLs) Follows(last *CRLs) error {
 	if c == nil || last == nil {
 		return nil
@@ -302,7 +302,8 @@ func (c *CRLs) Follows(last *CRLs) error {
 // Equal reports whether both sets hold the same CRLs.
 func (c *CRLs) Equal(o *CRLs) bool { return c.Sum() == o.Sum() }
 
-// Says reports whether both sets say the same, to the bit: only their signatures may differ, as where two servers signed.
+// Says reports whether both sets have identical signed contents. The signatures may differ, as when two servers signed
+// them.
 func (c *CRLs) Says(o *CRLs) bool {
 	if c == nil || o == nil {
 		return c == o

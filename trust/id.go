@@ -15,8 +15,8 @@ const (
 
 const scheme = "spiffe://"
 
-// reservedPath is the first path segment of Chancery's own identities (decision D15): never derived from a
-// credential, never impersonated.
+// reservedPath is the first path segment of Chancery's own identities, which are never derived from a credential or
+// impersonated.
 const reservedPath = "/chancery/"
 
 // Domain is a trust domain name, such as "cluster.local". The zero value is no domain.
@@ -113,7 +113,7 @@ func WorkloadID(d Domain, namespace, account string) (ID, error) {
 	return ParseID(d.URI() + "/ns/" + namespace + "/sa/" + account)
 }
 
-// SystemID returns spiffe://TD/chancery/NAME, an identity of Chancery's own, such as NAME "server" (decision D15).
+// SystemID returns spiffe://TD/chancery/NAME, one of Chancery's own identities, such as NAME "server".
 func SystemID(d Domain, name string) ID {
 	return ID{d.URI() + reservedPath + name, len(d.URI())}
 }
@@ -152,7 +152,7 @@ func (id ID) Workload() (namespace, account string, ok bool) {
 	return namespace, account, true
 }
 
-// Reserved reports whether the ID lies under /chancery/, which only Chancery itself may hold (decision D15).
+// Reserved reports whether the ID is under /chancery/, which is reserved for Chancery itself.
 func (id ID) Reserved() bool {
 	return strings.HasPrefix(id.Path(), reservedPath) || id.Path() == strings.TrimSuffix(reservedPath, "/")
 }

@@ -9,20 +9,21 @@ import (
 	"time"
 )
 
-// Identity is an X509-SVID with its key and the bundle it was verified against: one snapshot that is never changed
-// (invariant 6). Its fields must not be modified.
+// Identity is an immutable snapshot of an X509-SVID, its key and the bundle that it was verified against. Its fields
+// must not be modified.
 type Identity struct {
 	ID         ID
 	Chain      []*x509.Certificate // leaf first, then intermediates; no root
 	Key        crypto.Signer
 	Bundle     *Bundle
-	ReceivedAt time.Time // wall clock; renewal counts from here, not from the backdated NotBefore (decision D20)
+	ReceivedAt time.Time // wall clock; renewal counts from here, not from the backdated NotBefore
 
-	fits *Bundle // whose roots it was verified against last; nil if it was not
+	fits *Bundle // the bundle that it was last verified against, or nil
 }
 
-// NewIdentity returns the identity after checking that it works (invariant 7): the key belongs to the leaf, the leaf
-// is an SVID for want, or for the same path in another domain of the bundle (WithKin), and the chain verifies against the bundle at time now.
+// NewIdentity returns an identity after checking that the key matches the leaf, that the leaf is an SVID for want or
+// for the same path in another domain of the bundle (WithKin), and that the chain verifies against the bundle at time
+// now.
 func NewIdentity(want ID, chain []*x509.Certificate, key crypto.Signer, b *Bundle, now time.Time) (*Identity, error) {
 	if len(chain) == 0 {
 		return nil, errors.New("the chain is empty")
@@ -41,9 +42,9 @@ func NewIdentity(want ID, chain []*x509.Certificate, key crypto.Signer, b *Bundl
 	return &Identity{ID: id, Chain: chain, Key: key, Bundle: b, ReceivedAt: now.Round(0), fits: b}, nil
 }
 
-// WithBundle returns the same SVID with another bundle, against which it must verify, too (invariant 7). An SVID that
-// has ended works for nobody and takes any. That it is on a CRL of the bundle is no objection: whom to trust does not
-// wait for a new SVID (decision D6). Against the same roots it is not verified again: most bundles that come bring nothing new.
+// WithBundle returns the same SVID with another bundle, against which it must also verify. An expired SVID accepts any
+// bundle. Revocation is not checked: trust updates must not wait for a new SVID. If the roots are unchanged, as
+// in most updates, the SVID is not verified again.
 func (i *Identity) WithBundle(b *Bundle, now time.Time) (*Identity, error) {
 	next := *i
 	if now.Before(i.NotAfter()) && !b.SameRoots(i.fits) {
@@ -62,7 +63,7 @@ func (i *Identity) Leaf() *x509.Certificate { return i.Chain[0] }
 // Serial returns the leaf's serial number in lower-case hex.
 func (i *Identity) Serial() string { return fmt.Sprintf("%x", i.Leaf().SerialNumber.Bytes()) }
 
-// NotAfter returns the leaf's end.
+// NotAfter returns the leaf's expiry.
 func (i *Identity) NotAfter() time.Time { return i.Leaf().NotAfter }
 
 // TLSCertificate returns the chain and key for crypto/tls.

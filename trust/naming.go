@@ -7,36 +7,37 @@ import (
 	"sync"
 )
 
-// NamingStanding is what is known of a service.
+// NamingStanding is the state of a service in the index.
 type NamingStanding int
 
 const (
-	// NamingUnread: the objects that say who may serve what have not all been read yet, so nothing can be said of any service.
+	// NamingUnread means that the index has not synced, so nothing is known about any service.
 	NamingUnread NamingStanding = iota
-	// NamingUnknown: nothing says that there is such a service.
+	// NamingUnknown means that the service does not exist.
 	NamingUnknown
-	// NamingKnown: the list is what counts. An empty one means that nobody may serve it, and never that anybody may.
+	// NamingKnown means that the list is authoritative. An empty list authorizes nobody.
 	NamingKnown
 )
 
-// Naming says which identities may serve a service: secure naming. It is live, and safe for concurrent use; trust/naming keeps it up
-// to date. Services are named "NAMESPACE/NAME"; see package trust/naming/names.
+// Naming is the secure naming index: which identities may serve each service. It is safe for concurrent use, and
+// package trust/naming keeps it up to date. Services are named "NAMESPACE/NAME".
 type Naming struct {
 	mu       sync.RWMutex // guards the rest; the lists themselves never change
 	read     bool
 	services map[string][]ID
 }
 
-// NewNaming returns an index that has read nothing yet.
+// NewNaming returns an index that has not synced yet.
 func NewNaming() *Naming { return &Naming{services: map[string][]ID{}} }
 
-// Allowed returns who may serve a service, in order; nobody if it is not known. Callers must not change the list.
+// Allowed returns the sorted identities that may serve a service, or none if it is unknown. Callers must not modify the
+// list.
 func (n *Naming) Allowed(service string) []ID {
 	ids, _ := n.Lookup(service)
 	return ids
 }
 
-// Lookup is Allowed, and says what an empty list means.
+// Lookup is like Allowed, but also returns the service's state, which explains an empty list.
 func (n *Naming) Lookup(service string) ([]ID, NamingStanding) {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
@@ -50,8 +51,8 @@ func (n *Naming) Lookup(service string) ([]ID, NamingStanding) {
 	return slices.Clip(ids), NamingKnown
 }
 
-// Permits returns nil if an identity may serve a service, else why not: for clients in Go, which have verified that the peer is this
-// identity (Verify) and ask whether it is the one that was meant.
+// Permits returns an error unless an identity may serve a service. Go clients call it after Verify to check that they
+// reached the intended server.
 func (n *Naming) Permits(service string, id ID) error {
 	ids, standing := n.Lookup(service)
 	switch standing {
@@ -84,11 +85,11 @@ func (n *Naming) Services() []string {
 // NamingChange is the new list of a service.
 type NamingChange struct {
 	Service string
-	IDs     []ID // sorted, each once; not changed any more
+	IDs     []ID // sorted, unique and not modified afterwards
 	Gone    bool // the service is not known any more
 }
 
-// Update makes changes at one stroke. From the first one on the index counts as read.
+// Update applies changes atomically. The first call marks the index as synced.
 func (n *Naming) Update(changes ...NamingChange) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

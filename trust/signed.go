@@ -15,22 +15,21 @@ const (
 	MaxSignedFederation = 1 << 20
 )
 
-// What is signed begins with what it is, so that no signature passes for one of anything else.
+// Domain separation prefixes, so that a signature is valid for only one kind of data. They must never change.
 const (
 	bundlePrefix     = "chancery bundle v1\n"
 	federationPrefix = "chancery federation v1\n"
 )
 
-// SignedBundle is a bundle, serialized, whose truth does not depend on the connection that it came by (decision D6): it is signed by
-// a key that readers have pinned, and that has nothing to do with the keys of roots. What the bytes mean is for who reads them, after
-// Verify.
+// SignedBundle is a serialized bundle that can be authenticated independently of the connection. It is signed by a key
+// that readers have pinned, which is unrelated to the root keys. Callers decode the bytes after Verify.
 type SignedBundle struct {
 	Bundle    []byte
 	Signature []byte // Ed25519
 	Key       []byte // public, 32 bytes
 }
 
-// SignedFederation is what a server knows of foreign trust domains, serialized, signed by the same key as a SignedBundle.
+// SignedFederation is a server's serialized federated bundles, signed by the same key as a SignedBundle.
 type SignedFederation struct {
 	Federation []byte
 	Signature  []byte // Ed25519
@@ -43,7 +42,7 @@ func SignBundle(key ed25519.PrivateKey, bundle []byte) SignedBundle {
 	return SignedBundle{Bundle: bundle, Signature: ed25519.Sign(key, signedText(bundlePrefix, public, bundle)), Key: public}
 }
 
-// SignFederation signs what is known of foreign trust domains, serialized.
+// SignFederation signs serialized federated bundles.
 func SignFederation(key ed25519.PrivateKey, federation []byte) SignedFederation {
 	public := key.Public().(ed25519.PublicKey)
 	return SignedFederation{Federation: federation, Signature: ed25519.Sign(key, signedText(federationPrefix, public, federation)), Key: public}
@@ -57,13 +56,13 @@ func signedText(prefix string, key ed25519.PublicKey, content []byte) []byte {
 	return append(text, content...)
 }
 
-// Verify checks the signature by the pinned key. Nil stands for the key that came along: for who pins it now, at enrolment, and
-// trusts the connection for that.
+// Verify checks the signature with the pinned key. If that is nil, it uses the enclosed key, for callers that are
+// enrolling and trust the connection to pin it.
 func (s SignedBundle) Verify(pinned ed25519.PublicKey) error {
 	return verifySigned("signed bundle", bundlePrefix, MaxSignedBundle, s.Bundle, s.Signature, s.Key, pinned)
 }
 
-// Verify checks the signature by the pinned key; without one nothing is right.
+// Verify checks the signature with the pinned key, which is required.
 func (s SignedFederation) Verify(pinned ed25519.PublicKey) error {
 	if pinned == nil {
 		return errors.New("signed federation: no pinned bundle key to verify it with")
@@ -94,13 +93,13 @@ func verifySigned(what, prefix string, most int, content, signature, key []byte,
 	return nil
 }
 
-// KeyFingerprint is how people are shown a bundle key, and compare two: the beginning of its SHA-256 in hex.
+// KeyFingerprint returns a prefix of a bundle key's SHA-256 in hex, for display and comparison.
 func KeyFingerprint(key []byte) string {
 	sum := sha256.Sum256(key)
 	return hex.EncodeToString(sum[:16])
 }
 
-// BundleSigner signs bundles, and what is known of foreign ones, by one key.
+// BundleSigner signs local and federated bundles with one key.
 type BundleSigner struct{ key ed25519.PrivateKey }
 
 // NewBundleSigner returns a signer by a key.
@@ -109,7 +108,7 @@ func NewBundleSigner(key ed25519.PrivateKey) *BundleSigner { return &BundleSigne
 // Sign signs a serialized bundle.
 func (s *BundleSigner) Sign(bundle []byte) SignedBundle { return SignBundle(s.key, bundle) }
 
-// SignFederation signs what is known of foreign trust domains, serialized.
+// SignFederation signs serialized federated bundles.
 func (s *BundleSigner) SignFederation(federation []byte) SignedFederation {
 	return SignFederation(s.key, federation)
 }

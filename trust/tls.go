@@ -35,9 +35,9 @@ func ClientTLS(want ID, bundleOf func(Domain) *Bundle, own func() *Identity) *tl
 	}
 }
 
-// ServerTLS returns a TLS 1.3 configuration for a server that presents the identity of each moment and asks for a
-// client certificate without judging it: a client with an expired SVID must still be able to come with a token, so
-// whoever authenticates the call verifies the certificate (Verify).
+// ServerTLS returns a TLS 1.3 configuration that presents the current identity and requests a client certificate
+// without verifying it. A client with an expired SVID must still be able to use a token, so the code that authenticates
+// the call must call Verify.
 func ServerTLS(own func() *Identity) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
@@ -48,8 +48,8 @@ func ServerTLS(own func() *Identity) *tls.Config {
 			}
 			return nil, errors.New("no server certificate yet")
 		},
-		SessionTicketsDisabled: true, // a resumed session would keep a client certificate alive past its end
-		// Answers are of use once they are there as a whole: small records first, as for a browser, only cost.
+		SessionTicketsDisabled: true, // a resumed session would outlive the client certificate
+		// Responses are only useful when complete, so starting with small records, as for browsers, only adds overhead.
 		DynamicRecordSizingDisabled: true,
 	}
 }

@@ -71,10 +71,10 @@ func Verify(chain []*x509.Certificate, bundleOf func(Domain) *Bundle, now time.T
 	}
 	options := x509.VerifyOptions{Roots: b.poolFor(chain), Intermediates: intermediates, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
 	var chains [][]*x509.Certificate
-	if options.Roots != nil { // crypto/x509 tries the signature of each root of one name, also after it has found the one: 5 of them take three times as long
+	if options.Roots != nil { // Narrow the roots by key identifier first: crypto/x509 tries every root of the same name, even after a match, and five take three times as long.
 		chains, err = chain[0].Verify(options)
 	}
-	if options.Roots == nil || err != nil { // what a certificate says of keys is a hint
+	if options.Roots == nil || err != nil { // key identifiers are only a hint
 		options.Roots = b.pool
 		chains, err = chain[0].Verify(options)
 	}
@@ -88,8 +88,9 @@ func Verify(chain []*x509.Certificate, bundleOf func(Domain) *Bundle, now time.T
 	return id, chains, nil
 }
 
-// PathTo returns the path from a signing certificate, the first of the chain, to a root of the bundle or of its kin, both included. As
-// crypto/x509 sees it the path ends there: what a CA above says of certificates below the first is not judged.
+// PathTo returns the path from a signing certificate, the first of the chain, to a root of the bundle or of a migration
+// bundle, both included. crypto/x509 treats the first certificate as the leaf, so constraints on certificates below it
+// are not checked.
 func (b *Bundle) PathTo(chain []*x509.Certificate, now time.Time) ([]*x509.Certificate, error) {
 	intermediates := x509.NewCertPool()
 	for _, c := range chain[1:] {
@@ -112,5 +113,5 @@ func (b *Bundle) PathTo(chain []*x509.Certificate, now time.Time) ([]*x509.Certi
 	return paths[0], nil
 }
 
-// Only returns a bundle lookup that knows a single bundle, with its kin.
+// Only returns a bundle lookup for a single bundle and its migration bundles.
 func Only(b *Bundle) func(Domain) *Bundle { return b.Of }

@@ -36,7 +36,7 @@ func readBounded(path string, secret bool) ([]byte, error) {
 	return data, nil
 }
 
-// set is a folder that appears complete or not at all: files are written into a folder beside it, which is then renamed.
+// set is a directory that appears atomically: files are written to a sibling directory, which is then renamed.
 type set struct {
 	dir, work  string
 	committing bool // commit has begun
@@ -63,7 +63,7 @@ func (s *set) write(name string, data []byte, mode os.FileMode) error {
 	return nil
 }
 
-// commit makes the folder appear under its name, unless something has that name by now.
+// commit renames the directory into place, unless that name is now taken.
 func (s *set) commit() error {
 	if err := durable.SyncDirectory(s.work); err != nil {
 		return fmt.Errorf("writing output: %w", err)
@@ -78,8 +78,8 @@ func (s *set) commit() error {
 	return nil
 }
 
-// drop removes what was written, after a failure. A folder that has its name already is ours only if the one beside it
-// has gone: renaming can fail, and be done.
+// drop removes the written files after a failure. A rename can report failure and still happen, so the final directory
+// is removed only if the temporary one is gone.
 func (s *set) drop() error {
 	if _, err := os.Lstat(s.work); s.committing && errors.Is(err, fs.ErrNotExist) {
 		return errors.Join(durable.RemoveTree(s.dir), durable.SyncDirectory(filepath.Dir(s.dir)))

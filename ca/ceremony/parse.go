@@ -23,7 +23,7 @@ const (
 	kindCRL    = "crl"
 )
 
-// Bounds of one ceremony: somebody should read it.
+// Limits of one ceremony, which must stay small enough to review.
 const (
 	maxSteps   = 64
 	maxRevoked = 10_000
@@ -88,7 +88,7 @@ func parse(c *Config) (trust.Domain, []*step, error) {
 	return td, steps, nil
 }
 
-// takeName checks a name and keeps the names of its files for it.
+// takeName validates a name and reserves its file names.
 func takeName(taken map[string]bool, name string) error {
 	if !namePattern.MatchString(name) {
 		return fmt.Errorf("%q must be 1 to 40 lower-case letters, digits and dashes", name)
@@ -203,7 +203,7 @@ func (s *step) parseRevoked() error {
 	return nil
 }
 
-// Check reports what is wrong with a ceremony's file by itself, without reading any other.
+// Check validates a ceremony file without reading any other file.
 func Check(c *Config) error {
 	_, _, err := parse(c)
 	return err

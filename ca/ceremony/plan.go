@@ -22,8 +22,8 @@ import (
 
 // Options is what a plan needs besides the file.
 type Options struct {
-	Dir    string     // that relative paths count from: the folder of the file
-	Digest string     // SHA-256 of the file in hex: says which text was reviewed
+	Dir    string     // base of relative paths: the ceremony file's directory
+	Digest string     // SHA-256 of the file in hex; identifies the reviewed text
 	Actor  string     // who holds the ceremony, for the audit log
 	Log    *audit.Log // nil for a dry run, whose plan cannot be signed
 }
@@ -80,7 +80,7 @@ func NewPlan(c Config, o Options) (*Plan, error) {
 			return nil, fmt.Errorf("existing[%d] (%s): %w", i, c.Existing[i].Name, err)
 		}
 	}
-	for _, s := range steps { // keys first: making them can take long, and drafts do not keep
+	for _, s := range steps { // keys first: generating them can be slow, and drafts expire
 		if s.Key == nil {
 			continue
 		}

@@ -17,11 +17,10 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// Print says in words what every certificate and CRL will hold, byte for byte what Sign signs.
+// Print describes every certificate and CRL exactly as Sign will sign it.
 //
-// In a dry run three things are not known yet: serial numbers, keys that are to be made, with the key IDs and subjects
-// that follow from them, and times that the file leaves to the moment of signing. They are named, and not shown with
-// values that will be others: two dry runs of one file print the same.
+// A dry run prints placeholders for values that are not known yet: serial numbers, keys to be generated with their key
+// IDs and subjects, and times that default to the moment of signing. Two dry runs of one file therefore print the same.
 func (p *Plan) Print(w io.Writer) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Ceremony for trust domain %s: %d steps, output to the new directory %s\n",
@@ -187,7 +186,7 @@ func reasonName(code int) string {
 	return ""
 }
 
-// line adds one property. Names come from files that others may have written, and go to a terminal.
+// line adds one property. It replaces unprintable characters, because names come from untrusted files.
 func line(b *strings.Builder, name, value string) {
 	value = strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {

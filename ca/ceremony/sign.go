@@ -14,9 +14,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Sign does what the plan says: it signs everything, checks the signatures and writes the results. The output folder
-// appears last, complete. After an error or a crash there is none; the audit log then has the intents, and results, of
-// what was signed and is lost.
+// Sign signs everything in the plan, verifies the signatures and writes the results. The output directory appears last,
+// atomically. After an error or a crash it does not exist, and the audit log records what was signed and lost.
 func (p *Plan) Sign(ctx context.Context) error {
 	if p.options.Log == nil {
 		return errors.New("cannot sign a dry-run plan")
@@ -48,7 +47,7 @@ func (p *Plan) record(reason string) error {
 }
 
 func (p *Plan) signInto(ctx context.Context, out *set) error {
-	for _, s := range p.steps { // keys first: one that could not be kept should sign nothing
+	for _, s := range p.steps { // keys first: a key that cannot be saved must not sign
 		if s.made.key == nil || s.Key.File != "" {
 			continue
 		}
@@ -78,7 +77,7 @@ func (p *Plan) signInto(ctx context.Context, out *set) error {
 	if err := p.verify(); err != nil {
 		return err
 	}
-	// The results above were noted without waiting; with this line they are durable, before anybody can use what was made.
+	// The results above were appended asynchronously. This record makes them durable before the output can be used.
 	if err := p.options.Log.Append(audit.Record{
 		Event: audit.Admin, Actor: p.options.Actor, SPIFFEID: p.domain.URI(), Detail: "ceremony signed; results go to " + p.path(p.config.Output),
 	}); err != nil {
@@ -104,7 +103,7 @@ func (s *step) sign(ctx context.Context) error {
 	return nil
 }
 
-// verify checks what was signed as a stranger would: every signature, and a path from each certificate to a root.
+// verify checks the results as a third party would: every signature, and a path from each certificate to a root.
 func (p *Plan) verify() error {
 	roots, others := x509.NewCertPool(), x509.NewCertPool()
 	signers := map[string]*x509.Certificate{}

@@ -33,7 +33,7 @@ const MaxBytes = 1 << 20
 type Profile struct {
 	Name   string
 	Config ca.ProfileConfig
-	Notes  []string // what was left out, and why that is safe
+	Notes  []string // ignored settings, and why that is safe
 }
 
 // file is a config of cfssl, of which only signing concerns us.
@@ -185,7 +185,7 @@ func noteUnlessEmpty(why string) reader {
 	}
 }
 
-// empty reports whether a field says what its absence says.
+// empty reports whether a value is equivalent to omitting the field.
 func empty(v jsontext.Value) bool {
 	compact := v.Clone()
 	if compact.Compact() != nil {
@@ -322,7 +322,7 @@ func readAuthKey(i *importer, field string, value jsontext.Value) {
 	}
 }
 
-// decode reads JSON strictly. Errors say where, and never what: the file holds secrets.
+// decode parses JSON strictly. Errors give the location but never the value, because the file contains secrets.
 func decode(data []byte, into any) error {
 	err := json.Unmarshal(bytes.TrimSpace(data), into, json.RejectUnknownMembers(true))
 	if err == nil {

@@ -21,8 +21,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// workFactor is that of scrypt, as a power of two: 64 MiB and a fifth of a second for each key, once in a process's
-// life. The passphrase should be a long random one, for which any factor would do. Tests lower it.
+// workFactor is scrypt's cost as a power of two: 64 MiB and a fifth of a second per key, once per process. The
+// passphrase should be long and random, which makes the factor uncritical. Tests lower it.
 var workFactor = 16
 
 const (
@@ -32,14 +32,14 @@ const (
 	filesPrefix   = "file:"
 )
 
-// FilesConfig says where a Files store lies.
+// FilesConfig configures a Files store.
 type FilesConfig struct {
 	Dir            string // made with mode 0700 by Generate, if it does not exist
 	PassphraseFile string // one line of at least 16 bytes, mode 0600
 }
 
-// Files is a Store in a folder: each key is a file NAME.age, encrypted with a passphrase in the age format (`age -d`
-// opens it) and named by the key's identifier. A key is decrypted once, when it is first opened, and stays in memory.
+// Files is a Store in a directory. Each key is a file NAME.age, named by its key ID and encrypted with a passphrase in
+// the age format (`age -d` decrypts it). A key is decrypted when first opened and stays in memory.
 type Files struct {
 	config FilesConfig
 	closed atomic.Bool
@@ -48,7 +48,7 @@ type Files struct {
 	opened map[string]crypto.Signer
 }
 
-// OpenFiles checks the passphrase file; the folder may not exist yet.
+// OpenFiles checks the passphrase file. The directory need not exist yet.
 func OpenFiles(c FilesConfig) (*Files, error) {
 	f := &Files{config: c, opened: map[string]crypto.Signer{}}
 	if _, err := f.passphrase(); err != nil {
@@ -118,7 +118,7 @@ func (f *Files) encrypt(key crypto.Signer) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// write puts a file in place whole and durably, or not at all.
+// write stores a file atomically and durably.
 func (f *Files) write(name string, data []byte) error {
 	if err := durable.MakeDirs(f.config.Dir); err != nil {
 		return err
@@ -203,7 +203,7 @@ func (f *Files) Delete(_ context.Context, ref string) error {
 	return durable.SyncDirectory(f.config.Dir)
 }
 
-// fileID returns the identifier in a reference. It is hex, so that no reference leads out of the folder.
+// fileID returns the key ID in a reference. It must be hex, so that no reference can escape the directory.
 func fileID(ref string) (string, error) {
 	id, ok := strings.CutPrefix(ref, filesPrefix)
 	if !ok || id == "" || len(id) > 64 || strings.Trim(id, "0123456789abcdef") != "" {
@@ -213,7 +213,7 @@ func fileID(ref string) (string, error) {
 	return id, nil
 }
 
-// Close takes every signer of the store out of use.
+// Close disables all of the store's signers.
 func (f *Files) Close() error {
 	f.closed.Store(true)
 	f.mu.Lock()

@@ -16,11 +16,11 @@ import (
 const (
 	checkEvery      = time.Minute
 	checkAgainEvery = 5 * time.Second // while a key fails
-	// checkPatience is how long a signature may take. A slow key is no broken one, but one that does not answer is.
-	checkPatience = 30 * time.Second
+	// checkTimeout limits a check's signature. A slow key is healthy; an unresponsive one is not.
+	checkTimeout = 30 * time.Second
 )
 
-// Watched is a key that is checked again and again.
+// Watched is a key that is checked periodically.
 type Watched struct {
 	Name string // for metrics and logs, such as "issuer 4f2a..."
 	Open func(context.Context) (crypto.Signer, error)
@@ -28,13 +28,13 @@ type Watched struct {
 
 // HealthConfig says what Health watches.
 type HealthConfig struct {
-	Keys    func() []Watched // the keys of the moment
+	Keys    func() []Watched // returns the current keys
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
 }
 
-// Health makes a signature with each key at start and once a minute, in the background: a key that stopped to sign is
-// found before a workload asks for it. Each key is checked on its own, so that a slow one delays no other.
+// Health signs with each key at startup and once a minute, in the background, to detect a broken key before a workload
+// needs it. Keys are checked independently, so a slow one delays no other.
 type Health struct {
 	config  HealthConfig
 	healthy *prometheus.GaugeVec
@@ -45,7 +45,7 @@ type Health struct {
 	keys map[string]*verdict
 }
 
-// verdict is what is known of a key.
+// verdict is a key's health.
 type verdict struct {
 	running time.Time // when the check that is under way began; zero if none is
 	checked time.Time // when the last check ended; zero before
@@ -79,7 +79,7 @@ func (h *Health) Err(name string) error {
 	return nil
 }
 
-// Verdict is what is known of a key.
+// Verdict is a key's health.
 type Verdict struct {
 	Name    string
 	Checked time.Time     // when the last check ended; zero before the first
@@ -104,7 +104,7 @@ func (h *Health) Verdicts() []Verdict {
 	return out
 }
 
-// Run checks the keys until ctx ends. It does not wait for a signature that hangs.
+// Run checks the keys until ctx is canceled. It does not wait for a signature that hangs.
 func (h *Health) Run(ctx context.Context) error {
 	for {
 		h.round(ctx)
@@ -134,8 +134,7 @@ func (h *Health) wait() time.Duration {
 	return checkEvery
 }
 
-// round starts a check of each key that has none under way, judges those that take too long, and forgets keys that are
-// not there any more.
+// round starts a check of each idle key, fails checks that have timed out, and forgets keys that are gone.
 func (h *Health) round(ctx context.Context) {
 	current := map[string]bool{}
 	h.mu.Lock()
@@ -150,8 +149,8 @@ func (h *Health) round(ctx context.Context) {
 		if v.running.IsZero() {
 			v.running = time.Now()
 			go h.check(ctx, k, v)
-		} else if time.Since(v.running) >= checkPatience {
-			h.judge(k.Name, v, fmt.Errorf("signing timed out after %s", checkPatience))
+		} else if time.Since(v.running) >= checkTimeout {
+			h.judge(k.Name, v, fmt.Errorf("signing timed out after %s", checkTimeout))
 		}
 	}
 	for name := range h.keys {
@@ -187,7 +186,7 @@ func (h *Health) check(ctx context.Context, k Watched, v *verdict) {
 	}
 }
 
-// judge takes a verdict down and logs it if it is news. Caller holds mu.
+// judge records a result and logs it if it changed. Caller holds mu.
 func (h *Health) judge(name string, v *verdict, err error) {
 	v.err = err
 	if err == nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 )
 
-// Memory is a Store in the process's memory, for tests: its keys end with the process.
+// Memory is an in-memory Store for tests.
 type Memory struct {
 	closed atomic.Bool
 

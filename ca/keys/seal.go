@@ -1,12 +1,12 @@
-// Package keys owns private keys at rest: the sealing key and what is sealed with it, stores that hold keys outside of the
-// authority document (Store), and the check that each key still signs (Health).
+// Package keys protects private keys at rest. It provides the sealing key (Sealer), stores that keep keys outside the
+// authority document (Store), and a check that each key still signs (Health).
 //
-// A Sealer encrypts private keys before they enter the authority document and authenticates the document itself
-// (decision D9). Its key lies in a file of its own, never in the store: who can read the store alone learns no key,
-// who can write the store alone cannot make a server accept what he wrote.
+// A Sealer encrypts private keys before they enter the authority document, and authenticates the document. Its key is
+// in a separate file, never in the store, so read access to the store reveals no key and write access cannot forge a
+// document.
 //
-// It refuses a sealing key, passphrase or PIN that others may read, to make a new one where one is expected, and to hand
-// out a private key: what it returns signs, and that is all.
+// Sealing keys, passphrases and PINs must be unreadable to other users, and a missing one is never recreated. Private
+// keys are exposed only as signers.
 package keys
 
 import (
@@ -30,12 +30,12 @@ const keyBytes = 32
 type Sealer struct {
 	aead   cipher.AEAD
 	mac    []byte
-	others []*Sealer // only open and verify
+	others []*Sealer // older keys, used only to open and verify
 	file   string    // for messages; may be empty
 }
 
-// CreateSealer makes a new sealing key in a file with mode 0600 that must not exist yet. A crash leaves the whole key
-// or none, and once it returns the key is on disk: a document sealed with a key that is lost would be lost with it.
+// CreateSealer writes a new sealing key to a file with mode 0600, which must not exist. The write is atomic and
+// durable, because losing the key would lose every document sealed with it.
 func CreateSealer(path string) (*Sealer, error) {
 	text := NewSealingKey()
 	if err := durable.Place(path, []byte(text+"\n"), 0o600); err != nil {
@@ -84,7 +84,7 @@ func ParseSealer(text, path string) (*Sealer, error) {
 	return all[0], nil
 }
 
-// String names the key by its file, and says nothing else of it.
+// String names the key's file and reveals nothing else.
 func (s *Sealer) String() string {
 	if s.file == "" {
 		return "this sealing key"
@@ -112,7 +112,7 @@ func newSealer(key []byte) (*Sealer, error) {
 	return &Sealer{aead: aead, mac: mac}, nil
 }
 
-// Seal encrypts secret and binds it to context, without which it does not open.
+// Seal encrypts secret with context as associated data. Contexts are part of the stored format and must never change.
 func (s *Sealer) Seal(secret []byte, context string) []byte {
 	return s.aead.Seal(nil, nil, secret, []byte(context))
 }

@@ -21,33 +21,32 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
-// Store holds private keys of authorities. A key is made in its store and never leaves it: callers get a reference,
-// which the authority document keeps, and signers. All methods are safe for concurrent use. A Store is closed by who
-// opened it; then every method, and every signer that it gave, returns ErrClosed.
+// Store holds the private keys of authorities. A key is generated in its store and never leaves it: callers get a
+// reference, which the authority document keeps, and signers. All methods are safe for concurrent use. After Close,
+// every method and every signer returns ErrClosed.
 type Store interface {
 	// Generate makes a new key and returns its reference. The key is durable when it returns.
 	Generate(context.Context, ca.KeyType) (ref string, err error)
 	// Open returns a signer for a key, or ErrNotFound. The signer never exposes the private key.
 	Open(ctx context.Context, ref string) (crypto.Signer, error)
-	// Delete destroys a key. A key that is not there is no error.
+	// Delete destroys a key. A missing key is not an error.
 	Delete(ctx context.Context, ref string) error
 }
 
-// Errors that callers tell apart.
+// Errors that callers can test for.
 var (
 	ErrNotFound = errors.New("key not found in the store")
 	ErrClosed   = errors.New("the key store is closed")
 )
 
-// signer is a key in memory behind a type that does not hand it out: it cannot be encoded or converted. The store that
-// gave it takes it out of use when it closes.
+// signer wraps an in-memory key so that it cannot be encoded or extracted. Closing its store disables it.
 type signer struct {
 	key  crypto.Signer
 	open func() error
 }
 
-// Hide returns a signer that makes signatures with a key in memory while usable returns nil, and never hands the key out. It
-// is for stores in other packages.
+// Hide returns a signer for an in-memory key that works while usable returns nil and never exposes the key. It is for
+// stores in other packages.
 func Hide(key crypto.Signer, usable func() error) crypto.Signer { return signer{key, usable} }
 
 func (s signer) Public() crypto.PublicKey { return s.key.Public() }
@@ -59,7 +58,7 @@ func (s signer) Sign(random io.Reader, digest []byte, opts crypto.SignerOpts) ([
 	return s.key.Sign(random, digest, opts)
 }
 
-// InProcess tells package ca that signatures are made by Go's own code, so that a sample of them is verified.
+// InProcess tells package ca that Go's own code signs, so that verifying a sample of signatures is enough.
 func (signer) InProcess() bool { return true }
 
 // Format keeps the key out of whatever prints a signer.
@@ -75,11 +74,11 @@ func IDOf(pub crypto.PublicKey) (string, error) {
 	return hex.EncodeToString(id), err
 }
 
-// check leads what Check signs. A to-be-signed certificate or CRL begins with the tag of an ASN.1 SEQUENCE, so that the
-// signature of a check can never be one of a certificate.
+// check is the prefix of what Check signs. A to-be-signed certificate or CRL starts with an ASN.1 SEQUENCE tag, so a
+// check's signature is never valid for one.
 const check = "chancery: does this key sign? "
 
-// Check makes a signature with a key, over bytes that are no certificate, and verifies it.
+// Check signs test data with a key and verifies the signature.
 func Check(key crypto.Signer) error {
 	alg, err := tbs.AlgorithmOf(key.Public())
 	if err != nil {
@@ -93,15 +92,15 @@ func Check(key crypto.Signer) error {
 	return alg.Check(key.Public(), message, sig)
 }
 
-// Private reports whether a file's mode keeps others from it: only its owner may do anything, or a group that it is Lent to may
-// read it.
+// Private reports whether a file is accessible only to its owner, or is also readable by a group that it is Lent to.
 func Private(info fs.FileInfo) bool {
 	mode := info.Mode().Perm()
 	return mode&0o077 == 0 || mode&0o037 == 0 && Lent(info)
 }
 
-// Lent reports whether a file or folder is root's, for a group that this process is in and root is not. That is what Kubernetes
-// makes of what it mounts for a pod that is not root (fsGroup): root's with mode 0440 is the least that a Secret can have there.
+// Lent reports whether a file or directory belongs to root and to a group that includes this process but not root.
+// Kubernetes mounts volumes that way for non-root pods (fsGroup), where root-owned with mode 0440 is the strictest a
+// Secret can be.
 func Lent(info fs.FileInfo) bool {
 	st, ok := sys.IDOf(info)
 	groups, err := os.Getgroups()
@@ -111,8 +110,8 @@ func Lent(info fs.FileInfo) bool {
 // maxSecret bounds the file of a secret. Cloud IAM tokens that serve as passwords have several kilobytes.
 const maxSecret = 64 << 10
 
-// ReadSecret reads a passphrase or PIN from a file that nobody else can read (Private), without the line's end. what names
-// it in errors, which never hold the secret.
+// ReadSecret reads a passphrase or PIN from a Private file and strips the line ending. what names it in errors, which
+// never contain the secret.
 func ReadSecret(what, path string) (string, error) {
 	text, err := readPrivate(what, path)
 	if err != nil {
@@ -127,7 +126,7 @@ func ReadSecret(what, path string) (string, error) {
 
 // readPrivate reads a small file that nobody else can read.
 func readPrivate(what, path string) (string, error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a pipe would be waited for
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // reading a pipe would block
 	if err != nil {
 		return "", fmt.Errorf("reading %s: %w", what, err)
 	}
@@ -152,7 +151,7 @@ func readPrivate(what, path string) (string, error) {
 	return string(data), nil
 }
 
-// DropUnneeded deletes those keys that are not needed any more. What fails is logged: the key lies there unused.
+// DropUnneeded deletes keys that are no longer needed. A failure is logged and leaves the key unused in the store.
 func DropUnneeded(ctx context.Context, s Store, have, needed map[string]bool, logger *slog.Logger) {
 	for ref := range have {
 		if needed[ref] {

@@ -1,8 +1,7 @@
-// Package parent owns what an issuer needs from a parent CA elsewhere: the request that the parent signs, and the checks
-// on the chain that comes back.
+// Package parent creates the CSR that an external parent CA signs for an issuer, and validates the chain that comes
+// back.
 //
-// It refuses a chain that does not fit in every respect, before it is put to use: an issuer whose certificate breaks in a
-// verifier's hands breaks every workload at once.
+// The chain is fully checked before use, because an issuer that verifiers reject breaks every workload at once.
 package parent
 
 import (
@@ -38,7 +37,7 @@ func Request(td trust.Domain, key crypto.Signer) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encoding request: %w", err)
 	}
-	// Unlike that of any other issuer: path building among issuers of one name tries them all.
+	// Unique per issuer, because path building tries every issuer of the same name.
 	subject := pkix.Name{CommonName: "chancery issuer " + id[:12]}
 	if len(td.String()) <= 64 { // RFC 5280 appendix A.1, ub-organization-name
 		subject.Organization = []string{td.String()}

@@ -14,12 +14,12 @@ import (
 // maxCopy bounds what Read copies, in bytes of database and write-ahead log each.
 const maxCopy = 256 << 20
 
-// ErrChanging: the database changed each time while it was copied.
+// ErrChanging means that the database changed during every attempt to copy it.
 var ErrChanging = errors.New("database is being written to")
 
-// Read returns the document of a database, for who only looks: whether a process holds the store or not, its lock is not
-// touched, nothing in its folder is written, and the right to read its files is enough. It reads a copy of database and
-// write-ahead log, in a temporary folder that only this user can read. ErrMissing as for OpenSQLite and Load.
+// Read returns a database's document without taking its lock or writing to its directory, so it needs only read
+// permission and works while a server runs. It reads a copy of the database and write-ahead log in a private temporary
+// directory. It returns ErrMissing as OpenSQLite and Load do.
 func Read(ctx context.Context, path string) (data []byte, version uint64, err error) {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil, 0, fmt.Errorf("reading state %s: %w", path, ErrMissing)
@@ -45,7 +45,7 @@ func Read(ctx context.Context, path string) (data []byte, version uint64, err er
 	return data, version, err
 }
 
-// copyStill copies database and log at a moment at which neither changed: a copy of two moments could be neither.
+// copyStill copies the database and its log while neither changes, so that the copy is consistent.
 func copyStill(ctx context.Context, from, to string) error {
 	const tries = 5
 	for range tries {
@@ -54,7 +54,7 @@ func copyStill(ctx context.Context, from, to string) error {
 			return err
 		}
 		if err := copyFile(from+"-wal", to+"-wal"); errors.Is(err, fs.ErrNotExist) {
-			os.Remove(to + "-wal") // of an earlier try
+			os.Remove(to + "-wal") // from an earlier attempt
 		} else if err != nil {
 			return err
 		}
@@ -70,7 +70,7 @@ func copyStill(ctx context.Context, from, to string) error {
 	return ErrChanging
 }
 
-// look is what shows that a file changed.
+// look is the file metadata that reveals a change.
 type look struct {
 	size int64
 	time time.Time

@@ -7,13 +7,11 @@ import (
 	"time"
 )
 
-// This file is what the embedded store has for several replicas. One process holds it: lease and changes are its own.
-
 const noteSchema = `
 CREATE TABLE IF NOT EXISTS note (replica TEXT PRIMARY KEY, data BLOB NOT NULL)`
 
-// lease is who has it. It is kept in memory: no other process can have it, and in the database it would cost a write to the disk
-// each few seconds for as long as the server runs.
+// lease is the embedded store's lease. It is kept in memory: no other process can hold it, and storing it would cost a
+// disk write every few seconds.
 type lease struct {
 	holder string
 	until  time.Time
@@ -48,7 +46,7 @@ func (s *SQLite) GiveUp(ctx context.Context, holder string) error {
 	return nil
 }
 
-// usable returns why nothing can be done with the store.
+// usable returns an error if the store cannot be used.
 func (s *SQLite) usable(ctx context.Context) error {
 	select {
 	case <-s.closed:
@@ -137,7 +135,7 @@ func (s *SQLite) Watch(ctx context.Context, changed func()) error {
 	}
 }
 
-// news wakes who watches.
+// news wakes the watchers.
 func (s *SQLite) news() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -145,7 +143,7 @@ func (s *SQLite) news() {
 	s.changed = make(chan struct{})
 }
 
-// why says of an error that came after Close, or with the end of a context, that it is that: the engine has words of its own.
+// why replaces the engine's error with ErrClosed or the context's error, if that was the cause.
 func (s *SQLite) why(ctx context.Context, err error) error {
 	if errors.Is(err, ErrConflict) || errors.Is(err, ErrMissing) {
 		return err
@@ -161,12 +159,12 @@ func (s *SQLite) why(ctx context.Context, err error) error {
 	return err
 }
 
-// ErrTooManyNotes: there are MaxNotes of other replicas.
+// ErrTooManyNotes means that MaxNotes other replicas already have status records.
 var ErrTooManyNotes = fmt.Errorf(
 	"too many replicas: %d others already have status records; remove those that no longer exist with "+
 		"`chancery replica forget NAME`", MaxNotes)
 
-// CheckDocument is what every store holds a document to that comes as a version after old, which is 0 for the first.
+// CheckDocument validates a document's size and version. old is the previous version, or 0 for the first.
 func CheckDocument(old, next uint64, data []byte) error {
 	if next <= old || next > MaxVersion {
 		return fmt.Errorf("version %d cannot replace version %d; it must be higher, and at most %d",
@@ -178,7 +176,7 @@ func CheckDocument(old, next uint64, data []byte) error {
 	return nil
 }
 
-// CheckReadNote is what every store holds a note to that it reads, before it reads its bytes; with how many were read before it.
+// CheckReadNote validates a stored status record before its bytes are read, given how many were read before it.
 func CheckReadNote(replica string, size int64, before int) error {
 	if before >= MaxNotes {
 		return fmt.Errorf("more than %d replica status records", MaxNotes)
@@ -189,7 +187,7 @@ func CheckReadNote(replica string, size int64, before int) error {
 	return nil
 }
 
-// NoteRoom is how many bytes the note of one replica may have in a store: MaxNote, unless its engine takes less.
+// NoteRoom returns the size limit of one status record in a store: MaxNote, unless its engine has a lower one.
 func NoteRoom(s Notes) int {
 	if less, ok := s.(interface{ NoteRoom() int }); ok {
 		return less.NoteRoom()
@@ -197,7 +195,7 @@ func NoteRoom(s Notes) int {
 	return MaxNote
 }
 
-// CheckNote is what every store holds a note to.
+// CheckNote validates a status record before it is written.
 func CheckNote(replica string, data []byte) error {
 	if err := CheckName(replica); err != nil {
 		return fmt.Errorf("replica name: %w", err)
@@ -208,7 +206,7 @@ func CheckNote(replica string, data []byte) error {
 	return nil
 }
 
-// CheckLease is what every store holds a lease to.
+// CheckLease validates a lease's holder and duration.
 func CheckLease(holder string, life time.Duration) error {
 	if err := CheckName(holder); err != nil {
 		return fmt.Errorf("lease holder: %w", err)
@@ -219,7 +217,7 @@ func CheckLease(holder string, life time.Duration) error {
 	return nil
 }
 
-// CheckName checks a name of a replica or of who holds the lease: the names are those of objects in Kubernetes too.
+// CheckName validates the name of a replica or lease holder, which must also be valid in Kubernetes objects.
 func CheckName(s string) error {
 	if len(s) == 0 || len(s) > MaxName {
 		return fmt.Errorf("length of %d bytes is out of range (1 to %d)", len(s), MaxName)

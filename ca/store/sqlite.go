@@ -41,7 +41,7 @@ func OpenSQLite(ctx context.Context, path string) (*SQLite, error) {
 	return openSQLite(ctx, path, "rw")
 }
 
-// CreateSQLite opens a database, making the file with mode 0600 if it does not exist.
+// CreateSQLite opens a database, creating the file with mode 0600 if it does not exist.
 func CreateSQLite(ctx context.Context, path string) (*SQLite, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600) // SQLite itself would follow the umask
 	if err != nil {
@@ -129,8 +129,7 @@ func (s *SQLite) Create(ctx context.Context, version uint64, data []byte) error 
 	return s.change(ctx, "creating", `INSERT INTO document (id, version, data) VALUES (1, ?, ?) ON CONFLICT DO NOTHING`, version, blob(data))
 }
 
-// Replace implements Document. When it returns an error other than ErrConflict, the write may or may not have happened:
-// Load tells.
+// Replace implements Document. After an error other than ErrConflict, call Load to learn whether the write happened.
 func (s *SQLite) Replace(ctx context.Context, old, next uint64, data []byte) error {
 	if err := CheckDocument(old, next, data); err != nil {
 		return fmt.Errorf("replacing document in %s: %w", s.path, err)
@@ -138,7 +137,7 @@ func (s *SQLite) Replace(ctx context.Context, old, next uint64, data []byte) err
 	return s.change(ctx, "replacing", `UPDATE document SET version = ?, data = ? WHERE id = 1 AND version = ?`, next, blob(data), old)
 }
 
-// blob keeps the driver from storing nothing as NULL.
+// blob keeps the driver from storing empty data as NULL.
 func blob(data []byte) []byte {
 	if data == nil {
 		return []byte{}
@@ -146,7 +145,7 @@ func blob(data []byte) []byte {
 	return data
 }
 
-// change runs a statement that changes one row, or none if another was faster.
+// change runs a statement that changes one row, or none after a concurrent change.
 func (s *SQLite) change(ctx context.Context, doing, statement string, args ...any) error {
 	var res sql.Result
 	err := durable.Do(durable.Step{Kind: durable.Commit, Path: s.path}, func(int) (err error) {
@@ -170,7 +169,7 @@ func (s *SQLite) change(ctx context.Context, doing, statement string, args ...an
 	return nil
 }
 
-// Close closes the database and lets go of the lock.
+// Close closes the database and releases the lock.
 func (s *SQLite) Close() (err error) {
 	s.closing.Do(func() {
 		close(s.closed)

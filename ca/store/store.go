@@ -1,11 +1,12 @@
-// Package store owns where the authority document lies: one value that changes by compare-and-swap only, with notes of
-// the replicas beside it and a lease for the one that drives changes. It holds the contract, and the embedded store.
+// Package store defines the storage interface for the authority document and implements it with embedded SQLite. A
+// store holds one document that changes only by compare-and-swap, a status record ("note") for each replica, and the
+// leader's lease.
 //
-// The store is trusted for availability, not for content: the document carries its own authentication code and its
-// keys are sealed, so who can write the store can at most roll it back or delete it; see docs/security.md.
+// The store is trusted for availability only. The document is authenticated and its keys are sealed, so write access
+// allows at most a rollback or deletion; see docs/security.md.
 //
-// It refuses to create what it is asked to open (invariant 11). The embedded store refuses to be opened by two processes
-// at a time; the shared ones (packages store/kube, store/postgres) are made for several.
+// Opening a store never creates it. Only one process at a time can open the embedded store; packages store/kube and
+// store/postgres are shared.
 package store
 
 import (
@@ -15,7 +16,7 @@ import (
 	"time"
 )
 
-// Errors that callers tell apart.
+// Errors that callers can test for.
 var (
 	ErrMissing  = errors.New("no document found")
 	ErrConflict = errors.New("the document was modified concurrently")
@@ -23,38 +24,38 @@ var (
 	ErrClosed   = errors.New("the store is closed")
 )
 
-// Bounds of what a store takes, in bytes and in number. One whose engine takes less (Kubernetes) says so in its package.
+// Size and count limits of a store. An engine with lower limits (Kubernetes) documents them in its package.
 const (
 	MaxDocument = 16 << 20
 	MaxVersion  = 1 << 62
 	MaxNote     = 1 << 20 // of one replica
 	MaxNotes    = 256
-	MaxName     = 253 // of a replica or of who holds the lease: a DNS name, in lower case
+	MaxName     = 253 // of a replica or lease holder: a lower-case DNS name
 )
 
-// Store is one place for one document. All methods are safe for concurrent use, by several processes where the store is
-// shared, and end when their context does; those of a shared store also after a time of their own (10 s), so that a store
-// that hangs keeps nobody for ever. Errors name the store. But for those above they say nothing about whether a change
-// happened: Load tells; and where a call was given up, it may happen still, which compare-and-swap takes care of.
+// Store holds one document. All methods are safe for concurrent use, across processes if the store is shared, and
+// return when their context is canceled. Calls to a shared store also time out after 10 s. Errors name the store.
 //
-// Close ends all calls, and Watch; what is called after it gives ErrClosed. It may be called twice. The lease is not
-// given up, but in the embedded store, whose lease ends with the process that holds the store.
+// Errors other than those above do not say whether a write happened; Load does. An abandoned write may still take
+// effect later, which compare-and-swap makes safe.
+//
+// Close cancels all calls, including Watch, and later calls return ErrClosed. It may be called twice. It does not
+// release the lease, except in the embedded store, whose lease lasts only as long as the process.
 type Store interface {
 	Document
 	Lease
 	Notes
-	// Watch calls changed after each change of document or notes by anybody, this process included, and whenever one may have
-	// been missed, so also once it has begun, until ctx ends; then it returns nil. Several changes may come as one call. Calls
-	// come one after the other. It tries again by itself what fails, and so returns an error only if it never can work: ErrClosed
-	// after Close.
+	// Watch calls changed after any process changes the document or the status records, and whenever a change may have
+	// been missed, including once at the start. Changes may be coalesced, and calls never overlap. Watch retries
+	// failures, and returns nil when ctx is canceled or ErrClosed after Close.
 	Watch(ctx context.Context, changed func()) error
 	io.Closer
 }
 
-// Document is the value.
+// Document stores the authority document.
 type Document interface {
-	// Load returns the document's bytes and version; ErrMissing if none was created. It is never older than what was confirmed, to
-	// anybody, before the call.
+	// Load returns the document and its version, or ErrMissing if none was created. The result reflects every write
+	// that was confirmed, to any process, before the call.
 	Load(ctx context.Context) (data []byte, version uint64, err error)
 	// Create stores the first document; ErrConflict if there is one. The version is above 0 and at most MaxVersion.
 	Create(ctx context.Context, version uint64, data []byte) error
@@ -62,22 +63,23 @@ type Document interface {
 	Replace(ctx context.Context, old, next uint64, data []byte) error
 }
 
-// Lease names the one replica that drives changes. It keeps two from doing the same work; what it does not do is keep a
-// holder from writing that was paused: compare-and-swap does.
+// Lease elects the leader. It prevents duplicate work, but does not stop a paused former leader from writing;
+// compare-and-swap does that.
 type Lease interface {
-	// Hold takes the lease for holder, or keeps it, for a time from now on (1 s to 1 min). It is free if nobody has it, if it was
-	// given up, or if its time is over. Held says whether holder has it now; if not, by is who has.
+	// Hold acquires or renews the lease for holder, for 1 s to 1 min from now. The lease is free if it was never held,
+	// was released or has expired. held reports whether holder now has it; if not, by is the current holder.
 	Hold(ctx context.Context, holder string, life time.Duration) (held bool, by string, err error)
-	// GiveUp lets another take the lease at once. It does nothing if holder does not have it.
+	// GiveUp releases the lease immediately. It does nothing unless holder has it.
 	GiveUp(ctx context.Context, holder string) error
 }
 
-// Notes are what each replica tells the others: one value for each name, which only its own replica writes.
+// Notes stores replica status records: one value per replica, which only that replica writes.
 type Notes interface {
-	// PutNote stores a replica's note, at most MaxNote bytes. An error if there are MaxNotes of others already.
+	// PutNote stores a replica's status record of at most MaxNote bytes. It fails if MaxNotes other replicas have one.
 	PutNote(ctx context.Context, replica string, data []byte) error
-	// Notes returns all notes, by replica. Never some of them: an error if there are more, or larger ones, than PutNote lets be.
+	// Notes returns all status records by replica. It never returns a subset: records that exceed the limits of PutNote
+	// are an error.
 	Notes(ctx context.Context) (map[string][]byte, error)
-	// DropNote deletes a note. It does nothing if there is none.
+	// DropNote deletes a status record, if it exists.
 	DropNote(ctx context.Context, replica string) error
 }

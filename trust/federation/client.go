@@ -28,22 +28,23 @@ const (
 	maxRedirects = 5
 )
 
-// ClientConfig is what a Client is made of.
+// ClientConfig configures a Client.
 type ClientConfig struct {
 	Relationship Relationship
-	// Roots returns those by which Web verifies the endpoint; nil, or one that returns nil: the system's. It is asked for each fetch.
+	// Roots returns the roots that verify a Web endpoint. A nil function or result means the system roots. It is called
+	// for each fetch.
 	Roots func() (*x509.CertPool, error)
-	// Bundle returns the bundle by which SPIFFE verifies an endpoint of a trust domain: of a self-serving one, what it served last, or
-	// what it is bootstrapped with. Nil: there is none. It is asked for each fetch.
+	// Bundle returns the bundle that verifies a SPIFFE endpoint of a trust domain, or nil. For a self-serving endpoint,
+	// that is the last bundle fetched or the bootstrap bundle. It is called for each fetch.
 	Bundle func(trust.Domain) (*trust.Bundle, error)
 }
 
-// Client fetches the bundle of one relationship. It may be used by several at a time.
+// Client fetches the bundle of one relationship. It is safe for concurrent use.
 type Client struct {
 	config ClientConfig
 	dial   func(ctx context.Context, network, address string) (net.Conn, error)
 
-	mu   sync.Mutex // guards both: what the endpoint answered last, so that it may answer that this still holds
+	mu   sync.Mutex // guards the last response, which is kept for conditional requests
 	tag  string     // an entity tag; empty for none
 	last *spiffebundle.Bundle
 }
@@ -59,8 +60,8 @@ func NewClient(c ClientConfig) (*Client, error) {
 // Relationship returns what the client fetches.
 func (c *Client) Relationship() Relationship { return c.config.Relationship }
 
-// Fetch returns the bundle as the endpoint serves it now. Of what it costs the endpoint little is asked for: one that has not changed
-// need not be sent again, and is returned as it was.
+// Fetch returns the endpoint's current bundle. It sends a conditional request, and returns the cached bundle if that is
+// unchanged.
 func (c *Client) Fetch(ctx context.Context) (*spiffebundle.Bundle, error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
@@ -114,8 +115,8 @@ func (c *Client) fetch(ctx context.Context) (*spiffebundle.Bundle, error) {
 	return b, nil
 }
 
-// explain names the address that failed, without user information that a redirect may have had, and says what to do about an endpoint that
-// nothing vouches for. That is never done here: who answers there may be anybody.
+// explain names the failed address, without any user information from a redirect, and adds the remedy for an endpoint
+// that does not verify. Trust is never updated automatically in that case, since the endpoint could be anyone.
 func (c *Client) explain(err error) error {
 	if e, ok := errors.AsType[*url.Error](err); ok {
 		at := c.config.Relationship.URL
@@ -154,7 +155,7 @@ func (c *Client) read(resp *http.Response) (*spiffebundle.Bundle, error) {
 	return b, nil
 }
 
-// client is made for each fetch: they are minutes apart, and trust may have changed.
+// client builds a client for each fetch: fetches are minutes apart, and trust may have changed.
 func (c *Client) client(config *tls.Config) *http.Client {
 	return &http.Client{
 		Transport: &http.Transport{
@@ -174,7 +175,7 @@ func (c *Client) client(config *tls.Config) *http.Client {
 	}
 }
 
-// tls says how the endpoint is verified, and each that it redirects to: by the same profile and, for SPIFFE, as the same ID.
+// tls verifies the endpoint and every redirect target by the same profile and, for SPIFFE, the same ID.
 func (c *Client) tls() (*tls.Config, error) {
 	r := c.config.Relationship
 	if r.Profile == Web {
@@ -199,7 +200,7 @@ func (c *Client) tls() (*tls.Config, error) {
 			"no bundle of %s, the trust domain of the endpoint's SVID; federate with that trust domain too",
 			r.EndpointID.Domain())
 	}
-	config := trust.ClientTLS(r.EndpointID, trust.Only(b), func() *trust.Identity { return nil }) // a client has nothing to prove (section 4.1)
-	config.MinVersion = tls.VersionTLS12                                                          // other implementations have no more
+	config := trust.ClientTLS(r.EndpointID, trust.Only(b), func() *trust.Identity { return nil }) // clients do not authenticate (section 4.1)
+	config.MinVersion = tls.VersionTLS12                                                          // some implementations support nothing newer
 	return config, nil
 }

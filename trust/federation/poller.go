@@ -20,37 +20,37 @@ import (
 const (
 	// DefaultEvery is for bundles without a refresh hint (SPIFFE Federation section 4.3).
 	DefaultEvery = 5 * time.Minute
-	// Shortest and Longest bound refresh hints: others shall not decide what they cost us, nor that we never look.
+	// Shortest and Longest limit refresh hints, so that a peer can neither cause excessive polling nor stop it.
 	Shortest = time.Minute
 	Longest  = time.Hour
 
-	// An unknown authority brings the next poll forward, but no closer to the one before than this. What brings nothing new makes that
-	// time longer, so that somebody with a certificate of his own making does not have us ask for ever.
+	// An unknown authority triggers an early fetch, at least this long after the previous one. The interval doubles
+	// while nothing changes, so that forged certificates cannot cause constant fetching.
 	unknownEvery = time.Minute
 	unknownMost  = 16 * time.Minute
 
-	watchLease = time.Second      // how often who does not poll looks whether it is to
-	spread     = 10 * time.Second // over which the first polls are spread, where there is a bundle to go on with
+	watchLease = time.Second      // how often a follower checks whether it should poll
+	spread     = 10 * time.Second // window for the first polls, if a bundle already exists
 	atATime    = 8
 )
 
-// PollerConfig is what a Poller is made of.
+// PollerConfig configures a Poller.
 type PollerConfig struct {
 	Clients []*Client // one for each trust domain
 	// Polls reports whether this process is the one that polls now.
 	Polls func() bool
 	// Hint returns the refresh hint of the bundle that was taken last, 0 for none, and whether there is one at all.
 	Hint func(trust.Domain) (hint time.Duration, have bool)
-	// Take takes a bundle that was fetched, unless it is older than the one that there is. Polled says that this was done because Polls
-	// said so, not because somebody asked. It reports whether anything changed.
+	// Take stores a fetched bundle unless it is older than the current one, and reports whether anything changed.
+	// Polled is true for a scheduled poll and false for a fetch on request.
 	Take   func(ctx context.Context, r Relationship, b *spiffebundle.Bundle, polled bool) (changed bool, err error)
 	Logger *slog.Logger
 }
 
-// ErrElsewhere is what Take returns if another process is to poll by now. It is no failure of the relationship.
+// ErrElsewhere is returned by Take if another process has taken over polling. It is not a failure of the relationship.
 var ErrElsewhere = errors.New("another replica is polling")
 
-// Poller fetches bundles when they are due. Each relationship goes its own way: what one fails at does not touch others.
+// Poller fetches bundles when they are due. A failing relationship does not affect the others.
 type Poller struct {
 	config  PollerConfig
 	order   []*relation
@@ -72,7 +72,7 @@ type relation struct {
 	status Status
 }
 
-// Status is how a relationship goes.
+// Status is the state of a relationship.
 type Status struct {
 	Relationship Relationship
 	LastSuccess  time.Time // as far as this process knows, which is since its start; zero: none
@@ -91,7 +91,8 @@ func NewPoller(c PollerConfig) *Poller {
 	return p
 }
 
-// Run polls until ctx ends, whenever Polls says so, and fetches what Unknown asks for whether it does or not.
+// Run polls while Polls returns true, until ctx is canceled. It makes the fetches that Unknown requests regardless of
+// Polls.
 func (p *Poller) Run(ctx context.Context) error {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -111,7 +112,7 @@ func (p *Poller) Run(ctx context.Context) error {
 	}
 }
 
-// start begins what is due and returns how long there is nothing more to do.
+// start begins the fetches that are due and returns the time until the next one.
 func (p *Poller) start(ctx context.Context, all *sync.WaitGroup) time.Duration {
 	polls, now, wait := p.config.Polls(), time.Now(), Longest
 	if !polls {
@@ -164,7 +165,7 @@ func take(c chan struct{}) bool {
 
 func (p *Poller) signal() { take(p.wake) }
 
-// first is how long who begins to poll waits: not at all where there is nothing to go on with.
+// first returns the delay before the first poll: none if there is no bundle yet.
 func (p *Poller) first(r *relation) time.Duration {
 	if _, have := p.config.Hint(r.client.Relationship().Domain); !have {
 		return 0
@@ -172,8 +173,8 @@ func (p *Poller) first(r *relation) time.Duration {
 	return rand.N(spread)
 }
 
-// every returns how long after a fetch the next one comes: never later than the hint, and not when all others come. A fetch that failed changes
-// nothing about it (section 4.3); where there is no bundle at all, the first one is not waited for that long.
+// every returns the delay until the next fetch: at most the hint, with jitter. A failed fetch does not change it
+// (section 4.3). Without any bundle, the shortest interval applies.
 func (p *Poller) every(r *relation) time.Duration {
 	hint, have := p.config.Hint(r.client.Relationship().Domain)
 	switch {
@@ -186,7 +187,7 @@ func (p *Poller) every(r *relation) time.Duration {
 	return hint - rand.N(hint/10)
 }
 
-// poll fetches once, for who has the relation's lock.
+// poll fetches once. Caller holds the relation's lock.
 func (p *Poller) poll(ctx context.Context, r *relation, polls, asked bool) error {
 	begun := time.Now()
 	b, err := r.client.Fetch(ctx)
@@ -195,7 +196,7 @@ func (p *Poller) poll(ctx context.Context, r *relation, polls, asked bool) error
 		changed, err = p.config.Take(ctx, r.client.Relationship(), b, polls && !asked)
 	}
 	if err != nil && ctx.Err() != nil {
-		return err // we were told to stop: nothing is known of the endpoint
+		return err // canceled, which says nothing about the endpoint
 	}
 	every, td := p.every(r), r.client.Relationship().Domain.String()
 	p.mu.Lock()
@@ -224,8 +225,8 @@ func (p *Poller) poll(ctx context.Context, r *relation, polls, asked bool) error
 	return nil
 }
 
-// Unknown says that a peer of a trust domain showed a certificate that no known root vouches for: its roots may have been replaced. The
-// domain's bundle is fetched soon, as often as that may be. It does not wait, and nothing happens for a domain without a relationship.
+// Unknown reports that a peer's certificate did not verify against the known roots of its trust domain, which may have
+// been replaced. It schedules a rate-limited fetch and returns immediately. Domains without a relationship are ignored.
 func (p *Poller) Unknown(td trust.Domain) {
 	r := p.of(td)
 	if r == nil {
@@ -245,7 +246,8 @@ func (p *Poller) Unknown(td trust.Domain) {
 	p.signal()
 }
 
-// Refresh fetches the bundle of a trust domain now, whoever polls; the zero Domain stands for all. The error says which failed.
+// Refresh fetches a trust domain's bundle now, on any replica. The zero Domain means all. The error names those that
+// failed.
 func (p *Poller) Refresh(ctx context.Context, td trust.Domain) error {
 	if !td.IsZero() {
 		r := p.of(td)
@@ -291,7 +293,7 @@ func (p *Poller) of(td trust.Domain) *relation {
 	return nil
 }
 
-// Status returns how each relationship goes, in the order of the clients.
+// Status returns the state of each relationship, in the order of the clients.
 func (p *Poller) Status() []Status {
 	polls := p.config.Polls()
 	p.mu.Lock()

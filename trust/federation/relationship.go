@@ -1,8 +1,8 @@
-// Package federation owns how bundles of foreign trust domains are got from their bundle endpoints (SPIFFE Federation): the relationships
-// that an admin set up, one fetch over HTTPS within bounds, and when the next one is due.
+// Package federation fetches the bundles of federated trust domains from their bundle endpoints (SPIFFE Federation). It
+// defines relationships, makes size- and time-limited fetches, and schedules them.
 //
-// It refuses to infer a relationship, to follow a redirect to what would be no endpoint's URL, and to judge what came by anything but the
-// profile that was configured. It keeps no bundle and knows of no order among them: who takes a bundle says whether it is newer.
+// Relationships are never inferred, redirects must lead to valid endpoint URLs, and an endpoint is verified only by its
+// configured profile. The caller stores the bundles and decides whether one is newer.
 package federation
 
 import (
@@ -30,8 +30,8 @@ const MaxRelationships = 100
 // maxURL bounds a URL, in bytes.
 const maxURL = 2048
 
-// Relationship says where the bundle of a foreign trust domain is got. The three that are required, domain, URL and profile, are never
-// inferred from one another (section 5.1).
+// Relationship says where to fetch the bundle of a federated trust domain. Domain, URL and profile are required, and
+// never inferred from one another (section 5.1).
 type Relationship struct {
 	Domain     trust.Domain
 	URL        string
@@ -39,7 +39,7 @@ type Relationship struct {
 	EndpointID trust.ID // of SPIFFE only: who the endpoint must be
 }
 
-// Check refuses a relationship that is not whole. The error begins with the field.
+// Check validates a relationship. The error starts with the field's name.
 func (r *Relationship) Check() error {
 	if r.Domain.IsZero() {
 		return errors.New("trustDomain is missing; set it to the federated trust domain")

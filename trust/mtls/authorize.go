@@ -7,19 +7,19 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Authorizer says whether a peer is welcome, whose certificate has been verified; an error says why it is not. It is asked again while a connection
-// lasts, from any goroutine.
+// Authorizer returns an error unless a peer with a verified certificate is authorized. It is called again during a
+// connection's lifetime, from any goroutine.
 type Authorizer func(peer trust.ID) error
 
-// Anyone welcomes each peer of a trusted domain.
+// Anyone authorizes every peer from a trusted domain.
 func Anyone() Authorizer { return func(trust.ID) error { return nil } }
 
-// IDs welcomes the named peers.
+// IDs authorizes the given peers.
 func IDs(ids ...trust.ID) Authorizer {
 	return Allowed(func() []trust.ID { return ids })
 }
 
-// Members welcomes the peers of the named trust domains.
+// Members authorizes all peers from the given trust domains.
 func Members(domains ...trust.Domain) Authorizer {
 	return func(peer trust.ID) error {
 		if !slices.Contains(domains, peer.Domain()) {
@@ -29,8 +29,8 @@ func Members(domains ...trust.Domain) Authorizer {
 	}
 }
 
-// Allowed welcomes the peers that a list has at that moment, such as the identities that a service runs as (secure naming). An empty list welcomes
-// nobody.
+// Allowed authorizes the peers currently in a list, such as a service's identities from secure naming. An empty list
+// authorizes nobody.
 func Allowed(list func() []trust.ID) Authorizer {
 	return func(peer trust.ID) error {
 		if !slices.Contains(list(), peer) {
@@ -40,8 +40,8 @@ func Allowed(list func() []trust.ID) Authorizer {
 	}
 }
 
-// Equivalent welcomes whom another authorizer welcomes under any of the names that count as the same identity: where trust domains are migrated, a rule
-// need not change with them.
+// Equivalent authorizes a peer if another authorizer accepts any alias of its ID, so that rules need not change during
+// a trust domain migration.
 func Equivalent(a trust.Aliases, to Authorizer) Authorizer {
 	return func(peer trust.ID) error {
 		err := to(peer)
@@ -57,8 +57,8 @@ func Equivalent(a trust.Aliases, to Authorizer) Authorizer {
 	}
 }
 
-// Lookup returns the bundles of an authority (with its kin) and of federated trust domains, as they are at each call. Where both have one for a trust domain the
-// authority's counts.
+// Lookup returns a lookup over the current bundles of an authority (with its migration bundles) and of federated trust
+// domains. If both have a trust domain, the authority's bundle wins.
 func Lookup(own func() *trust.Bundle, federated func() []*trust.Bundle) func(trust.Domain) *trust.Bundle {
 	return func(d trust.Domain) *trust.Bundle {
 		if b := own().Of(d); b != nil {

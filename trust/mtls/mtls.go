@@ -1,12 +1,12 @@
-// Package mtls owns mutual TLS between workloads that hold SPIFFE identities, for programs in Go: configurations for both sides, who may be the peer, and
-// the end of connections whose peer may no longer be one.
+// Package mtls provides mutual TLS for Go workloads with SPIFFE identities: client and server configurations, peer
+// authorization, and the closing of connections whose peer is no longer trusted.
 //
-// Whom to trust is asked at each handshake, also where a session is resumed, and again while a connection lasts: a peer whose certificate ends, is
-// revoked, or whose root has left the bundle of its trust domain is cut off, however long its stream. Bundles are looked up at that moment, so a rotation
-// or a new federation needs no new configuration. Nobody is let in for want of a rule: without an authorizer there is no endpoint, and an authorizer
-// that names nobody admits nobody.
+// Peers are verified at every handshake, including resumed ones, and again while the connection lasts. A connection is
+// closed when the peer's certificate expires or is revoked, or its root leaves the bundle. Bundles are looked up each
+// time, so a rotation or a new federation needs no new configuration. An authorizer is required, and one that lists
+// nobody admits nobody.
 //
-// It opens no socket but by Dial, and knows nothing of where identities and bundles come from.
+// The caller supplies identities and bundles. Only Dial opens sockets.
 package mtls
 
 import (
@@ -21,21 +21,22 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Config is what an endpoint is made of.
+// Config configures an Endpoint.
 type Config struct {
-	// Own gives the SVID of the moment; nil while there is none.
+	// Own returns the current SVID, or nil if there is none.
 	Own func() *trust.Identity
 
-	// Bundles gives the bundle of a trust domain, nil for one that is not trusted. An ID is vouched for by the roots of its own trust domain alone.
+	// Bundles returns the bundle of a trust domain, or nil if it is not trusted. An ID is verified only against its own
+	// trust domain's roots.
 	Bundles func(trust.Domain) *trust.Bundle
 
-	// Authorize says which peers are welcome.
+	// Authorize decides which peers are allowed.
 	Authorize Authorizer
 
-	// Every is how often open connections are judged again besides at their peers' ends and by Recheck (default 30 s).
+	// Every is the interval for rechecking open connections, in addition to peer expiry and Recheck. Default 30 s.
 	Every time.Duration
 
-	// Closed is told of each connection that was closed, and why. It must not block. Nil: nobody is told.
+	// Closed is called with the reason for each connection that is closed. It must not block. Optional.
 	Closed func(peer trust.ID, remote net.Addr, why error)
 }
 
@@ -64,7 +65,7 @@ func New(c Config) (*Endpoint, error) {
 	return &Endpoint{config: c, conns: map[*conn]struct{}{}}, nil
 }
 
-// verify judges a peer's chain in its role, and returns until when the verdict holds.
+// verify checks a peer's chain for its role, and returns when the result expires.
 func (e *Endpoint) verify(chain []*x509.Certificate, role x509.ExtKeyUsage) (trust.ID, time.Time, error) {
 	id, paths, err := trust.Verify(chain, e.config.Bundles, time.Now())
 	if err != nil {
@@ -80,7 +81,7 @@ func (e *Endpoint) verify(chain []*x509.Certificate, role x509.ExtKeyUsage) (tru
 	return id, end(paths), nil
 }
 
-// end returns when the last of the paths ends, with the first of its certificates.
+// end returns the latest expiry among the paths, each of which expires with its earliest certificate.
 func end(paths [][]*x509.Certificate) time.Time {
 	var last time.Time
 	for _, path := range paths {
@@ -97,8 +98,8 @@ func end(paths [][]*x509.Certificate) time.Time {
 	return last
 }
 
-// ClientTLS returns a configuration for clients, TLS 1.3 or newer. Host names play no part; ServerName may be set for who routes by it, ClientSessionCache
-// for resumption.
+// ClientTLS returns a client configuration for TLS 1.3 or later. Host names are not verified. Callers may set
+// ServerName for routing and ClientSessionCache for resumption.
 func (e *Endpoint) ClientTLS() *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
@@ -113,8 +114,8 @@ func (e *Endpoint) ClientTLS() *tls.Config {
 	}
 }
 
-// ServerTLS returns a configuration for servers, TLS 1.3 or newer. Protocols (NextProtos) and keys of session tickets are to be set on what is returned, not
-// on copies of it. Connections that come through Listener are watched.
+// ServerTLS returns a server configuration for TLS 1.3 or later. Set NextProtos and session ticket keys on the returned
+// value, not on a copy. Connections from Listener are watched.
 func (e *Endpoint) ServerTLS() *tls.Config {
 	c := &tls.Config{
 		MinVersion: tls.VersionTLS13,
@@ -127,8 +128,8 @@ func (e *Endpoint) ServerTLS() *tls.Config {
 		},
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return e.certificate() },
 	}
-	// A ticket of a peer that is no longer welcome is passed over, so that the peer must show what it has now. Refused once the session is resumed, a client
-	// that has renewed long ago would come with the same ticket again and again.
+	// Ignore the ticket of a peer that no longer verifies, which forces a full handshake. If it were rejected after
+	// resumption, a client that has since renewed would keep retrying the same ticket.
 	c.WrapSession = func(cs tls.ConnectionState, s *tls.SessionState) ([]byte, error) {
 		s.Extra = append(s.Extra, append([]byte(ticketPrefix), trust.ConcatDER(cs.PeerCertificates)...))
 		return c.EncryptTicket(cs, s)
@@ -152,7 +153,7 @@ func (e *Endpoint) ServerTLS() *tls.Config {
 	return c
 }
 
-// ticketPrefix begins what a session ticket holds of ours: the peer's chain, which crypto/tls keeps to itself.
+// ticketPrefix marks this package's data in a session ticket: the peer's chain, which crypto/tls does not expose.
 const ticketPrefix = "chancery peer v1\n"
 
 func ticketChain(s *tls.SessionState) []*x509.Certificate {
@@ -175,7 +176,7 @@ func (e *Endpoint) certificate() (*tls.Certificate, error) {
 	return own.TLSCertificate(), nil
 }
 
-// Peer returns the ID that the peer of a connection showed.
+// Peer returns the ID that a connection's peer presented.
 func Peer(cs tls.ConnectionState) (trust.ID, error) {
 	if len(cs.PeerCertificates) == 0 {
 		return trust.ID{}, errors.New("mtls: peer presented no certificate")

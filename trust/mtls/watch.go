@@ -26,8 +26,8 @@ type conn struct {
 	closed bool          // by its owner: it is watched no more
 }
 
-// Listener returns a listener whose connections are watched once a handshake by ServerTLS is through. TLS comes on top of it: by tls.NewListener, by ServeTLS of
-// net/http, by the credentials of gRPC.
+// Listener returns a listener whose connections are watched after a ServerTLS handshake. Layer TLS on top of it with
+// tls.NewListener, net/http's ServeTLS or gRPC credentials.
 func (e *Endpoint) Listener(l net.Listener) net.Listener { return listener{l, e} }
 
 type listener struct {
@@ -44,13 +44,15 @@ func (l listener) Accept() (net.Conn, error) {
 	return &conn{Conn: c, endpoint: l.endpoint}, nil
 }
 
-// Client returns a TLS client over a connection, which is watched once the handshake is through. The configuration is one of ClientTLS.
+// Client returns a TLS client on a connection, which is watched after the handshake. The configuration must come from
+// ClientTLS.
 func (e *Endpoint) Client(raw net.Conn, config *tls.Config) *tls.Conn {
 	c := &conn{Conn: raw, endpoint: e}
 	return tls.Client(c, c.watching(config, x509.ExtKeyUsageServerAuth))
 }
 
-// Dial connects to an address and returns once the handshake is through; the connection is watched. It does for DialTLSContext of net/http.
+// Dial connects to an address, completes the handshake and watches the connection. It can be used as net/http's
+// DialTLSContext.
 func (e *Endpoint) Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	raw, err := new(net.Dialer).DialContext(ctx, network, address)
 	if err != nil {
@@ -72,7 +74,7 @@ func (c *conn) watching(config *tls.Config, role x509.ExtKeyUsage) *tls.Config {
 	return own
 }
 
-// watch verifies the peer of a handshake, and begins to watch it: before, so that no change of a bundle falls in between.
+// watch starts watching a connection and then verifies its peer, in that order so that no bundle change is missed.
 func (c *conn) watch(chain []*x509.Certificate, role x509.ExtKeyUsage) error {
 	if len(chain) == 0 {
 		return errors.New("mtls: peer presented no certificate")
@@ -120,7 +122,8 @@ func (c *conn) forget() bool {
 	return watched
 }
 
-// judge says whether the peer of a connection is still welcome. What was verified against the same roots and CRLs is not verified again before it ends.
+// judge checks whether a connection's peer is still authorized. It does not verify an unexpired chain again if the
+// roots and CRLs are unchanged.
 func (e *Endpoint) judge(c *conn) error {
 	e.mu.Lock()
 	last, until := c.bundle, c.end
@@ -145,7 +148,7 @@ func (e *Endpoint) judge(c *conn) error {
 	return nil
 }
 
-// cut closes a connection whose peer is not welcome any more.
+// cut closes a connection whose peer is no longer authorized.
 func (e *Endpoint) cut(c *conn) {
 	err := e.judge(c)
 	if err == nil || !c.forget() {
@@ -157,8 +160,8 @@ func (e *Endpoint) cut(c *conn) {
 	}
 }
 
-// Recheck judges the peers of all open connections, and closes those that are not welcome any more: to be called when bundles, CRLs or what the
-// authorizer goes by have changed.
+// Recheck checks the peers of all open connections and closes those that are no longer authorized. Call it when
+// bundles, CRLs or the authorizer's inputs change.
 func (e *Endpoint) Recheck() {
 	e.mu.Lock()
 	all := make([]*conn, 0, len(e.conns))
@@ -178,7 +181,8 @@ func (e *Endpoint) Open() int {
 	return len(e.conns)
 }
 
-// Run judges open connections from time to time, for changes that nobody told of, until the context ends. Without it the ends of peers are seen to all the same.
+// Run rechecks open connections periodically until ctx is canceled, to catch unannounced changes. Connections are
+// closed at their peer's expiry even without it.
 func (e *Endpoint) Run(ctx context.Context) error {
 	tick := time.NewTicker(e.config.Every)
 	defer tick.Stop()

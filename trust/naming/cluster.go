@@ -7,23 +7,23 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Cluster takes the objects of one cluster.
+// Cluster receives the objects of one cluster.
 type Cluster struct {
 	engine *Engine
 	name   string
 	domain trust.Domain
 
-	// Of the engine's mutex.
+	// Guarded by the engine's mutex.
 	spaces map[string]*space
 	read   map[Kind]bool
-	epoch  uint32 // of Replace: what it did not name is of an older one
+	epoch  uint32 // incremented by Replace; objects that it did not list keep an older epoch
 }
 
 // space is a namespace of a cluster.
 type space struct {
 	cluster   *Cluster
 	name      string
-	pods      map[string]*pod // also those that slices name and nobody has seen
+	pods      map[string]*pod // includes pods that slices refer to but that have not been seen
 	workloads map[string]*pod
 	classes   map[classKey]*class
 	byLabel   map[label][]*class
@@ -31,33 +31,34 @@ type space struct {
 	slices    map[string]*source
 	entries   map[string]*source
 	selectors map[label][]*source
-	backends  map[string][]*source // slices of a service
+	backends  map[string][]*source // EndpointSlices by service
 }
 
 // pod is a pod or WorkloadEntry.
 type pod struct {
 	name    string
 	uid     UID
-	class   *class // nil: a pod that was not seen, or has ended
+	class   *class // nil if the pod has not been seen or has terminated
 	uses    []use
 	problem string // of a WorkloadEntry
 	epoch   uint32
 }
 
-// use is an endpoint of a slice that names the pod.
+// use is an EndpointSlice's reference to a pod.
 type use struct {
 	slice *source
 	uid   UID
 }
 
-// class is what pods of one account and the same labels have in common. Thousands of pods are few of them.
+// class groups the pods that have the same service account and labels, so that selectors are matched against a few
+// classes instead of thousands of pods.
 type class struct {
 	key     classKey
 	space   *space
-	id      trust.ID // zero: a WorkloadEntry that names no account
+	id      trust.ID // zero for a WorkloadEntry without a service account
 	labels  []label
 	n       int
-	sources []*source // whose selectors select it
+	sources []*source // sources whose selectors match
 }
 
 type classKey struct {
@@ -65,13 +66,13 @@ type classKey struct {
 	labels  Labels
 }
 
-// Put takes a new object, or its new version.
+// Put adds or updates an object.
 func (c *Cluster) Put(o Object) { c.engine.change(func() { c.put(o) }) }
 
-// Drop takes word that an object is gone.
+// Drop removes an object.
 func (c *Cluster) Drop(k Key) { c.engine.change(func() { c.drop(k) }) }
 
-// Replace takes all objects of a kind: what is not among them is gone. After the first one the kind has been read.
+// Replace sets all objects of a kind and removes the others. The first call marks the kind as synced.
 func (c *Cluster) Replace(kind Kind, all []Object) {
 	c.engine.change(func() {
 		c.epoch++
@@ -90,7 +91,7 @@ func (c *Cluster) Replace(kind Kind, all []Object) {
 	})
 }
 
-// Unread returns the kinds that have not been read.
+// Unread returns the kinds that have not synced yet.
 func (c *Cluster) Unread() (kinds []Kind) {
 	c.engine.mu.Lock()
 	defer c.engine.mu.Unlock()
@@ -102,7 +103,7 @@ func (c *Cluster) Unread() (kinds []Kind) {
 	return kinds
 }
 
-// older returns the objects of a kind that the last Replace did not name.
+// older returns the objects of a kind that the last Replace did not list.
 func (c *Cluster) older(kind Kind) (keys []Key) {
 	for _, sp := range c.spaces {
 		pods, sources := sp.of(kind)
@@ -120,7 +121,7 @@ func (c *Cluster) older(kind Kind) (keys []Key) {
 	return keys
 }
 
-// of returns the map in which objects of a kind lie.
+// of returns the map that stores objects of a kind.
 func (sp *space) of(kind Kind) (map[string]*pod, map[string]*source) {
 	switch kind {
 	case KindPod:
@@ -186,14 +187,14 @@ func (c *Cluster) drop(k Key) {
 	sp.tidy()
 }
 
-// tidy forgets an empty namespace.
+// tidy removes the namespace if it is empty.
 func (sp *space) tidy() {
 	if len(sp.pods)+len(sp.workloads)+len(sp.services)+len(sp.slices)+len(sp.entries) == 0 {
 		delete(sp.cluster.spaces, sp.name)
 	}
 }
 
-// setPod takes a pod, or what is like one.
+// setPod adds or updates a pod or WorkloadEntry.
 func (sp *space) setPod(in map[string]*pod, name string, uid UID, key classKey) *pod {
 	p := in[name]
 	if p == nil {
@@ -212,7 +213,7 @@ func (sp *space) setPod(in map[string]*pod, name string, uid UID, key classKey) 
 func (sp *space) setWorkload(o *Workload) {
 	if o.Problem != "" {
 		p := sp.workloads[o.Name]
-		if p == nil { // it was never right: it names nobody
+		if p == nil { // no valid version was ever seen, so it contributes no identity
 			p = sp.setPod(sp.workloads, o.Name, 0, classKey{})
 		}
 		p.problem, p.epoch = o.Problem, sp.cluster.epoch
@@ -224,7 +225,7 @@ func (sp *space) setWorkload(o *Workload) {
 	}
 }
 
-// class returns the class of a key, which is made if there is none.
+// class returns the class of a key, creating it if necessary.
 func (sp *space) class(key classKey) *class {
 	c := sp.classes[key]
 	if c != nil {
@@ -232,7 +233,7 @@ func (sp *space) class(key classKey) *class {
 	}
 	c = &class{key: key, space: sp, labels: key.labels.split()}
 	if key.account != "" {
-		c.id, _ = trust.WorkloadID(sp.cluster.domain, sp.name, key.account) // an API server has no account that is none
+		c.id, _ = trust.WorkloadID(sp.cluster.domain, sp.name, key.account) // the API server rejects invalid service account names
 	}
 	sp.classes[key] = c
 	for _, l := range c.labels {
@@ -246,7 +247,7 @@ func (sp *space) class(key classKey) *class {
 	return c
 }
 
-// join makes a selector select the class.
+// join records that a source's selector matches the class.
 func (c *class) join(s *source) {
 	c.sources = append(c.sources, s)
 	s.classes = append(s.classes, c)
@@ -255,7 +256,7 @@ func (c *class) join(s *source) {
 	}
 }
 
-// enter makes a pod one of a class.
+// enter adds the pod to a class.
 func (p *pod) enter(c *class) {
 	p.class = c
 	c.n++
@@ -264,7 +265,7 @@ func (p *pod) enter(c *class) {
 	}
 }
 
-// leave is the opposite. The class goes with its last pod.
+// leave removes the pod from its class, and removes the class if that was its last pod.
 func (p *pod) leave() {
 	c := p.class
 	if c == nil {
@@ -289,22 +290,22 @@ func (p *pod) leave() {
 	}
 }
 
-// remove takes a source away.
+// remove deletes a source.
 func (sp *space) remove(s *source) {
 	s.forget()
 	sp.unrefer(s)
-	s.vanish()
+	s.unregister()
 	_, sources := sp.of(s.kind)
 	delete(sources, s.name)
 	switch o := s.object.(type) {
 	case *Service:
-		sp.awaken(s.name)
+		sp.updateSlices(s.name)
 	case *Slice:
 		without(sp.backends, o.Service, s)
 	}
 }
 
-// without takes one of a list away, and the list with its last one.
+// without removes an element from the named list, and removes the list once it is empty.
 func without[T comparable](lists map[string][]T, name string, one T) {
 	list := lists[name]
 	if i := slices.Index(list, one); i >= 0 {
@@ -318,7 +319,7 @@ func without[T comparable](lists map[string][]T, name string, one T) {
 	}
 }
 
-// unrefer ends what a slice says of pods.
+// unrefer removes a slice's references to pods.
 func (sp *space) unrefer(s *source) {
 	for _, r := range s.refs {
 		s.follow(r, -1)
@@ -330,7 +331,7 @@ func (sp *space) unrefer(s *source) {
 	s.refs = nil
 }
 
-// refer makes a slice name its pods.
+// refer adds a slice's references to pods.
 func (sp *space) refer(s *source, pods []PodRef) {
 	s.refs = make([]ref, 0, len(pods))
 	for _, want := range pods {
@@ -349,8 +350,8 @@ func (sp *space) refer(s *source, pods []PodRef) {
 	}
 }
 
-// awaken makes slices of a service count, or count no more, as the Service is there or not.
-func (sp *space) awaken(service string) {
+// updateSlices enables or disables a service's slices, depending on whether the Service exists.
+func (sp *space) updateSlices(service string) {
 	s := sp.services[service]
 	live := s != nil && !s.object.(*Service).External
 	for _, slice := range sp.backends[service] {

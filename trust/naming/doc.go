@@ -1,10 +1,14 @@
-// Package naming owns secure naming's engine: which identities may serve a service, computed from the objects of Kubernetes and Istio
-// that say so and from explicit rules, and kept up to date change by change in a trust.Naming.
+// Package naming computes secure naming: which identities may serve a service. It derives them from Kubernetes and
+// Istio objects and from explicit rules, and keeps a trust.Naming up to date. Package trust/naming/kube watches the
+// objects.
 //
-// A service is "NAMESPACE/NAME"; that of several clusters is one, with the identities of all. An identity joins when a pod is created
-// whose labels a Service selects, before any endpoint of it is ready (decision D25), and stays for two minutes after nothing names it any
-// more, unless it was revoked or an authority tainted.
+// A service is named "NAMESPACE/NAME". Services of that name in several clusters are one service with the identities of
+// all. An identity is added as soon as a Service selects one of its pods, before any endpoint is ready. It stays for a
+// two-minute grace period after its last source is gone, unless it was revoked or its authority was tainted.
 //
-// It refuses identities from objects that lie neither in the service's own namespace nor in the root namespace, an empty list that would mean
-// anyone, and to say anything before each cluster has been read once. It knows no network; trust/naming/kube reads.
+// Updates are incremental: the engine counts the sources of each identity, and rebuilds a list only when a count leaves
+// or reaches zero.
+//
+// Only objects in the service's own namespace or in the root namespace can add identities. An empty list authorizes
+// nobody. Nothing is published until every kind in every cluster has synced.
 package naming

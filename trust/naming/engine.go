@@ -10,58 +10,59 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Grace is how long an identity may still serve what nothing names it for any more (decision D25).
+// Grace is how long an identity may still serve a service after its last source is gone.
 const Grace = 2 * time.Minute
 
-// RuleConfig names identities of a service, whatever objects say.
+// RuleConfig assigns identities to a service, independently of cluster objects.
 type RuleConfig struct {
 	Service string
 	IDs     []trust.ID
 }
 
-// ClusterConfig is a cluster whose objects are read.
+// ClusterConfig describes a cluster whose objects are watched.
 type ClusterConfig struct {
 	Name   string
 	Domain trust.Domain // of its service accounts
 }
 
-// Config is what an Engine is made of.
+// Config configures an Engine.
 type Config struct {
-	Naming        *trust.Naming // which it fills
+	Naming        *trust.Naming // the index that the engine maintains
 	Clusters      []ClusterConfig
 	Rules         []RuleConfig
-	RootNamespace string // its objects may speak of services of every namespace; empty: none does
-	ClusterDomain string // the DNS suffix of Services behind ".svc.", such as cluster.local
-	// Aliases returns all identities that count as the same one, itself included; nil: it alone. See Refresh.
+	RootNamespace string // objects here may add identities to services of any namespace; empty for none
+	ClusterDomain string // the DNS suffix of Services after ".svc.", such as cluster.local
+	// Aliases returns an identity and all its aliases. Nil means no aliases. See Refresh.
 	Aliases func(trust.ID) []trust.ID
-	// Revoked reports whether an identity has no grace: it, or the authority that vouches for it, is not to be trusted any more. Nil: none. It is asked
-	// when the grace begins, and by Refresh.
+	// Revoked reports whether an identity gets no grace period, because it or its authority is no longer trusted. It is
+	// called when the grace period starts, and by Refresh. Optional.
 	Revoked func(trust.ID) bool
-	// Changed is told whose lists have changed, after they have; without names, that all is known from now on. Nil: nobody is.
+	// Changed is called with the services whose lists have changed, after the change. A call without names means that
+	// the engine has synced. Optional.
 	Changed func(services []string)
 }
 
-// Engine computes who may serve what. It is safe for concurrent use.
+// Engine computes which identities may serve each service. It is safe for concurrent use.
 type Engine struct {
 	config   Config
 	clusters map[string]*Cluster
-	wake     chan struct{} // someone leaves sooner than Run thinks
+	wake     chan struct{} // a grace period expires sooner than Run expects
 
-	mu       sync.Mutex // guards the rest, and all that hangs off it
-	services map[string]*named
-	dirty    []*named
-	unread   int      // kinds of clusters that have not been read; below zero: and Changed knows that all have
-	leaving  []depart // in order of time, since each has the same grace
+	mu       sync.Mutex // guards the remaining fields and everything they refer to
+	services map[string]*serviceState
+	dirty    []*serviceState
+	unread   int           // kinds that have not synced, over all clusters; negative once Changed has been told that all have
+	leaving  []graceExpiry // ordered by expiry, since all grace periods have the same length
 }
 
-// depart is an identity whose grace ends.
-type depart struct {
+// graceExpiry is the scheduled expiry of an identity's grace period.
+type graceExpiry struct {
 	until time.Time
-	from  *named
+	from  *serviceState
 	id    trust.ID
 }
 
-// New makes an engine. Without clusters it knows what the rules say at once.
+// New returns an engine. Without clusters, it publishes the rules immediately.
 func New(c Config) (*Engine, error) {
 	if c.Naming == nil {
 		c.Naming = trust.NewNaming()
@@ -75,7 +76,7 @@ func New(c Config) (*Engine, error) {
 	if c.Changed == nil {
 		c.Changed = func([]string) {}
 	}
-	e := &Engine{config: c, clusters: map[string]*Cluster{}, services: map[string]*named{}, wake: make(chan struct{}, 1)}
+	e := &Engine{config: c, clusters: map[string]*Cluster{}, services: map[string]*serviceState{}, wake: make(chan struct{}, 1)}
 	for _, cc := range c.Clusters {
 		if cc.Domain.IsZero() {
 			return nil, fmt.Errorf("cluster %s has no trust domain", cc.Name)
@@ -90,23 +91,23 @@ func New(c Config) (*Engine, error) {
 		if err := CheckName(r.Service); err != nil {
 			return nil, fmt.Errorf("rules[%d]: %w", i, err)
 		}
-		s := &source{kind: kindRule, name: fmt.Sprintf("rules[%d]", i), live: true, fixed: r.IDs, words: r.IDs}
-		s.targets = []*named{e.named(r.Service)}
-		s.appear()
+		s := &source{kind: kindRule, name: fmt.Sprintf("rules[%d]", i), live: true, fixed: r.IDs, qualified: r.IDs}
+		s.targets = []*serviceState{e.service(r.Service)}
+		s.register()
 	}
 	if e.settle(); e.unread == 0 {
-		e.unread = -1 // who asks finds all that there is
+		e.unread = -1 // there are no earlier readers to notify
 	}
 	return e, nil
 }
 
-// Cluster returns one of the config's clusters, to be told of its objects; nil for any other.
+// Cluster returns the configured cluster of that name, or nil.
 func (e *Engine) Cluster(name string) *Cluster { return e.clusters[name] }
 
-// Naming returns the index that the engine fills.
+// Naming returns the index that the engine maintains.
 func (e *Engine) Naming() *trust.Naming { return e.config.Naming }
 
-// Size returns how many services are known, and how many identities leave.
+// Size returns the number of known services and of identities in their grace period.
 func (e *Engine) Size() (services, leaving int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -119,17 +120,18 @@ func (e *Engine) Size() (services, leaving int) {
 	return services, leaving
 }
 
-// Refresh is called when what Aliases or Revoked say has changed: lists are made anew, and who was revoked loses the grace.
+// Refresh rebuilds the lists and cancels the grace periods of revoked identities. Call it when the results of Aliases
+// or Revoked change.
 func (e *Engine) Refresh() {
 	e.change(func() {
 		for _, s := range e.services {
-			s.leaving = slices.DeleteFunc(s.leaving, func(l leaver) bool { return e.config.Revoked(l.id) })
+			s.leaving = slices.DeleteFunc(s.leaving, func(l graceEntry) bool { return e.config.Revoked(l.id) })
 			e.touch(s)
 		}
 	})
 }
 
-// Run ends the grace of identities until ctx ends.
+// Run expires grace periods until ctx is canceled.
 func (e *Engine) Run(ctx context.Context) error {
 	for {
 		next := e.expire(time.Now())
@@ -145,15 +147,15 @@ func (e *Engine) Run(ctx context.Context) error {
 	}
 }
 
-// expire ends what is due, and returns when to look again.
+// expire removes identities whose grace period is over, and returns the time until the next check.
 func (e *Engine) expire(now time.Time) (next time.Duration) {
-	next = time.Hour // someone who leaves wakes us
+	next = time.Hour // a new grace period wakes Run
 	e.change(func() {
 		n := 0
 		for ; n < len(e.leaving) && !now.Before(e.leaving[n].until); n++ {
 			d := e.leaving[n]
 			if had := len(d.from.leaving); had > 0 {
-				d.from.leaving = slices.DeleteFunc(d.from.leaving, func(l leaver) bool { return l.id == d.id && !l.until.After(d.until) })
+				d.from.leaving = slices.DeleteFunc(d.from.leaving, func(l graceEntry) bool { return l.id == d.id && !l.until.After(d.until) })
 				if len(d.from.leaving) < had {
 					e.touch(d.from)
 				}
@@ -167,7 +169,7 @@ func (e *Engine) expire(now time.Time) (next time.Duration) {
 	return next
 }
 
-// change makes a change, then the lists that it touches, then tells.
+// change applies f, rebuilds the affected lists and calls Changed.
 func (e *Engine) change(f func()) {
 	e.mu.Lock()
 	f()
@@ -181,25 +183,26 @@ func (e *Engine) change(f func()) {
 	}
 }
 
-// named returns a service's record, which is made if there is none.
-func (e *Engine) named(name string) *named {
+// service returns a service's record, creating it if necessary.
+func (e *Engine) service(name string) *serviceState {
 	s := e.services[name]
 	if s == nil {
-		s = &named{engine: e, name: name}
+		s = &serviceState{engine: e, name: name}
 		e.services[name] = s
 	}
 	return s
 }
 
-// touch notes that a service's list is to be looked at.
-func (e *Engine) touch(s *named) {
+// touch marks a service's list for rebuilding.
+func (e *Engine) touch(s *serviceState) {
 	if !s.dirty {
 		s.dirty = true
 		e.dirty = append(e.dirty, s)
 	}
 }
 
-// settle publishes the lists that have changed, and returns of which services. Nothing is published before each cluster has been read.
+// settle publishes the lists that have changed and returns their services. It publishes nothing until all clusters have
+// synced.
 func (e *Engine) settle() (changed []string) {
 	if e.unread > 0 {
 		return nil
@@ -208,7 +211,7 @@ func (e *Engine) settle() (changed []string) {
 	now := time.Now()
 	for _, s := range e.dirty {
 		s.dirty = false
-		e.depart(s, now)
+		e.updateGrace(s, now)
 		if c, differs := s.publish(); differs {
 			changes, changed = append(changes, c), append(changed, s.name)
 		}
@@ -226,16 +229,17 @@ func (e *Engine) settle() (changed []string) {
 	return changed
 }
 
-// depart lets identities of a service begin their grace, that nothing names any more; and those stay that something names again.
-func (e *Engine) depart(s *named, now time.Time) {
+// updateGrace starts the grace period of identities that lost their last source, and cancels it for those that have a source
+// again.
+func (e *Engine) updateGrace(s *serviceState, now time.Time) {
 	s.tallies = slices.DeleteFunc(s.tallies, func(t tally) bool {
 		if t.n > 0 {
 			return false
 		}
 		if t.held && !e.config.Revoked(t.id) {
 			until := now.Add(Grace)
-			s.leaving = append(s.leaving, leaver{t.id, until})
-			if e.leaving = append(e.leaving, depart{until, s, t.id}); len(e.leaving) == 1 {
+			s.leaving = append(s.leaving, graceEntry{t.id, until})
+			if e.leaving = append(e.leaving, graceExpiry{until, s, t.id}); len(e.leaving) == 1 {
 				select {
 				case e.wake <- struct{}{}:
 				default:
@@ -248,6 +252,6 @@ func (e *Engine) depart(s *named, now time.Time) {
 		s.tallies[i].held = true
 	}
 	if len(s.leaving) > 0 {
-		s.leaving = slices.DeleteFunc(s.leaving, func(l leaver) bool { return s.tallies.of(l.id) > 0 })
+		s.leaving = slices.DeleteFunc(s.leaving, func(l graceEntry) bool { return s.tallies.of(l.id) > 0 })
 	}
 }

@@ -10,23 +10,23 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// maxReasons bounds the reasons that are given for one identity; more are counted.
+// maxReasons limits the reasons listed for one identity; further ones are only counted.
 const maxReasons = 20
 
-// Reasons say why an identity may serve a service.
+// Reasons explains why an identity may serve a service.
 type Reasons struct {
 	ID      trust.ID
-	Because []string  // each an object, and what of it, sorted
+	Because []string  // each names an object and the relevant part; sorted
 	More    int       // beyond maxReasons
-	Until   time.Time // nothing names it any more, and it stays until then; else zero
+	Until   time.Time // when its grace period expires; zero if it has a source
 }
 
-// Explanation is all that is known of a service.
+// Explanation describes a service's identities and their sources.
 type Explanation struct {
 	Service    string
 	Standing   trust.NamingStanding
 	Identities []Reasons
-	Problems   []string // of objects that speak of it, at most maxProblems
+	Problems   []string // of objects that refer to it; at most maxProblems
 }
 
 // Why explains a service.
@@ -67,16 +67,16 @@ func (e *Engine) Why(service string) Explanation {
 	return out
 }
 
-// Saying returns the objects and rules that name identities of a trust domain in so many words, each with one of them, in order, at most as many as
-// are wanted, and how many there are.
+// Saying returns the objects and rules that explicitly list an identity of trust domain d, sorted and limited to most,
+// with one such identity each, and their total number.
 func (e *Engine) Saying(d trust.Domain, most int) (objects []string, ids []trust.ID, all int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	found := map[string]trust.ID{}
 	for _, s := range e.services {
 		for _, src := range s.sources {
-			if i := slices.IndexFunc(src.words, func(id trust.ID) bool { return id.Domain() == d }); i >= 0 {
-				found[src.title()] = src.words[i]
+			if i := slices.IndexFunc(src.qualified, func(id trust.ID) bool { return id.Domain() == d }); i >= 0 {
+				found[src.title()] = src.qualified[i]
 			}
 		}
 	}
@@ -86,7 +86,7 @@ func (e *Engine) Saying(d trust.Domain, most int) (objects []string, ids []trust
 	return objects, ids, len(found)
 }
 
-// Pods returns the pods that were read and serve, at most as many as are wanted, in no order. Their UIDs are left out.
+// Pods returns up to most pods that have not terminated, unordered and without UIDs.
 func (e *Engine) Pods(most int) (all []Pod) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -126,7 +126,7 @@ func (w *why) because(id trust.ID, reason string) *Reasons {
 	return r
 }
 
-// source says what an object names.
+// source adds the reasons that an object contributes.
 func (w *why) source(s *source) {
 	if s.kind == kindRule {
 		for _, id := range s.fixed {
@@ -152,7 +152,7 @@ func (w *why) source(s *source) {
 	}
 }
 
-// members says which pods a selector selects.
+// members adds the pods that a selector matches.
 func (w *why) members(s *source, selected map[*class]bool, kind Kind) {
 	all, _ := s.space.of(kind)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
@@ -162,7 +162,7 @@ func (w *why) members(s *source, selected map[*class]bool, kind Kind) {
 	}
 }
 
-// problems says what is wrong with an object, and with WorkloadEntries that it selects.
+// problems adds the problems of an object and of the WorkloadEntries that it selects.
 func (w *why) problems(s *source) {
 	wrong := make([]string, 0, len(s.problems))
 	for _, p := range s.problems {
@@ -190,7 +190,7 @@ func (s *source) title() string {
 	return fmt.Sprintf("cluster %s: %s %s/%s", s.space.cluster.name, s.kind, s.space.name, s.name)
 }
 
-// aliases gives the reasons of an identity to those that count as the same.
+// aliases adds a reason for each alias of an identity.
 func (w *why) aliases() {
 	for _, id := range slices.Collect(maps.Keys(w.byID)) {
 		r := w.byID[id]

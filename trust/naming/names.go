@@ -5,10 +5,6 @@ import (
 	"strings"
 )
 
-// This file owns how services are named: NAMESPACE/NAME.
-//
-// It refuses what could be read as another name: upper case, empty parts, wildcards but for a whole first label.
-
 // CheckName checks the name of a service: a namespace, a slash, and the service's name there, which for one outside of Kubernetes
 // is its host, such as "payments/api.example.com" or "payments/*.example.com".
 func CheckName(s string) error {
@@ -34,7 +30,7 @@ func CheckName(s string) error {
 	return nil
 }
 
-// isLabel takes '_' as well, which hosts of ServiceEntries have.
+// isLabel reports whether s is a DNS label. It also accepts '_', which occurs in ServiceEntry hosts.
 func isLabel(s string) bool {
 	if s == "" || len(s) > 63 || s[0] == '-' || s[len(s)-1] == '-' {
 		return false

@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Kind is a kind of objects that name identities.
+// Kind is a kind of object that contributes identities.
 type Kind string
 
 const (
@@ -20,16 +20,17 @@ const (
 	KindWorkload Kind = "workloadentry"
 )
 
-// Kinds are all of them. A cluster has been read once it has been of each kind.
+// Kinds lists all kinds. A cluster has synced once each of them has.
 var Kinds = []Kind{KindPod, KindService, KindSlice, KindEntry, KindWorkload}
 
-// Key names an object of a cluster.
+// Key identifies an object in a cluster.
 type Key struct {
 	Kind            Kind
 	Namespace, Name string
 }
 
-// Object is what counts of an object: one of the types below. None is changed any more once it was handed over.
+// Object is the part of a cluster object that naming uses: one of the types below. It must not be modified after it is
+// passed to a Cluster.
 type Object interface{ Key() Key }
 
 // Pod is a pod.
@@ -37,16 +38,17 @@ type Pod struct {
 	Namespace, Name string
 	UID             UID
 	Account         string // empty: default, as for a mirror pod
-	Ended           bool   // Succeeded or Failed: it serves nobody any more
+	Ended           bool   // phase is Succeeded or Failed
 	Labels          Labels
 }
 
 // Service is a Service.
 type Service struct {
 	Namespace, Name string
-	External        bool   // of type ExternalName: it is another name of something, so neither pods nor annotations count
-	Selector        Labels // nil: its endpoints are somebody else's work
-	// Accounts and IDs are what its annotations alpha.istio.io/kubernetes-serviceaccounts and canonical-serviceaccounts name.
+	External        bool   // type ExternalName: pods and annotations are ignored
+	Selector        Labels // nil if its endpoints are managed externally
+	// Accounts and IDs are the values of the annotations alpha.istio.io/kubernetes-serviceaccounts and
+	// alpha.istio.io/canonical-serviceaccounts.
 	Accounts, IDs string
 }
 
@@ -57,10 +59,10 @@ type Slice struct {
 	Pods            []PodRef
 }
 
-// PodRef is a pod that an endpoint names as its target.
+// PodRef is the targetRef of an endpoint.
 type PodRef struct {
-	Namespace, Name string // an empty namespace is that of the slice
-	UID             UID    // zero: whichever pod has the name
+	Namespace, Name string // an empty namespace means the slice's
+	UID             UID    // zero matches any pod of that name
 }
 
 // Entry is a ServiceEntry of Istio.
@@ -70,16 +72,16 @@ type Entry struct {
 	IDs             []string // subjectAltNames
 	Selector        Labels   // workloadSelector
 	Accounts        []string // serviceAccount of its own endpoints
-	Problem         string   // it could not be read: what was known of it stays
-	Note            string   // something in it counts for nothing
+	Problem         string   // the spec is unreadable; the last valid version stays in effect
+	Note            string   // part of the spec is ignored
 }
 
 // Workload is a WorkloadEntry of Istio.
 type Workload struct {
 	Namespace, Name string
-	Account         string // empty: it names no identity
+	Account         string // empty if it has no identity
 	Labels          Labels
-	Problem         string // likewise
+	Problem         string // as in Entry
 }
 
 // Key implements Object.
@@ -97,12 +99,12 @@ func (o *Entry) Key() Key { return Key{KindEntry, o.Namespace, o.Name} }
 // Key implements Object.
 func (o *Workload) Key() Key { return Key{KindWorkload, o.Namespace, o.Name} }
 
-// UID is an object's UID, shortened: what tells a pod from another one of the same name.
+// UID is a shortened object UID. It distinguishes pods of the same name.
 type UID uint64
 
 var uidSeed = maphash.MakeSeed()
 
-// UIDOf shortens a UID. That of nothing is zero.
+// UIDOf shortens a UID. The empty UID maps to zero.
 func UIDOf(uid string) UID {
 	if uid == "" {
 		return 0
@@ -110,10 +112,10 @@ func UIDOf(uid string) UID {
 	return UID(maphash.String(uidSeed, uid) | 1)
 }
 
-// Labels are an object's labels, or a selector's, in one string, in order: pods of one ReplicaSet have the same.
+// Labels is a set of labels or a selector, sorted and joined into one comparable string.
 type Labels string
 
-// label is one of them, as Labels has it: "key=value". Keys have no '='.
+// label is one "key=value" element of Labels. Keys contain no '='.
 type label = string
 
 // LabelsOf joins labels.
@@ -137,7 +139,7 @@ func LabelsOf(m map[string]string) Labels {
 	return Labels(b.String())
 }
 
-// split returns them one by one, in order; nil for none.
+// split returns the sorted labels, or nil if there are none.
 func (l Labels) split() []label {
 	if l == "" {
 		return nil
@@ -145,7 +147,7 @@ func (l Labels) split() []label {
 	return strings.Split(string(l), ",")
 }
 
-// covers reports whether labels have all of a selector's; both are in order.
+// covers reports whether labels include all of a selector's. Both must be sorted.
 func covers(labels, selector []label) bool {
 	for _, want := range selector {
 		i, found := slices.BinarySearch(labels, want)
@@ -157,14 +159,14 @@ func covers(labels, selector []label) bool {
 	return true
 }
 
-// Bounds on what one object, and all of them, can name. A reader need not hand over much more.
+// Limits on the names in one object and one service. Readers may truncate their input just above them.
 const (
-	MaxNamed  = 200  // identities that one object names itself
+	MaxNamed  = 200  // identities that one object lists explicitly
 	MaxHosts  = 256  // of a ServiceEntry
 	maxListed = 1000 // identities of one service, aliases included
 )
 
-// accountsOf reads names of service accounts of one namespace, such as those of an annotation.
+// accountsOf parses names of service accounts in one namespace, such as those in an annotation.
 func accountsOf(d trust.Domain, namespace, field string, names []string) (ids []trust.ID, problems []string) {
 	return idsOf(field, names, func(name string) (trust.ID, error) {
 		if name == "" {
@@ -175,12 +177,12 @@ func accountsOf(d trust.Domain, namespace, field string, names []string) (ids []
 	})
 }
 
-// canonical reads SPIFFE IDs as they stand.
+// canonical parses literal SPIFFE IDs.
 func canonical(field string, names []string) (ids []trust.ID, problems []string) {
 	return idsOf(field, names, trust.ParseID)
 }
 
-// idsOf reads what names identities. What is wrong is left out and said: an object that names two right ones and a wrong one names two.
+// idsOf parses a list of identities. Invalid entries are skipped and reported; the valid ones still apply.
 func idsOf(field string, names []string, parse func(string) (trust.ID, error)) (ids []trust.ID, problems []string) {
 	for i, name := range names {
 		if i == MaxNamed {
@@ -201,7 +203,7 @@ func idsOf(field string, names []string, parse func(string) (trust.ID, error)) (
 	return ids, problems
 }
 
-// list splits an annotation that is a list with commas; an empty one names nothing.
+// list splits a comma-separated annotation.
 func list(s string) []string {
 	if strings.TrimSpace(s) == "" {
 		return nil
@@ -209,8 +211,8 @@ func list(s string) []string {
 	return strings.SplitN(s, ",", MaxNamed+2)
 }
 
-// CheckLabels refuses labels that Labels cannot tell apart. Those of Kubernetes' own objects are none of them; those in the spec of Istio's are not
-// checked by an API server.
+// CheckLabels rejects labels that Labels cannot represent unambiguously. The API server validates object labels, but
+// not those in the spec of an Istio object.
 func CheckLabels(m map[string]string) error {
 	for k, v := range m {
 		if k == "" || strings.ContainsAny(k, "=,") || strings.ContainsAny(v, "=,") {

@@ -7,47 +7,47 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// named is a service as all clusters, and rules, have it.
-type named struct {
+// serviceState is the state of one service, merged over all clusters and rules.
+type serviceState struct {
 	engine  *Engine
 	name    string
-	defs    int     // objects that say that it is a service
-	tallies tallies // identity -> objects that name it
-	leaving []leaver
-	sources []*source // objects that speak of it, also those that have no right to: for Why
+	defs    int     // number of objects that define the service
+	tallies tallies // number of sources for each identity
+	leaving []graceEntry
+	sources []*source // objects that refer to the service, including unauthorized ones, for Why
 	dirty   bool
 
-	listed bool // is in the index,
+	listed bool // whether the service is in the index
 	list   []trust.ID
 }
 
-// leaver is an identity that nothing names any more, in its grace.
-type leaver struct {
+// graceEntry is an identity in its grace period.
+type graceEntry struct {
 	id    trust.ID
 	until time.Time
 }
 
-func (s *named) known() bool { return s.defs > 0 || len(s.leaving) > 0 }
+func (s *serviceState) known() bool { return s.defs > 0 || len(s.leaving) > 0 }
 
-func (s *named) empty() bool {
+func (s *serviceState) empty() bool {
 	return s.defs == 0 && len(s.tallies) == 0 && len(s.leaving) == 0 && len(s.sources) == 0
 }
 
-// count notes that one more object, or one less, names an identity.
-func (s *named) count(id trust.ID, by int32) {
+// count adjusts the number of sources of an identity.
+func (s *serviceState) count(id trust.ID, by int32) {
 	if was, is := s.tallies.add(id, by, true); (was == 0) != (is == 0) {
 		s.engine.touch(s)
 	}
 }
 
-// define notes that one more object, or one less, says that there is this service.
-func (s *named) define(by int) {
+// define adjusts the number of objects that define the service.
+func (s *serviceState) define(by int) {
 	s.defs += by
 	s.engine.touch(s)
 }
 
-// identities returns who may serve it, aliases included, in order, and whether some were too many.
-func (s *named) identities() (ids []trust.ID, cut bool) {
+// identities returns the authorized identities and their aliases, sorted, and whether the list was truncated.
+func (s *serviceState) identities() (ids []trust.ID, cut bool) {
 	for _, t := range s.tallies {
 		if t.n > 0 {
 			ids = append(ids, s.engine.config.Aliases(t.id)...)
@@ -64,8 +64,8 @@ func (s *named) identities() (ids []trust.ID, cut bool) {
 	return slices.Clip(ids), false
 }
 
-// publish makes the list anew and says whether it differs from that in the index.
-func (s *named) publish() (c trust.NamingChange, differs bool) {
+// publish rebuilds the list and reports whether it differs from the one in the index.
+func (s *serviceState) publish() (c trust.NamingChange, differs bool) {
 	if !s.known() {
 		differs = s.listed
 		s.listed, s.list = false, nil
@@ -79,14 +79,14 @@ func (s *named) publish() (c trust.NamingChange, differs bool) {
 	return trust.NamingChange{Service: s.name, IDs: ids}, true
 }
 
-// tally is how often something names an identity.
+// tally is the reference count of an identity.
 type tally struct {
 	id   trust.ID
 	n    int32
-	held bool // it was in the list, so it has a grace
+	held bool // it was published, so it gets a grace period
 }
 
-// tallies are few for each service: the accounts that run it.
+// tallies is a slice because a service runs under few service accounts.
 type tallies []tally
 
 func (ts tallies) of(id trust.ID) int32 {
@@ -98,7 +98,7 @@ func (ts tallies) of(id trust.ID) int32 {
 	return 0
 }
 
-// add counts. What comes down to zero is dropped, unless it is kept, until it has been looked at.
+// add adjusts a count. An entry that reaches zero is removed, unless keep is set.
 func (ts *tallies) add(id trust.ID, by int32, keep bool) (was, is int32) {
 	for i := range *ts {
 		if t := &(*ts)[i]; t.id == id {

@@ -8,28 +8,28 @@ import (
 
 const kindRule Kind = "rule"
 
-// maxProblems bounds what is said to be wrong with one object.
+// maxProblems limits the problems reported for one object.
 const maxProblems = 20
 
-// source is an object that names identities of services: a Service, an EndpointSlice, a ServiceEntry, or a rule.
+// source is an object that contributes identities to services: a Service, an EndpointSlice, a ServiceEntry or a rule.
 type source struct {
-	kind     Kind
-	space    *space // nil: a rule
-	name     string
-	live     bool       // it counts; a slice does not while its Service is not there, or is an ExternalName
-	targets  []*named   // services that it speaks of,
-	refused  []*named   // and those that it has no right to speak of (decision D25)
-	fixed    []trust.ID // that it names by itself,
-	words    []trust.ID // and those of them whose trust domain, too, it says itself
-	selector []label
-	anchor   label    // the label of the selector under which it is found
-	classes  []*class // that the selector selects
-	refs     []ref    // of a slice
-	tallies  tallies  // identity -> how often this object names it
-	problems []string
-	object   Object // as it came; of a slice its service only
-	broken   bool   // a later version of it could not be read
-	epoch    uint32
+	kind      Kind
+	space     *space // nil for a rule
+	name      string
+	live      bool            // false for a slice whose Service is missing or an ExternalName
+	targets   []*serviceState // services that it contributes to
+	refused   []*serviceState // services that it refers to but may not contribute to
+	fixed     []trust.ID      // identities that it lists explicitly
+	qualified []trust.ID      // those of fixed that are written with a trust domain
+	selector  []label
+	anchor    label    // the selector label under which it is indexed
+	classes   []*class // classes that the selector matches
+	refs      []ref    // of a slice
+	tallies   tallies  // this source's reference count for each identity
+	problems  []string
+	object    Object // as received; for a slice, only its service
+	broken    bool   // a later version was unreadable
+	epoch     uint32
 }
 
 // ref is an endpoint's pod.
@@ -38,11 +38,11 @@ type ref struct {
 	uid UID
 }
 
-// is reports whether an endpoint names what a reference says.
+// is reports whether r refers to the same pod as o.
 func (r ref) is(o PodRef) bool { return r.pod.name == o.Name && r.uid == o.UID && o.Namespace == "" }
 
-// appear makes services hear of a new source. Its selector and endpoints come after it.
-func (s *source) appear() {
+// register registers a new source with its services. Its selector and endpoints are added afterwards.
+func (s *source) register() {
 	for _, t := range s.targets {
 		t.sources = append(t.sources, s)
 	}
@@ -57,8 +57,8 @@ func (s *source) appear() {
 	}
 }
 
-// vanish is the end of a source, whose selector and endpoints went before.
-func (s *source) vanish() {
+// unregister unregisters a source. Its selector and endpoints must have been removed.
+func (s *source) unregister() {
 	for _, id := range s.fixed {
 		s.count(id, -1)
 	}
@@ -71,7 +71,7 @@ func (s *source) vanish() {
 	}
 }
 
-// define tells the targets that there is such a service. An EndpointSlice says nothing of that.
+// define adjusts the targets' definition counts. An EndpointSlice does not define a service.
 func (s *source) define(by int) {
 	if s.kind == KindSlice {
 		return
@@ -81,7 +81,7 @@ func (s *source) define(by int) {
 	}
 }
 
-// count notes that the object names an identity once more, or less.
+// count adjusts the source's reference count for an identity.
 func (s *source) count(id trust.ID, by int32) {
 	was, is := s.tallies.add(id, by, false)
 	if !s.live || (was == 0) == (is == 0) {
@@ -99,7 +99,7 @@ func abs(n int32) int32 {
 	return n
 }
 
-// setLive makes a slice count, or count no more.
+// setLive enables or disables a slice.
 func (s *source) setLive(live bool) {
 	if s.live == live {
 		return
@@ -116,14 +116,14 @@ func (s *source) setLive(live bool) {
 	}
 }
 
-// follow counts an endpoint's pod in or out.
+// follow adds or removes the identity of an endpoint's pod.
 func (s *source) follow(r ref, by int32) {
 	if id, ok := r.names(); ok {
 		s.count(id, by)
 	}
 }
 
-// names returns the identity that an endpoint names: that of its pod, if it is still that pod.
+// names returns the identity of an endpoint's pod, if the pod's UID still matches.
 func (r ref) names() (trust.ID, bool) {
 	if r.pod.class == nil || r.uid != 0 && r.uid != r.pod.uid {
 		return trust.ID{}, false
@@ -131,14 +131,14 @@ func (r ref) names() (trust.ID, bool) {
 	return r.pod.class.id, !r.pod.class.id.IsZero()
 }
 
-// selects finds the pods that a selector selects, and is found by those to come.
+// selects matches a selector against existing pods and indexes it for future ones.
 func (s *source) selects() {
 	if len(s.selector) == 0 {
 		return
 	}
 	sp := s.space
 	s.anchor = s.selector[0]
-	for _, l := range s.selector[1:] { // the one that fewest others are found by
+	for _, l := range s.selector[1:] { // index under the least-used label
 		if len(sp.selectors[l]) < len(sp.selectors[s.anchor]) {
 			s.anchor = l
 		}
@@ -157,7 +157,7 @@ func (s *source) selects() {
 	}
 }
 
-// forget is the end of a selector.
+// forget removes a selector from the index.
 func (s *source) forget() {
 	if len(s.selector) == 0 {
 		return

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// setService takes a Service.
+// setService adds or updates a Service.
 func (sp *space) setService(o *Service) {
 	old := sp.services[o.Name]
 	if old != nil {
@@ -19,23 +19,23 @@ func (sp *space) setService(o *Service) {
 	s := &source{kind: KindService, space: sp, name: o.Name, live: true, object: o, epoch: sp.cluster.epoch}
 	service := sp.name + "/" + o.Name
 	if err := CheckName(service); err != nil {
-		return // an API server has none of such a name
+		return // the API server rejects such names
 	}
-	s.targets = []*named{sp.cluster.engine.named(service)}
+	s.targets = []*serviceState{sp.cluster.engine.service(service)}
 	if !o.External {
 		ids, problems := accountsOf(sp.cluster.domain, sp.name, "annotation alpha.istio.io/kubernetes-serviceaccounts", list(o.Accounts))
 		more, others := canonical("annotation alpha.istio.io/canonical-serviceaccounts", list(o.IDs))
-		s.fixed, s.words, s.problems, s.selector = append(ids, more...), more, append(problems, others...), o.Selector.split()
+		s.fixed, s.qualified, s.problems, s.selector = append(ids, more...), more, append(problems, others...), o.Selector.split()
 	} else if o.Accounts != "" || o.IDs != "" {
 		s.problems = []string{"annotations are ignored on a Service of type ExternalName; use a naming rule in the server config"}
 	}
 	sp.services[o.Name] = s
-	s.appear()
+	s.register()
 	s.selects()
-	sp.awaken(o.Name)
+	sp.updateSlices(o.Name)
 }
 
-// setSlice takes an EndpointSlice. Most changes of one are about readiness, which names nobody else.
+// setSlice adds or updates an EndpointSlice. Most updates concern readiness, which changes no identity.
 func (sp *space) setSlice(o *Slice) {
 	old := sp.slices[o.Name]
 	if old != nil {
@@ -47,7 +47,7 @@ func (sp *space) setSlice(o *Slice) {
 	}
 	service := sp.name + "/" + o.Service
 	if CheckName(service) != nil {
-		return // it is of no Service
+		return // it belongs to no Service
 	}
 	own, strangers := o.Pods, 0
 	if slices.ContainsFunc(o.Pods, func(p PodRef) bool { return p.Namespace != "" && p.Namespace != sp.name }) {
@@ -60,20 +60,20 @@ func (sp *space) setSlice(o *Slice) {
 			"%d endpoints refer to pods in other namespaces and are ignored; only pods in the Service's namespace "+
 				"may serve it", strangers)}
 	}
-	s.targets = []*named{sp.cluster.engine.named(service)}
+	s.targets = []*serviceState{sp.cluster.engine.service(service)}
 	sp.slices[o.Name] = s
 	sp.backends[o.Service] = append(sp.backends[o.Service], s)
-	s.appear()
+	s.register()
 	sp.refer(s, own)
-	sp.awaken(o.Service)
+	sp.updateSlices(o.Service)
 }
 
-// setEntry takes a ServiceEntry.
+// setEntry adds or updates a ServiceEntry.
 func (sp *space) setEntry(o *Entry) {
 	old := sp.entries[o.Name]
 	if old != nil {
 		old.epoch = sp.cluster.epoch
-		if o.Problem != "" { // the last good one stays
+		if o.Problem != "" { // the last valid version stays in effect
 			old.problems, old.broken = []string{o.Problem}, true
 			return
 		}
@@ -100,9 +100,9 @@ func (sp *space) setEntry(o *Entry) {
 	}
 	ids, problems := canonical("subjectAltNames", o.IDs)
 	more, others := accountsOf(sp.cluster.domain, sp.name, "endpoints' serviceAccount", o.Accounts)
-	s.fixed, s.words = append(slices.Clip(ids), more...), ids
+	s.fixed, s.qualified = append(slices.Clip(ids), more...), ids
 	s.problems = append(append(s.problems, problems...), others...)
-	s.appear()
+	s.register()
 	s.selects()
 }
 
@@ -116,8 +116,8 @@ func (s *source) problem(format string, args ...any) {
 	}
 }
 
-// target finds the service that a host of a ServiceEntry is: a Service of a cluster by its full name, else one of the entry's own
-// namespace.
+// target resolves a ServiceEntry host: to a cluster Service if it is that Service's FQDN, otherwise to a service in the
+// entry's own namespace.
 func (sp *space) target(s *source, host, field string) {
 	e := sp.cluster.engine
 	host = strings.ToLower(host)
@@ -130,7 +130,7 @@ func (sp *space) target(s *source, host, field string) {
 		s.problem("%s: %v", field, err)
 		return
 	}
-	t := e.named(service)
+	t := e.service(service)
 	switch {
 	case slices.Contains(s.targets, t) || slices.Contains(s.refused, t):
 	case of != sp.name && sp.name != e.config.RootNamespace:
@@ -142,7 +142,7 @@ func (sp *space) target(s *source, host, field string) {
 	}
 }
 
-// serviceOf returns the service that a host names for an object of a namespace, and the namespace whose service it is.
+// serviceOf returns the service that a host refers to from a namespace, and the namespace that owns it.
 func serviceOf(host, namespace, clusterDomain string) (service, of string) {
 	rest, ok := strings.CutSuffix(host, ".svc."+clusterDomain)
 	if !ok {

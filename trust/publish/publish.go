@@ -1,9 +1,10 @@
-// Package publish owns what is published of an authority's roots for those who read them and cannot acknowledge: the contents, the names in
-// Kubernetes, and when which of two ClusterTrustBundles gets a new set. trust/publish/kube writes them.
+// Package publish defines how an authority's roots are published for readers that cannot acknowledge them: the
+// contents, the Kubernetes names, and when each of the two ClusterTrustBundles is updated. Package trust/publish/kube
+// writes them.
 //
-// Published are the authority's own roots only, both domains' during a migration: whoever reads them has one flat pool, so a federated
-// domain's roots in it would vouch for our names (decision D24). It refuses to publish nothing: readers would trust nobody, or, of an empty
-// file, anybody.
+// Only the authority's own roots are published, those of both domains during a migration. Readers use one flat pool, in
+// which a federated domain's root could issue local identities. An empty set is never published: readers would trust
+// nobody or, with an empty file, anybody.
 package publish
 
 import (
@@ -35,19 +36,19 @@ func Of(b *trust.Bundle, hint time.Duration) (Contents, error) {
 	return Contents{Generation: b.Generation(), Roots: string(trust.EncodeCertificates(all...)), Bundle: string(text)}, nil
 }
 
-// The two ClusterTrustBundles of a signer. A pod chooses by signer name and the label: those that read the canary have a new set of roots
-// earlier, so that what goes wrong with it does so there.
+// The two ClusterTrustBundles of a signer, which pods select by signer name and label. The canary gets new roots first,
+// so that problems show there first.
 const (
 	Live   = "live"
 	Canary = "canary"
 	// VersionLabel has Live or Canary.
 	VersionLabel = "chancery.dev/cluster-trust-bundle-version"
-	// SinceAnnotation of the canary is when it got the set that it has: whoever writes the live one after a failover knows how long to wait.
+	// SinceAnnotation records when the canary got its current roots, so that a new leader does not restart the wait.
 	SinceAnnotation = "chancery.dev/canary-since"
 )
 
-// ByAnnotation of a ConfigMap has our field manager. It stays ours when somebody edits the keys, so that an edit can be told from an object
-// that was somebody else's first.
+// ByAnnotation records the field manager on a ConfigMap. It survives edits of the keys, which distinguishes an edited
+// object from one that another manager owned first.
 const ByAnnotation = "chancery.dev/roots-published-by"
 
 // BundleName returns the name of a ClusterTrustBundle: the API demands that it begins with that of its signer.
@@ -68,8 +69,8 @@ type Step struct {
 	Due          time.Time // when the live one is, if that is later
 }
 
-// Next says what comes next, so that both come to hold what is wanted: the canary at once, the live one when the canary has held it for as
-// long as the lead. Where there is no live one, nobody is harmed by it.
+// Next returns the writes that are due. The canary is updated immediately, and the live bundle once the canary has had
+// the roots for the lead time. A missing live bundle has no readers to protect and is written immediately.
 func Next(live, canary Object, want string, lead time.Duration, now time.Time) (s Step) {
 	since := canary.Since
 	if canary.Roots != want || since.IsZero() || since.After(now.Add(time.Minute)) {

@@ -1,5 +1,4 @@
-// Package san owns how the URI of a certificate is read: byte for byte, as it stands in the subject alternative names. It refuses certificates with
-// more than one, and knows nothing of what the URI means.
+// Package san extracts the single URI SAN of a certificate byte for byte, without interpreting it.
 package san
 
 import (
@@ -14,8 +13,8 @@ import (
 
 var oidSAN = asn1.ObjectIdentifier{2, 5, 29, 17}
 
-// URI returns a certificate's only URI, byte for byte. What crypto/x509 returns went through net/url, which loses the
-// case of a scheme and an empty fragment: two certificates that differ would be one identity.
+// URI returns a certificate's only URI SAN, byte for byte. crypto/x509 parses URIs with net/url, which drops the
+// scheme's case and an empty fragment, so two different certificates would have the same identity.
 func URI(cert *x509.Certificate) (string, error) {
 	var uris []string
 	for _, e := range cert.Extensions {

@@ -1,9 +1,9 @@
-// Package spiffebundle owns the SPIFFE bundle, the JSON form in which trust domains show each other their roots, and the bundle map, which
-// holds those of several (SPIFFE Trust Domain and Bundle sections 4 and 5, X509-SVID section 6): how they are read, and written.
+// Package spiffebundle reads and writes SPIFFE bundles and bundle maps, the JSON formats in which trust domains
+// exchange roots (SPIFFE Trust Domain and Bundle sections 4 and 5, X509-SVID section 6).
 //
-// Of a bundle it passes over what the standards say must be passed over, and says so in Ignored: entries of a key type or use that it does not
-// know, and roots without a certificate. It refuses whatever else is wrong, as a whole: a bundle half of which is ignored is a bundle that nobody
-// checked, and who keeps the last good one is better off. It knows nothing of where bundles come from, and whether to trust them.
+// It skips only what the standards require, and lists it in Ignored: entries with an unknown key type or use, and roots
+// without a certificate. Any other error rejects the whole bundle, because keeping the last valid bundle is safer than
+// using part of a bad one. The caller decides whether to trust a bundle.
 package spiffebundle
 
 import (
@@ -30,7 +30,8 @@ const (
 // MediaType is what a bundle is served as (SPIFFE Federation section 5.2).
 const MediaType = "application/json"
 
-// Bundle is the bundle of a trust domain. The JSON does not name it: who reads one says whose it is (SPIFFE Federation section 5.1).
+// Bundle is the bundle of a trust domain. The JSON does not name the domain; the caller supplies it (SPIFFE Federation
+// section 5.1).
 type Bundle struct {
 	Domain      trust.Domain
 	Roots       []*x509.Certificate // in the order of their DER bytes, none twice
@@ -39,7 +40,7 @@ type Bundle struct {
 	HasSequence bool
 	RefreshHint time.Duration // whole seconds; 0: none said
 
-	// Ignored says which entries were passed over, and why: the trust domain says more than is understood here.
+	// Ignored lists the skipped entries and the reasons.
 	Ignored []string
 }
 
@@ -60,7 +61,7 @@ const (
 func Parse(td trust.Domain, data []byte) (*Bundle, error) {
 	b, err := parse(td, data)
 	if err != nil {
-		// A stranger chose what it quotes, so it has an end. Nobody asks what kind it is.
+		// The message quotes untrusted input, so it is truncated. No caller unwraps it.
 		return nil, fmt.Errorf("SPIFFE bundle of %s: %.300s", td, err)
 	}
 	return b, nil
@@ -102,7 +103,7 @@ func parse(td trust.Domain, data []byte) (*Bundle, error) {
 	return b, b.arrange()
 }
 
-// object decodes a JSON object; null is none.
+// object decodes a JSON object, and rejects null.
 func object(data []byte, v any) error {
 	if jsontext.Value(data).Kind() != '{' {
 		return errors.New("expected a JSON object")
@@ -110,7 +111,7 @@ func object(data []byte, v any) error {
 	return json.Unmarshal(data, v)
 }
 
-// integer decodes a number without a fraction; null is none.
+// integer decodes an integer, and rejects null.
 func integer(data jsontext.Value, n *uint64) error {
 	if data.Kind() != '0' {
 		return errors.New("not a number")
@@ -141,7 +142,7 @@ func (b *Bundle) readEntries(data jsontext.Value) error {
 	return nil
 }
 
-// readEntry reads one JWK; why says that it is one to ignore.
+// readEntry parses one JWK. A non-empty why means that it must be ignored.
 func (b *Bundle) readEntry(data jsontext.Value) (why string, err error) {
 	var e entry
 	if err := object(data, &e); err != nil {
@@ -185,7 +186,7 @@ func (b *Bundle) readEntry(data jsontext.Value) (why string, err error) {
 	return "", nil
 }
 
-// arrange puts all in its order, and refuses what there is too much of.
+// arrange sorts the entries and enforces the limits.
 func (b *Bundle) arrange() error {
 	slices.SortFunc(b.Roots, func(x, y *x509.Certificate) int { return bytes.Compare(x.Raw, y.Raw) })
 	b.Roots = slices.CompactFunc(b.Roots, (*x509.Certificate).Equal)
@@ -244,18 +245,18 @@ func ParsePEM(td trust.Domain, data []byte) (*Bundle, error) {
 	return b, nil
 }
 
-// FromTrust returns the roots of a bundle's own domain in this form; its kin has bundles of its own. Its generation is the sequence: both change
-// with each change of the roots.
+// FromTrust converts the roots of a bundle's own domain, without its migration bundles. The generation becomes the
+// sequence number.
 func FromTrust(b *trust.Bundle, hint time.Duration) *Bundle {
 	return &Bundle{Domain: b.Domain(), Roots: b.Roots(), Sequence: b.Generation(), HasSequence: true, RefreshHint: hint.Truncate(time.Second)}
 }
 
-// Trust returns the roots as what peers are verified against; the sequence is its generation.
+// Trust converts the roots to a trust.Bundle. The sequence number becomes the generation.
 func (b *Bundle) Trust() (*trust.Bundle, error) {
 	return trust.NewBundle(b.Domain, b.Sequence, b.Roots)
 }
 
-// Same reports whether both say the same of the same trust domain, but for sequence and refresh hint.
+// Same reports whether two bundles are equal, ignoring the sequence number and refresh hint.
 func (b *Bundle) Same(o *Bundle) bool {
 	return b.Domain == o.Domain && slices.EqualFunc(b.Roots, o.Roots, (*x509.Certificate).Equal) &&
 		slices.EqualFunc(b.Keys, o.Keys, func(x, y Key) bool { return x.compare(y) == 0 })

@@ -17,8 +17,8 @@ const (
 	MaxMapDomains = 1000
 )
 
-// ParseMap reads a bundle map: all of its bundles, in the order of their trust domains, or none. What a single one hints about refreshing
-// does not count (section 5.1.1).
+// ParseMap parses a bundle map and returns all its bundles, sorted by trust domain, or an error. Refresh hints are
+// ignored (section 5.1.1).
 func ParseMap(data []byte) ([]*Bundle, error) {
 	bundles, err := parseMap(data)
 	if err != nil {

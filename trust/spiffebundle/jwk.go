@@ -23,7 +23,7 @@ var keyTypes = []string{"RSA", "EC", "OKP", "AKP"}
 // passed over, since only who makes a bundle may not set it (X509-SVID section 6.1).
 type entry map[string]jsontext.Value
 
-// text returns a string; what is none is as good as not there.
+// text returns a string member, treating any other type as absent.
 func text(v jsontext.Value) string {
 	var s string
 	if v.Kind() != '"' || json.Unmarshal(v, &s) != nil {

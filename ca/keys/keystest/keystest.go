@@ -1,5 +1,4 @@
-// Package keystest owns the contract of key stores: a suite that the tests of every implementation run. It is imported
-// by tests only.
+// Package keystest provides the contract tests that every key store runs. Only tests import it.
 package keystest
 
 import (

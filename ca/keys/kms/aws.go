@@ -92,8 +92,8 @@ func (s awsService) destroy(ctx context.Context, ref string) error {
 	return awsGone(err)
 }
 
-// awsGone tells a key that is not there, or will soon be gone, from one that cannot be used for another reason, such as
-// that it is disabled.
+// awsGone distinguishes a missing or soon-deleted key from one that is unusable for another reason, such as being
+// disabled.
 func awsGone(err error) error {
 	state, ok := errors.AsType[*types.KMSInvalidStateException](err)
 	_, missing := errors.AsType[*types.NotFoundException](err)

@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 )
 
-// gcpPoll is how often a key that is being made is asked for.
+// gcpPoll is the polling interval while a key is being generated.
 const gcpPoll = 500 * time.Millisecond
 
 type gcpService struct {
@@ -111,8 +111,8 @@ func (s gcpService) destroy(ctx context.Context, ref string) error {
 	return s.gone(ctx, name, err)
 }
 
-// gone tells a key that is not there, or will soon be gone, from one that cannot be used for another reason, such as that
-// it is disabled.
+// gone distinguishes a missing or soon-deleted key from one that is unusable for another reason, such as being
+// disabled.
 func (s gcpService) gone(ctx context.Context, name string, err error) error {
 	switch status.Code(err) {
 	case codes.NotFound:

@@ -19,7 +19,7 @@ func newName() string {
 	return fmt.Sprintf("%s-%x", managedBy, b)
 }
 
-// elsewhere is the answer to a reference that is not of this store.
+// elsewhere returns the error for a reference to another store.
 func elsewhere(form string) error {
 	return fmt.Errorf("%w: expected a reference of the form %s", keys.ErrNotFound, form)
 }

@@ -15,11 +15,11 @@ import (
 	"github.com/chancery-project/chancery/internal/backoff"
 )
 
-// patience bounds each call that makes, finds or deletes a key; signatures are bounded by go.step.sm/crypto (15 s).
-const patience = 30 * time.Second
+// callTimeout limits each call that creates, finds or deletes a key. go.step.sm/crypto limits signatures to 15 s.
+const callTimeout = 30 * time.Second
 
-// service is one cloud's key management. References are its own; it answers keys.ErrNotFound for those that name no key
-// that can sign, in the place that the URI names.
+// service is one cloud's KMS. It defines its own references, and returns keys.ErrNotFound for those that name no
+// signing key in the URI's location.
 type service interface {
 	create(ctx context.Context, kt ca.KeyType) (ref string, err error)
 	open(ctx context.Context, ref string) (crypto.Signer, error)
@@ -37,7 +37,7 @@ type Store struct {
 	opened map[string]crypto.Signer
 }
 
-// Open makes a client. Whether the service answers shows with the first key.
+// Open creates a client. The service is first contacted when a key is used.
 func Open(ctx context.Context, u *URI) (*Store, error) {
 	var s service
 	var err error
@@ -59,7 +59,7 @@ func newStore(u *URI, s service) *Store {
 	return &Store{uri: u, service: s, opened: map[string]crypto.Signer{}}
 }
 
-// notBuilt says how to get a binary that knows a service.
+// notBuilt returns the error for a service whose build tag is missing.
 func notBuilt(tag string) error {
 	return fmt.Errorf(
 		"this binary was built without support for this KMS; rebuild with `go build -tags %s ./cmd/chancery`", tag)
@@ -75,7 +75,7 @@ func (s *Store) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
 	default:
 		return "", fmt.Errorf("generating key: cloud KMS supports key types p256, p384 and rsa, not %s", kt)
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	ref, err := s.service.create(ctx, kt)
 	if err != nil {
@@ -83,7 +83,7 @@ func (s *Store) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
 	}
 	if err := s.awaitKey(ctx, ref, kt); err != nil {
 		// Nothing refers to the key yet, so nothing else would ever delete it.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 		defer cancel()
 		if cleanup := untilFound(ctx, func() error { return s.service.destroy(ctx, ref) }); cleanup != nil {
 			return "", fmt.Errorf("%w; delete the unused key %s manually: %v", err, ref, cleanup)
@@ -98,7 +98,7 @@ func (s *Store) Open(ctx context.Context, ref string) (crypto.Signer, error) {
 	if s.closed.Load() {
 		return nil, keys.ErrClosed
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	key, err := s.signer(ctx, ref)
 	if err != nil {
@@ -125,7 +125,7 @@ func (s *Store) signer(ctx context.Context, ref string) (crypto.Signer, error) {
 	return key, nil
 }
 
-// Delete implements keys.Store. Services delete after some days, within which an admin can take it back.
+// Delete implements keys.Store. Services delete a key only after some days, during which an admin can restore it.
 func (s *Store) Delete(ctx context.Context, ref string) error {
 	if s.closed.Load() {
 		return keys.ErrClosed
@@ -133,7 +133,7 @@ func (s *Store) Delete(ctx context.Context, ref string) error {
 	s.mu.Lock()
 	delete(s.opened, ref)
 	s.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if err := s.service.destroy(ctx, ref); err != nil && !errors.Is(err, keys.ErrNotFound) {
 		return fmt.Errorf("deleting key %.200q in %s: %w", ref, s.uri, err)
@@ -141,7 +141,7 @@ func (s *Store) Delete(ctx context.Context, ref string) error {
 	return nil
 }
 
-// Close takes every signer of the store out of use.
+// Close disables all of the store's signers.
 func (s *Store) Close() error {
 	if s.closed.Swap(true) {
 		return nil
@@ -169,7 +169,7 @@ func (s *signer) Sign(random io.Reader, digest []byte, opts crypto.SignerOpts) (
 	return sig, nil
 }
 
-// Format keeps the insides out of whatever prints a signer.
+// Format hides the signer's fields when it is printed.
 func (s *signer) Format(f fmt.State, _ rune) { fmt.Fprintf(f, "cloud KMS signer, %T", s.Public()) }
 
 // awaitKey waits until a new key signs. AWS KMS is eventually consistent: for a while, any call may report it missing.

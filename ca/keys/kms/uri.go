@@ -1,11 +1,11 @@
-// Package kms owns keys in the key management service of a cloud: AWS KMS, Google Cloud KMS, Azure Key Vault. The service
-// makes each key and never gives it out; a signature is a call to it.
+// Package kms stores keys in AWS KMS, Google Cloud KMS or Azure Key Vault. The service generates each key and never
+// exports it; each signature is a remote call.
 //
-// Each service works in builds with its tag only (awskms, gcpkms, azurekms), since their libraries would be most of the
-// binary; in others Open says so. Credentials come from where the service's own library looks for them: the workload's
-// identity, the environment, or the file that the URI names.
+// Each service needs its build tag (awskms, gcpkms, azurekms), because the SDKs would make up most of the binary. They
+// are in this module because a separate one would need a second main package. Without the tag, Open returns an error.
 //
-// It refuses credentials in the URI, and keys that lie elsewhere than in the region, key ring or vault that the URI names.
+// Credentials come from the SDK's usual sources: workload identity, the environment, or a file named in the URI.
+// Credentials in the URI itself are rejected, as are keys outside its region, key ring or vault.
 package kms
 
 import (
@@ -24,7 +24,7 @@ type URI struct {
 	attrs  map[string]string
 }
 
-// attribute says what a value may look like; place marks the one that is required.
+// attribute describes a valid value; place marks the required attribute.
 type attribute struct {
 	form  *regexp.Regexp
 	place bool

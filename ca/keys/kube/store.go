@@ -1,12 +1,11 @@
-// Package kube owns keys in Kubernetes Secrets: each key is one Secret of one namespace, sealed with the server's sealing
-// key and named by the key's identifier.
+// Package kube stores keys in Kubernetes Secrets: one immutable Secret per key, named by the key ID and sealed with the
+// server's sealing key.
 //
-// Who can read the Secrets alone learns no key, and who has the server's disk alone, with the sealing key on it, has none
-// either: it takes both. Who can write the Secrets can delete keys, and cannot make a server use another one.
+// Recovering a key takes both the Secret and the sealing key on the server's disk. Write access to the Secrets allows
+// deleting keys, but not substituting them.
 //
-// It refuses to change a Secret that exists, and to open one that is not as it wrote it: of another type or name,
-// mutable, with other data, or sealed with another key. It never lists Secrets: the rights to create, get and delete
-// them in that namespace are enough.
+// The store never modifies a Secret, and rejects one with another type, name, data or sealing key. It needs only
+// create, get and delete on Secrets in its namespace.
 package kube
 
 import (
@@ -39,19 +38,19 @@ const (
 	secretType = "chancery/sealed-key-v1"
 	dataKey    = "sealed"
 	maxSealed  = 16 << 10
-	// patience bounds each request to the API server.
-	patience = 10 * time.Second
+	// callTimeout limits each request to the API server.
+	callTimeout = 10 * time.Second
 )
 
 // Config says which Secrets are keys.
 type Config struct {
 	Namespace  string
-	Kubeconfig string       // file; empty means the service account of the pod that we run in
+	Kubeconfig string       // file; empty means the pod's service account
 	Sealer     *keys.Sealer // of the server's state
 }
 
-// Store is a keys.Store in Secrets. A key is fetched once, when it is first opened, and stays in memory: an API server
-// that is away, or a Secret that is deleted, does not stop a server that runs.
+// Store is a keys.Store in Secrets. A key is fetched when first opened and stays in memory, so an API server outage or
+// a deleted Secret does not affect a running server.
 type Store struct {
 	config Config
 	core   rest.Interface
@@ -64,7 +63,7 @@ type Store struct {
 
 var namespaceForm = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
 
-// CheckNamespace says what is wrong with the name of a namespace.
+// CheckNamespace validates a namespace name.
 func CheckNamespace(name string) error {
 	if !namespaceForm.MatchString(name) {
 		return fmt.Errorf("%.80q is not a valid namespace name; use an existing namespace, such as chancery-keys", name)
@@ -72,7 +71,7 @@ func CheckNamespace(name string) error {
 	return nil
 }
 
-// Open makes a client. It asks the API server nothing.
+// Open creates a client without contacting the API server.
 func Open(c Config) (*Store, error) {
 	if err := CheckNamespace(c.Namespace); err != nil {
 		return nil, err
@@ -91,8 +90,8 @@ func Open(c Config) (*Store, error) {
 	return &Store{config: c, core: core, client: client, opened: map[string]crypto.Signer{}}, nil
 }
 
-// Generate implements keys.Store. What lies in the cluster is read back before it counts: an admission webhook may have
-// changed it, and an answer that was lost may have been a success.
+// Generate implements keys.Store. It reads the Secret back, because an admission webhook may have changed it, and a
+// request whose response was lost may have succeeded.
 func (s *Store) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
 	if err := s.usable(); err != nil {
 		return "", err
@@ -157,7 +156,7 @@ func (s *Store) Delete(ctx context.Context, ref string) error {
 	s.mu.Lock()
 	delete(s.opened, id)
 	s.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	err = s.core.Delete().Namespace(s.config.Namespace).Resource("secrets").Name(namePrefix + id).Do(ctx).Error()
 	if err != nil && !apierrors.IsNotFound(err) {
@@ -167,13 +166,13 @@ func (s *Store) Delete(ctx context.Context, ref string) error {
 }
 
 func (s *Store) create(ctx context.Context, secret *corev1.Secret) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	return s.core.Post().Namespace(s.config.Namespace).Resource("secrets").Body(secret).Do(ctx).Error()
 }
 
 func (s *Store) read(ctx context.Context, id string) (crypto.Signer, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	secret := &corev1.Secret{}
 	err := s.core.Get().Namespace(s.config.Namespace).Resource("secrets").Name(namePrefix + id).Do(ctx).Into(secret)
@@ -189,7 +188,7 @@ func (s *Store) read(ctx context.Context, id string) (crypto.Signer, error) {
 	return key, nil
 }
 
-// wrong names the key and its Secret, and the rights that are needed if those were what lacked.
+// wrong adds the key and its Secret to an error, and the required permissions if access was denied.
 func (s *Store) wrong(what, id string, err error) error {
 	if apierrors.IsForbidden(err) {
 		err = fmt.Errorf("%w; the service account needs permission to create, get and delete secrets in namespace %s",
@@ -214,7 +213,7 @@ func (s *Store) encode(id string, key crypto.Signer) (*corev1.Secret, error) {
 	}, nil
 }
 
-// decode opens a Secret that should be as encode made it. What an admin may add, labels and annotations, is not looked at.
+// decode validates and opens a Secret written by encode. Labels and annotations are ignored.
 func (s *Store) decode(id string, secret *corev1.Secret) (crypto.Signer, error) {
 	sealed := secret.Data[dataKey]
 	switch {
@@ -244,7 +243,7 @@ func (s *Store) decode(id string, secret *corev1.Secret) (crypto.Signer, error) 
 	return key, nil
 }
 
-// sealContext binds a sealed key to its identifier, so that it does not open under another name.
+// sealContext is the associated data that binds a sealed key to its ID. It must never change.
 func sealContext(id string) string { return "key " + id + " in a Secret" }
 
 // keyID returns the identifier in a reference, which is 160 bits in hex.
@@ -257,7 +256,7 @@ func keyID(ref string) (string, error) {
 	return id, nil
 }
 
-// Close takes every signer of the store out of use.
+// Close disables all of the store's signers.
 func (s *Store) Close() error {
 	s.closed.Store(true)
 	s.client.CloseIdleConnections()

@@ -7,7 +7,7 @@ import (
 	"errors"
 )
 
-// Open says that this binary knows no tokens.
+// Open reports that this binary was built without PKCS#11.
 func Open(context.Context, Config) (Store, error) {
 	return nil, errors.New("this binary was built without PKCS#11; build it with `CGO_ENABLED=1 go build -tags pkcs11 ./cmd/chancery`")
 }

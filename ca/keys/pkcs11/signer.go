@@ -76,5 +76,5 @@ func (s *signer) locate(conn *kms.PKCS11, epoch uint64) error {
 	return nil
 }
 
-// Format keeps the insides out of whatever prints a signer.
+// Format hides the signer's fields when it is printed.
 func (s *signer) Format(f fmt.State, _ rune) { fmt.Fprintf(f, "PKCS#11 signer, %T", s.public) }

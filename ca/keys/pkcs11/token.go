@@ -25,10 +25,10 @@ import (
 
 const (
 	rsaBits = 3072
-	// reopenPause is how long a failure to open the token stands before it is tried again.
+	// reopenPause is the delay before a failed attempt to open the token is repeated.
 	reopenPause = time.Second
-	// closePatience bounds how long Close waits for signatures under way.
-	closePatience = 5 * time.Second
+	// closeTimeout limits how long Close waits for signatures in progress.
+	closeTimeout = 5 * time.Second
 )
 
 // token is a Store in one token. Its connection is replaced when it turns out to be lost.
@@ -45,11 +45,11 @@ type token struct {
 	epoch   uint64 // counts connections
 	failed  error  // why the last attempt to open failed
 	retry   time.Time
-	refused pinFile // the state of the PIN's file with which the token refused the PIN
+	refused pinFile // the state of the PIN file when the token rejected the PIN
 	logins  int
 }
 
-// pinFile tells one state of the PIN's file from another.
+// pinFile identifies a version of the PIN file.
 type pinFile struct {
 	modified time.Time
 	size     int64
@@ -125,8 +125,7 @@ func isPIN(code p11.Error) bool {
 	return false
 }
 
-// lost reports whether an error means that the connection should be made anew. Of PKCS#11's errors these are all but
-// those about what was asked for.
+// lost reports whether an error calls for a new connection: any PKCS#11 error except those about the request itself.
 func lost(err error) bool {
 	code, ok := errors.AsType[p11.Error](err)
 	if !ok {
@@ -141,7 +140,7 @@ func lost(err error) bool {
 	return !isPIN(code)
 }
 
-// drop ends a connection that is lost, unless somebody did so before.
+// drop closes a lost connection, unless another caller already has.
 func (t *token) drop(epoch uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -172,8 +171,9 @@ func (t *token) with(f func(*kms.PKCS11, uint64) error) error {
 	return f(conn, epoch)
 }
 
-// withKey is with for what needs a key. That it is not there is believed only after a new login, once for each key: with its last session a
-// token forgets the login, and later sessions see no private object, without any error (PKCS#11, C_CloseAllSessions and C_FindObjectsInit).
+// withKey is like with, for operations on a key. It reports a key as missing only after a fresh login, once per key: a
+// token forgets the login when its last session closes, and later sessions silently see no private objects (PKCS#11,
+// C_CloseAllSessions and C_FindObjectsInit).
 func (t *token) withKey(ref string, f func(*kms.PKCS11, uint64) error) error {
 	var used uint64
 	err := t.with(func(conn *kms.PKCS11, epoch uint64) error {
@@ -258,7 +258,7 @@ func (t *token) Delete(_ context.Context, ref string) error {
 		return err
 	}
 	err := t.withKey(ref, func(conn *kms.PKCS11, _ uint64) error {
-		if _, err := t.lookUp(conn, ref); err != nil { // DeleteKey says nothing of a key that it does not see
+		if _, err := t.lookUp(conn, ref); err != nil { // DeleteKey silently ignores a key that it cannot see
 			return err
 		}
 		t.objects.Lock()
@@ -304,7 +304,7 @@ func (t *token) Close() error {
 	select {
 	case err := <-done:
 		return err
-	case <-time.After(closePatience):
+	case <-time.After(closeTimeout):
 		return fmt.Errorf("closing token %s: timed out", t.config.URI.token())
 	}
 }

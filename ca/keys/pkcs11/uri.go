@@ -1,9 +1,9 @@
-// Package pkcs11 owns keys in a hardware security module, or in SoftHSM, through PKCS#11. It works in builds with cgo and
-// the tag pkcs11 only; in others Open says so.
+// Package pkcs11 stores keys in a hardware security module or SoftHSM. It needs cgo and the build tag pkcs11; otherwise
+// Open returns an error.
 //
-// A token may restart, drop its sessions or vanish for a while: a signer opens the token again by itself, once for each
-// loss, and signs. It refuses a PIN in the URI, to be used with a PIN that the token has refused once until the PIN's
-// file changes (a token locks itself after a few attempts), and keys that it did not make.
+// If the token restarts or drops its sessions, the signer that notices reconnects, once per loss. A rejected PIN is not
+// retried until its file changes, because tokens lock after a few attempts. A PIN in the URI is rejected, as are keys
+// that this package did not create.
 package pkcs11
 
 import (
@@ -118,7 +118,7 @@ func (u *URI) String() string {
 	return u.token() + "?pin-source=" + url.PathEscape(u.pinSource)
 }
 
-// token returns the URI without where the PIN is.
+// token returns the URI without pin-source.
 func (u *URI) token() string {
 	var attrs []string
 	for _, k := range known {

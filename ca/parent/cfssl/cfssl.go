@@ -26,7 +26,7 @@ import (
 
 const minKey = 16 // bytes
 
-// Config says which signer signs. How long an issuer lives, and that it is a CA, is the profile's there.
+// Config selects the remote signer. Its profile decides the issuer's lifetime and must make it a CA.
 type Config struct {
 	Address string // such as https://ca.example:8888
 	Roots   string // PEM file; empty: the system's
@@ -42,7 +42,7 @@ type Parent struct {
 	endpoint *https.Endpoint
 }
 
-// New checks a config without calling anybody.
+// New validates a config without contacting the server.
 func New(c Config) (*Parent, error) {
 	e, err := https.New(c.Address, c.Roots)
 	if err != nil {

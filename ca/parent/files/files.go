@@ -1,8 +1,8 @@
-// Package files owns issuers signed by a parent whose certificate and key lie in files, in the layouts of a plugged-in issuer
-// (ca/files): the CA in the files then signs short-lived issuers instead of workloads' certificates, and can be swapped for
-// another one under the same root.
+// Package files has issuers signed by a parent whose certificate and key are in files, in the layouts of ca/files. That
+// CA then signs short-lived issuers instead of workload certificates, and can be replaced by another under the same
+// root.
 //
-// It refuses to sign but through Prepare and Issue, as every certificate here is signed (invariant 1).
+// Like every signature, these go through Prepare and Issue, so they are linted and audited.
 package files
 
 import (
@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Config says where the parent lies.
+// Config says where the parent's files are.
 type Config struct {
 	Dir    string
 	Layout files.Layout
@@ -34,8 +34,8 @@ type Parent struct{ config Config }
 // New returns a parent. The files are read for each signature.
 func New(c Config) *Parent { return &Parent{c} }
 
-// Sign signs with the CA that lies in the files now. The roots there vouch for the files' own consistency only; the
-// authority judges the answer by the roots that it was set up with.
+// Sign signs with the CA currently in the files. The roots there only check the files' own consistency; the authority
+// verifies the result against the roots that it was initialized with.
 func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
 	csr, err := x509.ParseCertificateRequest(der)
 	if err != nil {

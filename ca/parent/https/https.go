@@ -1,7 +1,7 @@
-// Package https owns HTTPS calls to a parent CA: JSON in, JSON out, against the roots of a file, within bounds.
+// Package https makes JSON calls to a parent CA over HTTPS, with size limits.
 //
-// It refuses plain HTTP beyond this machine, redirects (the next host would get the credential too), proxies, and answers
-// that are larger than a chain can be. Secrets of a call are taken out of every error, also where the other side repeats them.
+// Plain HTTP is allowed only on loopback. Redirects are not followed, since the next host would receive the credential,
+// and proxies are not used. Secrets are redacted from every error, even if the server echoes them.
 package https
 
 import (
@@ -31,14 +31,14 @@ const (
 	dialTimeout = 10 * time.Second
 )
 
-// Endpoint is where a parent answers.
+// Endpoint is a parent's address.
 type Endpoint struct {
 	base  *url.URL
 	roots string // file; empty: the system's roots
 }
 
-// New checks an address, such as https://vault.example:8200, and takes the PEM file of the roots that vouch for it; an empty
-// one means the system's roots. The file is read for each call.
+// New validates an address, such as https://vault.example:8200. roots is the PEM file to verify the server against,
+// read for each call; empty means the system roots.
 func New(address, roots string) (*Endpoint, error) {
 	u, err := url.Parse(address)
 	switch {
@@ -60,13 +60,13 @@ func loopback(host string) bool {
 	return host == "localhost" || err == nil && ip.IsLoopback()
 }
 
-// StatusError is an answer other than 200.
+// StatusError is a response with a status other than 200.
 type StatusError struct {
 	Status int
 	Body   []byte // at most as much as an answer may have
 }
 
-// Error gives the status, and of the body nothing: see Text.
+// Error returns the status without the body.
 func (e *StatusError) Error() string {
 	return fmt.Sprintf("HTTP status %d %s", e.Status, http.StatusText(e.Status))
 }
@@ -76,11 +76,11 @@ type Call struct {
 	Path    string // below the endpoint's address
 	Header  map[string]string
 	In      any
-	Secrets []string // taken out of errors
+	Secrets []string // redacted from errors
 }
 
-// Post makes a call and decodes the answer into out; nil if it is of no interest. A status other than 200 (or 204 without an
-// answer) is a *StatusError.
+// Post makes a call and decodes the response into out, unless that is nil. A status other than 200 (or 204, if no
+// response is expected) is a *StatusError.
 func (e *Endpoint) Post(ctx context.Context, c Call, out any) error {
 	err := e.post(ctx, c, out)
 	if _, ok := errors.AsType[*StatusError](err); ok || err == nil {
@@ -125,13 +125,13 @@ func (e *Endpoint) post(ctx context.Context, c Call, out any) error {
 	case out == nil:
 		return nil
 	}
-	if err := json.Unmarshal(data, out); err != nil { // unknown fields are the other side's business
+	if err := json.Unmarshal(data, out); err != nil { // the server may add fields
 		return fmt.Errorf("invalid JSON response from %s: %w", req.URL, err)
 	}
 	return nil
 }
 
-// client is made for each call: they are hours apart, and the roots may have changed.
+// client builds a client for each call: calls are hours apart, and the roots may have changed.
 func (e *Endpoint) client() (*http.Client, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if e.roots != "" {
@@ -173,7 +173,7 @@ func Certificates(path string) ([]*x509.Certificate, error) {
 	return certs, nil
 }
 
-// Clean bounds a text of the other side's, makes it one line, and takes secrets out of it.
+// Clean truncates text from the server, puts it on one line and redacts secrets.
 func Clean(message string, secrets ...string) string {
 	for _, s := range secrets {
 		if s != "" {

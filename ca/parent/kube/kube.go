@@ -1,7 +1,7 @@
-// Package kube owns issuers signed through cert-manager: a CertificateRequest for each, made, waited for and deleted again.
+// Package kube has issuers signed through cert-manager: it creates a CertificateRequest, waits for it and deletes it.
 //
-// One that is denied or fails is deleted, so that the next try makes a new one; one that waits, such as for an approval, is
-// left as it is and found again by the next try. It refuses to approve anything itself.
+// A denied or failed request is deleted, so that the next attempt creates a new one. A pending request is left in
+// place; it is named after its key, so the next attempt finds it. The package never approves requests.
 package kube
 
 import (
@@ -37,11 +37,11 @@ const (
 	maxPoll     = 5 * time.Second
 	callTimeout = 10 * time.Second
 	maxAnswer   = 4 << 20 // etcd holds less than 2 MiB of an object
-	// maxRecreate bounds how often one call makes a request anew, where somebody else keeps deleting it.
+	// maxRecreate limits how often one call recreates a request that something keeps deleting.
 	maxRecreate = 3
 )
 
-// Config says whom cert-manager shall have sign.
+// Config selects the cert-manager issuer.
 type Config struct {
 	API       *rest.Config
 	Namespace string // where requests are made
@@ -57,7 +57,7 @@ type Parent struct {
 	client dynamic.ResourceInterface
 }
 
-// New makes the client; nobody is called.
+// New creates the client without contacting the API server.
 func New(c Config) (*Parent, error) {
 	cfg := rest.CopyConfig(c.API)
 	cfg.UserAgent, cfg.Timeout, cfg.QPS = "chancery", callTimeout, -1
@@ -70,7 +70,7 @@ func New(c Config) (*Parent, error) {
 	return &Parent{c, client.Resource(requests).Namespace(c.Namespace)}, nil
 }
 
-// Sign makes the CertificateRequest for the request's key, or finds it, and waits until it was decided.
+// Sign creates or finds the CertificateRequest for the CSR's key, and waits for its outcome.
 func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
 	csr, err := x509.ParseCertificateRequest(der)
 	if err != nil {
@@ -123,13 +123,13 @@ func (p *Parent) failed(ctx context.Context, where, doing string, err, last erro
 	return fmt.Errorf("%s: %s: %s", where, doing, https.Clean(err.Error()))
 }
 
-// errPending: nobody has decided yet.
+// errPending means that the request is neither signed nor rejected yet.
 var errPending = errors.New("request is pending")
 
-// decide returns the chain of a request that was signed, an error for one that never will be, errPending, or neither for
-// one that was deleted to be made anew. What was decided is deleted.
+// decide returns the chain of a signed request, an error for a failed one, errPending, or neither for a stale one that
+// must be recreated. It deletes all but pending requests.
 func (p *Parent) decide(ctx context.Context, o *unstructured.Unstructured, csr *x509.CertificateRequest) ([]*x509.Certificate, error) {
-	if !p.ours(o, csr) { // of another key or config, left by an earlier life
+	if !p.ours(o, csr) { // left by an earlier process with another key or config
 		return nil, p.remove(ctx, o)
 	}
 	state := conditions(o)
@@ -199,7 +199,8 @@ func (p *Parent) object(name string, der []byte) *unstructured.Unstructured {
 	}}
 }
 
-// ours reports whether an object asks what we would ask. The signature in a CSR differs each time, its key does not.
+// ours reports whether an object matches the request. It compares the CSR's key, because the signature differs each
+// time.
 func (p *Parent) ours(o *unstructured.Unstructured, csr *x509.CertificateRequest) bool {
 	text, _, _ := unstructured.NestedString(o.Object, "spec", "request")
 	data, err := base64.StdEncoding.DecodeString(text)
@@ -240,7 +241,7 @@ func conditions(o *unstructured.Unstructured) conditionsByType {
 	return out
 }
 
-// bad returns the word for a request that will never be signed, and why.
+// bad returns the condition and reason of a request that will never be signed.
 func (c conditionsByType) bad() (what, why string) {
 	switch {
 	case c["Denied"].status == "True":
@@ -263,7 +264,7 @@ func (c conditionsByType) waitsFor() string {
 	return "cert-manager has not signed it yet"
 }
 
-// bounded cuts answers of the API server that no object could have.
+// bounded limits the size of API server responses.
 type bounded struct{ next http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.

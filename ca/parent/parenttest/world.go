@@ -1,5 +1,5 @@
-// Package parenttest owns the contract of parents: a suite that the tests of every kind run, against an authority that is
-// real and another side that can break in all the ways that a server must stand. It is imported by tests only.
+// Package parenttest provides the contract tests that every kind of parent CA runs, with a real authority and a peer
+// that injects faults. Only tests import it.
 package parenttest
 
 import (

@@ -1,8 +1,9 @@
-// Package renewal owns the renewal of an issuer by a parent CA: when it is due, what of a parent's answer is worth taking, and
-// how often to ask again.
+// Package renewal renews an issuer through a parent CA. It decides when renewal is due, whether a response is
+// acceptable, and when to retry.
 //
-// It refuses to put anything to use itself: the request is the authority's, and so is the import, which holds every answer
-// against the roots that were given at init. The parent's trouble is logged and counted, and never touches the issuer in use.
+// The authority creates the request and imports the result, as for `authority import`, and verifies it against the
+// roots given at init, so no response can change trust. A parent's failures are logged and counted, and never affect
+// the active issuer.
 package renewal
 
 import (
@@ -33,24 +34,24 @@ const (
 	maxBackoff   = 5 * time.Minute
 	// emptyBackoff is the longest pause while nothing can be issued.
 	emptyBackoff = 15 * time.Second
-	// spacing is the least time between two renewals that worked, whatever lifetimes a parent gives.
+	// spacing is the minimum time between successful renewals, whatever lifetime the parent grants.
 	spacing = 5 * time.Second
 	// checkEvery bounds a sleep: timers stop while a machine is suspended, the wall clock does not. And an admin may have
 	// imported an issuer meanwhile.
 	checkEvery = 10 * time.Second
-	// lookEvery is how often a server that does not drive changes looks whether it does.
+	// lookEvery is how often a follower checks whether it has become the leader.
 	lookEvery = time.Second
 	// spread is the half width of the window in which renewals fall, as a part of the lifetime.
 	spread = 0.1
-	// maxAhead is how far a parent's clock may be ahead: an issuer that begins later than this is refused.
+	// maxAhead is the tolerated clock skew of a parent: an issuer whose NotBefore is further ahead is rejected.
 	maxAhead = time.Minute
 )
 
 // Parent signs issuers.
 type Parent interface {
-	// Sign has a request (PKCS#10, DER) signed, and returns the issuing certificate first, then those between it and the root,
-	// as far as the parent tells them. It returns soon after ctx ends, and may be called again for the same key. What it returns
-	// is bounded in size and not checked otherwise. Its errors hold no secret.
+	// Sign submits a CSR (PKCS#10, DER) and returns the issuing certificate, followed by any intermediates that the
+	// parent provides. It returns promptly when ctx is canceled, and may be called again for the same key. The result
+	// is limited in size but not validated. Errors contain no secrets.
 	Sign(ctx context.Context, csr []byte) ([]*x509.Certificate, error)
 }
 
@@ -60,15 +61,15 @@ type Config struct {
 	Parent    Parent
 	Authority *authority.Keeper // opened with Parented
 	Domain    trust.Domain
-	Asked     time.Duration // lifetime that the parent is asked for; 0 if that is the parent's to say
-	// MinLife is the least that a first issuer must live, but half of Asked is enough. One that succeeds another must outlive it,
-	// and that is all: the last weeks of a parent are no reason to stop sooner.
+	Asked     time.Duration // requested lifetime; 0 if the parent decides
+	// MinLife is the minimum lifetime of a first issuer, though half of Asked is enough. A successor only has to
+	// outlive the active issuer, so renewal continues through a parent's last weeks.
 	MinLife time.Duration
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
 }
 
-// Renewer renews an issuer by a parent: at half of the life that was left when it came, moved by up to a tenth.
+// Renewer renews an issuer at half of the lifetime that remained when it was received, plus or minus a tenth.
 type Renewer struct {
 	config   Config
 	up       *prometheus.GaugeVec
@@ -114,11 +115,11 @@ func (r *Renewer) Err() error {
 	return r.err
 }
 
-// Run renews until ctx ends.
+// Run renews until ctx is canceled.
 func (r *Renewer) Run(ctx context.Context) error {
 	retry := backoff.Backoff{Initial: firstBackoff, Max: maxBackoff}
 	for ctx.Err() == nil {
-		if !r.config.Authority.Drives() { // another server asks, and what we heard last is old
+		if !r.config.Authority.Drives() { // the leader renews, and this replica's last result is stale
 			r.note(nil)
 			sleep(ctx, lookEvery)
 			continue
@@ -144,7 +145,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 	return nil
 }
 
-// due returns when to ask the parent: at once if there is no issuer of use.
+// due returns when to ask the parent: immediately if there is no usable issuer.
 func (r *Renewer) due(now time.Time) time.Time {
 	newest := r.newest()
 	if newest == nil {
@@ -162,7 +163,7 @@ func (r *Renewer) due(now time.Time) time.Time {
 	if now.After(r.end) {
 		return now
 	}
-	life := r.end.Sub(newest.Created) // from receipt, not from the backdated begin (decision D20)
+	life := r.end.Sub(newest.Created) // from receipt, not from the backdated NotBefore
 	return newest.Created.Add(time.Duration(float64(life) * (0.5 + spread*(2*r.draw-1))))
 }
 
@@ -183,7 +184,7 @@ func (r *Renewer) newest() (newest *authority.Authority) {
 	return newest
 }
 
-// endOf returns when an issuer's chain ends, root included; an error if a part of it has ended.
+// endOf returns the earliest expiry in an issuer's chain, root included, or an error if any part has expired.
 func (r *Renewer) endOf(a *authority.Authority) (time.Time, error) {
 	bundle, err := r.config.Authority.Document().Bundle(r.config.Domain)
 	if err != nil {
@@ -200,7 +201,7 @@ func (r *Renewer) endOf(a *authority.Authority) (time.Time, error) {
 	return first.NotAfter, nil
 }
 
-// firstToEnd returns that certificate of a chain's path to its root, both included, which ends first.
+// firstToEnd returns the certificate that expires first on a chain's path to its root, both included.
 func firstToEnd(b *trust.Bundle, chain []*x509.Certificate, now time.Time) (*x509.Certificate, error) {
 	path, err := b.PathTo(chain, now)
 	if err != nil {
@@ -215,7 +216,7 @@ func firstToEnd(b *trust.Bundle, chain []*x509.Certificate, now time.Time) (*x50
 	return first, nil
 }
 
-// errUnfit marks answers that failed a check of ours, errOurs what failed before anybody was asked.
+// errUnfit marks responses that failed validation, and errOurs local failures before the parent was contacted.
 type (
 	errUnfit struct{ error }
 	errOurs  struct{ error }
@@ -227,16 +228,16 @@ func (e errOurs) Unwrap() error  { return e.error }
 // maxReason bounds what a parent can put into the log and /readyz.
 const maxReason = 1000
 
-// Shorten returns the text of an error of a parent's, bounded.
+// Shorten returns a parent's error text, truncated.
 func Shorten(err error) string {
 	return text.Shorten(err.Error(), maxReason)
 }
 
-// Renew asks the parent once. On an error everything is as before.
+// Renew asks the parent once. An error changes nothing.
 func (r *Renewer) Renew(ctx context.Context) error {
 	err := r.renew(ctx)
 	if ctx.Err() != nil {
-		return err // the server stops: that says nothing of the parent
+		return err // shutdown is not a failure of the parent
 	}
 	r.count(err)
 	r.note(err)
@@ -296,7 +297,7 @@ func (r *Renewer) sign(ctx context.Context, der []byte) ([]*x509.Certificate, er
 	return r.config.Parent.Sign(ctx, der)
 }
 
-// worthTaking refuses an issuer that would be no gain. A chain that does not verify is for Import to explain.
+// worthTaking rejects an issuer that would not extend the lifetime. Import reports chains that do not verify.
 func (r *Renewer) worthTaking(chain []*x509.Certificate, now time.Time) error {
 	bundle, err := r.config.Authority.Document().Bundle(r.config.Domain)
 	if err != nil {
@@ -330,8 +331,8 @@ func (r *Renewer) worthTaking(chain []*x509.Certificate, now time.Time) error {
 	return nil
 }
 
-// pause returns how long to wait after an error: the backoff, give or take a fifth, or longer if the parent says so; but while
-// the issuer's life runs out, never more than an eighth of what is left.
+// pause returns the delay after an error: the backoff, or longer if the parent asks, but at most an eighth of the
+// issuer's remaining lifetime, with 20% jitter.
 func (r *Renewer) pause(err error, delay time.Duration) time.Duration {
 	most := emptyBackoff
 	if in, err := r.config.Authority.Issuer(); err == nil {

@@ -1,7 +1,7 @@
-// Package vault owns issuers signed by the PKI secrets engine of Vault or OpenBao: the call to sign-intermediate, with a token
-// from a file or by a service account of Kubernetes.
+// Package vault has issuers signed by the sign-intermediate endpoint of Vault's or OpenBao's PKI secrets engine. It
+// authenticates with a token file or a Kubernetes service account.
 //
-// It refuses a token file that others can read, and keeps no token: one that it logged in for is revoked after the call.
+// The token file must be private. A token obtained by logging in is revoked after the call.
 package vault
 
 import (
@@ -24,7 +24,7 @@ import (
 
 const maxJWT = 16 << 10
 
-// Config says which engine signs, and as whom we come.
+// Config selects the engine and the credentials.
 type Config struct {
 	Address   string // such as https://vault.example:8200
 	Roots     string // PEM file; empty: the system's
@@ -51,7 +51,7 @@ type Parent struct {
 	endpoint *https.Endpoint
 }
 
-// New checks a config without calling anybody.
+// New validates a config without contacting the server.
 func New(c Config) (*Parent, error) {
 	e, err := https.New(c.Address, c.Roots)
 	if err != nil {
@@ -74,7 +74,7 @@ func New(c Config) (*Parent, error) {
 	return &Parent{c, e}, nil
 }
 
-// cleanPath holds off what would lead elsewhere than below /v1/.
+// cleanPath rejects paths that would escape /v1/.
 func cleanPath(s string) bool {
 	for seg := range strings.SplitSeq(s, "/") {
 		if s != "" && (seg == "" || seg == "." || seg == ".." || strings.ContainsAny(seg, "?#%\\ ")) {
@@ -84,8 +84,8 @@ func cleanPath(s string) bool {
 	return true
 }
 
-// request is the body of sign-intermediate. Of the CSR the key is used only (use_csr_values would also take its extensions, in
-// encodings of its own): what the issuer should be is said here.
+// request is the body of sign-intermediate. It spells out the issuer's contents and takes only the key from the CSR,
+// because use_csr_values would re-encode the extensions and drop the path length.
 type request struct {
 	CSR          string `json:"csr"`
 	Format       string `json:"format"`
@@ -97,7 +97,7 @@ type request struct {
 	TTL          string `json:"ttl"`
 }
 
-// answer is that of sign-intermediate, as far as it matters.
+// answer is the relevant part of the sign-intermediate response.
 type answer struct {
 	Data struct {
 		Certificate string   `json:"certificate"`
@@ -184,7 +184,7 @@ func (p *Parent) call(ctx context.Context, path, token string, in, out any) erro
 	return fmt.Errorf("%w: %s", err, https.Clean(strings.Join(said.Errors, "; "), token))
 }
 
-// token returns the token to come with, and what to do once it is not needed any more.
+// token returns a Vault token and a function to call when it is no longer needed.
 func (p *Parent) token(ctx context.Context) (string, func(), error) {
 	if p.config.TokenFile != "" {
 		token, err := keys.ReadSecret("Vault token file", p.config.TokenFile)
@@ -217,7 +217,7 @@ func (p *Parent) login(ctx context.Context, path, jwt string, out any) error {
 	return nil
 }
 
-// revoke ends a token that we logged in for. If that fails it ends by itself.
+// revoke revokes a token obtained by logging in. If that fails, the token expires by itself.
 func (p *Parent) revoke(ctx context.Context, token string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()

@@ -20,10 +20,10 @@ import (
 const (
 	versionField  = "version"     // decimal
 	documentField = "document.gz" // gzip
-	changeField   = "change"      // random: which call of Create or Replace wrote it
+	changeField   = "change"      // random; identifies the call of Create or Replace that wrote it
 )
 
-// errEmpty: the Secret is there as it was made, with no document in it.
+// errEmpty means that the Secret exists but holds no document yet.
 var errEmpty = fmt.Errorf("%w in the Secret", store.ErrMissing)
 
 // Load implements store.Document. The API server answers from etcd, not from its cache, as no resourceVersion is given.
@@ -36,7 +36,7 @@ func (s *Store) Load(ctx context.Context) (data []byte, version uint64, err erro
 	return data, version, err
 }
 
-// Create implements store.Document. The Secret is there already: package-level Create made it.
+// Create implements store.Document. The package-level Create has already created the Secret.
 func (s *Store) Create(ctx context.Context, version uint64, data []byte) error {
 	return s.do(ctx, "creating document in", s.documentSecret(), func(ctx context.Context) error {
 		return s.swap(ctx, 0, version, data)
@@ -77,12 +77,12 @@ func (s *Store) swap(ctx context.Context, old, next uint64, data []byte) error {
 		if err == nil {
 			return nil
 		}
-		// A request whose answer was lost, or that client-go sent again, may have been done: then the change is ours. Of one
-		// that is still on its way nobody can say.
+		// The write may have succeeded although its response was lost or client-go resent it; the change ID tells. A
+		// request still in flight cannot be detected.
 		if d, loadErr := s.document(ctx); loadErr == nil && bytes.Equal(d.change, packed[changeField]) {
 			return nil
 		}
-		// A conflict may be about its labels only.
+		// The conflict may concern only labels.
 		if !apierrors.IsConflict(err) || !pause(ctx, n) {
 			return err
 		}
@@ -92,12 +92,12 @@ func (s *Store) swap(ctx context.Context, old, next uint64, data []byte) error {
 // stored is what the Secret holds.
 type stored struct {
 	data     []byte
-	version  uint64 // 0: there is no document in it
+	version  uint64 // 0 if the Secret holds no document
 	change   []byte
 	resource string // its resourceVersion
 }
 
-// document reads the Secret. With errEmpty the resource is right too.
+// document reads the Secret. The resourceVersion is also valid with errEmpty.
 func (s *Store) document(ctx context.Context) (stored, error) {
 	secret := &corev1.Secret{}
 	err := s.get(ctx, s.documentSecret(), secret)
@@ -133,7 +133,7 @@ func pack(version uint64, data []byte) (map[string][]byte, error) {
 	return fields, nil
 }
 
-// unpack reads what pack wrote, from a Secret that anybody may have written since.
+// unpack decodes what pack wrote. The Secret's contents are untrusted.
 func unpack(secret *corev1.Secret) (d stored, err error) {
 	d.resource = secret.ResourceVersion
 	if err := checkSecret(secret, documentType); err != nil {
@@ -161,7 +161,7 @@ func unpack(secret *corev1.Secret) (d stored, err error) {
 	return stored{data, version, change, d.resource}, nil
 }
 
-// gunzip stops at the bound: what is 1 MiB may be 1 GiB after it.
+// gunzip decompresses up to a limit, because 1 MiB can expand to 1 GiB.
 func gunzip(packed []byte) ([]byte, error) {
 	in := bytes.NewReader(packed)
 	z, err := gzip.NewReader(in)
@@ -181,7 +181,7 @@ func gunzip(packed []byte) ([]byte, error) {
 	return data, nil
 }
 
-// checkSecret: who made it meant it to be this.
+// checkSecret checks that a Secret has the expected type and is mutable.
 func checkSecret(secret *corev1.Secret, kind corev1.SecretType) error {
 	switch {
 	case secret.Type != kind:

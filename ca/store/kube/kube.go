@@ -1,13 +1,11 @@
-// Package kube owns the authority document in a Kubernetes cluster: one Secret for the document, one Secret for the notes of
-// all replicas, and one Lease, in one namespace and under fixed names, so that several servers may share them.
+// Package kube stores the authority document in Kubernetes, for several servers to share: one Secret for the document,
+// one for all replica status records, and one Lease, under fixed names in one namespace.
 //
-// What is trusted is what package store says: who can write the Secrets can roll the document back or delete it, and no more.
-// Each change is a patch that names the fields it sets, so that labels, annotations and fields which others put there stay;
-// where a change must not meet another one, the patch also names the resourceVersion that it is made for.
+// As with any store, write access allows at most a rollback or deletion. Every write is a merge patch, which preserves
+// labels, annotations and fields set by others. A resourceVersion in the patch makes it a compare-and-swap.
 //
-// It refuses to create what it is asked to open, a Secret of another type or with data that it did not write, and a document
-// that does not fit into a Secret. It never lists and never deletes: to get, watch and patch those three objects is enough,
-// and only Create needs the right to create them.
+// Open never creates objects, and rejects a Secret of another type or with unknown data. The store needs only get,
+// watch and patch on the three objects; Create also needs create.
 package kube
 
 import (
@@ -33,42 +31,43 @@ import (
 	"github.com/chancery-project/chancery/internal/kube"
 )
 
-// Types of the Secrets. They name the layout of the data, so that a later one can be told apart.
+// Secret types. They identify the data layout, so that a later layout can be recognized.
 const (
 	documentType = "chancery/state-v1"
 	notesType    = "chancery/notes-v1"
 )
 
 const (
-	// DefaultName is that of the objects where Config gives none.
+	// DefaultName is the default of Config.Name.
 	DefaultName = "chancery-state"
-	// MaxNote is the most bytes of one note: all notes share a Secret, of at most 1 MiB, so that four replicas always have room. A
-	// document may have what is at most 1 MiB after gzip.
+	// MaxNote is the size limit of one status record. All records share one Secret of 1 MiB, so four replicas always
+	// fit. The document is limited to 1 MiB after gzip.
 	MaxNote = 256 << 10
-	// patience bounds each call.
-	patience = 10 * time.Second
-	// retries is how often client-go sends a request again by itself, a second later or when the API server says: the connection
-	// ended, or the server has too much to do. Its default, 10, would have every call of an outage take all its time.
+	// callTimeout limits each call.
+	callTimeout = 10 * time.Second
+	// retries is how often client-go resends a request after a closed connection or throttling. With its default of 10,
+	// every call during an outage would run into the timeout.
 	retries = 1
 )
 
-// Config says which objects hold the state, and how their cluster is reached.
+// Config names the objects that hold the state and says how to reach their cluster.
 type Config struct {
-	// Namespace of the Secrets and the Lease. Required. Who can read its Secrets has the document, but without the sealing key
-	// no private key in it; who can write them can roll the document back or delete it, but not forge it.
+	// Namespace holds the Secrets and the Lease, and should hold nothing else. Required. Read access to its Secrets
+	// reveals the document, but no private key without the sealing key. Write access allows rolling back or deleting
+	// the document, but not forging it.
 	Namespace string `json:"namespace"`
-	// Name of the Secret with the document and of the Lease; the Secret with the replicas' notes has -notes after it. Default
-	// chancery-state. Two authorities may share a namespace under two names.
+	// Name is the name of the document's Secret and of the Lease. The Secret with the replica status records has the
+	// suffix -notes. Two authorities can share a namespace under different names. Default chancery-state.
 	Name string `json:"name,omitempty"`
-	// Kubeconfig is a file that says how to reach the API server. It or InCluster is required. It is trusted: it may name
-	// programs to run for credentials.
+	// Kubeconfig is the kubeconfig file for reaching the API server. It must be trusted, because it can name credential
+	// programs to run. Exactly one of kubeconfig and inCluster is required. Default none.
 	Kubeconfig string `json:"kubeconfig,omitempty"`
-	// InCluster reaches the API server by the service account of the pod that the server runs in, instead of Kubeconfig. Default
+	// InCluster reaches the API server with the service account of the server's pod, instead of a kubeconfig. Default
 	// false.
 	InCluster bool `json:"inCluster,omitempty"`
 }
 
-// Paths are the fields that name files, for who makes them absolute.
+// Paths returns the fields that name files, so that the caller can make them absolute.
 func (c *Config) Paths() []*string { return []*string{&c.Kubeconfig} }
 
 var (
@@ -79,7 +78,7 @@ var (
 // maxName leaves room for -notes in an object's name.
 const maxName = 240
 
-// Check says what is wrong with the config. It asks nobody.
+// Check validates the config without contacting the API server.
 func (c *Config) Check() error {
 	switch {
 	case !namespaceForm.MatchString(c.Namespace):
@@ -97,7 +96,7 @@ func (c *Config) Check() error {
 	return nil
 }
 
-// Store is a store.Store. A request to the API server is made by the call that needs it and ends with it, but for Watch.
+// Store is a store.Store. Except for Watch, no request to the API server outlives the call that made it.
 type Store struct {
 	namespace, name string
 	core, coord     rest.Interface
@@ -113,7 +112,7 @@ type Store struct {
 
 var _ store.Store = (*Store)(nil)
 
-// Open opens a store whose objects are all there. A nil logger logs nothing.
+// Open opens a store whose objects all exist. A nil logger logs nothing.
 func Open(ctx context.Context, c Config, log *slog.Logger) (*Store, error) {
 	s, err := connect(c, log)
 	if err != nil {
@@ -126,8 +125,7 @@ func Open(ctx context.Context, c Config, log *slog.Logger) (*Store, error) {
 	return s, nil
 }
 
-// Create opens a store and makes what objects are missing, all of them empty: there is no document then. It needs the right
-// to create Secrets and Leases if any is missing.
+// Create opens a store and creates any missing objects, empty. That requires permission to create Secrets and Leases.
 func Create(ctx context.Context, c Config, log *slog.Logger) (*Store, error) {
 	s, err := connect(c, log)
 	if err != nil {
@@ -135,7 +133,7 @@ func Create(ctx context.Context, c Config, log *slog.Logger) (*Store, error) {
 	}
 	err = s.makeMissing(ctx)
 	if err == nil {
-		err = s.look(ctx) // what was there already may be of another type
+		err = s.look(ctx) // an existing Secret may have another type
 	}
 	if err != nil {
 		s.Close()
@@ -144,7 +142,7 @@ func Create(ctx context.Context, c Config, log *slog.Logger) (*Store, error) {
 	return s, nil
 }
 
-// connect makes a client. It asks the API server nothing.
+// connect creates a client without contacting the API server.
 func connect(c Config, log *slog.Logger) (*Store, error) {
 	if err := c.Check(); err != nil {
 		return nil, err
@@ -180,7 +178,7 @@ func connect(c Config, log *slog.Logger) (*Store, error) {
 	return s, nil
 }
 
-// look reads each object once, so that a missing one is told at the start and not when it is first written.
+// look reads each object once, so that a missing one is reported at startup instead of at its first write.
 func (s *Store) look(ctx context.Context) error {
 	if _, _, err := s.Load(ctx); err != nil && !errors.Is(err, errEmpty) {
 		return err
@@ -207,7 +205,8 @@ func (s *Store) makeMissing(ctx context.Context) error {
 	)
 }
 
-// makeOne makes an object unless it is there. It asks first, so that who may not create can open what is all there.
+// makeOne creates an object unless it exists. It reads first, so that opening existing objects needs no create
+// permission.
 func (s *Store) makeOne(ctx context.Context, o object, body runtime.Object) error {
 	return s.do(ctx, "creating", o, func(ctx context.Context) error {
 		err := s.get(ctx, o, body.DeepCopyObject())
@@ -226,14 +225,14 @@ func (s *Store) makeOne(ctx context.Context, o object, body runtime.Object) erro
 	})
 }
 
-// Close implements store.Store. The objects stay as they are; a lease that is held is left to end.
+// Close implements store.Store. It leaves the objects unchanged; a held lease expires by itself.
 func (s *Store) Close() error {
 	s.end()
 	s.client.CloseIdleConnections()
 	return nil
 }
 
-// object is one of the three.
+// object is one of the store's three objects.
 type object struct {
 	group          rest.Interface
 	kind           string
@@ -245,9 +244,9 @@ func (s *Store) notesSecret() object    { return object{s.core, "Secret", "secre
 func (s *Store) leaseObject() object    { return object{s.coord, "Lease", "leases", s.name} }
 func (s *Store) notesName() string      { return s.name + "-notes" }
 
-// do runs a call that is about one object: within the time that a call has, until Close, and with errors that say which it was.
+// do runs a call on one object, with a timeout and until Close, and names the object in errors.
 func (s *Store) do(ctx context.Context, doing string, o object, call func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	defer context.AfterFunc(s.life, cancel)()
 	err := ctx.Err()
@@ -271,23 +270,23 @@ func (s *Store) get(ctx context.Context, o object, into runtime.Object) error {
 	return s.hint(o.group.Get().MaxRetries(retries).Namespace(s.namespace).Resource(o.resource).Name(o.name).Do(ctx).Into(into))
 }
 
-// patch changes the fields that a JSON merge patch (RFC 7396) has; with metadata.resourceVersion in it only if the object is
-// still that version, else the answer is a conflict.
+// patch applies a JSON merge patch (RFC 7396). If the patch has metadata.resourceVersion, any other version is a
+// conflict.
 func (s *Store) patch(ctx context.Context, o object, patch any) error {
 	body, err := json.Marshal(patch)
 	if err != nil {
 		return err
 	}
-	// The answer is the object once more; we have no use for it.
+	// The response repeats the object, which is not needed.
 	return s.hint(o.group.Patch(types.MergePatchType).MaxRetries(retries).Namespace(s.namespace).Resource(o.resource).Name(o.name).Body(body).Do(ctx).Error())
 }
 
-// version is the part of a patch that says what it is made for.
+// version is a patch's precondition.
 type version struct {
 	ResourceVersion string `json:"resourceVersion"`
 }
 
-// hint says what to do about an error where that is known.
+// hint adds a remedy to known errors.
 func (s *Store) hint(err error) error {
 	switch {
 	case apierrors.IsForbidden(err):
@@ -301,13 +300,13 @@ func (s *Store) hint(err error) error {
 	return err
 }
 
-// How long is waited before a change that met another one is made anew.
+// Limits of the delay before a write is retried after a conflict.
 const (
 	retryFirst = 10 * time.Millisecond
 	retryMost  = time.Second
 )
 
-// pause waits before the n-th try, longer each time and never for the same time as somebody else. False: ctx ended.
+// pause waits before the n-th retry, with jitter. It returns false if ctx is canceled.
 func pause(ctx context.Context, n int) bool {
 	retry := backoff.Backoff{Initial: retryFirst, Max: retryMost, Jitter: 0.5}
 	select {

@@ -13,24 +13,24 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// The longest lease that is believed in, whatever the Lease says.
+// The longest lease duration that is honored, whatever the Lease says.
 const maxLife = time.Minute
 
-// record is what a holder writes of itself. A change of anything else, such as of labels, is no sign of life.
+// record is the part of a Lease that its holder writes. Other changes, such as to labels, are not renewals.
 type record struct {
 	holder            string
 	seconds, changes  int32
 	acquired, renewed time.Time
 }
 
-// observed is a record and when it was first seen here, by the clock that only goes forward. Clocks of several machines are
-// never compared: who waits for a lease to end counts from when it saw that lease change last.
+// observed is a record and when this process first saw it, by the monotonic clock. As in client-go, expiry counts from
+// the last observed change, so clocks of different machines are never compared.
 type observed struct {
 	record record
 	since  time.Time
 }
 
-// leasePatch sets what we know of a Lease, for one version of it.
+// leasePatch sets the known fields of one version of a Lease.
 type leasePatch struct {
 	Metadata version   `json:"metadata"`
 	Spec     leaseSpec `json:"spec"`
@@ -44,8 +44,8 @@ type leaseSpec struct {
 	RenewTime            *metav1.MicroTime `json:"renewTime"`
 }
 
-// Hold implements store.Lease. A process that sees a lease for the first time waits for its whole life: it cannot know how
-// much of that is over.
+// Hold implements store.Lease. A process that sees a lease for the first time waits for its full duration, because it
+// cannot know how much has elapsed.
 func (s *Store) Hold(ctx context.Context, holder string, life time.Duration) (held bool, by string, err error) {
 	err = s.do(ctx, "acquiring the lease in", s.leaseObject(), func(ctx context.Context) error {
 		if err := store.CheckLease(holder, life); err != nil {
@@ -53,8 +53,8 @@ func (s *Store) Hold(ctx context.Context, holder string, life time.Duration) (he
 		}
 		for n := 0; ; n++ {
 			by, err = s.hold(ctx, holder, life)
-			// Of a conflict the cause may be another replica that now has the lease, or who changes labels, or this very request,
-			// sent again by client-go: then the lease names us.
+			// A conflict may come from another replica, from a label change, or from client-go resending this request,
+			// in which case the lease already names this holder.
 			if !apierrors.IsConflict(err) || !pause(ctx, n) {
 				return err
 			}
@@ -66,7 +66,7 @@ func (s *Store) Hold(ctx context.Context, holder string, life time.Duration) (he
 	return by == holder, by, nil
 }
 
-// hold takes the lease if it is free and says who has it then.
+// hold acquires the lease if it is free and returns the resulting holder.
 func (s *Store) hold(ctx context.Context, holder string, life time.Duration) (by string, err error) {
 	lease, err := s.lease(ctx)
 	if err != nil {
@@ -116,7 +116,7 @@ func (s *Store) lease(ctx context.Context) (*coordination.Lease, error) {
 	return lease, s.get(ctx, s.leaseObject(), lease)
 }
 
-// over reports whether a record has been the same for its whole life here.
+// over reports whether a record has been observed unchanged for its full duration.
 func (s *Store) over(r record) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,14 +10,14 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// notesPatch sets a note, or drops one: nil is null then, as in RFC 7396.
+// notesPatch sets a status record, or deletes it if the value is nil (null in RFC 7396).
 type notesPatch struct {
 	Metadata *version           `json:"metadata,omitempty"`
 	Data     map[string]*[]byte `json:"data"`
 }
 
-// PutNote implements store.Notes. A replica that has a note changes its own field only, whatever others do at the same time;
-// only the first note of a replica must not meet another change, so that the bound on their number holds.
+// PutNote implements store.Notes. Updating a record patches only its own field and cannot conflict. A replica's first
+// record uses compare-and-swap, to enforce the limit on their number.
 func (s *Store) PutNote(ctx context.Context, replica string, data []byte) error {
 	return s.do(ctx, fmt.Sprintf("writing the status record of replica %.300q to",
 		replica), s.notesSecret(), func(ctx context.Context) error {
@@ -33,7 +33,7 @@ func (s *Store) PutNote(ctx context.Context, replica string, data []byte) error 
 	})
 }
 
-// NoteRoom is what store.NoteRoom asks for.
+// NoteRoom returns the limit for store.NoteRoom.
 func (s *Store) NoteRoom() int { return MaxNote }
 
 func checkNote(replica string, data []byte) error {
@@ -67,7 +67,7 @@ func (s *Store) putNote(ctx context.Context, replica string, data []byte) error 
 	return s.patch(ctx, s.notesSecret(), patch)
 }
 
-// fits says so before the API server refuses, whose message would not say what to do.
+// fits checks the Secret's size limit, because the API server's own error names no remedy.
 func fits(all map[string][]byte, replica string, data []byte) error {
 	others := 0
 	for name, note := range all {
@@ -105,7 +105,7 @@ func (s *Store) DropNote(ctx context.Context, replica string) error {
 	})
 }
 
-// notes reads the Secret, which anybody may have written.
+// notes reads the Secret, whose contents are untrusted.
 func (s *Store) notes(ctx context.Context) (all map[string][]byte, resource string, err error) {
 	secret := &corev1.Secret{}
 	if err := s.get(ctx, s.notesSecret(), secret); err != nil {

@@ -11,10 +11,11 @@ import (
 	"github.com/chancery-project/chancery/internal/kube"
 )
 
-// Watch implements store.Store. Errors are logged once, and tried again: even a right that lacks may be given later.
+// Watch implements store.Store. Errors are logged once and retried, since even a missing permission may be granted
+// later.
 func (s *Store) Watch(ctx context.Context, changed func()) error {
 	ctx, cancel := context.WithCancel(ctx)
-	news := make(chan struct{}, 1) // one that waits stands for all
+	news := make(chan struct{}, 1) // one pending signal covers all changes
 	tell := func() {
 		select {
 		case news <- struct{}{}:

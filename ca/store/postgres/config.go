@@ -23,45 +23,47 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// Config says which database, and as whom.
+// Config names the database and the credentials for it.
 type Config struct {
-	// URL names the database, such as postgres://chancery@db.example/chancery, with the parameters of libpq. Required. Without
-	// sslmode the server's certificate is verified (verify-full), but for Unix sockets and loopback addresses, which go without
-	// TLS. No password in it. Who can write the database can roll the state back or delete it, but not forge it.
+	// URL names the database, such as postgres://chancery@db.example/chancery, with libpq parameters and without a
+	// password. Required. Without sslmode, the server's certificate is verified (verify-full), except on Unix sockets
+	// and loopback addresses, which use no TLS. Write access to the database allows rolling back or deleting the state,
+	// but not forging it.
 	URL string `json:"url"`
-	// PasswordFile holds the role's password, one line, mode 0600. It is read again for each connection. Default: what libpq
-	// takes, PGPASSFILE or ~/.pgpass; none is needed where the database knows the role by certificate or by Unix user.
+	// PasswordFile contains the role's password on one line and must have mode 0600. It is read again for each
+	// connection. No password is needed if the database authenticates the role by certificate or Unix user. Default: as
+	// in libpq, PGPASSFILE or ~/.pgpass.
 	PasswordFile string `json:"passwordFile,omitempty"`
-	// Schema is the schema that holds the tables. One database can hold several authorities, each in a schema of its own.
+	// Schema is the schema that holds the tables. One database can hold several authorities, each in its own schema.
 	// Default chancery.
 	Schema string `json:"schema,omitempty"`
 }
 
-// parameters are those that a URL may have. What changes what our statements mean is not among them.
+// parameters are those allowed in a URL. Parameters that would change the meaning of statements are excluded.
 var parameters = []string{
 	"host", "port", "user", "dbname", "sslmode", "sslrootcert", "sslcert", "sslkey", "sslnegotiation", "sslsni", "channel_binding",
 	"require_auth", "connect_timeout", "application_name", "target_session_attrs", "passfile",
 }
 
-// paths are those of parameters that name files.
+// paths are the parameters that name files.
 var paths = []string{"sslrootcert", "sslcert", "sslkey", "passfile"}
 
 var schemaName = regexp.MustCompile(`^[a-z_][a-z0-9_]{0,62}$`)
 
-// Check says what of the config is wrong, without a connection.
+// Check validates the config without connecting.
 func (c Config) Check() error {
 	_, err := c.parse()
 	return err
 }
 
-// target is a config as it is used.
+// target is a parsed config.
 type target struct {
-	url, passwordFile string // the URL with all that decides how we connect
+	url, passwordFile string // the URL with every connection setting explicit
 	schema            string
 	name              string // for errors
 }
 
-// parse makes the URL say what it leaves open.
+// parse validates the config and fills in the URL's defaults.
 func (c Config) parse() (target, error) {
 	t := target{passwordFile: c.PasswordFile, schema: c.Schema}
 	if t.schema == "" {
@@ -121,7 +123,7 @@ func (c Config) parse() (target, error) {
 	return t, nil
 }
 
-// splitURL returns the parameters of a URL that has no password. It quotes nothing of one that may have.
+// splitURL returns the parameters of a URL that has no password. Its errors never quote a URL that may contain one.
 func splitURL(s string) (url.Values, error) {
 	_, rest, ok := strings.Cut(s, "://")
 	if !ok || !strings.HasPrefix(s, "postgres://") && !strings.HasPrefix(s, "postgresql://") {
@@ -179,7 +181,7 @@ func with(s string, query url.Values) string {
 	return before + "?" + query.Encode()
 }
 
-// parseURL returns what the library makes of a URL. Its errors quote the URL, in which a password may stand where none belongs.
+// parseURL parses a URL with pgx. It hides pgx's errors, which quote the URL and could reveal a misplaced password.
 func parseURL(s string) (*pgx.ConnConfig, error) {
 	c, err := pgx.ParseConfigWithOptions(s, pgx.ParseConfigOptions{ParseConfigOptions: pgconn.ParseConfigOptions{ConnStringAllowedKeys: parameters}})
 	if parse, ok := errors.AsType[*pgconn.ParseConfigError](err); ok {
@@ -199,7 +201,7 @@ func at(host string, port uint16) string {
 	return address
 }
 
-// connConfig returns how to make a connection now: files may have changed.
+// connConfig builds a connection config from the current contents of the files.
 func (t target) connConfig() (*pgx.ConnConfig, error) {
 	c, err := parseURL(t.url)
 	if err != nil {
@@ -226,7 +228,7 @@ func (t target) connConfig() (*pgx.ConnConfig, error) {
 	return c, nil
 }
 
-// poolConfig returns that of a pool as small as our work is: a statement every few seconds.
+// poolConfig configures a small pool, since the store runs only one statement every few seconds.
 func (t target) poolConfig() (*pgxpool.Config, error) {
 	c, err := pgxpool.ParseConfig(t.url)
 	if err != nil {
@@ -240,16 +242,16 @@ func (t target) poolConfig() (*pgxpool.Config, error) {
 	return c, nil
 }
 
-// channel is what changes are told on: one for each schema of a database.
+// channel returns the NOTIFY channel of a schema.
 func (t target) channel() string { return "chancery_" + t.hash("changes") }
 
-// lockKey is that of the advisory lock that migrations of a schema take.
+// lockKey returns the advisory lock key for a schema's migrations.
 func (t target) lockKey() int64 {
 	sum := sha256.Sum256([]byte("chancery migrations of " + t.schema))
 	return int64(binary.BigEndian.Uint64(sum[:]))
 }
 
-// hash gives a short name for something of a schema, whose own name may be as long as names can be.
+// hash derives a short name from a schema, whose own name may already have the maximum length.
 func (t target) hash(of string) string {
 	sum := sha256.Sum256([]byte(of + " of " + t.schema))
 	return strconv.FormatUint(binary.BigEndian.Uint64(sum[:]), 36)

@@ -44,7 +44,7 @@ func (s *Store) Create(ctx context.Context, version uint64, data []byte) error {
 	})
 }
 
-// Replace implements store.Document. A row is changed by one at a time, and who waited for it looks at its version again.
+// Replace implements store.Document. The row lock serializes writers, and a writer that waited rechecks the version.
 func (s *Store) Replace(ctx context.Context, old, next uint64, data []byte) error {
 	return s.call(ctx, "replacing document in", func(ctx context.Context) error {
 		if err := store.CheckDocument(old, next, data); err != nil {
@@ -54,7 +54,7 @@ func (s *Store) Replace(ctx context.Context, old, next uint64, data []byte) erro
 	})
 }
 
-// change runs a statement that changes one row, or none if another was faster.
+// change runs a statement that changes one row, or none after a concurrent change.
 func (s *Store) change(ctx context.Context, statement string, args ...any) error {
 	n, err := s.exec(ctx, nil, statement, args...)
 	if err == nil && n != 1 {
@@ -63,7 +63,7 @@ func (s *Store) change(ctx context.Context, statement string, args ...any) error
 	return err
 }
 
-// blob keeps nothing from being sent as NULL.
+// blob keeps empty data from being sent as NULL.
 func blob(data []byte) []byte {
 	if data == nil {
 		return []byte{}

@@ -12,8 +12,8 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// migrations make the tables: the n-th leads from version n to n+1. An older replica goes on working beside a newer one, so they
-// only add, what has a default.
+// migrations create the tables; the n-th upgrades version n to n+1. Older replicas keep running beside newer ones, so
+// migrations only add things that have a default.
 var migrations = []string{`
 	CREATE TABLE @schema.document (
 		id integer PRIMARY KEY CHECK (id = 1),
@@ -41,7 +41,7 @@ func (s *Store) readVersion(ctx context.Context) (v int, err error) {
 
 // tablesVersion returns the version of the tables; 0 if there are none.
 func (s *Store) tablesVersion(ctx context.Context, q pgx.Tx) (int, error) {
-	// Not by to_regclass: that may answer from a cache what it answered before somebody else made the tables.
+	// Avoid to_regclass, whose cached result may predate another replica's creation of the tables.
 	const tables = `SELECT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relname = 'schema_version')`
 	var there bool
 	if err := q.QueryRow(ctx, tables, s.target.schema).Scan(&there); err != nil || !there {
@@ -77,10 +77,10 @@ func (s *Store) upgrade(ctx context.Context) error {
 	return s.migrate(ctx)
 }
 
-// migrate makes the tables, or brings them up to date. Who comes second waits, and finds it done.
+// migrate creates or upgrades the tables. A concurrent caller waits and then finds nothing to do.
 func (s *Store) migrate(ctx context.Context) error {
 	if v, err := s.readVersion(ctx); err != nil || v == len(migrations) {
-		return err // nothing that needs a right to make tables
+		return err // avoid statements that need the privilege to create tables
 	}
 	err := s.transaction(ctx, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock($1)`, s.target.lockKey()); err != nil {
@@ -106,7 +106,7 @@ func (s *Store) migrateFrom(ctx context.Context, tx pgx.Tx, v int) error {
 		if err := tx.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1)`, s.target.schema).Scan(&there); err != nil {
 			return err
 		}
-		if !there { // IF NOT EXISTS would ask for the right to make it even if it is there
+		if !there { // IF NOT EXISTS would need the CREATE privilege even if the schema exists
 			all = append(all, `CREATE SCHEMA @schema`)
 		}
 		all = append(all, `CREATE TABLE @schema.schema_version (id integer PRIMARY KEY CHECK (id = 1), version integer NOT NULL)`,
@@ -124,7 +124,7 @@ func (s *Store) migrateFrom(ctx context.Context, tx pgx.Tx, v int) error {
 	return nil
 }
 
-// refusedBy says which statement it was: a role that may not make tables is the common case.
+// refusedBy names the failed statement. The usual cause is a role that may not create tables.
 func refusedBy(err error) error {
 	var pg *pgconn.PgError
 	if errors.As(err, &pg) && pg.Code == "42501" {

@@ -1,10 +1,9 @@
-// Package postgres owns the shared store in a PostgreSQL database: document, notes and lease are rows, changes are told by
-// NOTIFY, and the lease goes by the database's clock. It asks for one statement for each call, which is a transaction of its
-// own, and so needs no rights but to read and write those rows once the tables are there (docs/postgres.md).
+// Package postgres implements the shared store in PostgreSQL. The document, status records and lease are rows, changes
+// are announced with NOTIFY in the statement that makes them, and the lease uses the database's clock. Each call is its
+// own transaction. Once the tables exist, the role only needs to read and write their rows (docs/postgres.md).
 //
-// It refuses to wait for ever: each call has an end, whether the database hangs or the network does. It refuses connections that
-// somebody on the way can read or change, unless the URL says so; databases whose tables a newer version made; and standbys,
-// which may be behind.
+// Every call has a timeout. Connections use verified TLS unless they are local or the URL says otherwise. The store
+// rejects tables from a newer version, and standbys, which may be stale.
 package postgres
 
 import (
@@ -26,10 +25,10 @@ import (
 )
 
 const (
-	callTimeout  = 10 * time.Second // of a call, whatever it takes
-	pingTimeout  = 3 * time.Second  // of the look at a connection that was idle, before it is used
-	closeTimeout = 2 * time.Second  // of saying goodbye
-	keepAlive    = 15 * time.Second // after which a silent connection of Watch is asked whether it lives
+	callTimeout  = 10 * time.Second // for a whole call
+	pingTimeout  = 3 * time.Second  // for checking an idle connection before use
+	closeTimeout = 2 * time.Second  // for closing connections
+	keepAlive    = 15 * time.Second // idle time after which Watch pings its connection
 )
 
 // Store is the document in a PostgreSQL database.
@@ -41,7 +40,7 @@ type Store struct {
 	sql    statements
 	pooled atomic.Bool // see detectPooler
 
-	callTimeout, keepAlive time.Duration // tests have less of both
+	callTimeout, keepAlive time.Duration // tests shorten both
 
 	closing sync.Once
 	closed  chan struct{} // closed by Close
@@ -49,11 +48,11 @@ type Store struct {
 
 var _ store.Store = (*Store)(nil)
 
-// Open opens what Create made. ErrMissing if the database has no tables of ours. It makes nothing, but for changes of tables that
-// an older version made.
+// Open opens an existing store, or returns ErrMissing if the database has no Chancery tables. It creates nothing, but
+// upgrades tables from an older version.
 func Open(ctx context.Context, c Config) (*Store, error) { return open(ctx, c, (*Store).upgrade) }
 
-// Create opens a database, and makes schema and tables if they are not there, for which the role needs the right to.
+// Create opens a database and creates the schema and tables if they are missing, which needs the CREATE privilege.
 func Create(ctx context.Context, c Config) (*Store, error) { return open(ctx, c, (*Store).migrate) }
 
 func open(ctx context.Context, c Config, prepare func(*Store, context.Context) error) (*Store, error) {
@@ -83,10 +82,10 @@ func open(ctx context.Context, c Config, prepare func(*Store, context.Context) e
 	return s, nil
 }
 
-// LogTo has Watch log that it fails, and that it works again. It is called before Watch.
+// LogTo sets the logger for Watch's failures and recoveries. Call it before Watch.
 func (s *Store) LogTo(log *slog.Logger) { s.log = log }
 
-// call runs f with an end: ctx's, that of a call, or Close. Its error names the store.
+// call runs f until ctx is canceled, the call times out or the store is closed. Its error names the store.
 func (s *Store) call(ctx context.Context, doing string, f func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, s.callTimeout)
 	defer cancel()
@@ -131,7 +130,7 @@ func (s *Store) isClosed() bool {
 	}
 }
 
-// explained is an error on one line, with what to do about it.
+// explained is a one-line error with a remedy.
 type explained struct {
 	error
 	hint string
@@ -143,7 +142,7 @@ func (e explained) Error() string {
 
 func (e explained) Unwrap() error { return e.error }
 
-// explain adds to an error of PostgreSQL what an operator would have to look up. The library's errors hold no password.
+// explain adds a remedy to known PostgreSQL errors. pgx's errors contain no password.
 func explain(err error) error {
 	var pg *pgconn.PgError
 	hint := ""
@@ -160,7 +159,7 @@ func explain(err error) error {
 	return explained{err, hint}
 }
 
-// Close ends all calls and connections. Where the database does not answer, it does not wait for that.
+// Close cancels all calls and closes the connections. It does not wait for an unresponsive database.
 func (s *Store) Close() error {
 	s.closing.Do(func() {
 		close(s.closed)
@@ -177,7 +176,7 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// statements are all that we ever send, with the schema's name in them.
+// statements holds the store's SQL, with the schema name filled in.
 type statements struct {
 	load, create, replace                                     string
 	hold, giveUp                                              string
@@ -185,7 +184,7 @@ type statements struct {
 	listen, version                                           string
 }
 
-// newStatements: a change and the word of it are one statement, and so one transaction.
+// newStatements builds the SQL. A change and its NOTIFY are one statement, and so one transaction.
 func newStatements(t target) statements {
 	in := func(s string) string {
 		return strings.NewReplacer("@schema", pgx.Identifier{t.schema}.Sanitize(), "@channel", t.channel(),
@@ -198,7 +197,8 @@ func newStatements(t target) statements {
 		load:    in(`SELECT version, octet_length(data), CASE WHEN octet_length(data) <= @document THEN data END FROM @schema.document WHERE id = 1`),
 		create:  told(`INSERT INTO @schema.document (id, version, data) VALUES (1, $1, $2) ON CONFLICT DO NOTHING`),
 		replace: told(`UPDATE @schema.document SET version = $1, data = $2 WHERE id = 1 AND version = $3`),
-		// Who only asks writes nothing: now is what there was before. What two take at once, one has, by the row's lock.
+		// Asking for a held lease writes nothing; "now" is the prior state. The row lock decides between concurrent
+		// takers.
 		hold: in(`WITH now AS (SELECT holder, holder <> $1 AND until > clock_timestamp() AS taken FROM @schema.lease WHERE id = 1),
 			new AS (INSERT INTO @schema.lease AS l (id, holder, until)
 				SELECT 1, $1, clock_timestamp() + $2 * interval '1 millisecond' WHERE NOT EXISTS (SELECT FROM now WHERE taken)
@@ -217,5 +217,5 @@ func newStatements(t target) statements {
 	}
 }
 
-// asBytes is how what may be large is asked for: as bytes, not as text, which would be twice as long.
+// asBytes requests large values in binary format, which is half the size of text.
 const asBytes = pgx.QueryExecModeDescribeExec

@@ -21,7 +21,7 @@ func (s *Store) Hold(ctx context.Context, holder string, life time.Duration) (he
 			if err != nil {
 				return err
 			}
-			// Else it was free, and somebody else got it: who is not known yet.
+			// Otherwise it was free and another replica won it; the holder is not known yet.
 			if held || taken {
 				return nil
 			}
@@ -55,7 +55,7 @@ func (s *Store) PutNote(ctx context.Context, replica string, data []byte) error 
 	})
 }
 
-// newNote adds a note. One is added at a time, so that there are not too many.
+// newNote inserts a status record. Inserts are serialized to enforce the limit on their number.
 func (s *Store) newNote(ctx context.Context, replica string, data []byte) error {
 	return s.transaction(ctx, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, s.sql.lockNotes); err != nil {

@@ -12,14 +12,14 @@ import (
 	"github.com/chancery-project/chancery/internal/backoff"
 )
 
-// Bounds of the time between two tries to listen.
+// Limits of the delay between attempts to listen.
 const (
 	firstBackoff = 100 * time.Millisecond
 	lastBackoff  = 5 * time.Second
 )
 
-// Watch implements store.Store, on a connection of its own. When that is lost it makes another one, and tells of a change, as
-// there may have been one.
+// Watch implements store.Store on a dedicated connection. After reconnecting it reports a change, because one may have
+// been missed.
 func (s *Store) Watch(ctx context.Context, changed func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -47,13 +47,13 @@ func (s *Store) Watch(ctx context.Context, changed func()) error {
 		select {
 		case <-ctx.Done():
 		case <-s.closed:
-		case <-time.After(retry.Next()): // all replicas lost it at the same moment
+		case <-time.After(retry.Next()): // with jitter, since all replicas lose the connection at once
 		}
 	}
 }
 
-// listen tells of changes, first that it listens, until its connection is lost, ctx ends or the store is closed. An error says why it
-// did not listen.
+// listen calls changed once it is listening and after each notification, until the connection is lost, ctx is canceled
+// or the store is closed. It returns an error if it could not start listening.
 func (s *Store) listen(ctx context.Context, changed func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -75,7 +75,7 @@ func (s *Store) listen(ctx context.Context, changed func()) error {
 			defer cancel()
 			_ = conn.Close(ctx)
 		}
-		if lost { // nobody should wait for what may never answer, and the other connections are no better
+		if lost { // do not wait for an unresponsive server; the pooled connections are probably dead too
 			s.pool.Reset()
 			go goodbye()
 			return
@@ -98,7 +98,7 @@ func (s *Store) listen(ctx context.Context, changed func()) error {
 			if told = err == nil; told {
 				continue
 			}
-			// Silence can be that of a lost connection.
+			// Silence may mean a lost connection.
 			if !silent || s.bounded(ctx, conn.Ping) != nil {
 				return nil
 			}
@@ -119,7 +119,7 @@ func (s *Store) dial(ctx context.Context) (conn *pgx.Conn, err error) {
 	return conn, err
 }
 
-// bounded runs what has the time of a call.
+// bounded runs a function with the call timeout.
 func (s *Store) bounded(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, s.callTimeout)
 	defer cancel()

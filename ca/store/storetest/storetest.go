@@ -1,5 +1,5 @@
-// Package storetest owns the contract of stores: a suite that the tests of every implementation run, against the real engine,
-// and a connection that can be cut. It is imported by tests only.
+// Package storetest provides the contract tests that every store runs against its real engine, and a proxy that can cut
+// the connection. Only tests import it.
 package storetest
 
 import (
@@ -29,8 +29,8 @@ type Config struct {
 	Cut func(t *testing.T) (over *Proxy, first, second store.Store)
 }
 
-// patience is how long something may take that should happen. Nothing waits for that long where all is well.
-const patience = 60 * time.Second
+// waitTimeout limits the wait for an expected event. A passing test never waits that long.
+const waitTimeout = 60 * time.Second
 
 // Run runs the suite.
 func Run(t *testing.T, c Config) {
@@ -106,13 +106,13 @@ func refused(t *testing.T, c Config, what string, err, want error) {
 // eventually waits for a condition.
 func eventually(t *testing.T, what string, ok func() (bool, error)) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(10 * time.Millisecond) {
 		done, err := ok()
 		if done {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("%s: not within %s; %v", what, patience, err)
+			t.Fatalf("%s: not within %s; %v", what, waitTimeout, err)
 		}
 	}
 }
@@ -231,8 +231,8 @@ func ended(what string, call func() error) error {
 	select {
 	case err := <-done:
 		return err
-	case <-time.After(patience):
-		return fmt.Errorf("%s has not ended after %s", what, patience)
+	case <-time.After(waitTimeout):
+		return fmt.Errorf("%s has not ended after %s", what, waitTimeout)
 	}
 }
 

@@ -37,7 +37,7 @@ func watching(t *testing.T, s store.Store) *watcher {
 // sees waits until, after a call, the store is as told. Without a call it never looks.
 func (w *watcher) sees(t *testing.T, what string, ok func() (bool, error)) {
 	t.Helper()
-	deadline, end := time.After(patience), time.Now().Add(patience)
+	deadline, end := time.After(waitTimeout), time.Now().Add(waitTimeout)
 	var last error
 	for {
 		select {
@@ -45,7 +45,7 @@ func (w *watcher) sees(t *testing.T, what string, ok func() (bool, error)) {
 		case err := <-w.done:
 			t.Fatalf("%s: Watch ended with %v", what, err)
 		case <-deadline:
-			t.Fatalf("%s: Watch has not told of it after %s; %v", what, patience, last)
+			t.Fatalf("%s: Watch has not told of it after %s; %v", what, waitTimeout, last)
 		}
 		var done bool
 		for done, last = ok(); last != nil && time.Now().Before(end); done, last = ok() { // as a user does: it was told, so it looks
@@ -152,7 +152,7 @@ func slowWatcher(t *testing.T, c Config) {
 	out <- struct{}{}
 	select {
 	case <-in:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Error("what changed meanwhile was not told of")
 	}
 	stop()

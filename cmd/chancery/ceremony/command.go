@@ -61,7 +61,7 @@ func run(ctx context.Context, file, format string, sign bool, out io.Writer) (er
 	}
 	sum := sha256.Sum256(data)
 	o := ceremony.Options{Dir: dir, Digest: hex.EncodeToString(sum[:]), Actor: process.UserName(uint32(os.Getuid()))}
-	// Without a log first: what is refused should leave no trace, not even an empty audit log.
+	// Plan without a log first, so that a rejected ceremony does not even create an audit log.
 	plan, err := ceremony.NewPlan(c, o)
 	if err != nil {
 		return fmt.Errorf("ceremony %s: %w", file, err)

@@ -187,7 +187,7 @@ func keyName(pub any) string {
 	return string(t)
 }
 
-// usages names what the key may do, in the words of RFC 5280.
+// usages returns the key usages by their RFC 5280 names.
 func usages(c *x509.Certificate) []string {
 	var out []string
 	for bit, name := range []string{"digitalSignature", "contentCommitment", "keyEncipherment", "dataEncipherment", "keyAgreement",

@@ -1,8 +1,7 @@
-// Package endpoint owns the bundle endpoint: how this authority's roots are shown to those who federate with it (SPIFFE Federation), over
-// HTTP that somebody else has put into TLS.
+// Package endpoint serves this authority's roots to federated trust domains (SPIFFE Federation).
 //
-// It needs nothing but the roots: it answers while no certificate can be issued. It refuses every method but GET and HEAD, and takes nothing
-// from who asks but the path and the entity tags that he has.
+// It depends only on the roots, so it keeps serving while issuance is down. It allows only GET and HEAD, and reads only
+// the path and entity tags from a request.
 package endpoint
 
 import (
@@ -26,12 +25,12 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// Config is what a Handler is made of.
+// Config configures a Handler.
 type Config struct {
-	// Bundle returns the bundle of the present trust domain, with its kin. It is asked for each request, so it should cost little; the same
-	// bundle again costs nothing more.
+	// Bundle returns the current trust domain's bundle, with its migration bundles. It is called for each request and
+	// should be cheap. Responses are cached while it returns the same bundle.
 	Bundle func() (*trust.Bundle, error)
-	// RefreshHint is how often those who federate are asked to come.
+	// RefreshHint is the polling interval suggested to clients.
 	RefreshHint time.Duration
 	Logger      *slog.Logger
 }
@@ -56,7 +55,7 @@ type page struct {
 // New returns a handler.
 func New(c Config) *Handler { return &Handler{config: c} }
 
-// ServeHTTP answers.
+// ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		w.Header().Set("Allow", "GET, HEAD")
@@ -64,7 +63,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	all, err := h.current()
-	if err != nil { // who asks is anybody, and need not know
+	if err != nil { // the client is unauthenticated, so give no details
 		h.config.Logger.Error("bundle endpoint", "reason", err.Error())
 		http.Error(w, "bundle is temporarily unavailable", http.StatusServiceUnavailable)
 		return
@@ -100,7 +99,7 @@ func (h *Handler) current() (*pages, error) {
 	}
 	next := &pages{of: b, byPath: map[string]page{}}
 	for i, one := range append([]*trust.Bundle{b}, b.Kin()...) {
-		// A former domain has no roots, and is served all the same: whoever still federates with it learns that nothing of it is trusted.
+		// A former domain is served with no roots, so that its federation peers stop trusting it.
 		body, err := spiffebundle.FromTrust(one, h.config.RefreshHint).Marshal()
 		if err != nil {
 			return nil, err
@@ -128,7 +127,7 @@ func matches(fields []string, tag string) bool {
 	return false
 }
 
-// Bounds on what anybody who can connect may do.
+// Limits for unauthenticated clients.
 const (
 	maxConnections = 500
 	maxHeader      = 16 << 10
@@ -143,7 +142,7 @@ var suites = []uint16{
 	tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 }
 
-// Serve serves a handler over TLS until ctx ends. A connection beyond those that are allowed at a time waits until another one has ended.
+// Serve serves a handler over TLS until ctx is canceled. Connections above the limit wait for another to close.
 func Serve(ctx context.Context, l net.Listener, config *tls.Config, h http.Handler, logger *slog.Logger) error {
 	config = config.Clone()
 	config.MinVersion, config.CipherSuites = tls.VersionTLS12, suites

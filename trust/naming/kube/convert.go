@@ -50,7 +50,7 @@ const (
 	canonicalAccounts  = "alpha.istio.io/canonical-serviceaccounts"
 )
 
-// convert keeps of an object what naming wants of it. The kind tells Istio's objects apart.
+// convert extracts the fields that naming needs. The kind distinguishes Istio's objects.
 func convert(kind naming.Kind, o any) (naming.Object, error) {
 	switch o := o.(type) {
 	case naming.Object:
@@ -92,7 +92,7 @@ func sliceOf(o *discoveryv1.EndpointSlice) *naming.Slice {
 	return out
 }
 
-// entrySpec is what counts of a ServiceEntry. Other fields are not naming's.
+// entrySpec holds the ServiceEntry fields that naming needs. Istio's own types are not linked for so few fields.
 type entrySpec struct {
 	Hosts            []string `json:"hosts"`
 	SubjectAltNames  []string `json:"subjectAltNames"`
@@ -133,7 +133,7 @@ func entryOf(o *custom) *naming.Entry {
 	return out
 }
 
-// workloadSpec is what counts of a WorkloadEntry.
+// workloadSpec holds the WorkloadEntry fields that naming needs.
 type workloadSpec struct {
 	ServiceAccount string            `json:"serviceAccount"`
 	Labels         map[string]string `json:"labels"`
@@ -154,14 +154,14 @@ func workloadOf(o *custom) *naming.Workload {
 	for k, v := range spec.Labels {
 		labels[k] = v
 	}
-	for k, v := range o.Labels { // those of the object come first, as in Istio
+	for k, v := range o.Labels { // the object's own labels take precedence, as in Istio
 		labels[k] = v
 	}
 	out.Account, out.Labels = spec.ServiceAccount, naming.LabelsOf(labels)
 	return out
 }
 
-// decode reads a spec: fields that we read must be of their type; others are Istio's affair.
+// decode parses a spec. Known fields must have the right type; others are ignored.
 func decode(raw stdjson.RawMessage, into any) error {
 	if len(raw) == 0 || string(raw) == "null" {
 		return errors.New("spec is missing")

@@ -1,6 +1,7 @@
-// Package kube owns what secure naming reads of a Kubernetes cluster: Services, EndpointSlices, pods, and, where a cluster has them, Istio's
-// ServiceEntries and WorkloadEntries. It lists and watches them, keeps of each the few words that trust/naming wants, and tells what is wrong.
+// Package kube watches the objects that secure naming needs: Services, EndpointSlices, pods and, if their CRDs are
+// installed, Istio's ServiceEntries and WorkloadEntries. It passes the relevant fields to trust/naming and reports
+// failures.
 //
-// It refuses to take an answer that did not come for an empty one: a cluster that cannot be reached keeps what was last known of it, and one
-// that was never read has nothing to say.
+// A failed request is never treated as an empty list: an unreachable cluster keeps its last known state, and one that
+// has never synced contributes nothing.
 package kube

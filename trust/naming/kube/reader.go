@@ -22,13 +22,13 @@ import (
 )
 
 const (
-	// lookForDefinitions is how often a cluster is asked whether it has Istio's definitions by now.
+	// lookForDefinitions is the interval for checking whether Istio's CRDs have been installed.
 	lookForDefinitions = 30 * time.Second
-	// patience bounds a request that is no watch and no list of all.
-	patience = 10 * time.Second
+	// probeTimeout limits the check for a CRD.
+	probeTimeout = 10 * time.Second
 )
 
-// Config says what is read, and who is told.
+// Config configures a Reader.
 type Config struct {
 	REST    *rest.Config
 	HTTP    *http.Client
@@ -42,7 +42,7 @@ type Reader struct {
 	feeds []*feed
 }
 
-// New makes a reader. It asks the API server nothing before Run.
+// New returns a reader. It does not contact the API server before Run.
 func New(c Config) (*Reader, error) {
 	all, err := resources(c.REST, c.HTTP)
 	if err != nil {
@@ -55,7 +55,7 @@ func New(c Config) (*Reader, error) {
 	return r, nil
 }
 
-// Run reads until ctx ends.
+// Run watches until ctx is canceled.
 func (r *Reader) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for _, f := range r.feeds {
@@ -65,7 +65,7 @@ func (r *Reader) Run(ctx context.Context) error {
 	return nil
 }
 
-// Trouble says what cannot be read now, and could not for so long, in order; nothing if all can.
+// Trouble returns the resources that have been unreadable for at least the given time, in order.
 func (r *Reader) Trouble(long time.Duration) (all []string) {
 	for _, f := range r.feeds {
 		if why := f.trouble(long); why != "" {
@@ -98,7 +98,7 @@ func (f *feed) run(ctx context.Context) {
 	}
 	for ctx.Err() == nil {
 		pause := lookForDefinitions
-		asking, cancel := context.WithTimeout(ctx, patience)
+		asking, cancel := context.WithTimeout(ctx, probeTimeout)
 		_, err := f.get(asking, metav1.ListOptions{Limit: 1})
 		cancel()
 		switch {
@@ -123,7 +123,7 @@ func (f *feed) run(ctx context.Context) {
 	}
 }
 
-// miss notes that the cluster has no such definition, and so no objects of it. Many have none.
+// miss records that the CRD is not installed, which is common, so there are no objects of the kind.
 func (f *feed) miss() {
 	f.mu.Lock()
 	was, stop := f.absent, f.stop

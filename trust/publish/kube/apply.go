@@ -14,7 +14,7 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// Bounds on how often a key that somebody takes is taken back.
+// Limits on how often an overwritten key is restored.
 const (
 	mostHeals  = 3
 	healWindow = 10 * time.Minute
@@ -44,7 +44,7 @@ type bundleSpec struct {
 	TrustBundle string `json:"trustBundle"`
 }
 
-// apply writes our fields of an object, which is made if there is none.
+// apply writes the managed fields of an object, creating it if necessary.
 func (p *Publisher) apply(ctx context.Context, client rest.Interface, resource string, o applied, force bool) error {
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
@@ -89,7 +89,7 @@ func owners(all []metav1.ManagedFieldsEntry, manager string, paths ...string) (o
 	return ours, other
 }
 
-// manages reports whether what we have applied still has a field: who changes one takes it from us.
+// manages reports whether this field manager still owns a field. Anyone who changes a field takes it over.
 func manages(all []metav1.ManagedFieldsEntry, manager, path string) bool {
 	for _, e := range all {
 		var tree map[string]any
@@ -110,14 +110,14 @@ func hasPath(tree map[string]any, path []string) bool {
 	return ok && hasPath(below, path[1:])
 }
 
-// contest is what happened lately about fields of ours that others took.
+// contest is the recent history of fields that other managers took over.
 type contest struct {
 	heals []time.Time
 	held  string    // who holds them, and why we leave them; empty if they are ours
 	until time.Time // when it is tried again
 }
 
-// force decides whether fields that another manager holds are taken from it now. Err says why not.
+// force decides whether to take fields back from another manager now. The error says why not.
 func (c *contest) force(ours bool, other string, always bool, now time.Time) (force bool, err error) {
 	if other == "" {
 		return false, nil

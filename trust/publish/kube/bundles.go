@@ -52,7 +52,7 @@ func newBundles(p *Publisher) *bundles {
 	}
 }
 
-// run publishes until ctx ends.
+// run publishes until ctx is canceled.
 func (b *bundles) run(ctx context.Context) {
 	for tries := 0; ; tries++ {
 		err := b.connect(ctx)
@@ -273,7 +273,7 @@ func (b *bundles) version() string {
 	return certificatesv1.SchemeGroupVersion.String()
 }
 
-// hint names the rights that lack, or the setting.
+// hint adds the missing permissions or setting to an error.
 func (b *bundles) hint(err error) error {
 	switch {
 	case apierrors.IsForbidden(err):

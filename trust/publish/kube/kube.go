@@ -1,14 +1,12 @@
-// Package kube owns the roots as they are published in a Kubernetes cluster: two ClusterTrustBundles, and ConfigMaps in each namespace that
-// the config selects. It is level-triggered: what is there is followed and compared with what should be, and what fails is tried again for
-// ever, with backoff.
+// Package kube publishes roots in a Kubernetes cluster: two ClusterTrustBundles, and ConfigMaps in each selected
+// namespace. It is level-triggered, retries failures indefinitely with backoff, and runs only on the leader.
 //
-// Writes are server-side applies of the fields that are ours, under a field manager of our own, so that keys, labels and annotations of
-// others stay. What we published and somebody changed is put back. What another manager owned first is reported, and taken only where the
-// config says so; and who takes the same key again and again, such as another control plane that publishes its own roots there, is left with
-// it and reported, as two who put it back for ever would be worse for its readers than either.
+// Writes use server-side apply under their own field manager, which preserves other keys, labels and annotations.
+// Modified fields are restored. Fields that another manager owned first are reported, and taken over only if the config
+// says so. A manager that keeps overwriting a key (three times in ten minutes) is reported and left alone, because two
+// publishers fighting is worse for readers than either.
 //
-// It refuses to delete anything: who has the roots from an object that is not published any more would stand without. It works only where
-// this replica drives.
+// Objects are never deleted, since their readers would be left without roots.
 package kube
 
 import (
@@ -37,7 +35,7 @@ import (
 	"github.com/chancery-project/chancery/trust/publish"
 )
 
-// troubling is how long it may take until it is known what there is.
+// troubling is how long the initial sync may take before it is reported.
 const troubling = time.Minute
 
 // callTime bounds each call to the API server.
@@ -45,11 +43,11 @@ const callTime = 10 * time.Second
 
 // Config says what is published, and where.
 type Config struct {
-	REST *rest.Config // see ca/kube.Client
+	REST *rest.Config // see internal/kube.Client
 	HTTP *http.Client
-	// Bundle returns the roots of this moment; it is asked each second.
+	// Bundle returns the current roots. It is called every second.
 	Bundle func() (*trust.Bundle, error)
-	// Drives reports whether this replica does the work; it is asked each second.
+	// Drives reports whether this replica is the leader. It is called every second.
 	Drives func() bool
 	// Manager is our field manager.
 	Manager string
@@ -87,12 +85,12 @@ type Publisher struct {
 	metrics *metrics
 
 	mu    sync.Mutex // guards the rest
-	trust *bundles   // nil where this replica does not drive, as is
+	trust *bundles   // nil unless this replica is the leader, like the next field
 	maps  *configMaps
-	began time.Time // to drive
+	began time.Time // when this replica became the leader
 }
 
-// New makes a publisher. It asks the API server nothing.
+// New returns a publisher without contacting the API server.
 func New(c Config) (*Publisher, error) {
 	s := runtime.NewScheme()
 	s.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.ConfigMap{}, &corev1.ConfigMapList{}, &corev1.Namespace{},
@@ -119,7 +117,7 @@ func New(c Config) (*Publisher, error) {
 	return p, nil
 }
 
-// Run publishes, as long as this replica drives, until ctx ends.
+// Run publishes while this replica is the leader, until ctx is canceled.
 func (p *Publisher) Run(ctx context.Context) error {
 	defer p.config.HTTP.CloseIdleConnections()
 	for ctx.Err() == nil {
@@ -141,7 +139,7 @@ func (p *Publisher) pause(ctx context.Context) {
 	}
 }
 
-// drive publishes until another replica drives.
+// drive publishes until this replica stops being the leader.
 func (p *Publisher) drive(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -194,7 +192,7 @@ func (p *Publisher) parts() (*bundles, *configMaps) {
 	return p.trust, p.maps
 }
 
-// look takes over the roots of the moment, and reports whether they are others.
+// look loads the current roots and reports whether they changed.
 func (p *Publisher) look() bool {
 	b, err := p.config.Bundle()
 	var c publish.Contents
@@ -212,8 +210,8 @@ func (p *Publisher) look() bool {
 	return was == nil || *was != c
 }
 
-// Unpublished says what does not have the roots of the moment yet, of what this replica publishes: a rotation waits for it, as nobody can
-// have read what is not there. What another manager holds is not ours. Empty where this replica does not drive.
+// Unpublished lists the objects that do not have the current roots yet; a rotation waits for them. Objects left to
+// another manager are excluded. It is empty unless this replica is the leader.
 func (p *Publisher) Unpublished() []string {
 	if !p.config.Drives() {
 		return nil
@@ -236,7 +234,7 @@ func (p *Publisher) Unpublished() []string {
 	return out
 }
 
-// Trouble returns what keeps roots from being published, for people; nil if nothing does, or this replica does not drive.
+// Trouble returns why roots cannot be published. It is nil if they can, or if this replica is not the leader.
 func (p *Publisher) Trouble() error {
 	if !p.config.Drives() {
 		return nil

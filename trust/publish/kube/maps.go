@@ -21,11 +21,11 @@ import (
 )
 
 const (
-	// workers is how many ConfigMaps are written at a time: thousands of namespaces should be no burst.
+	// workers limits concurrent ConfigMap writes, so that thousands of namespaces cause no burst.
 	workers = 4
-	// maxObjects bounds the ConfigMaps that are kept in mind.
+	// maxObjects limits the ConfigMaps that are tracked.
 	maxObjects = 100_000
-	// maxNamed is how many are named for people.
+	// maxNamed limits the ConfigMaps named in a message.
 	maxNamed = 5
 )
 
@@ -95,7 +95,7 @@ func newMaps(p *Publisher) *configMaps {
 	return m
 }
 
-// run publishes until ctx ends.
+// run publishes until ctx is canceled.
 func (m *configMaps) run(ctx context.Context) {
 	var g sync.WaitGroup
 	for _, w := range m.watches {
@@ -115,7 +115,7 @@ func (m *configMaps) run(ctx context.Context) {
 	}
 }
 
-// all looks at all again, as the roots are others.
+// all queues every ConfigMap after the roots have changed.
 func (m *configMaps) all() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -291,7 +291,7 @@ func (m *configMaps) replace(name string, all []runtime.Object) {
 	}
 }
 
-// push has a ConfigMap looked at. Caller holds mu.
+// push queues a ConfigMap. Caller holds mu.
 func (m *configMaps) push(at place, o *object) {
 	if o == nil || o.queued || m.closed {
 		return
@@ -306,7 +306,7 @@ func (m *configMaps) push(at place, o *object) {
 
 func (m *configMaps) work(ctx context.Context) {
 	for ctx.Err() == nil {
-		if m.unknown() != nil { // what is not known would be taken for missing, and its owner not be seen
+		if m.unknown() != nil { // before the sync, an existing ConfigMap would look missing and its owner would be overlooked
 			sleep(ctx, 200*time.Millisecond)
 			continue
 		}
@@ -341,7 +341,7 @@ func (m *configMaps) work(ctx context.Context) {
 	}
 }
 
-// unknown returns why it is not known what there is.
+// unknown returns why the watches have not synced.
 func (m *configMaps) unknown() error {
 	for _, w := range m.watches {
 		if err := w.Err(); err != nil {
@@ -351,7 +351,7 @@ func (m *configMaps) unknown() error {
 	return nil
 }
 
-// settle brings a ConfigMap to what it should be. True: something changed meanwhile, so look once more.
+// settle reconciles a ConfigMap. It returns true if something changed meanwhile and it must run again.
 func (m *configMaps) settle(ctx context.Context, at place, o *object) (again bool) {
 	want := m.p.want.Load()
 	m.mu.Lock()
@@ -399,7 +399,7 @@ func (m *configMaps) settle(ctx context.Context, at place, o *object) (again boo
 	return false
 }
 
-// failed notes why a ConfigMap is not what it should be, and has it tried again. Caller holds mu.
+// failed records a ConfigMap's error and schedules a retry. Caller holds mu.
 func (m *configMaps) failed(at place, o *object, other string, err error) {
 	pause := retry.Delay(o.tries)
 	switch {
@@ -446,7 +446,7 @@ func (m *configMaps) wanted(c publish.Contents, at place) map[string]string {
 	return data
 }
 
-// hint names the rights that lack.
+// hint adds the missing permissions to an error.
 func (m *configMaps) hint(err error) error {
 	if apierrors.IsForbidden(err) && !apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause) {
 		return fmt.Errorf(

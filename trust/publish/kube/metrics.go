@@ -2,7 +2,7 @@ package kube
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// metrics say how far publishing is, where this replica drives.
+// metrics report the leader's publishing progress.
 type metrics struct {
 	writes *prometheus.CounterVec
 }

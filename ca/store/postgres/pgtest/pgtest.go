@@ -1,6 +1,6 @@
-// Package pgtest owns a real PostgreSQL for tests: one that they start, stop, pause and kill. It is imported by tests only.
+// Package pgtest runs a real PostgreSQL that tests can start, stop, pause and kill. Only tests import it.
 //
-// It refuses to run as root, as PostgreSQL does: then it runs as the user postgres, or nobody.
+// PostgreSQL does not run as root, so under root it runs as the user postgres or nobody.
 package pgtest
 
 import (

@@ -196,7 +196,7 @@ func TestInvariant1TokenIsOneShot(t *testing.T) {
 	if _, err := i.Issue(t.Context(), token); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := i.Issue(t.Context(), token); err == nil || !strings.Contains(err.Error(), "used before") {
+	if _, err := i.Issue(t.Context(), token); err == nil || !strings.Contains(err.Error(), "already used") {
 		t.Errorf("the token was redeemed twice: %v", err)
 	}
 }

@@ -37,7 +37,7 @@ func TestInvariant1DraftIsOneShot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := d.Prepare(); err == nil || !strings.Contains(err.Error(), "used before") {
+	if _, err := d.Prepare(); err == nil || !strings.Contains(err.Error(), "already used") {
 		t.Errorf("a second token for one draft: %v", err)
 	}
 	if _, err := i.IssueCRL(t.Context(), token); err == nil || !strings.Contains(err.Error(), "for a certificate") {

@@ -154,7 +154,7 @@ func TestOtherFilesAreLeftAlone(t *testing.T) {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if l, err := Open(path); err == nil || !strings.Contains(err.Error(), "something else than an audit log") {
+		if l, err := Open(path); err == nil || !strings.Contains(err.Error(), "is not an audit log") {
 			t.Errorf("%q: %v", content, err)
 			if err == nil {
 				l.Close()
@@ -222,7 +222,7 @@ func TestErrDoesNotWaitForAHangingDisk(t *testing.T) {
 			t.Errorf("after %s: %v", hangs, err)
 		}
 		time.Sleep(time.Second)
-		if err := l.Err(); err == nil || !strings.Contains(err.Error(), "has not answered") {
+		if err := l.Err(); err == nil || !strings.Contains(err.Error(), "has not responded") {
 			t.Errorf("a commit that hangs gave %v", err)
 		}
 	})
@@ -248,7 +248,7 @@ func TestBoundOfWhatWaits(t *testing.T) {
 	n := 0
 	for ; n < 100; n++ {
 		if err := l.Note(Record{Event: Denied, Detail: detail}); err != nil {
-			if !strings.Contains(err.Error(), "bytes wait for the disk already") {
+			if !strings.Contains(err.Error(), "write queue is full") {
 				t.Error(err)
 			}
 			break

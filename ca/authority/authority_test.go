@@ -113,8 +113,8 @@ func TestD9DocumentIsAuthenticated(t *testing.T) {
 		version uint64
 		want    string
 	}{
-		"a changed byte":          {changed, version, "changed since"},
-		"an old version put back": {string(data), version + 1, "put there from elsewhere"},
+		"a changed byte":          {changed, version, "was modified"},
+		"an old version put back": {string(data), version + 1, "copied from elsewhere"},
 		"cut off":                 {string(data[:len(data)/2]), version, "authority document"},
 		"a field too many":        {`{"document":{},"mac":"","x":1}`, version, "unknown field"},
 	} {
@@ -212,7 +212,7 @@ func TestIssuerThatFailsItsCheckIsNotStored(t *testing.T) {
 	}
 	k.config.Profiles = []*ca.Profile{bad} // too long in this domain
 	k.held = k.newIssuers()
-	if err := k.renew(t.Context()); err == nil || !strings.Contains(err.Error(), "is not used") {
+	if err := k.renew(t.Context()); err == nil || !strings.Contains(err.Error(), " rejected: ") {
 		t.Errorf("got %v", err)
 	}
 	if again := open(t, c); again.Document().Version != 2 || again.issuer.Load().SKI() != before.SKI() {

@@ -292,7 +292,7 @@ func TestOfflineRoot(t *testing.T) {
 			if _, err := Open(t.Context(), c); !errors.Is(err, ErrOffline) || !strings.Contains(err.Error(), "has no active issuer") {
 				t.Errorf("opening without an issuer: %v", err)
 			}
-			if err := Import(t.Context(), c, "test", []*x509.Certificate{cert}); err == nil || !strings.Contains(err.Error(), "no issuer was requested") {
+			if err := Import(t.Context(), c, "test", []*x509.Certificate{cert}); err == nil || !strings.Contains(err.Error(), "no issuer request is pending") {
 				t.Errorf("importing without a request: %v", err)
 			}
 			first, err := Request(t.Context(), c, "test", false)
@@ -411,7 +411,7 @@ func TestRootsThatInitRefuses(t *testing.T) {
 		t.Errorf("a repeated root should be adopted once: %v", err)
 	}
 	c.Roots, c.Plugged = []*x509.Certificate{cert}, &Plugged{}
-	if _, err := Init(t.Context(), c, "test"); err == nil || !strings.Contains(err.Error(), "brings its roots along") {
+	if _, err := Init(t.Context(), c, "test"); err == nil || !strings.Contains(err.Error(), "supplies its own roots") {
 		t.Errorf("beside a plugged-in issuer: %v", err)
 	}
 }
@@ -443,7 +443,7 @@ func TestOfflineIssuerPastHalfOfItsLifeIsLogged(t *testing.T) {
 	for i := range 90 { // minutes
 		k.reconcileIssuer(t.Context(), start.Add(time.Duration(i)*time.Minute))
 	}
-	if n := strings.Count(log.String(), "issuer is past half of its life"); n != 2 || !strings.Contains(log.String(), "authority csr") || strings.Contains(log.String(), "ERROR") {
+	if n := strings.Count(log.String(), "issuer is past half of its lifetime"); n != 2 || !strings.Contains(log.String(), "authority csr") || strings.Contains(log.String(), "ERROR") {
 		t.Errorf("logged %d times in 90 minutes: %s", n, log.String())
 	}
 }

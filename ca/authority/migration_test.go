@@ -165,7 +165,7 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 	for _, id := range []trust.ID{web, moved, web.WithDomain(to), moved.WithDomain(to)} {
 		denied(id, "")
 	}
-	denied(parseID(t, "spiffe://stranger.example/ns/moved/sa/web"), "ask for "+moved.WithDomain(to).String())
+	denied(parseID(t, "spiffe://stranger.example/ns/moved/sa/web"), "request "+moved.WithDomain(to).String())
 	if all, err := k.CRLSigners(t.Context()); err != nil || len(all) != 2 || all[0].Issuer == nil || all[1].Issuer == nil {
 		t.Errorf("CRLs: %+v, %v", all, err)
 	}
@@ -184,7 +184,7 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 	})
 	check(web, to)
 	check(moved, to)
-	denied(web, "ask for "+web.WithDomain(to).String())
+	denied(web, "request "+web.WithDomain(to).String())
 	if i, err := k.Issuer(); err != nil || i.Domain() != to || i.Bundle().Domain() != from || k.Present() != from || k.SecondKey() != "" {
 		t.Errorf("%v, %v", i, err)
 	}
@@ -199,7 +199,7 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 		s.EndRotation("done", time.Now())
 	})
 	check(web, to)
-	denied(web, "not issued any more, or not yet; ask for "+web.WithDomain(to).String())
+	denied(web, "no longer issued, or not yet; request "+web.WithDomain(to).String())
 	if b := k.issuer.Load().Bundle(); b.Domain() != to || len(b.Roots()) != 1 || len(b.Kin()) != 1 || len(b.Kin()[0].Roots()) != 0 || k.Present() != to {
 		t.Errorf("in the end the bundle is of %s, with %d roots and kin %v", b.Domain(), len(b.Roots()), b.Kin())
 	}
@@ -360,10 +360,10 @@ func TestWhatCannotMigrate(t *testing.T) {
 	}{
 		"plugged in":   {doc, "mesh.example", "/certs", false, []string{"plugged in from /certs", "another authority"}},
 		"a parent":     {doc, "mesh.example", "", true, []string{"`parent`", "another authority"}},
-		"offline":      {offline, "mesh.example", "", false, []string{"kept elsewhere", "another authority"}},
+		"offline":      {offline, "mesh.example", "", false, []string{"held externally", "another authority"}},
 		"servers":      {over, "mesh.example", "", false, []string{"spiffe://cluster.local/ns/chancery/sa/east until", "`issuers`"}},
 		"one label":    {doc, "new-td", "", false, nil},
-		"a dot":        {doc, "mesh.", "", false, []string{"no certificate could be issued in trust domain mesh.,", "like prod or mesh.example"}},
+		"a dot":        {doc, "mesh.", "", false, []string{"cannot issue certificates in trust domain mesh.:", "like prod or mesh.example"}},
 		"servers gone": {ended, "mesh.example", "", false, nil},
 	} {
 		err := CheckMigratable(tc.doc, c.Domain, parse(t, tc.to), tc.plugged, tc.parented, now)

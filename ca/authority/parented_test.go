@@ -43,7 +43,7 @@ func TestParentedOpensWithoutAnIssuer(t *testing.T) {
 		if _, err := open(t, c).Issuer(); err == nil {
 			t.Error("an issuer that has ended is in use")
 		}
-		if _, err := Open(t.Context(), without); err == nil || !strings.Contains(err.Error(), "kept elsewhere") {
+		if _, err := Open(t.Context(), without); err == nil || !strings.Contains(err.Error(), "held externally") {
 			t.Errorf("without a parent, and with an issuer that has ended: %v", err)
 		}
 	})

@@ -226,7 +226,7 @@ func TestActivatedTwice(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if err := b.activate(t.Context(), b.Change, "ab"); err == nil || !strings.Contains(err.Error(), "is not prepared any more") {
+	if err := b.activate(t.Context(), b.Change, "ab"); err == nil || !strings.Contains(err.Error(), "is no longer prepared") {
 		t.Errorf("one that nobody knows: %v", err)
 	}
 	if b.issuer.Load().SKI() != id || b.Document().Version != a.Document().Version {
@@ -247,7 +247,7 @@ func TestRequestsAtTheSameTime(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := a.Request(t.Context(), "test", false); err == nil || !strings.Contains(err.Error(), "at the same time; ask again") {
+	if _, err := a.Request(t.Context(), "test", false); err == nil || !strings.Contains(err.Error(), "concurrently; try again") {
 		t.Errorf("got %v", err)
 	}
 	if again, err := a.Request(t.Context(), "test", false); err != nil || len(again) == 0 {
@@ -257,7 +257,7 @@ func TestRequestsAtTheSameTime(t *testing.T) {
 	if err := a.Import(t.Context(), "test", chain); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.Import(t.Context(), "test", chain); err == nil || !strings.Contains(err.Error(), "at the same time") {
+	if err := b.Import(t.Context(), "test", chain); err == nil || !strings.Contains(err.Error(), "concurrently") {
 		t.Errorf("imported twice: %v", err)
 	}
 	issue(t, b) // by the conflict it learned of the issuer
@@ -587,7 +587,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	// One that starts with the former files is not ready, and does not make the other go back.
 	plugged(t, cs[1].Plugged.Dir, made, made.Root)
 	old := open(t, cs[1])
-	if _, err := old.Issuer(); err == nil || !strings.Contains(err.Error(), "names issuer "+second) || !strings.Contains(err.Error(), "they have issuer "+first) {
+	if _, err := old.Issuer(); err == nil || !strings.Contains(err.Error(), "names issuer "+second) || !strings.Contains(err.Error(), "they contain issuer "+first) {
 		t.Errorf("with the former files: %v", err)
 	}
 	time.Sleep(time.Millisecond)
@@ -648,7 +648,7 @@ func TestD4ImportWaitsForReplicas(t *testing.T) {
 				}
 				return
 			}
-			if !errors.Is(err, lacks) || !strings.Contains(err.Error(), "is prepared; it signs once") || a.issuer.Load().SKI() != first {
+			if !errors.Is(err, lacks) || !strings.Contains(err.Error(), "is prepared; it starts signing once") || a.issuer.Load().SKI() != first {
 				t.Errorf("it is used, or nobody is told that it waits: %v", err)
 			}
 			if err := a.ImportByDriver(t.Context(), "test", ask()); err != nil || a.issuer.Load().SKI() != first {
@@ -878,7 +878,7 @@ func interleave(t *testing.T, rng *rand.Rand) {
 			case 7:
 				if next := k.Document().Prepared(c.Domain); next != nil {
 					err := k.activate(t.Context(), k.Drive, next.ID)
-					if err != nil && !errors.Is(err, replica.ErrNotDriver) && !strings.Contains(err.Error(), "is not prepared any more") {
+					if err != nil && !errors.Is(err, replica.ErrNotDriver) && !strings.Contains(err.Error(), "is no longer prepared") {
 						t.Error(err)
 					}
 				}

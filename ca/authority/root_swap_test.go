@@ -96,9 +96,9 @@ func TestD7Judge(t *testing.T) {
 		"added during another":           {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one, two, three), bad: "rotation r is under way"},
 		"left out during one by command": {doc: asked, set: set(one, one), bad: "by more than one step"},
 
-		"behind":                          {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one), hint: "add it there, too"},
+		"behind":                          {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one), hint: "add it there too"},
 		"taken back":                      {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one), seen: saw(set(one, one, two), set(one, one), now), want: SwapBack},
-		"taken back before it began":      {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one), seen: saw(set(one, one, two), set(one, one), now.Add(-2*time.Hour)), hint: "add it there, too"},
+		"taken back before it began":      {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one), seen: saw(set(one, one, two), set(one, one), now.Add(-2*time.Hour)), hint: "add it there too"},
 		"waiting":                         {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one, two)},
 		"the new issuer":                  {doc: doc(list(one, two), document.PhaseDistribute), set: set(two, one, two), want: SwapNext},
 		"the old root left, too early":    {doc: doc(list(one, two), document.PhaseDistribute), set: set(two, two), bad: "too early"},
@@ -109,7 +109,7 @@ func TestD7Judge(t *testing.T) {
 		"the third step":                  {doc: doc(list(one, two), document.PhaseReissue), set: set(two, two), want: SwapRemove},
 		"the third step with the old key": {doc: doc(list(one, two), document.PhaseReissue), set: set(one, two), bad: "too early"},
 		"the new root left":               {doc: doc(list(one, two), document.PhaseReissue), set: set(two, one), bad: "by more than one step"},
-		"retiring, still in the file":     {doc: doc(list(two), document.PhaseRetire), set: set(two, one, two), hint: "has left the bundle"},
+		"retiring, still in the file":     {doc: doc(list(two), document.PhaseRetire), set: set(two, one, two), hint: "was removed from the bundle"},
 		"retired, still in the file":      {doc: doc(list(two), "", ended("done", one, two)), set: set(two, one, two), hint: "with rotation p"},
 		"aborted, still in the file":      {doc: doc(list(one), "", ended("aborted", one, two)), set: set(one, one, two), hint: "was aborted"},
 		"aborted, and added again":        {doc: doc(list(one), "", ended("aborted", one, two)), set: set(one, one, two), seen: saw(set(one, one), set(one, one, two), now), want: SwapAdd},
@@ -159,7 +159,7 @@ func TestD7RootWithTheSameKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := CheckSwap(d, td, &files.Set{Chain: []*x509.Certificate{one.Issuer}, Roots: []*x509.Certificate{one.Root, again.Cert}}, SwapHistory{}, "/files", time.Now())
-	if err == nil || !strings.Contains(err.Error(), "needs a key of its own") {
+	if err == nil || !strings.Contains(err.Error(), "needs its own key") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -73,7 +73,7 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 
 		time.Sleep(time.Until(last) - time.Minute + time.Second)
 		_, err := k.Issuer()
-		if !errors.Is(err, ca.ErrNotReady) || !strings.Contains(err.Error(), "has not confirmed since") {
+		if !errors.Is(err, ca.ErrNotReady) || !strings.Contains(err.Error(), "has not confirmed this server's authority document since") {
 			t.Errorf("with less than a minute left: %v", err)
 		}
 		time.Sleep(24 * time.Hour) // as a process that was stopped and goes on
@@ -337,7 +337,7 @@ func TestImportWaitsForARotation(t *testing.T) {
 	}
 	rotating(t, k, KindIssuer)
 	version := k.Document().Version + 1 // of the request
-	if err := bring(); err == nil || !strings.Contains(err.Error(), "rotation 0123456789abcdef is under way, in phase prepare") || k.Document().Version != version {
+	if err := bring(); err == nil || !strings.Contains(err.Error(), "rotation 0123456789abcdef is in progress (phase prepare)") || k.Document().Version != version {
 		t.Errorf("%v; version %d, want %d", err, k.Document().Version, version)
 	}
 	for kind, want := range map[document.AuthorityKind]string{KindRoot: "chancery ceremony", KindIssuer: "chancery authority csr"} {

@@ -303,7 +303,7 @@ func TestD2NotesOutliveTheirReplica(t *testing.T) {
 		for _, c := range []struct {
 			what, trouble string
 			data          []byte
-		}{{"put back", "older", old}, {"spoilt", "changed", append([]byte{1}, good...)}, {"another's", "changed", must(y.shop.SQLite.Notes(y.ctx))["b"]}, {"good again", "", good}} {
+		}{{"put back", "older", old}, {"spoilt", "modified", append([]byte{1}, good...)}, {"another's", "modified", must(y.shop.SQLite.Notes(y.ctx))["b"]}, {"good again", "", good}} {
 			if err := y.shop.SQLite.PutNote(y.ctx, "a", c.data); err != nil {
 				t.Fatal(err)
 			}
@@ -312,7 +312,7 @@ func TestD2NotesOutliveTheirReplica(t *testing.T) {
 		if err := y.shop.DropNote(y.ctx, "a"); err != nil {
 			t.Fatal(err)
 		}
-		knows("taken away", "gone")
+		knows("taken away", "missing")
 		again := y.open("a") // the next run of the same replica
 		again.Own(func(n *Note) { n.Resolved = 4 })
 		stop = y.run(again)

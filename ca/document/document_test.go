@@ -70,11 +70,11 @@ func TestPredicates(t *testing.T) {
 		{Predicate{Cluster: "east", Node: "n"}, ""}, {Predicate{Cluster: "east", Node: "n", IssuedBefore: &now}, ""},
 		{Predicate{}, "exactly one"}, {Predicate{Serial: "01", SPIFFEID: web}, "exactly one"}, {Predicate{SPIFFEID: web, Cluster: "e", Node: "n"}, "exactly one"},
 		{Predicate{Serial: "01", IssuedBefore: &now}, "exactly one"},
-		{Predicate{Serial: "AB"}, "lower case"}, {Predicate{Serial: "1"}, "hex"}, {Predicate{Serial: "00ab"}, "without zeros"},
+		{Predicate{Serial: "AB"}, "lowercase"}, {Predicate{Serial: "1"}, "hex"}, {Predicate{Serial: "00ab"}, "without leading zeros"},
 		{Predicate{Serial: strings.Repeat("11", 21)}, "1 to 20 bytes"}, {Predicate{Serial: "xx"}, "hex"},
-		{Predicate{Serial: "7" + strings.Repeat("f", 39)}, ""}, {Predicate{Serial: "8" + strings.Repeat("0", 39)}, "can be no certificate's"},
+		{Predicate{Serial: "7" + strings.Repeat("f", 39)}, ""}, {Predicate{Serial: "8" + strings.Repeat("0", 39)}, "a 20-byte serial starts with"},
 		{Predicate{SPIFFEID: "spiffe://other/ns/foo/sa/web"}, "trust domain cluster.local"},
-		{Predicate{SPIFFEID: "spiffe://cluster.local/chancery/server"}, "not a workload's"}, {Predicate{SPIFFEID: "web"}, "spiffe"},
+		{Predicate{SPIFFEID: "spiffe://cluster.local/chancery/server"}, "not a workload identity"}, {Predicate{SPIFFEID: "web"}, "spiffe"},
 		{Predicate{IssuedBefore: &later}, "future"}, {Predicate{Node: "n"}, "cluster"}, {Predicate{Cluster: "e", Node: strings.Repeat("n", 254)}, "253"},
 	} {
 		err := tc.p.Check([]trust.Domain{td}, now)
@@ -102,7 +102,7 @@ func TestRevocationsAreBoundedAndForgotten(t *testing.T) {
 	if again, err := d.Revoke(td, Revocation{Predicate: Predicate{SPIFFEID: web}, Time: now.Add(time.Second), Actor: "b"}); err != nil || again != first {
 		t.Errorf("twice: %+v, %v", again, err)
 	}
-	if _, err := d.Revoke(td, Revocation{Predicate: Predicate{Serial: "ff"}, Time: now, Actor: "a"}); err == nil || !strings.Contains(err.Error(), "no more fit") {
+	if _, err := d.Revoke(td, Revocation{Predicate: Predicate{Serial: "ff"}, Time: now, Actor: "a"}); err == nil || !strings.Contains(err.Error(), "revocations is reached") {
 		t.Errorf("one too many: %v", err)
 	}
 	id := must(trust.ParseID(web))

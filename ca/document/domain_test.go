@@ -16,7 +16,7 @@ func TestOtherTrustDomainIsNamed(t *testing.T) {
 	d := New()
 	d.Domains = map[string]*DomainState{td.String(): {}}
 	for _, kind := range []AuthorityKind{KindRoot, KindIssuer} {
-		if _, err := d.Active(other, kind); err == nil || !strings.Contains(err.Error(), "nothing for trust domain other.local; it has [cluster.local]") {
+		if _, err := d.Active(other, kind); err == nil || !strings.Contains(err.Error(), "no entry for trust domain other.local; it has [cluster.local]") {
 			t.Errorf("%s: %v", kind, err)
 		}
 	}

@@ -31,7 +31,7 @@ func TestD6RestoringForgetsNoTaint(t *testing.T) {
 	}
 	n := must(old.ReissueBy(now.Version, Import{Actor: "Alice"}))
 	kept := KeepExport(n, now)
-	if want := []string{"that root r1 is tainted since 2026-11-30T12:00:00Z: rotate it", "that issuer i1 is tainted since 2026-11-30T12:00:00Z: rotate it",
+	if want := []string{"the taint of root r1, set at 2026-11-30T12:00:00Z: rotate it", "the taint of issuer i1, set at 2026-11-30T12:00:00Z: rotate it",
 		"the bundle key " + trust.KeyFingerprint(s.BundleKey.Public)}; !slices.Equal(kept, want) {
 		t.Errorf("kept %q", kept)
 	}

@@ -49,7 +49,7 @@ func TestExportComesBack(t *testing.T) {
 	if err := got.CheckDomain(doc, must(trust.ParseDomain("cluster.local"))); err != nil {
 		t.Error(err)
 	}
-	if err := got.CheckDomain(doc, must(trust.ParseDomain("other.example"))); err == nil || !strings.Contains(err.Error(), "it is of trust domain cluster.local, and the config is of other.example") {
+	if err := got.CheckDomain(doc, must(trust.ParseDomain("other.example"))); err == nil || !strings.Contains(err.Error(), "it belongs to trust domain cluster.local, but the config is for other.example") {
 		t.Error(err)
 	}
 	if _, _, err := MakeExport(data, 6, s, "ca-1", ExportFromStore, now); err == nil {
@@ -77,27 +77,27 @@ func TestD9ExportIsAuthenticated(t *testing.T) {
 		data []byte
 		want string
 	}{
-		"nothing":              {nil, "it is no export: EOF"},
-		"another file":         {[]byte("trustDomain: a.b\n"), "it is no export"},
-		"cut off":              {text[:len(text)/2], "it is no export: unexpected EOF"},
+		"nothing":              {nil, "not a state export: EOF"},
+		"another file":         {[]byte("trustDomain: a.b\n"), "not a state export"},
+		"cut off":              {text[:len(text)/2], "not a state export: unexpected EOF"},
 		"twice":                {append(slices.Clone(text), text...), "more than one"},
 		"a brace too many":     {append(slices.Clone(text), "}\n"...), "more than one"},
 		"a bracket after it":   {append(slices.Clone(text), ']'), "more than one"},
 		"another kind":         {replace(`"kind": "chancery`, `"kind": "something`), "its kind is"},
-		"another replica":      {replace(`"ca-1"`, `"ca-2"`), "it was changed"},
-		"another version":      {replace(`"version": 5`, `"version": 6`), "it was changed"},
-		"another trust domain": {replace(`cluster.local`, `evil.local`), "it was changed"},
+		"another replica":      {replace(`"ca-1"`, `"ca-2"`), "it was modified"},
+		"another version":      {replace(`"version": 5`, `"version": 6`), "it was modified"},
+		"another trust domain": {replace(`cluster.local`, `evil.local`), "it was modified"},
 		"another field":        {replace(`"export": {`, `"more": 1, "export": {`), "unknown field"},
-		"a newer format":       {enclose(`{"kind":"chancery state export","format":2,"more":1}`), "format 2; this binary knows up to 1: use a newer one"},
+		"a newer format":       {enclose(`{"kind":"chancery state export","format":2,"more":1}`), "format 2; this binary supports up to 1: use a newer one"},
 		"an unknown field":     {enclose(`{"kind":"chancery state export","format":1,"more":1}`), "unknown field"},
-		"no document":          {enclose(`{"kind":"chancery state export","format":1}`), "the document in it"},
-		"too much":             {make([]byte, MaxExportSize+1), "more than"},
+		"no document":          {enclose(`{"kind":"chancery state export","format":1}`), "the exported document"},
+		"too much":             {make([]byte, MaxExportSize+1), "larger than"},
 	} {
 		if _, _, err := OpenExport(c.data, s); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v; want %q", name, err, c.want)
 		}
 	}
-	if _, _, err := OpenExport(text, sealer(t)); err == nil || !strings.Contains(err.Error(), "was made with the sealing key of ID") || !strings.Contains(err.Error(), "state.sealingKey") {
+	if _, _, err := OpenExport(text, sealer(t)); err == nil || !strings.Contains(err.Error(), "was created with sealing key ID") || !strings.Contains(err.Error(), "state.sealingKey") {
 		t.Errorf("with another sealing key: %v", err)
 	}
 	for i := 0; i < len(text); i += 7 {

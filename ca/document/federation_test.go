@@ -192,7 +192,7 @@ func TestBounds(t *testing.T) {
 	of := func(name string, n uint64, roots []*x509.Certificate) *spiffebundle.Bundle {
 		return &spiffebundle.Bundle{Domain: foreignDomain(t, name), Roots: roots, Sequence: n, HasSequence: true}
 	}
-	if _, _, err := StoreFederated(nil, of("b.example", 1, append(big, big[0], root(t, 5000), root(t, 5000), root(t, 5000), root(t, 5000), root(t, 5000), root(t, 5000))), "x", false, now); err == nil || !strings.Contains(err.Error(), "at most 262144 are kept of one trust domain") {
+	if _, _, err := StoreFederated(nil, of("b.example", 1, append(big, big[0], root(t, 5000), root(t, 5000), root(t, 5000), root(t, 5000), root(t, 5000), root(t, 5000))), "x", false, now); err == nil || !strings.Contains(err.Error(), "the limit is 262144 per trust domain") {
 		t.Errorf("one large bundle: %v", err)
 	}
 	var all FederatedDomains
@@ -202,7 +202,7 @@ func TestBounds(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, _, err := StoreFederated(all, of("e.example", 1, big), "x", false, now); err == nil || !strings.Contains(err.Error(), "at most 1048576 are kept") {
+	if _, _, err := StoreFederated(all, of("e.example", 1, big), "x", false, now); err == nil || !strings.Contains(err.Error(), "the limit is 1048576") {
 		t.Errorf("a fifth large bundle: %v", err)
 	}
 	all, changed, err := StoreFederated(all, of("d0.example", 2, big[1:]), "x", false, now)
@@ -215,7 +215,7 @@ func TestBounds(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, _, err := StoreFederated(all, of("e.example", 1, nil), "x", false, now); err == nil || !strings.Contains(err.Error(), "at most 100 are kept") {
+	if _, _, err := StoreFederated(all, of("e.example", 1, nil), "x", false, now); err == nil || !strings.Contains(err.Error(), "the limit is 100") {
 		t.Errorf("one domain too many: %v", err)
 	}
 	if _, _, err := StoreFederated(all, of("d0.example", 2, nil), "x", false, now); err != nil {

@@ -234,23 +234,23 @@ func TestOddLinesAreRefused(t *testing.T) {
 	sealer := must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
 	base, _ := migrating(t, PhaseIssue)
 	for want, change := range map[string]func(d *Document, s *DomainState){
-		"Upper":                     func(_ *Document, s *DomainState) { s.Domain = "Upper" },
-		"at most 16":                func(_ *Document, s *DomainState) { s.Former = many(MaxFormerDomains + 1) },
-		"occurs twice":              func(_ *Document, s *DomainState) { s.Former = []string{"a", "a"} },
-		"only a migration":          func(_ *Document, s *DomainState) { s.Rotation.Migration = nil },
-		"a root of its own":         func(_ *Document, s *DomainState) { s.Rotation.Kind = KindIssuer },
-		"to itself":                 func(_ *Document, s *DomainState) { s.Rotation.Migration.From = "new.example" },
-		"0 to 100":                  func(_ *Document, s *DomainState) { s.Rotation.Migration.Share = 101 },
-		"257 namespaces":            func(_ *Document, s *DomainState) { s.Rotation.Migration.Namespaces = many(MaxMigrationNamespaces + 1) },
-		"twice":                     func(_ *Document, s *DomainState) { s.Rotation.Migration.Namespaces = []string{"a", "a"} },
-		`namespace "a/b"`:           func(_ *Document, s *DomainState) { s.Rotation.Migration.Namespaces = []string{"a/b"} },
-		"none of this line's":       func(_ *Document, s *DomainState) { s.Authorities[0].Domain = "stranger.example" },
-		"of two authorities":        func(d *Document, _ *DomainState) { d.Domains["new.example"] = &DomainState{} },
-		"both foreign and of":       func(d *Document, _ *DomainState) { d.Foreign = map[string]*FederatedDomain{"new.example": {}} },
-		"null for foreign":          func(d *Document, _ *DomainState) { d.Foreign = map[string]*FederatedDomain{"partner": nil} },
-		"foreign trust domain":      func(d *Document, _ *DomainState) { d.Foreign = map[string]*FederatedDomain{"Partner": {}} },
-		"129 foreign trust domains": func(d *Document, _ *DomainState) { d.Foreign = strangers(MaxForeign + 1) },
-		"the migration's trust domain": func(_ *Document, s *DomainState) {
+		"Upper":                                  func(_ *Document, s *DomainState) { s.Domain = "Upper" },
+		"at most 16":                             func(_ *Document, s *DomainState) { s.Former = many(MaxFormerDomains + 1) },
+		"occurs twice":                           func(_ *Document, s *DomainState) { s.Former = []string{"a", "a"} },
+		"only a migration":                       func(_ *Document, s *DomainState) { s.Rotation.Migration = nil },
+		"needs its own root":                     func(_ *Document, s *DomainState) { s.Rotation.Kind = KindIssuer },
+		"to itself":                              func(_ *Document, s *DomainState) { s.Rotation.Migration.From = "new.example" },
+		"0 to 100":                               func(_ *Document, s *DomainState) { s.Rotation.Migration.Share = 101 },
+		"257 namespaces":                         func(_ *Document, s *DomainState) { s.Rotation.Migration.Namespaces = many(MaxMigrationNamespaces + 1) },
+		"twice":                                  func(_ *Document, s *DomainState) { s.Rotation.Migration.Namespaces = []string{"a", "a"} },
+		`namespace "a/b"`:                        func(_ *Document, s *DomainState) { s.Rotation.Migration.Namespaces = []string{"a/b"} },
+		"not one of this CA's trust domains":     func(_ *Document, s *DomainState) { s.Authorities[0].Domain = "stranger.example" },
+		"belongs to two authorities":             func(d *Document, _ *DomainState) { d.Domains["new.example"] = &DomainState{} },
+		"cannot both be federated and belong to": func(d *Document, _ *DomainState) { d.Foreign = map[string]*FederatedDomain{"new.example": {}} },
+		"null for federated":                     func(d *Document, _ *DomainState) { d.Foreign = map[string]*FederatedDomain{"partner": nil} },
+		"federated trust domain":                 func(d *Document, _ *DomainState) { d.Foreign = map[string]*FederatedDomain{"Partner": {}} },
+		"129 federated trust domains":            func(d *Document, _ *DomainState) { d.Foreign = strangers(MaxForeign + 1) },
+		"the migration's source trust domain": func(_ *Document, s *DomainState) {
 			s.Past = []PastRotation{{Rotation: Rotation{Migration: &Migration{}}}}
 		},
 	} {

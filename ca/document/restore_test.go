@@ -54,7 +54,7 @@ func TestD9RestoredIsAboveAllThatWasSeen(t *testing.T) {
 		actor string
 		want  string
 	}{
-		{1 << 62, "a", "no epoch after it"}, {1, "", "1 to 256"}, {1, strings.Repeat("a", 257), "1 to 256"},
+		{1 << 62, "a", "last possible epoch"}, {1, "", "1 to 256"}, {1, strings.Repeat("a", 257), "1 to 256"},
 	} {
 		if _, err := d.ReissueBy(c.seen, Import{Actor: c.actor}); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%d, %.5q: %v", c.seen, c.actor, err)

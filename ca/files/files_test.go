@@ -148,7 +148,7 @@ func TestWatcherAppliesNewContentAndKeepsTheLastGood(t *testing.T) {
 		step(0, "nothing changed")
 		write(t, dir, map[string]string{"ca-key.pem": "half"})
 		step(0, "half of a new set")
-		if n := strings.Count(logged.String(), "not used"); n != 1 {
+		if n := strings.Count(logged.String(), "files rejected"); n != 1 {
 			t.Errorf("the same trouble was reported %d times in three polls", n)
 		}
 		write(t, dir, cacerts(t, next))

@@ -26,10 +26,10 @@ func TestBoundsOfWrites(t *testing.T) {
 		r.Certificate = make([]byte, bytes)
 		return r
 	}
-	if err := l.Write([]audit.Record{big(50_000)}); err == nil || !strings.Contains(err.Error(), "at most 65535 fit") {
+	if err := l.Write([]audit.Record{big(50_000)}); err == nil || !strings.Contains(err.Error(), "the limit is 65535") {
 		t.Errorf("an entry that is too large: %v", err)
 	}
-	if err := l.Write(slices.Repeat([]audit.Record{big(45_000)}, 600)); err == nil || !strings.Contains(err.Error(), "at most 33554432 are taken") {
+	if err := l.Write(slices.Repeat([]audit.Record{big(45_000)}, 600)); err == nil || !strings.Contains(err.Error(), "exceeds the limit of 33554432") {
 		t.Errorf("a group that is too large: %v", err)
 	}
 	if l.Size() != 0 || l.Err() != nil {
@@ -40,7 +40,7 @@ func TestBoundsOfWrites(t *testing.T) {
 	for ; err == nil && n < 10; n++ {
 		err = l.Write(slices.Repeat([]audit.Record{big(45_000)}, 400))
 	}
-	if err == nil || !strings.Contains(err.Error(), "wait to get into the tree") || n != 4 {
+	if err == nil || !strings.Contains(err.Error(), "waiting to be added to the tree") || n != 4 {
 		t.Errorf("group %d of 24 MB: %v", n, err)
 	}
 	if err := l.Sequence(); err != nil {
@@ -82,7 +82,7 @@ func TestBoundsOfFiles(t *testing.T) {
 		if err == nil && len(report.Findings) == 0 {
 			t.Errorf("verify finds nothing wrong with %s", name)
 		}
-		if err == nil && strings.Contains(name, "entries") && !strings.Contains(report.Findings[0].Problem, "at most 16777472 are read") && !strings.Contains(fmt.Sprint(report.Findings), "are read") {
+		if err == nil && strings.Contains(name, "entries") && !strings.Contains(report.Findings[0].Problem, "the limit is 16777472") && !strings.Contains(fmt.Sprint(report.Findings), "the limit is") {
 			t.Errorf("%s: %v", name, report.Findings)
 		}
 	}
@@ -90,7 +90,7 @@ func TestBoundsOfFiles(t *testing.T) {
 
 // TestBoundsOfReports: a proof and a report have ends.
 func TestBoundsOfReports(t *testing.T) {
-	if _, err := verify.DecodeProof(make([]byte, 1<<20+1)); err == nil || !strings.Contains(err.Error(), "at most 1048576 are read") {
+	if _, err := verify.DecodeProof(make([]byte, 1<<20+1)); err == nil || !strings.Contains(err.Error(), "the limit is 1048576") {
 		t.Errorf("got %v", err)
 	}
 	c := create(t)

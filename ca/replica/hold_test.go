@@ -258,7 +258,7 @@ func TestWriteThatFailedAndHappened(t *testing.T) {
 		t.Errorf("what happened, before several changes of another: %v, %d", err, number())
 	}
 	f.set(func() { f.after, f.load = nil, lost })
-	if err := a.Change(t.Context(), count); !errors.Is(err, lost) || !strings.Contains(err.Error(), "whether it happened is not known") || errors.Is(err, store.ErrConflict) {
+	if err := a.Change(t.Context(), count); !errors.Is(err, lost) || !strings.Contains(err.Error(), "the outcome of the write is unknown") || errors.Is(err, store.ErrConflict) {
 		t.Errorf("what nobody knows: %v", err)
 	}
 	f.set(func() { f.replace, f.load = nil, nil })

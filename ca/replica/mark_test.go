@@ -62,11 +62,11 @@ func TestD9OlderDocumentIsRefused(t *testing.T) {
 		want    string
 	}{
 		"an older version":           {old, oldVersion, "has version 2"},
-		"another of this version":    {forkedData, forked.Version, "another version 3"},
-		"one that does not follow":   {longerData, longer.Version, "does not follow"},
-		"one of another line":        {must(muchLonger.Encode(w.sealer)), muchLonger.Version, "does not follow"},
+		"another of this version":    {forkedData, forked.Version, "a different version 3"},
+		"one that does not follow":   {longerData, longer.Version, "from a different history"},
+		"one of another line":        {must(muchLonger.Encode(w.sealer)), muchLonger.Version, "from a different history"},
 		"an older one and sealed":    {must(must(document.Decode(old, oldVersion, w.sealer)).Encode(w.sealer)), oldVersion, "has version 2"},
-		"one that was tampered with": {[]byte(strings.Replace(string(forkedData), `"by":"b"`, `"by":"c"`, 1)), forked.Version, "changed since"},
+		"one that was tampered with": {[]byte(strings.Replace(string(forkedData), `"by":"b"`, `"by":"c"`, 1)), forked.Version, "was modified"},
 	} {
 		st.to(c.data, c.version)
 		h.Follow(t.Context())
@@ -210,16 +210,16 @@ func TestD9DamagedMark(t *testing.T) {
 		write func() error
 		want  string
 	}{
-		"empty": {func() error { return os.WriteFile(c.Mark, nil, 0o600) }, "it is damaged"},
-		"torn":  {func() error { return os.WriteFile(c.Mark, good[:len(good)/2], 0o600) }, "it is damaged"},
-		"zeros": {func() error { return os.WriteFile(c.Mark, make([]byte, len(good)), 0o600) }, "it is damaged"},
+		"empty": {func() error { return os.WriteFile(c.Mark, nil, 0o600) }, "it is corrupt"},
+		"torn":  {func() error { return os.WriteFile(c.Mark, good[:len(good)/2], 0o600) }, "it is corrupt"},
+		"zeros": {func() error { return os.WriteFile(c.Mark, make([]byte, len(good)), 0o600) }, "it is corrupt"},
 		"a lower version": {func() error {
 			return os.WriteFile(c.Mark, []byte(strings.Replace(string(good), `"version":2`, `"version":1`, 1)), 0o600)
-		}, "was changed since"},
+		}, "was modified"},
 		"another sealing key": {func() error { return WriteMark(c.Mark, td, other, Mark{1, "ab"}) }, "not written with this sealing key"},
 		"another trust domain": {func() error {
 			return WriteMark(c.Mark, must(trust.ParseDomain("other.example")), w.sealer, Mark{1, "ab"})
-		}, "it is of trust domain"},
+		}, "it belongs to trust domain"},
 		"one more":               {func() error { return os.WriteFile(c.Mark, append(good[:len(good):len(good)], good...), 0o600) }, "more than one JSON value"},
 		"a field of tomorrow":    {func() error { return os.WriteFile(c.Mark, []byte(`{"format":1,"more":1}`), 0o600) }, "unknown field"},
 		"a format of tomorrow":   {func() error { return os.WriteFile(c.Mark, []byte(`{"format":2}`), 0o600) }, "use a newer one"},
@@ -485,7 +485,7 @@ func TestD4TaintStopsWhoLacksTheDocument(t *testing.T) {
 		if err := b.CheckMark(version, tainted, mac); err != nil {
 			t.Fatal(err)
 		}
-		want := fmt.Sprintf("version %d of the authority document says so, as an agent knows, and this server has version %d", tainted, oldVersion)
+		want := fmt.Sprintf("an agent reports a taint in version %d of the authority document, and this server has version %d", tainted, oldVersion)
 		for _, err := range []error{b.MaySign(), b.Err()} {
 			if !errors.Is(err, ErrTainted) || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v", err)

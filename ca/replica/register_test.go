@@ -65,12 +65,12 @@ func TestD13LostLogIsRefused(t *testing.T) {
 		want   string
 	}{
 		{w.config("a"), "set issuanceLog in the config"},
-		{w.logged("a", 30000002, "log b"), "put the folder of that one back"},
-		{w.logged("a", 30000002, "log a"), "put the folder of that one back"},
+		{w.logged("a", 30000002, "log b"), "restore that log's directory"},
+		{w.logged("a", 30000002, "log a"), "restore that log's directory"},
 		{w.logged("plain", 30000002, "log b"), "lists no issuance log yet"},
 		{w.logged("plain", 30000001, "log a"), "another replica is registered as plain"},
-		{w.logged("b", 30000001, "log b"), "serials would not tell them apart"},
-		{w.config("A_1"), "name of replica"},
+		{w.logged("b", 30000001, "log b"), "serials would be ambiguous"},
+		{w.config("A_1"), "replica name"},
 	} {
 		if _, err := Open(t.Context(), c.config); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s with %+v: %v", c.config.Name, c.config.Issuance, err)

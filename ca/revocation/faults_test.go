@@ -74,7 +74,7 @@ func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
 	defer w.manager.mu.Unlock()
 	w.manager.at.Number++ // as if each had to be signed anew
 	lists, off, late, err := w.manager.crls(t.Context(), signers, time.Now())
-	if err != nil || late == nil || !strings.Contains(late.Error(), first) || !strings.Contains(late.Error(), "its last CRL stands until") || len(off) > 0 || len(lists) != 2 {
+	if err != nil || late == nil || !strings.Contains(late.Error(), first) || !strings.Contains(late.Error(), "its last CRL stays in effect until") || len(off) > 0 || len(lists) != 2 {
 		t.Fatalf("%d CRLs, off %v, late %v, error %v", len(lists), off, late, err)
 	}
 	for _, der := range lists {
@@ -255,7 +255,7 @@ func TestCRLEntriesAreBounded(t *testing.T) {
 	}
 	r := authority.Revocation{Predicate: authority.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}
 	fill(time.Now().Add(time.Hour))
-	if _, err := w.manager.Revoke(t.Context(), r, true); err == nil || !strings.Contains(err.Error(), "at most 50000 fit") {
+	if _, err := w.manager.Revoke(t.Context(), r, true); err == nil || !strings.Contains(err.Error(), "the limit is 50000") {
 		t.Errorf("one more than fits: %v", err)
 	}
 	// Of two at the same time, each of which fits, the later is refused.

@@ -49,7 +49,7 @@ func TestD2WhatANoteSaidIsWaitedFor(t *testing.T) {
 	if have, _ := a.listed(); !slices.Equal(have, serials(a1)) {
 		t.Errorf("after %s it lists %v", missingCRLTimeout, have)
 	}
-	if missing := strings.Join(a.manager.State().MissingLogs, "; "); !strings.Contains(missing, "replica b cannot be reached from here, and the replica has left no note") {
+	if missing := strings.Join(a.manager.State().MissingLogs, "; "); !strings.Contains(missing, "replica b is not reachable from this server, and the replica has no status record") {
 		t.Errorf("it says %q", missing)
 	}
 	f.open("b")
@@ -172,14 +172,14 @@ func TestD13MoreThanFits(t *testing.T) {
 	}
 	f.run()
 	wait(t, "the full number", func() bool { have, _ := a.listed(); return len(have) == MaxEntries })
-	if _, err := a.revoke(authority.Predicate{SPIFFEID: db}); err == nil || !strings.Contains(err.Error(), "at most 50000 fit") {
+	if _, err := a.revoke(authority.Predicate{SPIFFEID: db}); err == nil || !strings.Contains(err.Error(), "the limit is 50000") {
 		t.Errorf("one more, knowingly: %v", err)
 	}
 	must(f.replicas["b"].keeper.Revoke(t.Context(), authority.Revocation{Predicate: authority.Predicate{SPIFFEID: db}, Time: time.Now(), Actor: "x"}))
 	for _, r := range f.replicas {
 		wait(t, r.name+" says so", func() bool {
 			missing := strings.Join(r.manager.State().MissingLogs, "; ")
-			return strings.Contains(missing, "1 revoked certificates, those revoked last, are on no CRL") && strings.Contains(missing, "replica c has 7 more revoked certificates than it can tell others")
+			return strings.Contains(missing, "the 1 most recently revoked certificates are not on any CRL") && strings.Contains(missing, "replica c has 7 more revoked certificates than fit in its status record")
 		})
 		if in, _ := r.manager.Set().Serial(a1.SerialNumber); !in {
 			t.Errorf("%s would renew it", r.name)

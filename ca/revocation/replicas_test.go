@@ -519,7 +519,7 @@ func TestD13AnyOrderEndsAlike(t *testing.T) {
 }
 
 // awaited: who has just started and lacks the note of another waits for it.
-func awaited(err error) bool { return strings.Contains(err.Error(), "has left no note") }
+func awaited(err error) bool { return strings.Contains(err.Error(), "has no status record") }
 
 // order is one run of TestD13AnyOrderEndsAlike.
 type order struct {

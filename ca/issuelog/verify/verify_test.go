@@ -219,15 +219,15 @@ func TestEntriesAreHeldToEachOther(t *testing.T) {
 	failed := pair(8)
 	failed[1].Event, failed[1].Certificate, failed[1].CertHash = audit.Failed, nil, ""
 	for want, records := range map[string][]audit.Record{
-		"no intent for it comes before": pair(1)[1:],
-		"has an intent already":         {pair(1)[0], pair(1)[1], pair(1)[0]},
-		"has a result already":          {pair(1)[0], pair(1)[1], pair(1)[1]},
-		"its certificate has serial":    swapped,
-		"its cert_sha256 is not":        lying,
-		"not the one of its intent":     other,
-		"another SPIFFE ID":             renamed,
-		"does not name":                 misnamed,
-		"":                              append(failed, pair(9)[0]), // signing failed, or is under way: nothing wrong
+		"no intent precedes it":          pair(1)[1:],
+		"already has an intent":          {pair(1)[0], pair(1)[1], pair(1)[0]},
+		"already has a result":           {pair(1)[0], pair(1)[1], pair(1)[1]},
+		"its certificate has serial":     swapped,
+		"its cert_sha256 does not match": lying,
+		"does not match its intent":      other,
+		"the SPIFFE ID or the hash":      renamed,
+		"does not name":                  misnamed,
+		"":                               append(failed, pair(9)[0]), // signing failed, or is under way: nothing wrong
 	} {
 		dir := build(t, append(issuelogtest.Pairs(100, 10), records...), "")
 		r := report(t, verify.Config{Dir: dir})

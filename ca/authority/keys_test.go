@@ -393,7 +393,7 @@ func TestRootsThatInitRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, roots := range map[string][]*x509.Certificate{
-		"not signed by itself": {issuer},
+		"not self-signed": {issuer},
 	} {
 		c.Roots = roots
 		if _, err := Init(t.Context(), c, "test"); err == nil || !strings.Contains(err.Error(), want) {

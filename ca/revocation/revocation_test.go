@@ -521,7 +521,7 @@ func TestD13OtherReplicasLogsAreNamed(t *testing.T) {
 	})
 	w.refresh()
 	got := strings.Join(w.manager.State().MissingLogs, "; ")
-	for _, want := range []string{"log cluster.local/chancery/log/20000000+aabbccdd+key of replica with log ID 20000000 cannot be reached", "log ID 20000001 has no issuance log"} {
+	for _, want := range []string{"log cluster.local/chancery/log/20000000+aabbccdd+key of replica with log ID 20000000 is not reachable", "log ID 20000001 has no issuance log"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("%q is not in %q", want, got)
 		}

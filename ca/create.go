@@ -120,8 +120,9 @@ func NewSelfIssuer(c SelfConfig) (*Issuer, error) {
 		return nil, err
 	}
 	return &Issuer{
-		domain: c.Domain, name: name, ski: ski, key: c.Key, algorithm: alg, notBefore: c.NotBefore, notAfter: c.NotAfter,
-		pathLen: -1, logID: c.LogID, log: c.Log,
+		domain: c.Domain, name: name, ski: ski, key: c.Key, algorithm: alg, notBefore: c.NotBefore,
+		notAfter: c.NotAfter,
+		pathLen:  -1, logID: c.LogID, log: c.Log,
 	}, nil
 }
 
@@ -135,7 +136,9 @@ func IssuerType(root KeyType) KeyType {
 }
 
 // NewIssuer makes an issuer under i, which is a root, with a new key of IssuerType.
-func (i *Issuer) NewIssuer(ctx context.Context, ttl time.Duration, who audit.Requester) (*x509.Certificate, crypto.Signer, error) {
+func (i *Issuer) NewIssuer(
+	ctx context.Context, ttl time.Duration, who audit.Requester,
+) (*x509.Certificate, crypto.Signer, error) {
 	kt, err := TypeOf(i.key.Public())
 	if err != nil {
 		return nil, nil, err
@@ -152,7 +155,9 @@ func (i *Issuer) NewIssuer(ctx context.Context, ttl time.Duration, who audit.Req
 }
 
 // SignIssuer certifies an existing key as an issuer under the root i. The issuer can sign only leaves.
-func (i *Issuer) SignIssuer(ctx context.Context, pub crypto.PublicKey, ttl time.Duration, who audit.Requester) (*x509.Certificate, error) {
+func (i *Issuer) SignIssuer(
+	ctx context.Context, pub crypto.PublicKey, ttl time.Duration, who audit.Requester,
+) (*x509.Certificate, error) {
 	return i.SignSubordinate(ctx, pub, IssuerTerms{TTL: ttl}, who)
 }
 
@@ -163,7 +168,9 @@ type IssuerTerms struct {
 }
 
 // SignSubordinate is SignIssuer for an issuer that may have CAs below it.
-func (i *Issuer) SignSubordinate(ctx context.Context, pub crypto.PublicKey, terms IssuerTerms, who audit.Requester) (*x509.Certificate, error) {
+func (i *Issuer) SignSubordinate(
+	ctx context.Context, pub crypto.PublicKey, terms IssuerTerms, who audit.Requester,
+) (*x509.Certificate, error) {
 	cert, err := i.issueCA(ctx, issuerProfile(terms.TTL), pub, "issuer", terms.PathLen, who)
 	if err != nil {
 		return nil, fmt.Errorf("creating issuer: %w", err)
@@ -171,7 +178,9 @@ func (i *Issuer) SignSubordinate(ctx context.Context, pub crypto.PublicKey, term
 	return cert, nil
 }
 
-func (i *Issuer) issueCA(ctx context.Context, p *Profile, pub crypto.PublicKey, name string, pathLen int, who audit.Requester) (*x509.Certificate, error) {
+func (i *Issuer) issueCA(
+	ctx context.Context, p *Profile, pub crypto.PublicKey, name string, pathLen int, who audit.Requester,
+) (*x509.Certificate, error) {
 	token, err := i.Prepare(p, Request{
 		PublicKey: pub, Requester: who, CA: &CARequest{Domain: i.domain, CommonName: name, PathLen: pathLen},
 	})

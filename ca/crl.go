@@ -35,14 +35,17 @@ func (i *Issuer) DraftCRL(r CRLRequest) (*Draft, error) {
 		return nil, errors.New("a CRL needs a number")
 	}
 	c := &tbs.CRL{
-		Algorithm: i.algorithm.ID, Issuer: i.name, ThisUpdate: r.ThisUpdate, NextUpdate: r.NextUpdate, Number: r.Number, AKI: i.ski,
+		Algorithm: i.algorithm.ID, Issuer: i.name, ThisUpdate: r.ThisUpdate, NextUpdate: r.NextUpdate,
+		Number: r.Number, AKI: i.ski,
 		UserCertsOnly: r.UserCertsOnly,
 	}
 	for _, e := range r.Revoked {
 		if e.SerialNumber == nil {
 			return nil, errors.New("a revoked certificate has no serial number")
 		}
-		c.Entries = append(c.Entries, tbs.CRLEntry{Serial: e.SerialNumber, Time: e.RevocationTime, Reason: e.ReasonCode})
+		c.Entries = append(c.Entries, tbs.CRLEntry{
+			Serial: e.SerialNumber, Time: e.RevocationTime, Reason: e.ReasonCode,
+		})
 	}
 	message, err := c.Marshal()
 	if err != nil {
@@ -57,7 +60,8 @@ func (i *Issuer) DraftCRL(r CRLRequest) (*Draft, error) {
 		return nil, fmt.Errorf("the CRL to sign does not parse: %w", err)
 	}
 	l := lint.CRL{
-		CRL: crl, Now: now, IssuerName: i.name, IssuerSKI: i.ski, IssuerNotAfter: i.notAfter, Number: r.Number, Entries: len(r.Revoked),
+		CRL: crl, Now: now, IssuerName: i.name, IssuerSKI: i.ski, IssuerNotAfter: i.notAfter, Number: r.Number,
+		Entries:       len(r.Revoked),
 		UserCertsOnly: r.UserCertsOnly,
 	}
 	if err := l.Run(); err != nil {
@@ -66,7 +70,8 @@ func (i *Issuer) DraftCRL(r CRLRequest) (*Draft, error) {
 	sum := sha256.Sum256(message)
 	intent := audit.Record{
 		Event: audit.Intent, SPIFFEID: i.domain.URI(), Profile: "crl", Issuer: i.SKI(), NotAfter: &crl.NextUpdate,
-		TBSHash: hex.EncodeToString(sum[:]), Detail: fmt.Sprintf("CRL %s, %d revoked", r.Number, len(r.Revoked)), Requester: r.Requester,
+		TBSHash: hex.EncodeToString(sum[:]), Detail: fmt.Sprintf("CRL %s, %d revoked", r.Number, len(r.Revoked)),
+		Requester: r.Requester,
 	}
 	return &Draft{issuer: i, message: message, crl: crl, intent: intent, notAfter: crl.NextUpdate, made: now}, nil
 }

@@ -53,7 +53,8 @@ func (i *Issuer) draft(p *Profile, r *Request) (*Draft, error) {
 	}
 	sum := sha256.Sum256(message)
 	intent := audit.Record{
-		Event: audit.Intent, Serial: hex.EncodeToString(c.Serial), SPIFFEID: c.URIs[0], Profile: p.name, Issuer: i.SKI(),
+		Event: audit.Intent, Serial: hex.EncodeToString(c.Serial), SPIFFEID: c.URIs[0], Profile: p.name,
+		Issuer:   i.SKI(),
 		NotAfter: &c.NotAfter, KeyType: string(kt), TBSHash: hex.EncodeToString(sum[:]),
 		Clamped: r.TTL > 0 && c.NotAfter.Before(now.Add(r.TTL).Truncate(time.Second)), Requester: r.Requester,
 	}
@@ -74,7 +75,8 @@ func (d *Draft) Prepare() (*Token, error) {
 	if err := d.issuer.log.Append(d.intent); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotReady, err)
 	}
-	return &Token{issuer: d.issuer, message: d.message, intent: d.intent, notAfter: d.notAfter, made: d.made, crl: d.crl != nil}, nil
+	return &Token{issuer: d.issuer, message: d.message, intent: d.intent, notAfter: d.notAfter, made: d.made,
+		crl: d.crl != nil}, nil
 }
 
 // Certificate returns the unsigned certificate, or nil if the draft is a CRL.
@@ -111,7 +113,8 @@ func (d *Draft) Issuer(key crypto.Signer) (*Issuer, error) {
 	}
 	i := &Issuer{
 		domain: d.issuer.domain, name: d.cert.RawSubject, ski: d.cert.SubjectKeyId, key: key, algorithm: alg,
-		notBefore: d.cert.NotBefore, notAfter: d.cert.NotAfter, pathLen: d.cert.MaxPathLen, logID: d.issuer.logID, log: d.issuer.log,
+		notBefore: d.cert.NotBefore, notAfter: d.cert.NotAfter, pathLen: d.cert.MaxPathLen, logID: d.issuer.logID,
+		log: d.issuer.log,
 	}
 	if d.issuer.notAfter.Before(i.notAfter) {
 		i.notAfter = d.issuer.notAfter

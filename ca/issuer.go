@@ -94,13 +94,16 @@ func NewIssuer(c IssuerConfig) (*Issuer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if of := c.Bundle.Of(c.Domain); of == nil || !slices.ContainsFunc(of.Roots(), path[len(path)-1].Equal) { // verifiers would reject its leaves
+	// verifiers would reject its leaves
+	if of := c.Bundle.Of(c.Domain); of == nil || !slices.ContainsFunc(of.Roots(), path[len(path)-1].Equal) {
 		return nil, fmt.Errorf("issuing certificate %q: its root %q does not belong to trust domain %s",
 			cert.Subject, path[len(path)-1].Subject, c.Domain)
 	}
 	i := &Issuer{
-		domain: c.Domain, name: cert.RawSubject, ski: pki.KeyID(cert), key: c.Key, algorithm: alg, cert: cert, bundle: c.Bundle,
-		chain: path[:len(path)-1], notBefore: cert.NotBefore, notAfter: path[0].NotAfter, pathLen: -1, logID: c.LogID, log: c.Log,
+		domain: c.Domain, name: cert.RawSubject, ski: pki.KeyID(cert), key: c.Key, algorithm: alg, cert: cert,
+		bundle: c.Bundle,
+		chain:  path[:len(path)-1], notBefore: cert.NotBefore, notAfter: path[0].NotAfter, pathLen: -1, logID: c.LogID,
+		log: c.Log,
 	}
 	for above, x := range path {
 		if x.NotAfter.Before(i.notAfter) {
@@ -209,7 +212,8 @@ func (i *Issuer) redeem(t *Token) ([]byte, error) {
 	result := audit.Record{Event: audit.Issued, Serial: t.intent.Serial, SPIFFEID: t.intent.SPIFFEID}
 	what := "certificate " + t.intent.Serial
 	if t.crl {
-		what, result.Profile, result.Issuer, result.Detail = t.intent.Detail, t.intent.Profile, t.intent.Issuer, t.intent.Detail
+		what = t.intent.Detail
+		result.Profile, result.Issuer, result.Detail = t.intent.Profile, t.intent.Issuer, t.intent.Detail
 	}
 	der, err := i.sign(t.message)
 	if err != nil {
@@ -280,8 +284,9 @@ func (i *Issuer) build(p *Profile, r *Request, now time.Time) ([]byte, *lint.Con
 // subject returns the input of the lints.
 func (i *Issuer) subject(c *lint.Contents, p *Profile, r *Request, spki []byte, now time.Time) *lint.Subject {
 	s := &lint.Subject{
-		Contents: c, Now: now, CA: p.ca, MaxTTL: p.maxTTL, IssuerName: i.name, IssuerSKI: i.ski, IssuerAlgorithm: i.algorithm.ID,
-		IssuerNotAfter: i.notAfter, IssuerPathLen: i.pathLen,
+		Contents: c, Now: now, CA: p.ca, MaxTTL: p.maxTTL, IssuerName: i.name, IssuerSKI: i.ski,
+		IssuerAlgorithm: i.algorithm.ID,
+		IssuerNotAfter:  i.notAfter, IssuerPathLen: i.pathLen,
 		AskedID: r.ID.String(), AskedSPKI: spki, AskedDNS: len(r.DNSNames), AskedIPs: len(r.IPs),
 	}
 	if r.CA != nil {

@@ -40,8 +40,8 @@ func ParseKeyType(s string) (KeyType, error) {
 	return "", fmt.Errorf("unknown key type %q; use p256, p384, ed25519, rsa or, for a root or issuer, mldsa65", s)
 }
 
-// TypeOf returns the type of a public key, or an error that says why such a key is never certified. That an ECDSA key is
-// a point of its curve is checked where keys are parsed, and again where Prepare encodes them.
+// TypeOf returns the type of a public key, or an error that says why such a key is never certified. That an ECDSA key
+// is a point of its curve is checked where keys are parsed, and again where Prepare encodes them.
 func TypeOf(pub crypto.PublicKey) (KeyType, error) {
 	switch k := pub.(type) {
 	case *ecdsa.PublicKey:

@@ -180,7 +180,8 @@ func (p *Profile) allows(r *Request, kt KeyType) error {
 		return fmt.Errorf("%w: no SPIFFE ID given", ErrName)
 	}
 	if !slices.ContainsFunc(p.paths, func(pat []string) bool { return matchPath(pat, r.ID.Path()) }) {
-		return fmt.Errorf("%w: profile %s does not issue the ID %s; allowed paths are %s", ErrName, p.name, r.ID, p.pathList())
+		return fmt.Errorf("%w: profile %s does not issue the ID %s; allowed paths are %s", ErrName, p.name, r.ID,
+			p.pathList())
 	}
 	if n := len(r.DNSNames) + len(r.IPs); n > 0 && !p.names || n > maxNames {
 		return fmt.Errorf("%w: profile %s does not issue %d DNS names and IPs", ErrName, p.name, n)
@@ -190,7 +191,8 @@ func (p *Profile) allows(r *Request, kt KeyType) error {
 
 // AllowsPath reports whether the profile issues an ID of this path, whatever its trust domain.
 func (p *Profile) AllowsPath(id trust.ID) bool {
-	return !id.IsZero() && id.Path() != "" && slices.ContainsFunc(p.paths, func(pat []string) bool { return matchPath(pat, id.Path()) })
+	return !id.IsZero() && id.Path() != "" &&
+		slices.ContainsFunc(p.paths, func(pat []string) bool { return matchPath(pat, id.Path()) })
 }
 
 func (p *Profile) pathList() string {

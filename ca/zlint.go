@@ -25,7 +25,8 @@ import (
 func (i *Issuer) SelfCheck(profiles ...*Profile) error {
 	for _, p := range profiles {
 		if len(p.required.DNS)+len(p.required.IPs) > 0 {
-			if _, err := pki.Verify(append([]*x509.Certificate{i.cert}, i.chain...), i.bundle.All(), p.required, time.Now()); err != nil {
+			if _, err := pki.Verify(append([]*x509.Certificate{i.cert}, i.chain...), i.bundle.All(), p.required,
+				time.Now()); err != nil {
 				return fmt.Errorf("names of the %s certificate: %w", p.name, err)
 			}
 		}
@@ -46,7 +47,10 @@ func CheckDomain(td trust.Domain) error {
 		return err
 	}
 	now := time.Now()
-	i, err := NewSelfIssuer(SelfConfig{Domain: td, Key: key, CommonName: "root", NotBefore: now.Add(-DefaultBackdate), NotAfter: now.Add(DefaultRootTTL), LogID: 1 << 30})
+	i, err := NewSelfIssuer(SelfConfig{
+		Domain: td, Key: key, CommonName: "root", NotBefore: now.Add(-DefaultBackdate),
+		NotAfter: now.Add(DefaultRootTTL), LogID: 1 << 30,
+	})
 	if err != nil {
 		return err
 	}
@@ -83,10 +87,13 @@ func (i *Issuer) selfCheck(p *Profile, kt KeyType) error {
 	if err != nil {
 		return err
 	}
-	r := &Request{PublicKey: key, Attestation: &Attestation{Cluster: "c", Node: "n", PodHash: make([]byte, 16), Time: time.Now()}}
+	r := &Request{
+		PublicKey: key, Attestation: &Attestation{Cluster: "c", Node: "n", PodHash: make([]byte, 16), Time: time.Now()},
+	}
 	if p.ca {
 		r.CA = &CARequest{Domain: i.domain, CommonName: "check"}
-	} else if r.ID, err = trust.ParseID(i.domain.URI() + "/" + strings.ReplaceAll(strings.Join(p.paths[0], "/"), "*", "check")); err != nil {
+	} else if r.ID, err = trust.ParseID(i.domain.URI() + "/" + strings.ReplaceAll(strings.Join(p.paths[0], "/"), "*",
+		"check")); err != nil {
 		return err
 	}
 	signed, _, _, err := i.build(p, r, time.Now())

@@ -11,16 +11,17 @@ type Record struct {
 	Time  time.Time `json:"time"`
 	Event Event     `json:"event"`
 
-	Serial    string     `json:"serial,omitempty"`    // hex; joins intent and result
-	SPIFFEID  string     `json:"spiffe_id,omitempty"` // of the certificate
-	Profile   string     `json:"profile,omitempty"`
-	Issuer    string     `json:"issuer,omitempty"` // hex of the issuing certificate's subject key identifier
-	NotAfter  *time.Time `json:"not_after,omitempty"`
-	KeyType   string     `json:"key_type,omitempty"`
-	TBSHash   string     `json:"tbs_sha256,omitempty"`  // of the to-be-signed bytes, in the intent
-	CertHash  string     `json:"cert_sha256,omitempty"` // of the whole certificate, in the result
-	Clamped   bool       `json:"clamped,omitempty"`     // the lifetime asked for was cut to the profile's or the chain's
-	Requester Requester  `json:"requester,omitzero"`    // who asked
+	Serial   string     `json:"serial,omitempty"`    // hex; joins intent and result
+	SPIFFEID string     `json:"spiffe_id,omitempty"` // of the certificate
+	Profile  string     `json:"profile,omitempty"`
+	Issuer   string     `json:"issuer,omitempty"` // hex of the issuing certificate's subject key identifier
+	NotAfter *time.Time `json:"not_after,omitempty"`
+	KeyType  string     `json:"key_type,omitempty"`
+	TBSHash  string     `json:"tbs_sha256,omitempty"`  // of the to-be-signed bytes, in the intent
+	CertHash string     `json:"cert_sha256,omitempty"` // of the whole certificate, in the result
+	// Clamped is set if the requested lifetime was cut to the profile's or the chain's.
+	Clamped   bool      `json:"clamped,omitempty"`
+	Requester Requester `json:"requester,omitzero"` // who asked
 
 	// Certificate, in a result, is its DER. It is not part of the line: it is for the mirror (see Log.Mirror).
 	Certificate []byte `json:"-"`

@@ -59,7 +59,8 @@ type changer func(ctx context.Context, f func(next *Document) error) error
 func (a *Keeper) activate(ctx context.Context, change changer, id string) error {
 	return change(ctx, func(next *Document) error {
 		was := ""
-		if now, err := next.Active(a.config.Domain, KindIssuer); err == nil && now.ID == id && next.Prepared(a.config.Domain) == nil {
+		if now, err := next.Active(a.config.Domain, KindIssuer); err == nil && now.ID == id &&
+			next.Prepared(a.config.Domain) == nil {
 			return replica.ErrUnchanged // another replica was faster
 		} else if err == nil {
 			was = now.ID

@@ -38,8 +38,9 @@ func (c InitConfig) Create(ctx context.Context, doc *document.Document, actor st
 		return err
 	}
 	made, err := ca.Create(ctx, ca.CreateConfig{
-		Domain: c.Domain, LogID: doc.Logs[0].ID, Log: c.Log, Requester: audit.Requester{Method: "authority init", User: actor},
-		RootKey: root.Signer, IssuerKey: issuer.Signer, RootTTL: c.RootTTL, IssuerTTL: c.IssuerTTL,
+		Domain: c.Domain, LogID: doc.Logs[0].ID, Log: c.Log,
+		Requester: audit.Requester{Method: "authority init", User: actor},
+		RootKey:   root.Signer, IssuerKey: issuer.Signer, RootTTL: c.RootTTL, IssuerTTL: c.IssuerTTL,
 	})
 	if err != nil {
 		return err

@@ -40,7 +40,8 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 	}
 	var out []CRLSigner
 	now, maxTTL := time.Now(), MaxTTL(c.Profiles)
-	for _, want := range []document.AuthorityState{document.StateActive, document.StatePrepared, document.StateRetiring} {
+	for _, want := range []document.AuthorityState{document.StateActive, document.StatePrepared,
+		document.StateRetiring} {
 		for i := range state.Authorities {
 			x := &state.Authorities[i]
 			if x.Kind != document.KindIssuer || x.State != want {
@@ -57,7 +58,9 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 			if now.After(chain[0].NotAfter) || now.After(state.LastSigned(x).Add(live)) || signsAlready(out, chain[0]) {
 				continue
 			}
-			s := CRLSigner{ID: x.ID, Chain: chain, CRL: x.CRL, KeepCRL: !x.HasKey(), MaxTTL: maxTTL, NotAfter: chain[0].NotAfter}
+			s := CRLSigner{
+				ID: x.ID, Chain: chain, CRL: x.CRL, KeepCRL: !x.HasKey(), MaxTTL: maxTTL, NotAfter: chain[0].NotAfter,
+			}
 			s.Issuer, s.Retry, s.Why = h.crlIssuer(ctx, doc, x, chain[0])
 			out = append(out, s)
 		}
@@ -75,11 +78,14 @@ func signsAlready(all []CRLSigner, cert *x509.Certificate) bool {
 }
 
 // crlIssuer opens and caches an issuer. After an error, retry reports whether a later attempt may succeed.
-func (h *Issuers) crlIssuer(ctx context.Context, doc *document.Document, x *document.Authority, cert *x509.Certificate) (_ *ca.Issuer, retry bool, _ error) {
+func (h *Issuers) crlIssuer(
+	ctx context.Context, doc *document.Document, x *document.Authority, cert *x509.Certificate,
+) (_ *ca.Issuer, retry bool, _ error) {
 	if !pki.Allows(cert, x509.KeyUsageCRLSign) {
 		return nil, false, errors.New("its certificate's key usage lacks cRLSign, so verifiers would reject its CRLs")
 	}
-	if have, ok := h.Get(x.ID); ok && bytes.Equal(have.Certificate().RawSubject, cert.RawSubject) { // one key may have been certified under two names
+	// one key may have been certified under two names
+	if have, ok := h.Get(x.ID); ok && bytes.Equal(have.Certificate().RawSubject, cert.RawSubject) {
 		return have.Issuer, false, nil
 	}
 	if !x.HasKey() {

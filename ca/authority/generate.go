@@ -69,13 +69,18 @@ func (h *Issuers) Root(ctx context.Context, d *document.Document, id string) (*c
 	if err != nil {
 		return nil, nil, err
 	}
-	signer, err := ca.NewIssuer(ca.IssuerConfig{Domain: root.DomainOf(bundle.Domain()), Key: key, Chain: []*x509.Certificate{cert}, Bundle: bundle, LogID: c.LogID(), Log: c.Log})
+	signer, err := ca.NewIssuer(ca.IssuerConfig{
+		Domain: root.DomainOf(bundle.Domain()), Key: key, Chain: []*x509.Certificate{cert}, Bundle: bundle,
+		LogID: c.LogID(), Log: c.Log,
+	})
 	return signer, key, err
 }
 
 // NewIssuer creates an issuer under the given root, or under the active one if root is empty. The key type follows the
 // root's. It does not change the document; see Document.ReplaceIssuer.
-func (h *Issuers) NewIssuer(ctx context.Context, d *document.Document, root string, ttl time.Duration) (*x509.Certificate, document.Key, error) {
+func (h *Issuers) NewIssuer(
+	ctx context.Context, d *document.Document, root string, ttl time.Duration,
+) (*x509.Certificate, document.Key, error) {
 	signer, rootKey, err := h.Root(ctx, d, root)
 	if err != nil {
 		return nil, document.Key{}, err
@@ -88,7 +93,9 @@ func (h *Issuers) NewIssuer(ctx context.Context, d *document.Document, root stri
 	if err != nil {
 		return nil, document.Key{}, err
 	}
-	issuer, err := signer.SignIssuer(ctx, key.Signer.Public(), cmp.Or(ttl, ca.DefaultIssuerTTL), audit.Requester{Method: "issuer renewal"})
+	issuer, err := signer.SignIssuer(ctx, key.Signer.Public(), cmp.Or(ttl, ca.DefaultIssuerTTL), audit.Requester{
+		Method: "issuer renewal",
+	})
 	return issuer, key, err
 }
 
@@ -100,7 +107,9 @@ type Lifetimes struct {
 
 // Successors creates the target of a rotation: a root and an issuer under it, or only an issuer under an existing root.
 // After an error, the caller should delete the keys in made.
-func (h *Issuers) Successors(ctx context.Context, d *document.Document, r *document.Rotation, as Lifetimes) (root, issuer *document.Made, made []document.Key, err error) {
+func (h *Issuers) Successors(
+	ctx context.Context, d *document.Document, r *document.Rotation, as Lifetimes,
+) (root, issuer *document.Made, made []document.Key, err error) {
 	c := h.config
 	defer func() {
 		if err != nil {
@@ -131,13 +140,15 @@ func (h *Issuers) Successors(ctx context.Context, d *document.Document, r *docum
 		what = "migration "
 	}
 	pair, err := ca.Create(ctx, ca.CreateConfig{
-		Domain: of, KeyType: as.KeyType, LogID: c.LogID(), Log: c.Log, Requester: audit.Requester{Method: what + r.ID, User: r.Actor},
-		RootKey: made[0].Signer, IssuerKey: made[1].Signer, RootTTL: as.Root, IssuerTTL: as.Issuer,
+		Domain: of, KeyType: as.KeyType, LogID: c.LogID(), Log: c.Log,
+		Requester: audit.Requester{Method: what + r.ID, User: r.Actor},
+		RootKey:   made[0].Signer, IssuerKey: made[1].Signer, RootTTL: as.Root, IssuerTTL: as.Issuer,
 	})
 	if err != nil {
 		return nil, nil, made, err
 	}
-	return &document.Made{Key: made[0], Certificate: pair.Root}, &document.Made{Key: made[1], Certificate: pair.Issuer}, made, nil
+	return &document.Made{Key: made[0], Certificate: pair.Root}, &document.Made{Key: made[1],
+		Certificate: pair.Issuer}, made, nil
 }
 
 // DropKeys deletes unused keys from the key store.

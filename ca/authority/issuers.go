@@ -91,7 +91,8 @@ func (h *Issuers) Is(i *ca.Issuer, doc *document.Document, x *document.Authority
 		return false
 	}
 	bundle, err := doc.Bundle(h.config.Domain)
-	return err == nil && x.DomainOf(bundle.Domain()) == i.Domain() && bundle.SameRoots(i.Bundle()) && bundle.Generation() == i.Bundle().Generation()
+	return err == nil && x.DomainOf(bundle.Domain()) == i.Domain() && bundle.SameRoots(i.Bundle()) &&
+		bundle.Generation() == i.Bundle().Generation()
 }
 
 // Check lints sample certificates of an issuer under each profile. It runs before the issuer is stored, so that the
@@ -116,7 +117,8 @@ func (h *Issuers) Open(ctx context.Context, d *document.Document, x *document.Au
 		if h.Is(have.Issuer, d, x) {
 			return have, nil
 		}
-		if !x.HasKey() && trust.SameKey(chain[0].PublicKey, have.Key.Public()) { // the roots or the key's certificate changed
+		// the roots or the key's certificate changed
+		if !x.HasKey() && trust.SameKey(chain[0].PublicKey, have.Key.Public()) {
 			key = have.Key
 			if len(chain) == 1 { // older versions stored no chain
 				chain = append(chain, have.Chain()...)
@@ -135,7 +137,9 @@ func (h *Issuers) Open(ctx context.Context, d *document.Document, x *document.Au
 	if err != nil {
 		return KeyedIssuer{}, err
 	}
-	issuer, err := ca.NewIssuer(ca.IssuerConfig{Domain: x.DomainOf(bundle.Domain()), Key: key, Chain: chain, Bundle: bundle, LogID: c.LogID(), Log: c.Log})
+	issuer, err := ca.NewIssuer(ca.IssuerConfig{
+		Domain: x.DomainOf(bundle.Domain()), Key: key, Chain: chain, Bundle: bundle, LogID: c.LogID(), Log: c.Log,
+	})
 	return KeyedIssuer{issuer, key}, err
 }
 
@@ -156,7 +160,9 @@ func (h *Issuers) Try(ctx context.Context, next *document.Document, x *document.
 // TryOut builds the issuer as a server would, lints sample certificates under each profile, and tests its key.
 func (h *Issuers) TryOut(key crypto.Signer, b *trust.Bundle, chain []*x509.Certificate) error {
 	c := h.config
-	issuer, err := ca.NewIssuer(ca.IssuerConfig{Domain: b.Domain(), Key: key, Chain: chain, Bundle: b, LogID: c.LogID(), Log: c.Log})
+	issuer, err := ca.NewIssuer(ca.IssuerConfig{
+		Domain: b.Domain(), Key: key, Chain: chain, Bundle: b, LogID: c.LogID(), Log: c.Log,
+	})
 	if err != nil {
 		return err
 	}

@@ -42,7 +42,8 @@ type Config struct {
 	Mark     string        // high-water mark file, which detects rollbacks; empty for none
 	Profiles []*ca.Profile // each issuer is checked against them before use
 	Plugged  *Plugged      // issuer from files; nil if the document holds the issuer and root
-	// IssuanceLog is the issuance log that Log is mirrored to; zero for none. The document must list the same for this server.
+	// IssuanceLog is the issuance log that Log is mirrored to; zero for none. The document must list the same for this
+	// server.
 	IssuanceLog LogState
 	Keys        keys.Store // where new keys are made; nil = in memory, to be sealed into the document
 	KeyType     ca.KeyType // of new keys; default p256. See ca.IssuerType for issuers
@@ -115,11 +116,15 @@ func Init(ctx context.Context, c Config, actor string) (*Document, error) {
 			return nil, err
 		}
 	}
-	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "authority init for trust domain " + c.Domain.String()}); err != nil {
+	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: actor,
+		Detail: "authority init for trust domain " + c.Domain.String()}); err != nil {
 		return nil, err
 	}
 	var err error
-	first := InitConfig{Domain: c.Domain, Sealer: c.Sealer, Log: c.Log, Keys: c.Keys, KeyType: c.KeyType, RootTTL: c.RootTTL, IssuerTTL: c.IssuerTTL}
+	first := InitConfig{
+		Domain: c.Domain, Sealer: c.Sealer, Log: c.Log, Keys: c.Keys, KeyType: c.KeyType, RootTTL: c.RootTTL,
+		IssuerTTL: c.IssuerTTL,
+	}
 	switch {
 	case c.Plugged != nil && len(c.Roots) > 0:
 		err = errors.New("a plugged-in issuer supplies its own roots; no others can be given")
@@ -184,10 +189,13 @@ func Open(ctx context.Context, c Config) (*Keeper, error) {
 
 // load opens the document without opening an issuer.
 func load(ctx context.Context, c Config) (*Keeper, error) {
-	a := &Keeper{config: c, announce: func(context.Context) error { return nil }, wake: make(chan struct{}, 1), used: func() {}}
+	a := &Keeper{
+		config: c, announce: func(context.Context) error { return nil }, wake: make(chan struct{}, 1), used: func() {},
+	}
 	var err error
 	a.Hold, err = replica.Open(ctx, replica.Config{
-		Name: c.name(), Domain: c.Domain, Store: c.Store, Sealer: c.Sealer, Logger: c.Logger, Log: c.Log, Mark: c.Mark, Issuance: c.IssuanceLog,
+		Name: c.name(), Domain: c.Domain, Store: c.Store, Sealer: c.Sealer, Logger: c.Logger, Log: c.Log, Mark: c.Mark,
+		Issuance: c.IssuanceLog,
 	})
 	if err != nil {
 		return nil, err
@@ -204,7 +212,8 @@ func load(ctx context.Context, c Config) (*Keeper, error) {
 func (a *Keeper) newIssuers() *Issuers {
 	c := a.config
 	return NewIssuers(IssuersConfig{
-		Domain: c.Domain, Sealer: c.Sealer, Keys: c.Keys, Log: c.Log, Profiles: c.Profiles, LogID: func() uint32 { return a.LogID() }, May: func() error { return a.MaySign() },
+		Domain: c.Domain, Sealer: c.Sealer, Keys: c.Keys, Log: c.Log, Profiles: c.Profiles,
+		LogID: func() uint32 { return a.LogID() }, May: func() error { return a.MaySign() },
 		Lacks: a.lacksKey, Plugged: c.Plugged != nil,
 	})
 }
@@ -247,7 +256,8 @@ func (a *Keeper) swap(ctx context.Context, use KeyedIssuer) {
 	a.inUse.Store(&use)
 	a.issuer.Store(i)
 	a.updatePair(ctx)
-	a.config.Logger.Info("issuer in use", "issuer", i.SKI(), "not_after", i.NotAfter().UTC(), "generation", i.Bundle().Generation())
+	a.config.Logger.Info("issuer in use", "issuer", i.SKI(), "not_after", i.NotAfter().UTC(), "generation",
+		i.Bundle().Generation())
 	a.used()
 }
 
@@ -398,7 +408,9 @@ func (a *Keeper) reconcileIssuer(ctx context.Context, now time.Time) {
 		return
 	case over:
 		err = a.renew(ctx)
-	case !IssuerHalfExpired(doc, a.config.Domain, now) || a.leftToRotation(doc) && i.NotAfter().Sub(now) >= a.lead(i.Certificate())/2: // otherwise its rotation is stuck
+	// A rotation renews the issuer, unless it is stuck and the issuer is about to expire.
+	case !IssuerHalfExpired(doc, a.config.Domain, now) ||
+		a.leftToRotation(doc) && i.NotAfter().Sub(now) >= a.lead(i.Certificate())/2:
 		return
 	default:
 		err = a.prepare(ctx)
@@ -440,7 +452,8 @@ func (a *Keeper) checkCanLead() error {
 		return *failed
 	}
 	state := a.stateOf(a.Document())
-	if failed := a.making.Load(); failed != nil && state.Rotation != nil && state.LacksSuccessor(state.Rotation.ID, time.Now()) {
+	if failed := a.making.Load(); failed != nil && state.Rotation != nil &&
+		state.LacksSuccessor(state.Rotation.ID, time.Now()) {
 		return *failed
 	}
 	return nil
@@ -468,7 +481,9 @@ func (a *Keeper) renew(ctx context.Context) error {
 
 // createSuccessor creates the next issuer and calls put to add it to the document. The issuer is checked before the
 // document is stored, so that the next start never finds an unusable one.
-func (a *Keeper) createSuccessor(ctx context.Context, put func(next *Document, key Key, cert *x509.Certificate) (*Authority, error)) error {
+func (a *Keeper) createSuccessor(
+	ctx context.Context, put func(next *Document, key Key, cert *x509.Certificate) (*Authority, error),
+) error {
 	c, doc := a.config, a.Document()
 	before, err := doc.Active(c.Domain, KindIssuer)
 	if err != nil {

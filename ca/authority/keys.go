@@ -19,15 +19,20 @@ func (a *Keeper) dropKeys(ctx context.Context, before, after *Document) {
 func (a *Keeper) Keys() []keys.Watched {
 	out := []keys.Watched{}
 	if in := a.inUse.Load(); in != nil {
-		out = append(out, keys.Watched{Name: a.KeyName(), Open: func(context.Context) (crypto.Signer, error) { return in.Key, nil }})
+		out = append(out, keys.Watched{
+			Name: a.KeyName(), Open: func(context.Context) (crypto.Signer, error) { return in.Key, nil },
+		})
 	}
 	state := a.stateOf(a.Document())
 	if p := a.pair.Load(); p != nil && p.Second.Issuer != nil {
-		out = append(out, keys.Watched{Name: a.SecondKey(), Open: func(context.Context) (crypto.Signer, error) { return p.Second.Key, nil }})
+		out = append(out, keys.Watched{
+			Name: a.SecondKey(), Open: func(context.Context) (crypto.Signer, error) { return p.Second.Key, nil },
+		})
 	}
 	for i := range state.Authorities {
 		root := &state.Authorities[i]
-		if root.Kind != KindRoot || !root.HasKey() || root.State != StateActive && (state.Second() == nil || root.ID != state.Rotation.ToRoot) {
+		if root.Kind != KindRoot || !root.HasKey() ||
+			root.State != StateActive && (state.Second() == nil || root.ID != state.Rotation.ToRoot) {
 			continue
 		}
 		out = append(out, keys.Watched{Name: "root " + root.ID, Open: func(ctx context.Context) (crypto.Signer, error) {

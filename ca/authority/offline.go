@@ -61,7 +61,8 @@ func (a *Keeper) request(ctx context.Context, change changer, actor string, fres
 func (a *Keeper) offlineOnly() error {
 	switch {
 	case a.config.Plugged != nil:
-		return errors.New("the issuer is plugged in from files (`issuer` in the config); renew it by changing the files")
+		return errors.New(
+			"the issuer is plugged in from files (`issuer` in the config); renew it by changing the files")
 	case a.Document().Of(a.config.Domain) == nil:
 		return fmt.Errorf("the authority document has no entry for trust domain %s", a.config.Domain)
 	case !a.offline():
@@ -73,7 +74,9 @@ func (a *Keeper) offlineOnly() error {
 }
 
 // newRequest generates the key and stores the request, replacing any pending one.
-func (a *Keeper) newRequest(ctx context.Context, change changer, actor string, open *document.RequestedIssuer) (Key, error) {
+func (a *Keeper) newRequest(
+	ctx context.Context, change changer, actor string, open *document.RequestedIssuer,
+) (Key, error) {
 	c := a.config
 	key, err := GenerateAuthorities(ctx, c.Keys, ca.IssuerType(c.KeyType))
 	if err != nil {
@@ -83,7 +86,8 @@ func (a *Keeper) newRequest(ctx context.Context, change changer, actor string, o
 	if err != nil {
 		return Key{}, err
 	}
-	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "authority csr: issuer with key " + id}); err != nil {
+	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: actor,
+		Detail: "authority csr: issuer with key " + id}); err != nil {
 		return Key{}, err
 	}
 	return key, change(ctx, func(next *Document) error {
@@ -148,7 +152,8 @@ func (a *Keeper) importBy(ctx context.Context, change changer, actor string, cha
 	}
 	why := a.announce(ctx)
 	i := a.issuer.Load()
-	if others := len(a.Document().Live()) > 1; why != nil && others && i != nil && time.Until(i.NotAfter()) >= a.lead(i.Certificate()) {
+	if others := len(a.Document().Live()) > 1; why != nil && others && i != nil &&
+		time.Until(i.NotAfter()) >= a.lead(i.Certificate()) {
 		return &pendingError{id, why}
 	}
 	a.warnUnannounced(why)
@@ -156,7 +161,9 @@ func (a *Keeper) importBy(ctx context.Context, change changer, actor string, cha
 }
 
 // prepareImport stores the imported issuer. It returns the issuer's ID if it still has to be activated.
-func (a *Keeper) prepareImport(ctx context.Context, change changer, actor string, chain []*x509.Certificate) (id string, _ error) {
+func (a *Keeper) prepareImport(
+	ctx context.Context, change changer, actor string, chain []*x509.Certificate,
+) (id string, _ error) {
 	c := a.config
 	requested, between, err := a.checkImport(ctx, chain)
 	if err != nil {

@@ -91,7 +91,9 @@ func (p *Pair) Allows(id trust.ID) error {
 	switch {
 	case id.Domain() == now:
 		return nil
-	case p.state.Second() != nil && (id.Domain().String() == r.Migration.From || id.Domain().String() == r.Migration.To): // As reports an unusable issuer
+	// As reports an unusable issuer
+	case p.state.Second() != nil &&
+		(id.Domain().String() == r.Migration.From || id.Domain().String() == r.Migration.To):
 		return nil
 	case r != nil && r.Migration != nil:
 		return fmt.Errorf("%s is not issued in phase %s of the migration from trust domain %s to %s; request %s",

@@ -49,7 +49,9 @@ func (a *Keeper) SignsIssuers() error {
 
 // SignIssuer signs a downstream CA's issuer with the root, and returns its chain without the root. It does not change
 // the document, and holds no lock while signing.
-func (a *Keeper) SignIssuer(ctx context.Context, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester) ([]*x509.Certificate, error) {
+func (a *Keeper) SignIssuer(
+	ctx context.Context, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester,
+) ([]*x509.Certificate, error) {
 	root, _, err := a.held.Root(ctx, a.Document(), "")
 	if err != nil {
 		return nil, err

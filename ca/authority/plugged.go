@@ -22,7 +22,8 @@ import (
 // the issuer that it finds, but only the leader changes the document, based on its own files. An issuer signs once
 // every replica has its key. A replica that lacks the active issuer's key is not ready.
 
-var errPlugged = errors.New("the active issuer was plugged in from files; set `issuer` in the config to their directory")
+var errPlugged = errors.New(
+	"the active issuer was plugged in from files; set `issuer` in the config to their directory")
 
 // openPlugged reads the files. If their issuer differs from the document's, Run handles it.
 func (a *Keeper) openPlugged(ctx context.Context) error {
@@ -146,7 +147,8 @@ func (a *Keeper) reconcilePlugged(ctx context.Context, doc *Document, now time.T
 	if current.Equal(cert) && using.ID == id || pki.Renews(current, cert, now) || a.rotates(doc, set) {
 		return nil
 	}
-	if r := a.stateOf(doc).Rotation; r != nil && FilesRootID(set) == r.FromRoot && r.Phase != document.PhasePrepare && r.Phase != document.PhaseDistribute {
+	if r := a.stateOf(doc).Rotation; r != nil && FilesRootID(set) == r.FromRoot && r.Phase != document.PhasePrepare &&
+		r.Phase != document.PhaseDistribute {
 		return fmt.Errorf(
 			"the files in %s contain issuer %s, under root %s, which rotation %s replaces; put the files of "+
 				"issuer %s there", c.Plugged.Dir, id, r.FromRoot, r.ID, using.ID)
@@ -173,7 +175,8 @@ func (a *Keeper) reconcilePlugged(ctx context.Context, doc *Document, now time.T
 // rotates reports whether the files' issuer is the target of a rotation, which decides when it signs.
 func (a *Keeper) rotates(doc *Document, set *files.Set) bool {
 	r := a.stateOf(doc).Rotation
-	return r != nil && r.ToRoot != "" && (r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute) && FilesRootID(set) == r.ToRoot
+	return r != nil && r.ToRoot != "" && (r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute) &&
+		FilesRootID(set) == r.ToRoot
 }
 
 // preparePlugged adds the files' issuer to the document as prepared, unless it already is.

@@ -14,7 +14,9 @@ import (
 
 // CheckRotatable returns an error, with the alternative, if this server cannot create a new root or issuer. plugged is
 // the directory of plugged-in files, if any.
-func CheckRotatable(d *document.Document, td trust.Domain, kind document.AuthorityKind, plugged string, parented bool) error {
+func CheckRotatable(
+	d *document.Document, td trust.Domain, kind document.AuthorityKind, plugged string, parented bool,
+) error {
 	root, err := d.Active(td, document.KindRoot)
 	switch {
 	case err != nil:
@@ -31,9 +33,9 @@ func CheckRotatable(d *document.Document, td trust.Domain, kind document.Authori
 	case kind == document.KindRoot:
 		return errors.New(
 			"the root key is held externally, so this server cannot create the next root. To change the root: (1) " +
-				"create a root and an issuer where the keys are held (`chancery ceremony`); (2) plug both in as files " +
-				"(`issuer` in the config), next to the old root, as docs/config.md describes. To renew only the " +
-				"issuer, use `chancery authority csr` and `chancery authority import`")
+				"create a root and an issuer where the keys are held (`chancery ceremony`); (2) plug both in as " +
+				"files (`issuer` in the config), next to the old root, as docs/config.md describes. To renew only " +
+				"the issuer, use `chancery authority csr` and `chancery authority import`")
 	case parented:
 		return errors.New(
 			"the issuer is renewed automatically by a parent CA (`parent` in the config); there is nothing to " +

@@ -38,7 +38,8 @@ func (a *Keeper) Revoke(ctx context.Context, r Revocation) (Revocation, error) {
 func (a *Keeper) Restore(ctx context.Context, actor string, id trust.ID, now time.Time) error {
 	c := a.config
 	now = now.UTC()
-	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, SPIFFEID: id.String(), Detail: "restore " + id.String()}); err != nil {
+	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, SPIFFEID: id.String(),
+		Detail: "restore " + id.String()}); err != nil {
 		return err
 	}
 	return a.Change(ctx, func(next *Document) error { return next.Restore(c.Domain, id, now) })

@@ -97,7 +97,9 @@ type swapCheck struct {
 
 // CheckSwap returns the root change that a set of files requests; seen is the history up to that set. An error explains
 // why the set must not be used, and what to do.
-func CheckSwap(doc *document.Document, td trust.Domain, set *files.Set, seen SwapHistory, dir string, now time.Time) (SwapStep, error) {
+func CheckSwap(
+	doc *document.Document, td trust.Domain, set *files.Set, seen SwapHistory, dir string, now time.Time,
+) (SwapStep, error) {
 	have, err := doc.Bundle(td)
 	if err != nil {
 		return SwapStep{}, err
@@ -108,8 +110,9 @@ func CheckSwap(doc *document.Document, td trust.Domain, set *files.Set, seen Swa
 	}
 	for _, r := range set.Roots {
 		if err := j.state.CheckRenewal(r, now); err != nil {
-			return SwapStep{}, fmt.Errorf("the renewed root %q in %s would break certificates in use: %w; renew it with the "+
-				"same extensions, or rotate to a root with a new key", r.Subject, dir, err)
+			return SwapStep{}, fmt.Errorf(
+				"the renewed root %q in %s would break certificates in use: %w; renew it with the "+
+					"same extensions, or rotate to a root with a new key", r.Subject, dir, err)
 		}
 		if !hasCA(have.Roots(), r) && now.Before(r.NotAfter) {
 			j.added = append(j.added, r)
@@ -183,7 +186,8 @@ func (j *swapCheck) add(have *trust.Bundle, now time.Time) (SwapStep, error) {
 				"rotation finishes", j.dir, CertificateID(root), j.state.Rotation.ID, j.state.Rotation.Phase)
 	case len(j.missing) > 0 || len(j.added) > 1 || len(pki.Paths(j.set.Chain, have.Roots())) == 0:
 		return SwapStep{}, j.refuse()
-	case slices.ContainsFunc(have.Roots(), func(r *x509.Certificate) bool { return CertificateID(r) == CertificateID(root) }):
+	case slices.ContainsFunc(have.Roots(),
+		func(r *x509.Certificate) bool { return CertificateID(r) == CertificateID(root) }):
 		return SwapStep{}, fmt.Errorf(
 			"the new root %q in %s has the same key as an existing root: a replacement root needs its own key",
 			root.Subject, j.dir)

@@ -61,7 +61,9 @@ func (a *Keeper) MakeSuccessors(ctx context.Context, rotation string) error {
 		return nil
 	}
 	r := a.stateOf(doc).Rotation
-	root, issuer, made, err := a.held.Successors(ctx, doc, r, Lifetimes{KeyType: a.config.KeyType, Root: a.config.RootTTL, Issuer: a.config.IssuerTTL})
+	root, issuer, made, err := a.held.Successors(ctx, doc, r, Lifetimes{
+		KeyType: a.config.KeyType, Root: a.config.RootTTL, Issuer: a.config.IssuerTTL,
+	})
 	if err == nil {
 		err = a.addSuccessors(ctx, r, root, issuer)
 	} else {
@@ -86,7 +88,8 @@ func (a *Keeper) addSuccessors(ctx context.Context, was *document.Rotation, root
 	err := a.Drive(ctx, func(next *Document) error {
 		state := next.State(td)
 		r := state.Rotation
-		if r == nil || r.ToRoot != was.ToRoot || r.ToIssuer != was.ToIssuer || !state.LacksSuccessor(was.ID, time.Now()) {
+		if r == nil || r.ToRoot != was.ToRoot || r.ToIssuer != was.ToIssuer ||
+			!state.LacksSuccessor(was.ID, time.Now()) {
 			return replica.ErrUnchanged // the rotation finished, or another replica was faster
 		}
 		if r.Kind == KindIssuer && a.underOtherRoot(next, issuer.Certificate) {
@@ -100,7 +103,8 @@ func (a *Keeper) addSuccessors(ctx context.Context, was *document.Rotation, root
 		tried = true
 		return a.held.Try(ctx, next, state.Get(KindIssuer, r.ToIssuer))
 	})
-	if now := a.stateOf(a.Document()).Get(KindIssuer, fmt.Sprintf("%x", issuer.Certificate.SubjectKeyId)); now == nil && (!tried || err == nil) {
+	if now := a.stateOf(a.Document()).Get(KindIssuer, fmt.Sprintf("%x", issuer.Certificate.SubjectKeyId)); now == nil &&
+		(!tried || err == nil) {
 		a.deleteUnusedKeys(ctx, issuer.Key)
 		if root != nil {
 			a.deleteUnusedKeys(ctx, root.Key)

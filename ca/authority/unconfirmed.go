@@ -27,11 +27,13 @@ type cappedIssuer struct {
 // returns ca.ErrNotReady.
 func (h *Issuers) Bounded(i *ca.Issuer, state *document.DomainState, confirmed, now time.Time) (*ca.Issuer, error) {
 	r := state.Rotation
-	if now.Sub(confirmed) <= maxStale || r == nil || r.FromRoot == "" || r.Phase != document.PhasePrepare && r.Phase != document.PhaseDistribute && r.Phase != document.PhaseIssue {
+	if now.Sub(confirmed) <= maxStale || r == nil || r.FromRoot == "" ||
+		r.Phase != document.PhasePrepare && r.Phase != document.PhaseDistribute && r.Phase != document.PhaseIssue {
 		return i, nil
 	}
 	x := state.Get(document.KindIssuer, i.SKI())
-	if x == nil || x.RootID() != r.FromRoot && (r.Phase != document.PhaseIssue || x.RootID() != r.ToRoot) { // in phase issue, a rollback removes the new root
+	// in phase issue, a rollback removes the new root
+	if x == nil || x.RootID() != r.FromRoot && (r.Phase != document.PhaseIssue || x.RootID() != r.ToRoot) {
 		return i, nil
 	}
 	root, last := x.RootID(), &h.capped

@@ -98,8 +98,9 @@ func Open(c Config) *Board {
 	var b [8]byte
 	rand.Read(b[:])
 	return &Board{
-		config: c, started: time.Now(), wake: make(chan struct{}, 1), others: map[string]*other{}, changed: make(chan struct{}),
-		own: Note{Replica: c.Replica, Instance: binary.BigEndian.Uint64(b[:]), Format: c.Format},
+		config: c, started: time.Now(), wake: make(chan struct{}, 1), others: map[string]*other{},
+		changed: make(chan struct{}),
+		own:     Note{Replica: c.Replica, Instance: binary.BigEndian.Uint64(b[:]), Format: c.Format},
 	}
 }
 
@@ -113,7 +114,8 @@ func (b *Board) Own(change func(*Note)) {
 	b.mu.Lock()
 	before := b.own
 	change(&b.own)
-	b.own.Replica, b.own.Instance, b.own.Sequence, b.own.Seen = before.Replica, before.Instance, before.Sequence, before.Seen
+	b.own.Replica, b.own.Instance = before.Replica, before.Instance
+	b.own.Sequence, b.own.Seen = before.Sequence, before.Seen
 	same := b.own.says(&before) && b.ready
 	b.ready = true
 	b.mu.Unlock()
@@ -261,7 +263,8 @@ func (b *Board) mend(ctx context.Context) error {
 	var over []string
 	b.mu.Lock()
 	for name, o := range b.others {
-		if n := o.note; n != nil && b.listed != nil && !b.listed(name) && name != b.config.Replica && time.Since(n.Seen) > ca.LeafTTLLimit+time.Hour {
+		if n := o.note; n != nil && b.listed != nil && !b.listed(name) && name != b.config.Replica &&
+			time.Since(n.Seen) > ca.LeafTTLLimit+time.Hour {
 			over = append(over, name) // the name is unused, and all of its certificates have expired
 		}
 		if o.note != nil && o.sum == [sha256.Size]byte{} && b.listed != nil && b.listed(name) {
@@ -482,7 +485,8 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 	}
 	if err = b.put(ctx, b.config.Replica, data); err == nil {
 		b.mu.Lock()
-		b.stored, b.written, b.wrote, b.beat = &n, *shown, time.Now(), Beat-mrand.N(Beat/10) // jitter lets two processes with one name detect each other
+		// jitter lets two processes with one name detect each other
+		b.stored, b.written, b.wrote, b.beat = &n, *shown, time.Now(), Beat-mrand.N(Beat/10)
 		b.announced.Store(int64(seconds(n.Evidence.Ahead)))
 		b.mu.Unlock()
 	}
@@ -599,7 +603,8 @@ func (b *Board) due(now time.Time) (write, read time.Time) {
 		write = b.wrote.Add(writeEvery)
 	case !b.own.Evidence.sets(&b.stored.Evidence):
 		write = b.wrote.Add(evidenceEvery)
-	case b.own.Checkpoint != b.stored.Checkpoint && len(b.list) > 0 && len(b.own.Revoked) < 1000: // else it goes with the next beat
+	// else it goes with the next beat
+	case b.own.Checkpoint != b.stored.Checkpoint && len(b.list) > 0 && len(b.own.Revoked) < 1000:
 		write = b.wrote.Add(checkpointEvery)
 	default:
 		write = b.wrote.Add(b.beat)

@@ -84,13 +84,15 @@ func (e *Evidence) says(o *Evidence) bool {
 // sets is like says, but compares only what gates use. Changes of Ahead are written separately.
 func (e *Evidence) sets(o *Evidence) bool {
 	return e.Goal.Equal(o.Goal) && e.Lost.Equal(o.Lost) && slices.Equal(e.Settled, o.Settled) &&
-		slices.EqualFunc(e.Behind, o.Behind, func(a, b Behind) bool { return a.Consumer == b.Consumer && a.Here == b.Here && a.Until.Equal(b.Until) })
+		slices.EqualFunc(e.Behind, o.Behind,
+			func(a, b Behind) bool { return a.Consumer == b.Consumer && a.Here == b.Here && a.Until.Equal(b.Until) })
 }
 
 // trim shrinks the evidence to fit into room bytes. That is safe, because Lost covers the omitted consumers.
 func (e Evidence) trim(room int) Evidence {
 	over := func() int {
-		return len(e.Sample)*(12+MaxName+MaxWhy) + len(e.Settled)*8 + len(e.Behind)*14 + 40 + len(e.Goal.Leave)*(1+maxIssuer) - room
+		return len(e.Sample)*(12+MaxName+MaxWhy) + len(e.Settled)*8 + len(e.Behind)*14 + 40 +
+			len(e.Goal.Leave)*(1+maxIssuer) - room
 	}
 	if over() > 0 {
 		e.Sample = nil
@@ -157,13 +159,15 @@ func (e *Evidence) append(b []byte) ([]byte, error) {
 
 // check returns an error for evidence that a reader would reject.
 func (e *Evidence) check() error {
-	if len(e.Behind) > MaxBehind || len(e.Settled) > MaxBehind || len(e.Sample) > MaxSample || len(e.Goal.Leave) > MaxLeave {
+	if len(e.Behind) > MaxBehind || len(e.Settled) > MaxBehind || len(e.Sample) > MaxSample ||
+		len(e.Goal.Leave) > MaxLeave {
 		return fmt.Errorf(
 			"status record is too large: %d consumers behind and %d settled (limit %d), %d described (limit %d), "+
 				"%d outgoing issuers (limit %d)",
 			len(e.Behind), len(e.Settled), MaxBehind, len(e.Sample), MaxSample, len(e.Goal.Leave), MaxLeave)
 	}
-	if !ascend(e.Behind, func(b Behind) uint64 { return b.Consumer }) || !ascend(e.Settled, func(x uint64) uint64 { return x }) ||
+	if !ascend(e.Behind, func(b Behind) uint64 { return b.Consumer }) ||
+		!ascend(e.Settled, func(x uint64) uint64 { return x }) ||
 		!ascend(e.Sample, func(l Laggard) uint64 { return l.Consumer }) {
 		return errors.New("the consumers in the status record are not sorted")
 	}

@@ -59,7 +59,8 @@ type Revoked struct {
 
 // compare is the order in a note: what differs seldom comes first.
 func compare(a, b Revoked) int {
-	return cmp.Or(cmp.Compare(a.Revocation, b.Revocation), cmp.Compare(a.Issuer, b.Issuer), cmp.Compare(a.Serial, b.Serial))
+	return cmp.Or(cmp.Compare(a.Revocation, b.Revocation), cmp.Compare(a.Issuer, b.Issuer),
+		cmp.Compare(a.Serial, b.Serial))
 }
 
 // says reports whether two notes are equal, apart from when they were written.
@@ -69,7 +70,8 @@ func (n *Note) says(o *Note) bool {
 
 // means is like says, but ignores what changes every second on a busy server: the checkpoint and the consumer sets.
 func (n *Note) means(o *Note) bool {
-	return n.Format == o.Format && n.LogID == o.LogID && n.Acknowledged == o.Acknowledged && n.Resolved == o.Resolved && n.Omitted == o.Omitted &&
+	return n.Format == o.Format && n.LogID == o.LogID && n.Acknowledged == o.Acknowledged && n.Resolved == o.Resolved &&
+		n.Omitted == o.Omitted &&
 		n.Evidence.Goal.Equal(o.Evidence.Goal) && slices.Equal(n.Revoked, o.Revoked)
 }
 
@@ -116,7 +118,8 @@ func (n *Note) encode(s *keys.Sealer, td trust.Domain) ([]byte, error) {
 	b := append(make([]byte, 0, 256+len(n.Checkpoint)+24*len(n.Revoked)), version)
 	b = binary.BigEndian.AppendUint64(b, n.Instance)
 	b = binary.BigEndian.AppendUint32(b, n.LogID)
-	for _, x := range []uint64{n.Sequence, uint64(n.Seen.UnixMilli()), uint64(n.Format), n.Acknowledged, n.Resolved, n.Omitted, uint64(len(n.Checkpoint))} {
+	for _, x := range []uint64{n.Sequence, uint64(n.Seen.UnixMilli()), uint64(n.Format), n.Acknowledged, n.Resolved,
+		n.Omitted, uint64(len(n.Checkpoint))} {
 		b = binary.AppendUvarint(b, x)
 	}
 	b = append(b, n.Checkpoint...)
@@ -180,7 +183,10 @@ func appendRevoked(b []byte, all []Revoked, base int64) (_ []byte, err error) {
 // appendGroup writes the certificates at the head of all that have one revocation and issuer.
 func appendGroup(b []byte, all []Revoked, base int64) (_ []byte, rest []Revoked, _ error) {
 	head := all[0]
-	end := slices.IndexFunc(all, func(r Revoked) bool { return r.Revocation != head.Revocation || r.Issuer != head.Issuer })
+	end := slices.IndexFunc(all, func(r Revoked) bool {
+		return r.Revocation != head.Revocation ||
+			r.Issuer != head.Issuer
+	})
 	if end < 0 {
 		end = len(all)
 	}
@@ -237,7 +243,9 @@ func decode(data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Note
 		return nil, fmt.Errorf("it has version %d; this binary supports 1 and %d: use a newer one", body[0], version)
 	}
 	r := &reader{rest: body[1:]}
-	n := &Note{Replica: replica, Instance: binary.BigEndian.Uint64(r.take(8)), LogID: binary.BigEndian.Uint32(r.take(4))}
+	n := &Note{
+		Replica: replica, Instance: binary.BigEndian.Uint64(r.take(8)), LogID: binary.BigEndian.Uint32(r.take(4)),
+	}
 	n.Sequence = r.number(math.MaxUint64)
 	n.Seen = time.UnixMilli(int64(r.number(maxTime * 1000))).UTC()
 	n.Format = int(r.number(math.MaxInt32))
@@ -304,7 +312,8 @@ func (r *reader) group(all []Revoked, base int64, least *int64) []Revoked {
 		r.bad = true
 		return all
 	}
-	if len(all) > 0 && cmp.Or(cmp.Compare(all[len(all)-1].Revocation, head.Revocation), cmp.Compare(all[len(all)-1].Issuer, head.Issuer)) >= 0 {
+	if len(all) > 0 && cmp.Or(cmp.Compare(all[len(all)-1].Revocation, head.Revocation),
+		cmp.Compare(all[len(all)-1].Issuer, head.Issuer)) >= 0 {
 		r.bad = true
 		return all
 	}

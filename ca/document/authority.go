@@ -27,11 +27,12 @@ type Authority struct {
 	KeyRef      string         `json:"keyRef,omitempty"` // of a key in a key store; see keys.Store
 	Created     time.Time      `json:"created"`
 	Retired     *time.Time     `json:"retired,omitempty"` // when it stopped signing certificates
-	Wanted      bool           `json:"wanted,omitempty"`  // supplied by an admin or parent CA; signs once its CRL is distributed
-	CRL         []byte         `json:"crl,omitempty"`     // its last CRL, kept if its key may become unavailable
-	Root        string         `json:"root,omitempty"`    // ID of the root above an issuer; see RootID
-	Tainted     *time.Time     `json:"tainted,omitempty"` // when its key was declared compromised
-	Domain      string         `json:"domain,omitempty"`  // its trust domain, if not the current one; see DomainState
+	// Wanted marks a prepared issuer from an admin or parent CA. It signs once its CRL is distributed.
+	Wanted  bool       `json:"wanted,omitempty"`
+	CRL     []byte     `json:"crl,omitempty"`     // its last CRL, kept if its key may become unavailable
+	Root    string     `json:"root,omitempty"`    // ID of the root above an issuer; see RootID
+	Tainted *time.Time `json:"tainted,omitempty"` // when its key was declared compromised
+	Domain  string     `json:"domain,omitempty"`  // its trust domain, if not the current one; see DomainState
 }
 
 // AuthorityKind distinguishes roots from issuers.
@@ -110,7 +111,9 @@ func (a *Authority) Certificates() ([]*x509.Certificate, error) {
 func (a *Authority) HasKey() bool { return len(a.Key) > 0 || a.KeyRef != "" }
 
 // OpenKey returns a signer with the authority's private key: unsealed, or from the key store.
-func (a *Authority) OpenKey(ctx context.Context, td trust.Domain, s *keys.Sealer, store keys.Store) (crypto.Signer, error) {
+func (a *Authority) OpenKey(
+	ctx context.Context, td trust.Domain, s *keys.Sealer, store keys.Store,
+) (crypto.Signer, error) {
 	switch {
 	case a.KeyRef != "" && store == nil:
 		return nil, fmt.Errorf("the key of %s %s is in a key store, as %s; set `keys` in the config to that store",
@@ -190,7 +193,8 @@ func laterThan(stored, crl []byte) bool {
 		return false
 	}
 	list, err := x509.ParseRevocationList(crl)
-	return err == nil && bytes.Equal(have.RawIssuer, list.RawIssuer) && have.Number != nil && have.Number.Cmp(list.Number) >= 0
+	return err == nil && bytes.Equal(have.RawIssuer, list.RawIssuer) && have.Number != nil &&
+		have.Number.Cmp(list.Number) >= 0
 }
 
 // isOf reports whether a CRL has the authority's name. One key may be certified under several names.

@@ -29,7 +29,9 @@ func MakeBundleKey(d *Document, td trust.Domain, s *keys.Sealer) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	state.BundleKey = &BundleKey{Public: public, Key: s.Seal(pem, bundleKeyContext(td, public)), Created: time.Now().UTC().Truncate(time.Second)}
+	state.BundleKey = &BundleKey{
+		Public: public, Key: s.Seal(pem, bundleKeyContext(td, public)), Created: time.Now().UTC().Truncate(time.Second),
+	}
 	return true, nil
 }
 

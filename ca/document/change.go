@@ -52,7 +52,8 @@ func (s *DomainState) DropRoot(id string) {
 
 // DropIssuer forgets an issuer.
 func (s *DomainState) DropIssuer(id string) {
-	s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool { return a.Kind == KindIssuer && a.ID == id })
+	s.Authorities = slices.DeleteFunc(s.Authorities,
+		func(a Authority) bool { return a.Kind == KindIssuer && a.ID == id })
 }
 
 // EndRotation moves the current rotation to Past.
@@ -60,7 +61,8 @@ func (s *DomainState) EndRotation(outcome string, now time.Time) {
 	if s.Rotation == nil {
 		return
 	}
-	s.Past = append([]PastRotation{{Rotation: *s.Rotation, Ended: now.UTC(), Outcome: outcome}}, s.Past[:min(len(s.Past), MaxPast-1)]...)
+	s.Past = append([]PastRotation{{Rotation: *s.Rotation, Ended: now.UTC(), Outcome: outcome}},
+		s.Past[:min(len(s.Past), MaxPast-1)]...)
 	s.Rotation = nil
 }
 

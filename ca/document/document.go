@@ -37,10 +37,11 @@ type Document struct {
 	Logs     []LogState              `json:"logs"`               // one for each replica
 	// Before holds shortened hashes of the versions before Previous, newest first. They let a replica that missed some
 	// versions tell a gap from a different history.
-	Before   []string `json:"before,omitempty"`
-	By       string   `json:"by,omitempty"`       // replica and process that wrote this version, so that no two write the same bytes
-	Driver   *Driver  `json:"driver,omitempty"`   // the leader; nil before the first term
-	Imported *Import  `json:"imported,omitempty"` // the last restore
+	Before []string `json:"before,omitempty"`
+	// By names the replica and process that wrote this version, so that no two write the same bytes.
+	By       string  `json:"by,omitempty"`
+	Driver   *Driver `json:"driver,omitempty"`   // the leader; nil before the first term
+	Imported *Import `json:"imported,omitempty"` // the last restore
 	// Foreign holds the bundles of federated trust domains, by name.
 	Foreign map[string]*FederatedDomain `json:"foreign,omitempty"`
 }
@@ -48,19 +49,21 @@ type Document struct {
 // DomainState holds the authorities of one trust domain lineage: the trust domains that one CA has had through
 // migrations.
 type DomainState struct {
-	Generation  uint64              `json:"generation"` // of the bundle; grows when roots change or a rotation prepares an issuer
-	Authorities []Authority         `json:"authorities"`
-	Requested   *RequestedIssuer    `json:"requested,omitempty"` // pending request to an external CA
-	Revocations []Revocation        `json:"revocations,omitempty"`
-	CRL         *CRL                `json:"crl,omitempty"`       // the latest CRLs; if nil, see CRLNumber
-	CRLNumber   uint64              `json:"crlNumber,omitempty"` // the latest CRL number, if its content is unknown
-	Rotation    *Rotation           `json:"rotation,omitempty"`  // in progress, or nil
-	Past        []PastRotation      `json:"past,omitempty"`      // finished rotations, newest first
-	BundleKey   *BundleKey          `json:"bundleKey,omitempty"` // signs bundles for agents; nil if not generated yet
-	TaintedAt   uint64              `json:"taintedAt,omitempty"` // version that last tainted an authority; see NoteTaints
-	Below       []DownstreamIssuers `json:"below,omitempty"`     // issuers of downstream CAs
-	Domain      string              `json:"domain,omitempty"`    // current trust domain; empty if it is still the first
-	Former      []string            `json:"former,omitempty"`    // former trust domains, in order
+	// Generation is the bundle's. It grows when the roots change or a rotation prepares an issuer.
+	Generation  uint64           `json:"generation"`
+	Authorities []Authority      `json:"authorities"`
+	Requested   *RequestedIssuer `json:"requested,omitempty"` // pending request to an external CA
+	Revocations []Revocation     `json:"revocations,omitempty"`
+	CRL         *CRL             `json:"crl,omitempty"`       // the latest CRLs; if nil, see CRLNumber
+	CRLNumber   uint64           `json:"crlNumber,omitempty"` // the latest CRL number, if its content is unknown
+	Rotation    *Rotation        `json:"rotation,omitempty"`  // in progress, or nil
+	Past        []PastRotation   `json:"past,omitempty"`      // finished rotations, newest first
+	BundleKey   *BundleKey       `json:"bundleKey,omitempty"` // signs bundles for agents; nil if not generated yet
+	// TaintedAt is the version that last tainted an authority; see NoteTaints.
+	TaintedAt uint64              `json:"taintedAt,omitempty"`
+	Below     []DownstreamIssuers `json:"below,omitempty"`  // issuers of downstream CAs
+	Domain    string              `json:"domain,omitempty"` // current trust domain; empty if it is still the first
+	Former    []string            `json:"former,omitempty"` // former trust domains, in order
 }
 
 // BundleKey is the Ed25519 key that signs bundles. Agents pin its public key at enrollment, so a stolen root key is not
@@ -73,22 +76,31 @@ type BundleKey struct {
 
 // New returns an initial document with one unnamed replica and no authorities.
 func New() *Document {
-	return &Document{Format: legacyFormat, Version: 1, Domains: map[string]*DomainState{}, Logs: []LogState{{ID: NewLogID()}}}
+	return &Document{
+		Format: legacyFormat, Version: 1, Domains: map[string]*DomainState{}, Logs: []LogState{{ID: NewLogID()}},
+	}
 }
 
 // Add puts an authority into the document: its certificate, followed by those between it and its root, if any. Adding a
 // root raises the domain's generation.
-func (d *Document) Add(td trust.Domain, kind AuthorityKind, key Key, s *keys.Sealer, cert *x509.Certificate, chain ...*x509.Certificate) error {
+func (d *Document) Add(
+	td trust.Domain, kind AuthorityKind, key Key, s *keys.Sealer, cert *x509.Certificate, chain ...*x509.Certificate,
+) error {
 	return d.add(td, kind, StateActive, key, s, cert, chain...)
 }
 
 // Prepare adds an issuer that signs no certificate yet.
-func (d *Document) Prepare(td trust.Domain, key Key, s *keys.Sealer, cert *x509.Certificate, chain ...*x509.Certificate) error {
+func (d *Document) Prepare(
+	td trust.Domain, key Key, s *keys.Sealer, cert *x509.Certificate, chain ...*x509.Certificate,
+) error {
 	d.DropPrepared(td)
 	return d.add(td, KindIssuer, StatePrepared, key, s, cert, chain...)
 }
 
-func (d *Document) add(td trust.Domain, kind AuthorityKind, as AuthorityState, key Key, s *keys.Sealer, cert *x509.Certificate, chain ...*x509.Certificate) error {
+func (d *Document) add(
+	td trust.Domain, kind AuthorityKind, as AuthorityState, key Key, s *keys.Sealer,
+	cert *x509.Certificate, chain ...*x509.Certificate,
+) error {
 	state := d.State(td)
 	td, _ = d.Line(td)
 	if kind == KindRoot {

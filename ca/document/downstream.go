@@ -15,7 +15,9 @@ type DownstreamIssuers struct {
 
 // RecordDownstream records an issuer, drops expired entries, and reports whether anything changed. Each CA has one
 // entry per root. Until is extended by more than needed, so that repeated requests do not each cause a write.
-func RecordDownstream(all []DownstreamIssuers, x DownstreamIssuers, now time.Time) (_ []DownstreamIssuers, changed bool) {
+func RecordDownstream(
+	all []DownstreamIssuers, x DownstreamIssuers, now time.Time,
+) (_ []DownstreamIssuers, changed bool) {
 	i := slices.IndexFunc(all, func(o DownstreamIssuers) bool { return o.To == x.To && o.Root == x.Root })
 	if i >= 0 && !all[i].Until.Before(x.Until) {
 		return all, false
@@ -29,5 +31,6 @@ func RecordDownstream(all []DownstreamIssuers, x DownstreamIssuers, now time.Tim
 
 // DownstreamUnder returns the entries under a root that have not expired at the given time.
 func DownstreamUnder(all []DownstreamIssuers, root string, at time.Time) []DownstreamIssuers {
-	return slices.DeleteFunc(slices.Clone(all), func(o DownstreamIssuers) bool { return o.Root != root || !at.Before(o.Until) })
+	return slices.DeleteFunc(slices.Clone(all),
+		func(o DownstreamIssuers) bool { return o.Root != root || !at.Before(o.Until) })
 }

@@ -76,14 +76,18 @@ func sealingKeyID(s *keys.Sealer) string {
 }
 
 // MakeExport creates an export from a document in stored form.
-func MakeExport(data []byte, version uint64, s *keys.Sealer, replica string, source ExportSource, now time.Time) ([]byte, *Export, error) {
+func MakeExport(
+	data []byte, version uint64, s *keys.Sealer, replica string, source ExportSource, now time.Time,
+) ([]byte, *Export, error) {
 	doc, err := Decode(data, version, s)
 	if err != nil {
 		return nil, nil, err
 	}
 	e := &Export{
-		Kind: exportKind, Format: ExportFormat, TrustDomains: slices.Sorted(maps.Keys(doc.Domains)), Version: version, Time: now.UTC().Truncate(time.Second), Replica: replica,
-		Source: source, SealingKey: sealingKeyID(s), KeyRefs: slices.Sorted(maps.Keys(doc.KeyRefs())), NotIncluded: notIncluded, Document: data,
+		Kind: exportKind, Format: ExportFormat, TrustDomains: slices.Sorted(maps.Keys(doc.Domains)), Version: version,
+		Time: now.UTC().Truncate(time.Second), Replica: replica,
+		Source: source, SealingKey: sealingKeyID(s), KeyRefs: slices.Sorted(maps.Keys(doc.KeyRefs())),
+		NotIncluded: notIncluded, Document: data,
 	}
 	raw, err := json.Marshal(e)
 	if err != nil {

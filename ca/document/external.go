@@ -48,7 +48,8 @@ func (s *DomainState) ExternalCertificates() (all []*x509.Certificate) {
 // RenewRoots replaces each external root for which certs has a renewal with the same subject and key, and reports
 // whether anything changed. It needs no rotation, because it skips the renewals that CheckRenewal rejects.
 func (s *DomainState) RenewRoots(certs []*x509.Certificate, now time.Time) (changed bool) {
-	certs = slices.DeleteFunc(slices.Clone(certs), func(c *x509.Certificate) bool { return s.CheckRenewal(c, now) != nil })
+	certs = slices.DeleteFunc(slices.Clone(certs),
+		func(c *x509.Certificate) bool { return s.CheckRenewal(c, now) != nil })
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
 		cert, err := a.X509()

@@ -69,7 +69,11 @@ func CheckFederated(all FederatedDomains, b *spiffebundle.Bundle) (FederationVer
 	if before == nil {
 		return FederationVerdict{Change: true}, nil
 	}
-	v := FederationVerdict{Before: before, Change: !b.Same(before) || b.Sequence != before.Sequence || b.HasSequence != before.HasSequence || b.RefreshHint != before.RefreshHint}
+	v := FederationVerdict{
+		Before: before,
+		Change: !b.Same(before) || b.Sequence != before.Sequence || b.HasSequence != before.HasSequence ||
+			b.RefreshHint != before.RefreshHint,
+	}
 	if b.Sequence < before.Sequence {
 		return v, fmt.Errorf(
 			"bundle of %s: %w from %d to %s; it is an old copy, or that trust domain was recreated or restored: "+
@@ -90,7 +94,9 @@ func sequenceText(b *spiffebundle.Bundle) string {
 // StoreFederated returns a copy of all with the bundle stored, and reports whether anything changed. It returns
 // ErrOlderBundle if the sequence number decreases. An admin can set older to accept that, or to replace an unreadable
 // bundle.
-func StoreFederated(all FederatedDomains, b *spiffebundle.Bundle, actor string, older bool, now time.Time) (next FederatedDomains, changed bool, err error) {
+func StoreFederated(
+	all FederatedDomains, b *spiffebundle.Bundle, actor string, older bool, now time.Time,
+) (next FederatedDomains, changed bool, err error) {
 	v, err := CheckFederated(all, b)
 	switch {
 	case err != nil && !older:

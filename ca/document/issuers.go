@@ -13,7 +13,9 @@ import (
 
 // ReplaceIssuer makes cert the active issuer and retires the previous one. Existing leaves stay valid, because each is
 // sent with its issuer. The retired issuer keeps its key to sign CRLs until its leaves have expired.
-func (d *Document) ReplaceIssuer(td trust.Domain, key Key, s *keys.Sealer, cert *x509.Certificate, chain ...*x509.Certificate) error {
+func (d *Document) ReplaceIssuer(
+	td trust.Domain, key Key, s *keys.Sealer, cert *x509.Certificate, chain ...*x509.Certificate,
+) error {
 	if err := d.retire(td); err != nil {
 		return err
 	}
@@ -86,7 +88,8 @@ func (d *Document) DropPrepared(td trust.Domain) {
 // Promote makes a prepared issuer the active one.
 func (d *Document) Promote(td trust.Domain, id string) error {
 	state := d.State(td)
-	at := slices.IndexFunc(state.Authorities, func(a Authority) bool { return a.Kind == KindIssuer && a.ID == id && a.State == StatePrepared })
+	at := slices.IndexFunc(state.Authorities,
+		func(a Authority) bool { return a.Kind == KindIssuer && a.ID == id && a.State == StatePrepared })
 	if at < 0 { // the ID alone could match the active issuer, if its key was certified again
 		return fmt.Errorf("issuer %s is no longer prepared", id)
 	}
@@ -118,7 +121,8 @@ func (s *DomainState) LastSigned(x *Authority) time.Time {
 		return *x.Retired
 	}
 	for i := range s.Authorities {
-		if next := &s.Authorities[i]; next.Kind == KindIssuer && next.State != StatePrepared && next.Created.After(x.Created) {
+		if next := &s.Authorities[i]; next.Kind == KindIssuer && next.State != StatePrepared &&
+			next.Created.After(x.Created) {
 			return next.Created // authorities are in order of creation
 		}
 	}

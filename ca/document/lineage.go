@@ -153,7 +153,8 @@ func (s *DomainState) NextSecond() *Authority {
 	second := s.Second()
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
-		if second != nil && a.Kind == KindIssuer && a.State == StatePrepared && a.ID != second.ID && a.RootID() == s.Rotation.ToRoot {
+		if second != nil && a.Kind == KindIssuer && a.State == StatePrepared && a.ID != second.ID &&
+			a.RootID() == s.Rotation.ToRoot {
 			return a
 		}
 	}

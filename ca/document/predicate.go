@@ -135,5 +135,6 @@ func (p *Predicate) Equal(o *Predicate) bool {
 	a, b := *p, *o
 	a.IssuedBefore, b.IssuedBefore = nil, nil
 	a.SPIFFEID, b.SPIFFEID = IdentityPath(a.SPIFFEID), IdentityPath(b.SPIFFEID)
-	return a == b && (p.IssuedBefore == nil) == (o.IssuedBefore == nil) && (p.IssuedBefore == nil || p.IssuedBefore.Equal(*o.IssuedBefore))
+	return a == b && (p.IssuedBefore == nil) == (o.IssuedBefore == nil) &&
+		(p.IssuedBefore == nil || p.IssuedBefore.Equal(*o.IssuedBefore))
 }

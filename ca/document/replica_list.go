@@ -14,8 +14,9 @@ import (
 
 // LogState is a replica's entry in the document. Each live replica has a unique name and log ID.
 type LogState struct {
-	ID           uint32     `json:"id"`                     // ca.MinLogID to ca.MaxLogID; the prefix of every serial
-	Key          string     `json:"key,omitempty"`          // public key of the issuance log; empty for a replica without one
+	ID uint32 `json:"id"` // ca.MinLogID to ca.MaxLogID; the prefix of every serial
+	// Key is the public key of the issuance log, or empty for a replica without one.
+	Key          string     `json:"key,omitempty"`
 	Replica      string     `json:"replica,omitempty"`      // its name; empty in a document of format 1, see Own
 	DeclaredDead *time.Time `json:"declaredDead,omitempty"` // when an admin declared that it will not return
 }
@@ -80,7 +81,9 @@ func RegisterReplica(logs []LogState, name string, have LogState) ([]LogState, e
 	}
 	for i := range logs {
 		if l := &logs[i]; l != own && l.Replica == name && l.DeclaredDead == nil {
-			return logs, fmt.Errorf("another replica is registered as %s, with log ID %d: give this one another name (state.replica)", name, l.ID)
+			return logs, fmt.Errorf(
+				"another replica is registered as %s, with log ID %d: give this one another name (state.replica)",
+				name, l.ID)
 		}
 	}
 	own.Replica, own.DeclaredDead = name, nil
@@ -121,7 +124,8 @@ func (l *LogState) Check(have LogState) error {
 			"the authority document lists the issuance log %s: set issuanceLog in the config to its directory, or "+
 				"new certificates would be missing from it", l.Key)
 	case l.Key == "":
-		return errors.New("the authority document lists no issuance log yet: run `chancery authority init -c FILE` once")
+		return errors.New(
+			"the authority document lists no issuance log yet: run `chancery authority init -c FILE` once")
 	}
 	return fmt.Errorf("the issuance log is %s, but the authority document lists %s: restore that log's directory",
 		have.Key, l.Key)
@@ -142,7 +146,8 @@ func ForgetReplica(logs []LogState, name string, now time.Time) (bool, error) {
 		}
 	}
 	if !known {
-		return false, fmt.Errorf("there is no replica %.80q; known replicas: %s", name, strings.Join(replicaNames(logs), ", "))
+		return false, fmt.Errorf("there is no replica %.80q; known replicas: %s", name,
+			strings.Join(replicaNames(logs), ", "))
 	}
 	return false, nil
 }

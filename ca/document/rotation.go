@@ -30,8 +30,9 @@ type Reason string
 
 // Reasons.
 const (
-	ReasonAsked       Reason = "asked"       // by an admin
-	ReasonNow         Reason = "now"         // by an admin, who wants certificates replaced without waiting for their renewal
+	ReasonAsked Reason = "asked" // by an admin
+	// ReasonNow is an admin's request to replace certificates without waiting for their renewal.
+	ReasonNow         Reason = "now"
 	ReasonPolicy      Reason = "policy"      // the issuer is at half of its lifetime, or the root at its configured age
 	ReasonCompromised Reason = "compromised" // the predecessor's key may be compromised: it is tainted
 	ReasonFiles       Reason = "files"       // plugged-in files have changed
@@ -177,8 +178,8 @@ func (s *DomainState) Leaving() []string {
 	return slices.Compact(all)
 }
 
-// LeavingRoots returns the IDs of the roots that the current rotation removes: its predecessor, and the tainted roots of
-// any rotation that it preempted.
+// LeavingRoots returns the IDs of the roots that the current rotation removes: its predecessor, and the tainted roots
+// of any rotation that it preempted.
 func (s *DomainState) LeavingRoots() []string {
 	r := s.Rotation
 	if r == nil || r.FromRoot == "" {

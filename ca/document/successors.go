@@ -65,7 +65,8 @@ func (s *DomainState) assignDomain(r *Rotation) string {
 // three quarters of its lifetime.
 func (s *DomainState) LacksSuccessor(rotation string, now time.Time) bool {
 	r := s.Rotation
-	if r == nil || r.ID != rotation || r.Reason == ReasonFiles || r.Phase != PhasePrepare && r.Phase != PhaseDistribute {
+	if r == nil || r.ID != rotation || r.Reason == ReasonFiles ||
+		r.Phase != PhasePrepare && r.Phase != PhaseDistribute {
 		return false
 	}
 	x := s.Get(KindIssuer, r.ToIssuer)

@@ -215,7 +215,8 @@ func makeDirs(path string, then func(made string) error) error {
 // Replace writes a file atomically, replacing any existing one. After an error the file has the old or the new content.
 func Replace(path string, data []byte, mode os.FileMode) error {
 	tmp := path + ".new"
-	if err := RemoveFile(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) { // left by a crash, maybe with another mode
+	// left by a crash, maybe with another mode
+	if err := RemoveFile(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if err := WriteNew(tmp, data, mode); err != nil {

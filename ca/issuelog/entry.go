@@ -39,7 +39,8 @@ func appendEntry(b []byte, r audit.Record) (_ []byte, ok bool, err error) {
 	}
 	for _, s := range []*string{
 		&r.Requester.Remote, &r.Requester.Method, &r.Requester.User, &r.Requester.Cluster, &r.Requester.Namespace,
-		&r.Requester.ServiceAccount, &r.Requester.Pod, &r.Requester.PodUID, &r.Requester.Node, &r.Requester.CredentialID, &r.Detail,
+		&r.Requester.ServiceAccount, &r.Requester.Pod, &r.Requester.PodUID, &r.Requester.Node,
+		&r.Requester.CredentialID, &r.Detail,
 	} {
 		if len(*s) > maxField {
 			*s = text.Clip(*s, maxField)

@@ -87,7 +87,8 @@ func ReadJournal(f io.ReadSeeker, each func(index int64, entry []byte) error) er
 			}
 		}
 		if len(p) > 0 {
-			return fmt.Errorf("%w: %d bytes after entry %d, the last of its frame", errDamaged, len(p), first+int64(count)-1)
+			return fmt.Errorf("%w: %d bytes after entry %d, the last of its frame", errDamaged, len(p),
+				first+int64(count)-1)
 		}
 	}
 }
@@ -135,7 +136,8 @@ func classifyTail(f io.ReadSeeker, offset int64) error {
 			break
 		}
 		at += next
-		if claimed := rest[at:]; len(claimed) < headerBytes || int64(binary.BigEndian.Uint32(claimed[8:])) > int64(len(claimed)-headerBytes) {
+		if claimed := rest[at:]; len(claimed) < headerBytes ||
+			int64(binary.BigEndian.Uint32(claimed[8:])) > int64(len(claimed)-headerBytes) {
 			continue // extends past the end; do not allocate for it
 		}
 		if _, _, _, err := readFrame(bufio.NewReader(bytes.NewReader(rest[at:])), nil); err == nil {

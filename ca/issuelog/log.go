@@ -86,7 +86,8 @@ func Open(c Config) (_ *Log, err error) {
 	if l.signer, l.public, err = parseSecret(string(secret)); err != nil {
 		return nil, fmt.Errorf("%s: %w", keyFile, err)
 	}
-	if l.lock, err = durable.OpenFile(filepath.Join(c.Dir, lockFile), os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600); err != nil {
+	if l.lock, err = durable.OpenFile(filepath.Join(c.Dir, lockFile), os.O_RDWR|os.O_CREATE|os.O_APPEND,
+		0o600); err != nil {
 		return nil, err
 	}
 	if err := sys.TryLock(l.lock.File); err != nil {
@@ -303,7 +304,8 @@ func (l *Log) recover() error {
 			l.journals[i].Close() // the page cache is unreliable after a failed sync
 		}
 		var err error
-		if l.journals[i], err = durable.OpenFile(l.disk.path(name), os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600); err != nil {
+		if l.journals[i], err = durable.OpenFile(l.disk.path(name), os.O_RDWR|os.O_CREATE|os.O_APPEND,
+			0o600); err != nil {
 			return err
 		}
 	}
@@ -489,9 +491,11 @@ func (w *writer) writeEdge(t *TileTree) error {
 // prune removes partial tiles that the checkpoint does not need any more, from the tree of an older size on.
 func (l *Log) prune(old int64) {
 	for level := 0; l.tree.Size>>(8*level) > 0; level++ {
-		l.pruneFrom(func(n int64) string { return TilePath(level, n, TileWidth) }, old>>(8*(level+1)), l.tree.Tile(level), int(l.tree.Size>>(8*level)%TileWidth))
+		l.pruneFrom(func(n int64) string { return TilePath(level, n, TileWidth) }, old>>(8*(level+1)),
+			l.tree.Tile(level), int(l.tree.Size>>(8*level)%TileWidth))
 	}
-	l.pruneFrom(func(n int64) string { return BundlePath(n, TileWidth) }, old/TileWidth, l.tree.Tile(0), int(l.tree.Size%TileWidth))
+	l.pruneFrom(func(n int64) string { return BundlePath(n, TileWidth) }, old/TileWidth, l.tree.Tile(0),
+		int(l.tree.Size%TileWidth))
 }
 
 // pruneFrom removes the partial tiles numbered first to last, except the last one's of the given width.

@@ -62,7 +62,8 @@ func (l *CRL) Run() error {
 		case seen[serial]:
 			return fail("crl_serial", "RFC 5280 5.1.2.6", "entry %d: serial %s is listed twice", n, serial)
 		case e.RevocationTime.After(l.Now): // thisUpdate itself may be backdated
-			return fail("crl_entry", "RFC 5280 5.3", "entry %d: revoked at %s, in the future", n, text.Time(e.RevocationTime))
+			return fail("crl_entry", "RFC 5280 5.3", "entry %d: revoked at %s, in the future", n,
+				text.Time(e.RevocationTime))
 		case e.ReasonCode < 0 || e.ReasonCode > 10 || e.ReasonCode == 7 || e.ReasonCode == 8:
 			return fail("crl_entry", "RFC 5280 5.3.1", "entry %d: reason %d is invalid in a full CRL", n, e.ReasonCode)
 		}

@@ -77,7 +77,8 @@ func Read(message []byte) (*Contents, error) {
 		return nil, errors.New("the serial number does not parse")
 	case !readElement(&body, &c.Algorithm) || !readElement(&body, &c.Issuer):
 		return nil, errors.New("algorithm or issuer do not parse")
-	case !body.ReadASN1(&validity, cbasn1.SEQUENCE) || !readTime(&validity, &c.NotBefore) || !readTime(&validity, &c.NotAfter) || !validity.Empty():
+	case !body.ReadASN1(&validity, cbasn1.SEQUENCE) || !readTime(&validity, &c.NotBefore) ||
+		!readTime(&validity, &c.NotAfter) || !validity.Empty():
 		return nil, errors.New("the validity does not parse")
 	case !readElement(&body, &c.Subject) || !readElement(&body, &c.SPKI):
 		return nil, errors.New("subject or public key do not parse")
@@ -114,7 +115,8 @@ func (c *Contents) readExtension(list *cryptobyte.String) error {
 	var e Extension
 	var entry, value cryptobyte.String
 	n := len(c.Extensions) + 1
-	if !list.ReadASN1(&entry, cbasn1.SEQUENCE) || !entry.ReadASN1((*cryptobyte.String)(&e.OID), cbasn1.OBJECT_IDENTIFIER) {
+	if !list.ReadASN1(&entry, cbasn1.SEQUENCE) ||
+		!entry.ReadASN1((*cryptobyte.String)(&e.OID), cbasn1.OBJECT_IDENTIFIER) {
 		return fmt.Errorf("extension %d does not parse", n)
 	}
 	// DER leaves FALSE out. It is read all the same, for the lints to say what is wrong with it.

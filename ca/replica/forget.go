@@ -48,7 +48,8 @@ func forget(next *document.Document, name string) error {
 // it.
 func (h *Hold) DropDead(ctx context.Context, now time.Time) {
 	doc := h.Document()
-	if probe := (&document.Document{Logs: doc.Logs}); len(probe.DropDead(now)) == 0 && len(probe.Logs) == len(doc.Logs) {
+	if probe := (&document.Document{Logs: doc.Logs}); len(probe.DropDead(now)) == 0 &&
+		len(probe.Logs) == len(doc.Logs) {
 		return
 	}
 	var gone []string

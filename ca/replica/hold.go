@@ -28,11 +28,12 @@ const (
 	pollEvery    = 10 * time.Second // in case a watch event is missed
 	loadTimeout  = 10 * time.Second
 	writeTimeout = 20 * time.Second
-	stopTime     = 5 * time.Second // left for a write after its caller cancels, so a server can stop while its store hangs
-	maxTries     = 30              // of a change that conflicts with others
-	firstPause   = 5 * time.Millisecond
-	maxPause     = 500 * time.Millisecond
-	downAfter    = 5 * time.Minute // a longer store outage is logged as an error
+	// left for a write after its caller cancels, so a server can stop while its store hangs
+	stopTime   = 5 * time.Second
+	maxTries   = 30 // of a change that conflicts with others
+	firstPause = 5 * time.Millisecond
+	maxPause   = 500 * time.Millisecond
+	downAfter  = 5 * time.Minute // a longer store outage is logged as an error
 )
 
 // Errors that callers distinguish.
@@ -101,7 +102,10 @@ func Open(ctx context.Context, c Config) (*Hold, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	h := &Hold{config: c, by: fmt.Sprintf("%s %08x", c.Name, rand.Uint32()), changed: make(chan struct{}, 1), wake: make(chan struct{}, 1), driving: make(chan struct{}, 1), lock: make(chan struct{}, 1)}
+	h := &Hold{
+		config: c, by: fmt.Sprintf("%s %08x", c.Name, rand.Uint32()), changed: make(chan struct{}, 1),
+		wake: make(chan struct{}, 1), driving: make(chan struct{}, 1), lock: make(chan struct{}, 1),
+	}
 	data, version, err := c.Store.Load(ctx)
 	if errors.Is(err, store.ErrMissing) {
 		return nil, fmt.Errorf("%w: run `chancery authority init -c FILE` once", err)

@@ -118,7 +118,8 @@ func (h *Hold) checkMark(d *document.Document, data []byte) error {
 	case err != nil:
 		return fmt.Errorf(
 			"%w; it records the newest authority document that this replica has seen. Restore it; if it is lost, "+
-				"remove the file and run `chancery replica forget %s` so that this replica registers again", err, c.Name)
+				"remove the file and run `chancery replica forget %s` so that this replica registers again",
+			err, c.Name)
 	}
 	const has = "the store has %s, but this replica has seen version %d, according to %s"
 	switch {
@@ -160,7 +161,8 @@ func (h *Hold) putMark() error {
 	if h.config.Mark == "" || h.marked == d.Version {
 		return nil
 	}
-	if err := WriteMark(h.config.Mark, h.config.Domain, h.config.Sealer, Mark{d.Version, document.Hash(h.data)}); err != nil {
+	if err := WriteMark(h.config.Mark, h.config.Domain, h.config.Sealer,
+		Mark{d.Version, document.Hash(h.data)}); err != nil {
 		return err
 	}
 	h.marked = d.Version

@@ -74,7 +74,9 @@ func (l *listing) of(issuer string) []entry {
 
 // crls returns the CRL of each signer, or in off why there are none. It signs those that are behind the current number.
 // If one issuer fails, its last CRL stays in effect, late explains why, and the others proceed. Caller holds mu.
-func (m *Manager) crls(ctx context.Context, signers []authority.CRLSigner, now time.Time) (lists [][]byte, off []string, late, err error) {
+func (m *Manager) crls(
+	ctx context.Context, signers []authority.CRLSigner, now time.Time,
+) (lists [][]byte, off []string, late, err error) {
 	r := &round{now: now, last: map[string]signed{}, keep: map[string][]byte{}}
 	for i := range signers {
 		if s := &signers[i]; !signerExpired(s, now) {
@@ -172,7 +174,8 @@ func stored(s *authority.CRLSigner, entries []entry, now time.Time) (_ signed, l
 		return signed{}, 0, false
 	}
 	crl, err := x509.ParseRevocationList(s.CRL)
-	if err != nil || !bytes.Equal(crl.RawIssuer, s.Chain[0].RawSubject) || !bytes.Equal(crl.AuthorityKeyId, pki.KeyID(s.Chain[0])) || crl.CheckSignatureFrom(s.Chain[0]) != nil ||
+	if err != nil || !bytes.Equal(crl.RawIssuer, s.Chain[0].RawSubject) ||
+		!bytes.Equal(crl.AuthorityKeyId, pki.KeyID(s.Chain[0])) || crl.CheckSignatureFrom(s.Chain[0]) != nil ||
 		now.After(crl.NextUpdate) || crl.Number == nil || !crl.Number.IsUint64() {
 		return signed{}, 0, false
 	}
@@ -203,7 +206,9 @@ func (m *Manager) sign(ctx context.Context, s *authority.CRLSigner) (signed, err
 		if err != nil {
 			return signed{}, fmt.Errorf("serial %q: %w", e.serial, err)
 		}
-		r.Revoked = append(r.Revoked, x509.RevocationListEntry{SerialNumber: new(big.Int).SetBytes(serial), RevocationTime: e.time, ReasonCode: e.reason})
+		r.Revoked = append(r.Revoked, x509.RevocationListEntry{
+			SerialNumber: new(big.Int).SetBytes(serial), RevocationTime: e.time, ReasonCode: e.reason,
+		})
 	}
 	draft, err := s.Issuer.DraftCRL(r)
 	if err != nil {

@@ -105,7 +105,10 @@ type State struct {
 
 // New returns a Manager. The document's revocations are enforced at once; CRLs follow with Refresh or Run.
 func New(c Config) *Manager {
-	m := &Manager{config: c, looked: make(chan struct{}), found: map[string]Certificate{}, last: map[string]signed{}, started: time.Now(), gather: gather}
+	m := &Manager{
+		config: c, looked: make(chan struct{}), found: map[string]Certificate{}, last: map[string]signed{},
+		started: time.Now(), gather: gather,
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.loadDocument(c.Authority.Document())
@@ -130,8 +133,10 @@ func (m *Manager) loadDocument(doc *authority.Document) {
 	if m.version == doc.Version {
 		return
 	}
-	m.version, m.dirty, m.all = doc.Version, true, nil                                                         // issuers and replicas may have changed
-	if state := doc.Domains[m.config.Domain.String()]; state != nil && state.LastCRL().Time.Before(m.pruned) { // these CRLs list certificates that were pruned
+	// issuers and replicas may have changed
+	m.version, m.dirty, m.all = doc.Version, true, nil
+	// these CRLs list certificates that were pruned
+	if state := doc.Domains[m.config.Domain.String()]; state != nil && state.LastCRL().Time.Before(m.pruned) {
 		m.forget()
 	}
 	all, names := doc.Revocations(m.config.Domain), doc.Names(m.config.Domain)
@@ -292,7 +297,8 @@ func (m *Manager) refresh(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m.publish(&Lists{Version: doc.Version, Bundle: bundle, CRLs: crls, Leave: doc.Domains[m.config.Domain.String()].Hurried()}, signers, off)
+	m.publish(&Lists{Version: doc.Version, Bundle: bundle, CRLs: crls,
+		Leave: doc.Domains[m.config.Domain.String()].Hurried()}, signers, off)
 	late = errors.Join(late, failed)
 	if m.dirty, m.due = false, now.Add(reviewEvery); late != nil || m.waiting {
 		m.due = now
@@ -330,7 +336,8 @@ func (l *Lists) same(o *Lists) bool {
 	equal := func(a, b [][]byte) bool {
 		return slices.EqualFunc(a, b, func(x, y []byte) bool { return string(x) == string(y) })
 	}
-	return o != nil && l.Bundle.SameRoots(o.Bundle) && l.Bundle.Generation() == o.Bundle.Generation() && equal(l.CRLs, o.CRLs) &&
+	return o != nil && l.Bundle.SameRoots(o.Bundle) && l.Bundle.Generation() == o.Bundle.Generation() &&
+		equal(l.CRLs, o.CRLs) &&
 		equal(l.Issuers, o.Issuers) && slices.Equal(l.Leave, o.Leave)
 }
 
@@ -342,7 +349,8 @@ func (m *Manager) resolve(ctx context.Context) error {
 	}
 	known := len(m.found)
 	since := time.Now()
-	if state := m.config.Authority.Document().Domains[m.config.Domain.String()]; state != nil && state.LastCRL().Content != "" {
+	if state := m.config.Authority.Document().Domains[m.config.Domain.String()]; state != nil &&
+		state.LastCRL().Content != "" {
 		if at := state.LastCRL().Time; at.Before(since) { // the latest CRLs still list what expired since
 			since = at
 		}
@@ -364,7 +372,10 @@ func (m *Manager) resolve(ctx context.Context) error {
 
 // describe updates State. Caller holds mu.
 func (m *Manager) describe(err error) {
-	s := &State{Revocations: m.predicates.All, Counts: make([]uint64, len(m.predicates.All)), Off: m.off, Stale: m.stale, Blocked: m.blocked, Err: err, Failing: m.failing}
+	s := &State{
+		Revocations: m.predicates.All, Counts: make([]uint64, len(m.predicates.All)), Off: m.off, Stale: m.stale,
+		Blocked: m.blocked, Err: err, Failing: m.failing,
+	}
 	now := time.Now()
 	doc := m.config.Authority.Document()
 	for _, c := range m.union(doc) {
@@ -510,7 +521,8 @@ func (m *Manager) preview(ctx context.Context, r authority.Revocation) (*preview
 		return nil, err
 	}
 	out := new(preview)
-	out.upTo, err = m.scan(ctx, NewPredicates(m.config.Authority.Document().Names(m.config.Domain), []authority.Revocation{r}), 0, now, func(c Certificate) error {
+	out.upTo, err = m.scan(ctx, NewPredicates(m.config.Authority.Document().Names(m.config.Domain),
+		[]authority.Revocation{r}), 0, now, func(c Certificate) error {
 		switch {
 		case c.SPIFFEID != "" && document.IdentityPath(c.SPIFFEID) == c.SPIFFEID: // a trust domain alone
 			return fmt.Errorf(
@@ -531,7 +543,8 @@ func (m *Manager) preview(ctx context.Context, r authority.Revocation) (*preview
 	if err != nil {
 		return nil, err
 	}
-	if r.Serial != "" && len(out.all) == 0 { // it may have been signed without being logged: list it until all issuers expire
+	// it may have been signed without being logged: list it until all issuers expire
+	if r.Serial != "" && len(out.all) == 0 {
 		signers, err := m.config.Authority.CRLSigners(ctx)
 		if err != nil {
 			return nil, err
@@ -619,9 +632,11 @@ func (m *Manager) Restore(ctx context.Context, actor string, id trust.ID) error 
 
 func (m *Manager) register(r prometheus.Registerer) {
 	gauge := func(name, help string, read func(*State) float64) {
-		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return read(m.State()) }))
+		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help},
+			func() float64 { return read(m.State()) }))
 	}
-	gauge("chancery_ca_revocations", "Revocations in the authority document.", func(s *State) float64 { return float64(len(s.Revocations)) })
+	gauge("chancery_ca_revocations", "Revocations in the authority document.",
+		func(s *State) float64 { return float64(len(s.Revocations)) })
 	gauge("chancery_ca_crl_entries", "Certificates that are revoked and have not expired.", func(s *State) float64 {
 		var n uint64
 		for _, c := range s.Counts {

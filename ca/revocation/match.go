@@ -24,7 +24,10 @@ type Predicates struct {
 
 // NewPredicates indexes the revocations of a trust domain lineage. An identity is revoked in all of its domains.
 func NewPredicates(line []trust.Domain, all []document.Revocation) *Predicates {
-	p := &Predicates{line: line, All: all, ByID: map[string]int{}, Serials: map[string]int{}, ids: map[string][]int{}, nodes: map[[2]string][]int{}, names: map[string]bool{}, before: -1}
+	p := &Predicates{
+		line: line, All: all, ByID: map[string]int{}, Serials: map[string]int{}, ids: map[string][]int{},
+		nodes: map[[2]string][]int{}, names: map[string]bool{}, before: -1,
+	}
 	for i, r := range all {
 		p.ByID[r.ID] = i
 		switch {
@@ -56,7 +59,8 @@ func (p *Predicates) Match(e *audit.Record) int {
 		return i
 	}
 	id, err := trust.ParseID(e.SPIFFEID)
-	if err != nil || id.Reserved() || !slices.Contains(p.line, id.Domain()) { // a signing certificate, or the server's own
+	// a signing certificate, or the server's own
+	if err != nil || id.Reserved() || !slices.Contains(p.line, id.Domain()) {
 		return -1
 	}
 	for _, i := range p.ids[id.Path()] {
@@ -67,7 +71,8 @@ func (p *Predicates) Match(e *audit.Record) int {
 	if e.Requester.Node != "" {
 		for _, i := range p.nodes[[2]string{e.Requester.Cluster, e.Requester.Node}] {
 			r := &p.All[i]
-			if r.IssuedBefore == nil && !e.Time.After(r.Time) || r.IssuedBefore != nil && e.Time.Before(*r.IssuedBefore) {
+			if r.IssuedBefore == nil && !e.Time.After(r.Time) ||
+				r.IssuedBefore != nil && e.Time.Before(*r.IssuedBefore) {
 				return i
 			}
 		}
@@ -100,7 +105,8 @@ func (p *Predicates) MayMatch(raw []byte, now time.Time) bool {
 	if !bytes.Contains(raw, intentMark) {
 		return false
 	}
-	if _, ok := p.Serials[string(textAfter(raw, serialMark))]; ok { // even if expired, or it would count as missing from all logs
+	// even if expired, or it would count as missing from all logs
+	if _, ok := p.Serials[string(textAfter(raw, serialMark))]; ok {
 		return true
 	}
 	if t, err := time.Parse(time.RFC3339Nano, string(textAfter(raw, notAfterMark))); err == nil && !t.After(now) {
@@ -110,5 +116,6 @@ func (p *Predicates) MayMatch(raw []byte, now time.Time) bool {
 		return true
 	}
 	node := textAfter(raw, nodeMark)
-	return p.ids[document.IdentityPath(string(textAfter(raw, idMark)))] != nil || p.names[string(node)] || bytes.IndexByte(node, '\\') >= 0
+	return p.ids[document.IdentityPath(string(textAfter(raw, idMark)))] != nil || p.names[string(node)] ||
+		bytes.IndexByte(node, '\\') >= 0
 }

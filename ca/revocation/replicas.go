@@ -78,7 +78,8 @@ func (m *Manager) loadStatus() {
 	before := m.notes
 	m.notes = b.Others()
 	same := slices.EqualFunc(before, m.notes, func(a, b board.Note) bool {
-		return a.LogID == b.LogID && a.Resolved == b.Resolved && a.Omitted == b.Omitted && slices.Equal(a.Revoked, b.Revoked)
+		return a.LogID == b.LogID && a.Resolved == b.Resolved && a.Omitted == b.Omitted &&
+			slices.Equal(a.Revoked, b.Revoked)
 	})
 	if !same {
 		m.all, m.dirty = nil, true
@@ -90,7 +91,8 @@ func (m *Manager) loadStatus() {
 func (m *Manager) statusOf(l *authority.LogState) *board.Note {
 	var best *board.Note
 	for i := range m.notes {
-		if n := &m.notes[i]; n.LogID == l.ID && (best == nil || n.Replica == l.Replica || best.Replica != l.Replica && n.Resolved > best.Resolved) {
+		if n := &m.notes[i]; n.LogID == l.ID &&
+			(best == nil || n.Replica == l.Replica || best.Replica != l.Replica && n.Resolved > best.Resolved) {
 			best = n
 		}
 	}
@@ -118,11 +120,15 @@ func (m *Manager) sharedRevoked() []board.Revoked {
 	add := func(gone func(*Certificate) bool) {
 		for _, c := range m.found {
 			if !gone(&c) {
-				all = append(all, board.Revoked{Serial: c.Serial, NotAfter: c.NotAfter, Revocation: m.predicates.All[c.Revocation].ID, Issuer: c.Issuer})
+				all = append(all, board.Revoked{
+					Serial: c.Serial, NotAfter: c.NotAfter, Revocation: m.predicates.All[c.Revocation].ID,
+					Issuer: c.Issuer,
+				})
 			}
 		}
 	}
-	if add(func(*Certificate) bool { return false }); len(all) > board.MaxRevoked { // expired certificates leave the CRLs with the next number
+	// expired certificates leave the CRLs with the next number
+	if add(func(*Certificate) bool { return false }); len(all) > board.MaxRevoked {
 		now := time.Now()
 		all = all[:0]
 		add(func(c *Certificate) bool { return c.gone(now) })
@@ -191,7 +197,8 @@ func (m *Manager) union(doc *authority.Document) map[string]Certificate {
 		}
 	}
 	for serial, i := range m.predicates.Serials {
-		if _, ok := all[serial]; !ok && m.predicates.All[i].Until != nil { // it may have been signed without being logged
+		// it may have been signed without being logged
+		if _, ok := all[serial]; !ok && m.predicates.All[i].Until != nil {
 			all[serial] = Certificate{Serial: serial, NotAfter: *m.predicates.All[i].Until, Revocation: i}
 		}
 	}
@@ -201,7 +208,8 @@ func (m *Manager) union(doc *authority.Document) map[string]Certificate {
 
 // before orders conflicting reports of one serial.
 func before(a, b *Certificate) bool {
-	return cmp.Or(cmp.Compare(a.Revocation, b.Revocation), -strings.Compare(a.Issuer, b.Issuer), -a.NotAfter.Compare(b.NotAfter)) < 0
+	return cmp.Or(cmp.Compare(a.Revocation, b.Revocation), -strings.Compare(a.Issuer, b.Issuer),
+		-a.NotAfter.Compare(b.NotAfter)) < 0
 }
 
 // listingOf computes the entries of the CRLs that c describes. Caller holds mu.
@@ -330,7 +338,9 @@ func due(last document.CRL, now time.Time, life time.Duration) bool {
 
 // prepareAllocation runs before a CRL number is allocated. It gives other replicas time to report, writes this
 // replica's status record, and reads theirs. It sets waiting if it is too early. Caller holds mu.
-func (m *Manager) prepareAllocation(ctx context.Context, doc *authority.Document, last document.CRL, now time.Time) error {
+func (m *Manager) prepareAllocation(
+	ctx context.Context, doc *authority.Document, last document.CRL, now time.Time,
+) error {
 	b := m.config.Board
 	if b == nil {
 		return nil
@@ -441,7 +451,8 @@ func (m *Manager) unseen() (out []string) {
 	for _, l := range m.others(m.config.Authority.Document()) {
 		if l.Key != "" {
 			out = append(out, fmt.Sprintf(
-				"log %s of replica %s: a dry run searches only the log of the server that handles it", l.Key, nameOf(l)))
+				"log %s of replica %s: a dry run searches only the log of the server that handles it",
+				l.Key, nameOf(l)))
 		}
 	}
 	return out
@@ -509,7 +520,8 @@ func (m *Manager) Acknowledged(ctx context.Context, version uint64) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("version %d of the authority document is not acknowledged by %s", version, strings.Join(waits, ", "))
+			return fmt.Errorf("version %d of the authority document is not acknowledged by %s", version,
+				strings.Join(waits, ", "))
 		case <-changed:
 		case <-time.After(gather / 10): // this replica's own acknowledgment does not signal changed
 		}

@@ -32,7 +32,9 @@ var errNoLog = errors.New(
 
 // scan calls each for every matching certificate from a log index on, except those long expired at since. It returns
 // the log's size.
-func (m *Manager) scan(ctx context.Context, p *Predicates, from int64, since time.Time, each func(Certificate) error) (int64, error) {
+func (m *Manager) scan(
+	ctx context.Context, p *Predicates, from int64, since time.Time, each func(Certificate) error,
+) (int64, error) {
 	if m.config.Issuance == nil || len(p.All) == 0 {
 		return 0, nil
 	}
@@ -56,7 +58,8 @@ func (m *Manager) scan(ctx context.Context, p *Predicates, from int64, since tim
 			return nil
 		}
 		return each(Certificate{
-			Serial: e.Serial, SPIFFEID: e.SPIFFEID, Cluster: e.Requester.Cluster, Node: e.Requester.Node, Issuer: e.Issuer,
+			Serial: e.Serial, SPIFFEID: e.SPIFFEID, Cluster: e.Requester.Cluster, Node: e.Requester.Node,
+			Issuer:   e.Issuer,
 			NotAfter: e.NotAfter.UTC().Truncate(time.Second), Revocation: i,
 		})
 	})

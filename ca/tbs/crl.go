@@ -57,7 +57,8 @@ func (c *CRL) Marshal() ([]byte, error) {
 				addAKI(b, c.AKI)
 				addExtension(b, OIDCRLNumber, false, func(b *cryptobyte.Builder) { b.AddASN1BigInt(c.Number) })
 				if c.UserCertsOnly {
-					addExtension(b, OIDIssuingDistributionPoint, true, func(b *cryptobyte.Builder) { b.AddBytes(UserCertsOnlyIDP) })
+					addExtension(b, OIDIssuingDistributionPoint, true,
+						func(b *cryptobyte.Builder) { b.AddBytes(UserCertsOnlyIDP) })
 				}
 			})
 		})

@@ -118,7 +118,8 @@ func expiries(path []*x509.Certificate) (times []int64) {
 func checkPath(path []*x509.Certificate, names Names, now time.Time) error {
 	for i, c := range path {
 		below := path[:i]
-		err := cmp.Or(CheckCA(c, now), checkLimits(c, i), checkURIs(c, below, names.TrustDomain), checkSubjects(c, below))
+		err := cmp.Or(CheckCA(c, now), checkLimits(c, i), checkURIs(c, below, names.TrustDomain),
+			checkSubjects(c, below))
 		if err == nil && i+1 < len(path) {
 			err = checkLink(c, path[i+1])
 		}
@@ -191,7 +192,8 @@ func verifyProbe(path []*x509.Certificate, names Names, now time.Time) error {
 	issuer := *path[0]
 	issuer.PublicKey, issuer.PublicKeyAlgorithm = key.Public(), x509.Ed25519
 	leaf := &x509.Certificate{
-		SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Minute), NotAfter: now.Add(time.Minute), DNSNames: names.DNS,
+		SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Minute), NotAfter: now.Add(time.Minute),
+		DNSNames: names.DNS,
 	}
 	if names.TrustDomain != "" {
 		leaf.URIs = []*url.URL{{Scheme: "spiffe", Host: names.TrustDomain, Path: "/workload"}}

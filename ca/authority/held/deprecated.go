@@ -16,7 +16,9 @@ import (
 )
 
 // Deprecated: Rotatable is not supported API.
-func Rotatable(d *document.Document, td trust.Domain, kind document.AuthorityKind, plugged string, parented bool) error {
+func Rotatable(
+	d *document.Document, td trust.Domain, kind document.AuthorityKind, plugged string, parented bool,
+) error {
 	return authority.CheckRotatable(d, td, kind, plugged, parented)
 }
 

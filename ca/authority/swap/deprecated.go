@@ -51,6 +51,8 @@ func RootID(set *files.Set) string {
 }
 
 // Deprecated: Judge is not supported API.
-func Judge(doc *document.Document, td trust.Domain, set *files.Set, seen History, dir string, now time.Time) (Step, error) {
+func Judge(
+	doc *document.Document, td trust.Domain, set *files.Set, seen History, dir string, now time.Time,
+) (Step, error) {
 	return authority.CheckSwap(doc, td, set, seen, dir, now)
 }

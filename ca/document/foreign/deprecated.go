@@ -43,7 +43,9 @@ func Judge(all Domains, b *spiffebundle.Bundle) (Verdict, error) {
 }
 
 // Deprecated: Take is not supported API.
-func Take(all Domains, b *spiffebundle.Bundle, actor string, older bool, now time.Time) (next Domains, changed bool, err error) {
+func Take(
+	all Domains, b *spiffebundle.Bundle, actor string, older bool, now time.Time,
+) (next Domains, changed bool, err error) {
 	return document.StoreFederated(all, b, actor, older, now)
 }
 

@@ -1,5 +1,5 @@
-// Package issuelogtest owns made-up entries for tests and benchmarks of the issuance log: intents and certificates that fit
-// each other as those of a server do, without the price of real signatures.
+// Package issuelogtest owns made-up entries for tests and benchmarks of the issuance log: intents and certificates that
+// fit each other as those of a server do, without the price of real signatures.
 //
 // It refuses to be used outside tests: its certificates are signed by nobody.
 package issuelogtest

@@ -18,12 +18,13 @@ import (
 
 // fact is what Log needs to know of an entry.
 type fact struct {
-	hash    tlog.Hash
-	hashed  bool
-	event   audit.Event
-	serial  string
-	what    [sha256.Size]byte // over the SPIFFE ID and the hash of the to-be-signed bytes: as the intent says, or of the certificate
-	problem string            // of the entry by itself
+	hash   tlog.Hash
+	hashed bool
+	event  audit.Event
+	serial string
+	// over the SPIFFE ID and the hash of the to-be-signed bytes: as the intent says, or of the certificate
+	what    [sha256.Size]byte
+	problem string // of the entry by itself
 }
 
 // factOf reads an entry.
@@ -77,7 +78,8 @@ func splitCertificate(der []byte) (tbs []byte, serial *big.Int, err error) {
 		return nil, nil, errors.New("its certificate does not parse")
 	}
 	tbs = element
-	if !element.ReadASN1(&body, cbasn1.SEQUENCE) || !body.SkipOptionalASN1(cbasn1.Tag(0).ContextSpecific().Constructed()) ||
+	if !element.ReadASN1(&body, cbasn1.SEQUENCE) ||
+		!body.SkipOptionalASN1(cbasn1.Tag(0).ContextSpecific().Constructed()) ||
 		!body.ReadASN1Integer(serial) {
 		return nil, nil, errors.New("its certificate does not parse")
 	}

@@ -159,9 +159,11 @@ func (r *Reader) Prove(ctx context.Context, serial string) (*Proof, error) {
 		return nil, err
 	}
 	if len(p.Entries) == 0 && r.isPruned(func(p *issuelog.Pruned) bool { return p.Entries > 0 }) {
-		return nil, fmt.Errorf("serial %s: %w %s, from which expired entries were pruned", serial, ErrNotLogged, r.Checkpoint.Origin)
+		return nil, fmt.Errorf("serial %s: %w %s, from which expired entries were pruned", serial, ErrNotLogged,
+			r.Checkpoint.Origin)
 	} else if len(p.Entries) == 0 {
-		return nil, fmt.Errorf("serial %s: %w %s of size %d", serial, ErrNotLogged, r.Checkpoint.Origin, r.Checkpoint.Size)
+		return nil, fmt.Errorf("serial %s: %w %s of size %d", serial, ErrNotLogged, r.Checkpoint.Origin,
+			r.Checkpoint.Size)
 	}
 	_, _, err = p.Check(r.PublicKey, nil)
 	return p, err
@@ -179,8 +181,8 @@ func DecodeProof(data []byte) (*Proof, error) {
 	return p, nil
 }
 
-// Check verifies a proof with the log's public key, without the log: the signature, and that each entry is in the tree. A
-// certificate in DER, if given, must be the one that the entries are about. It returns what was proved.
+// Check verifies a proof with the log's public key, without the log: the signature, and that each entry is in the tree.
+// A certificate in DER, if given, must be the one that the entries are about. It returns what was proved.
 func (p *Proof) Check(publicKey string, certificate []byte) (*issuelog.Checkpoint, []Found, error) {
 	c, err := issuelog.ParseCheckpoint([]byte(p.Checkpoint), publicKey)
 	if err != nil {

@@ -20,7 +20,8 @@ func (v *verifier) notePruned(n int64) {
 // verifies that hash.
 func (v *verifier) skip(n int64) error {
 	if e := v.earlier; e != nil && e.Size/issuelog.TileWidth == n && e.Size%issuelog.TileWidth != 0 {
-		return fmt.Errorf("the earlier checkpoint (size %d) is older than logs.proofRetention and cannot be checked; those in %s can",
+		return fmt.Errorf(
+			"the earlier checkpoint (size %d) is older than logs.proofRetention and cannot be checked; those in %s can",
 			e.Size, filepath.Join(v.r.Dir, issuelog.ArchiveDir))
 	}
 	if v.r.width(n) != issuelog.TileWidth {

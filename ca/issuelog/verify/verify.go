@@ -33,12 +33,13 @@ type Report struct {
 	Root         tlog.Hash `json:"root"`
 	Intents      int64     `json:"intents"`
 	Certificates int64     `json:"certificates"`
-	Failed       int64     `json:"failed"`           // intents after which signing failed
-	Open         int64     `json:"open"`             // intents without a result: their certificates may exist
-	Pending      int64     `json:"pending"`          // entries in the journals, which enter the tree within a second, or at the next start
-	Pruned       int64     `json:"pruned,omitempty"` // entries that retention deleted; the other counts exclude them
-	Findings     []Finding `json:"findings"`
-	More         int       `json:"moreFindings,omitempty"` // that were left out
+	Failed       int64     `json:"failed"` // intents after which signing failed
+	Open         int64     `json:"open"`   // intents without a result: their certificates may exist
+	// Pending counts journal entries, which enter the tree within a second or at the next start.
+	Pending  int64     `json:"pending"`
+	Pruned   int64     `json:"pruned,omitempty"` // entries that retention deleted; the other counts exclude them
+	Findings []Finding `json:"findings"`
+	More     int       `json:"moreFindings,omitempty"` // that were left out
 }
 
 // Finding is an inconsistency in a log.
@@ -70,8 +71,8 @@ type verifier struct {
 	report  *Report
 	earlier *issuelog.Checkpoint
 
-	// Two trees are built: of the entries, and of the hashes in tiles of level 0. Where they differ, the one whose root is
-	// the checkpoint's says which file was changed.
+	// Two trees are built: of the entries, and of the hashes in tiles of level 0. Where they differ, the one whose root
+	// is the checkpoint's says which file was changed.
 	entries, hashes issuelog.TileTree
 	differing       []difference
 	earlierRoot     tlog.Hash
@@ -167,7 +168,9 @@ func (r *Reader) readBundle(n int64) bundle {
 	for range width {
 		entry, rest, ok := issuelog.CutEntry(data)
 		if !ok {
-			b.facts = append(b.facts, fact{serial: guessSerial(data), problem: "its length extends past the end of the file"})
+			b.facts = append(b.facts, fact{
+				serial: guessSerial(data), problem: "its length extends past the end of the file",
+			})
 			return b
 		}
 		b.facts = append(b.facts, factOf(entry))
@@ -303,7 +306,8 @@ func (v *verifier) checkRoot() {
 		case hashesRight:
 			f.File, f.Problem = d.bundle, "it is not the entry that was signed"
 		default:
-			f.File, f.Problem = d.bundle, "it does not match the hash in "+filepath.Join(v.r.Dir, d.tile)+"; one of the two was changed"
+			f.File, f.Problem = d.bundle, "it does not match the hash in "+filepath.Join(v.r.Dir,
+				d.tile)+"; one of the two was changed"
 		}
 		if d.problem != "" {
 			f.Problem += " (" + d.problem + ")"
@@ -339,7 +343,8 @@ func (v *verifier) checkEarlier(name string) {
 				"copy was restored", name, e.Size, v.r.Checkpoint.Size)})
 	case e.Root != v.earlierRoot:
 		v.find(Finding{File: issuelog.CheckpointFile, Index: -1, Problem: fmt.Sprintf(
-			"FORK: %s is signed by the same key for the first %d entries with root %v; those of the log give %v: an entry before index %[2]d was removed, added or changed, and the log rebuilt",
+			"FORK: %s is signed by the same key for the first %d entries with root %v; those of the log give %v: "+
+				"an entry before index %[2]d was removed, added or changed, and the log rebuilt",
 			name, e.Size, e.Root, v.earlierRoot)})
 	}
 }

@@ -121,7 +121,7 @@ func TestD15OwnCertificateFollowsTheMigration(t *testing.T) {
 			t.Errorf("by %s: the line is %s and is %s now", name, server.settings.domain, a.Present())
 		}
 		own("spiffe://new.example/chancery/server", 1)
-		if warns := strings.Contains(log.String(), "trustDomain in the config is not what this authority is now"); warns != (name == "cluster.local") {
+		if warns := strings.Contains(log.String(), "trustDomain in the config is not the authority's current trust domain"); warns != (name == "cluster.local") {
 			t.Errorf("by %s the log says %s", name, log.String())
 		}
 		server.Close()

@@ -87,7 +87,7 @@ func TestListedIssuanceLogMustBeThere(t *testing.T) {
 	if _, err := CreateIssuanceLog(s.IssuanceLog, s.domain, 30_000_000); err != nil {
 		t.Fatal(err)
 	}
-	if err := openAndClose(t, s); err == nil || !strings.Contains(err.Error(), "put the folder of that one back") {
+	if err := openAndClose(t, s); err == nil || !strings.Contains(err.Error(), "restore that log's directory") {
 		t.Errorf("with another log in its place: %v", err)
 	}
 }
@@ -102,10 +102,10 @@ func TestIssuanceLogForAnExistingAuthority(t *testing.T) {
 	if err := openAndClose(t, s); err == nil || !strings.Contains(err.Error(), "authority init") {
 		t.Errorf("before init: %v", err)
 	}
-	if err := Init(t.Context(), s, t.Output()); !errors.Is(err, store.ErrConflict) || !strings.Contains(err.Error(), "has been made") {
+	if err := Init(t.Context(), s, t.Output()); !errors.Is(err, store.ErrConflict) || !strings.Contains(err.Error(), "has been created") {
 		t.Errorf("init: %v", err)
 	}
-	if err := Init(t.Context(), s, t.Output()); !errors.Is(err, store.ErrConflict) || strings.Contains(err.Error(), "has been made") {
+	if err := Init(t.Context(), s, t.Output()); !errors.Is(err, store.ErrConflict) || strings.Contains(err.Error(), "has been created") {
 		t.Errorf("init once more: %v", err)
 	}
 	if err := openAndClose(t, s); err != nil {

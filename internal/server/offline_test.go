@@ -29,7 +29,7 @@ func TestD14OfflineCalls(t *testing.T) {
 		t.Errorf("another user: %v, %v", request, imported)
 	}
 	request, imported = as(0)
-	if status.Code(request) != codes.FailedPrecondition || !strings.Contains(request.Error(), "the root's key lies here") {
+	if status.Code(request) != codes.FailedPrecondition || !strings.Contains(request.Error(), "this server has the root key") {
 		t.Errorf("a request where the root is ours: %v", request)
 	}
 	if status.Code(imported) != codes.InvalidArgument {

@@ -21,10 +21,10 @@ func TestParentConfigErrors(t *testing.T) {
 		{"parent: {}", "parent", "exactly one of"},
 		{"parent: {lifetime: 1h}", "parent", "exactly one of"},
 		{"parent: {files: {tls: a}, vault: {address: 'https://a', tokenFile: t}}", "parent", "2 kinds are set (files, vault)"},
-		{"parent: {files: {tls: a}}\nissuer: {tls: a}", "issuer and parent are both set", "set issuer for"},
+		{"parent: {files: {tls: a}}\nissuer: {tls: a}", "issuer and parent are both set", "use issuer for"},
 		{"parent: {files: {tls: a}}\nlifetimes: {issuer: 24h}", "parent and lifetimes are both set", "parent.lifetime"},
-		{"parent: {files: {}}", "parent.files", "set one of cacerts and tls"},
-		{"parent: {files: {tls: a, cacerts: b}}", "parent.files", "set one of cacerts and tls"},
+		{"parent: {files: {}}", "parent.files", "set exactly one of cacerts and tls"},
+		{"parent: {files: {tls: a, cacerts: b}}", "parent.files", "set exactly one of cacerts and tls"},
 		{"parent: {files: {tls: a}, lifetime: soon}", "parent.lifetime", "like 90s"},
 		{"parent: {files: {tls: a}, lifetime: 1s}", "parent.lifetime", "between 10s"},
 		{"parent: {files: {tls: a}, lifetime: 900000h}", "parent.lifetime", "between 10s"},
@@ -42,7 +42,7 @@ func TestParentConfigErrors(t *testing.T) {
 		{"parent: {vault: {address: 'https://a', tokenFile: t, mount: ../sys}}", "parent.vault: mount", "such as pki"},
 		{"parent: {cfssl: {address: ca.example, authKeyFile: k}}", "parent.cfssl: address", "https://host"},
 		{"parent: {cfssl: {address: 'https://a'}}", "parent.cfssl: authKeyFile", "in hex"},
-		{"parent: {cfssl: {address: 'https://a', authKeyFile: k}, lifetime: 1h}", "parent.lifetime", "leave it out"},
+		{"parent: {cfssl: {address: 'https://a', authKeyFile: k}, lifetime: 1h}", "parent.lifetime", "remove this setting"},
 		{"issuers: [{maxLifetime: 1h}]", "issuers[0].identity", ""},
 		{"issuers: [{identity: 'spiffe://cluster.local/chancery/server', maxLifetime: 1h}]", "issuers[0].identity", "not the identity of a pod"},
 		{"issuers: [{identity: 'spiffe://other/ns/a/sa/b', maxLifetime: 1h}]", "issuers[0].identity", "in this trust domain"},
@@ -133,7 +133,7 @@ func TestInitWithAParentNeedsTheRoot(t *testing.T) {
 	if err := InitWithRoots(t.Context(), s, []*x509.Certificate{root}, &out); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(out.String(), "the server asks its parent (files)") {
+	if !strings.Contains(out.String(), "the server requests one from its parent (files)") {
 		t.Error(out.String())
 	}
 	if pem, err := os.ReadFile(s.rootsFile()); err != nil || !bytes.Equal(pem, trust.EncodeCertificates(root)) {
@@ -164,8 +164,8 @@ func TestServersThatCannotSignOrNeedNoParent(t *testing.T) {
 		want  string
 	}{
 		"issuers": {"parent: {files: {tls: parent}}\n", []*x509.Certificate{root},
-			"issuers: [{identity: 'spiffe://cluster.local/ns/a/sa/b', maxLifetime: 1h}]\n", "cannot sign issuers of other servers"},
-		"parent": {"", nil, "parent: {files: {tls: parent}}\n", "the root's key lies here"},
+			"issuers: [{identity: 'spiffe://cluster.local/ns/a/sa/b', maxLifetime: 1h}]\n", "cannot sign issuers for other servers"},
+		"parent": {"", nil, "parent: {files: {tls: parent}}\n", "this server has the root key"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()

@@ -111,20 +111,20 @@ func TestMetrics(t *testing.T) {
 		}}
 	}, func() *authority.Document { return doc }}
 	if err := testutil.CollectAndCompare(m, strings.NewReader(`
-# HELP chancery_ca_document_version Version of the authority document that this server works by.
+# HELP chancery_ca_document_version Version of the authority document that this server uses.
 # TYPE chancery_ca_document_version gauge
 chancery_ca_document_version 7
-# HELP chancery_ca_drives 1 if the authority document names this server as the one that renews issuers, else 0.
+# HELP chancery_ca_drives 1 if the authority document names this server as the leader, else 0.
 # TYPE chancery_ca_drives gauge
 chancery_ca_drives 1
-# HELP chancery_ca_replica_seen_timestamp_seconds When another server on the store was last heard of, by its own clock; 0 if never.
+# HELP chancery_ca_replica_seen_timestamp_seconds Last heartbeat of another replica, by that replica's clock; 0 if there was none.
 # TYPE chancery_ca_replica_seen_timestamp_seconds gauge
 chancery_ca_replica_seen_timestamp_seconds{replica="ca-2"} 1.8e+09
 chancery_ca_replica_seen_timestamp_seconds{replica="ca-3"} 0
 # HELP chancery_ca_store_confirmed_timestamp_seconds When the store last confirmed the authority document.
 # TYPE chancery_ca_store_confirmed_timestamp_seconds gauge
 chancery_ca_store_confirmed_timestamp_seconds 1.8e+09
-# HELP chancery_ca_store_failing 1 if the store did not answer, or gave what is refused, when it was asked last, else 0.
+# HELP chancery_ca_store_failing 1 if the last read of the store failed or returned a document that was rejected, else 0.
 # TYPE chancery_ca_store_failing gauge
 chancery_ca_store_failing 1
 `)); err != nil {

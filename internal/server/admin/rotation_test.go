@@ -111,11 +111,11 @@ func TestMigrationRequests(t *testing.T) {
 		{&chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new", Share: new(uint32(1 << 31))}, "&{new 101 []}"}, // package stages refuses it
 		{&chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new", Namespaces: []string{"a"}}, "&{new 0 [a]}"},
 		{&chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new", Share: new(uint32(7)), Namespaces: []string{"a"}}, "&{new 7 [a]}"},
-		{&chanceryv1.StartRotationRequest{Kind: "root", Share: new(uint32(7))}, "for a migration"},
-		{&chanceryv1.StartRotationRequest{Kind: "root", Namespaces: []string{"a"}}, "for a migration"},
+		{&chanceryv1.StartRotationRequest{Kind: "root", Share: new(uint32(7))}, "apply only to a migration"},
+		{&chanceryv1.StartRotationRequest{Kind: "root", Namespaces: []string{"a"}}, "apply only to a migration"},
 		{&chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "New"}, "to_domain: "},
-		{&chanceryv1.StartRotationRequest{Kind: "issuer", ToDomain: "new"}, "is a rotation of the root, without a reason"},
-		{&chanceryv1.StartRotationRequest{Kind: "root", Reason: Compromised, ToDomain: "new"}, "is a rotation of the root, without a reason"},
+		{&chanceryv1.StartRotationRequest{Kind: "issuer", ToDomain: "new"}, "must be a root rotation without a reason"},
+		{&chanceryv1.StartRotationRequest{Kind: "root", Reason: Compromised, ToDomain: "new"}, "must be a root rotation without a reason"},
 	} {
 		what, err := parseRequest(c.q)
 		switch {
@@ -139,7 +139,7 @@ func TestFormerNames(t *testing.T) {
 	if len(uses) != 2 {
 		t.Fatalf("%+v", uses)
 	}
-	if uses[0].Kind != "names" || uses[0].Who != "agent a" || uses[1].Detail != "its consumers ask for 1, 2, 3, 4, 5 and 2 more" || uses[1].Count != 9 {
+	if uses[0].Kind != "names" || uses[0].Who != "agent a" || uses[1].Detail != "its consumers request 1, 2, 3, 4, 5 and 2 more" || uses[1].Count != 9 {
 		t.Errorf("%+v", uses)
 	}
 }

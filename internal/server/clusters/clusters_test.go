@@ -58,7 +58,7 @@ func TestLostClusterDoesNotStopTheServer(t *testing.T) {
 	state = nil
 	c.Note(logger)
 	c.Note(logger)
-	if n := strings.Count(log.String(), "cluster is back"); n != 1 {
+	if n := strings.Count(log.String(), "cluster recovered"); n != 1 {
 		t.Errorf("its return is logged %d times", n)
 	}
 }

@@ -158,7 +158,7 @@ func TestD6BundleKeyOfAnOlderAuthority(t *testing.T) {
 	if n := bytes.Count(must(os.ReadFile(a.log)), []byte("making the bundle key")); n != 1 {
 		t.Errorf("%d lines in the audit log", n)
 	}
-	if !strings.Contains(w.logs.String(), "bundle key made") || !strings.Contains(w.logs.String(), trust.KeyFingerprint(made.Public())) {
+	if !strings.Contains(w.logs.String(), "bundle key created") || !strings.Contains(w.logs.String(), trust.KeyFingerprint(made.Public())) {
 		t.Errorf("the log does not say it: %s", &w.logs)
 	}
 }
@@ -205,7 +205,7 @@ func TestD6BundleKeyThatDoesNotOpen(t *testing.T) {
 	if a.Document().Version != version {
 		t.Error("another one was made")
 	}
-	if n := strings.Count(w.logs.String(), "take no roots and no CRLs from this server"); n != 1 {
+	if n := strings.Count(w.logs.String(), "reject roots and CRLs from this server"); n != 1 {
 		t.Errorf("said %d times: %s", n, &w.logs)
 	}
 	if _, err := a.Issuer(); err != nil {

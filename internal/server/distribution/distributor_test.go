@@ -103,7 +103,7 @@ func TestD4DeskAnnouncesToAllReplicas(t *testing.T) {
 		t.Errorf("both are up: %v", err)
 	}
 	dry := must(a.Revoke(t.Context(), &chanceryv1.RevokeRequest{DryRun: true, Predicate: &chanceryv1.Predicate{SpiffeId: "spiffe://cluster.local/ns/foo/sa/web"}}))
-	if len(dry.GetMissingLogs()) != 1 || !strings.Contains(dry.GetMissingLogs()[0], "of replica b: a dry run sees") {
+	if len(dry.GetMissingLogs()) != 1 || !strings.Contains(dry.GetMissingLogs()[0], "of replica b: a dry run searches only") {
 		t.Errorf("a dry run says %v", dry.GetMissingLogs())
 	}
 	r := must(a.Revoke(t.Context(), &chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{SpiffeId: "spiffe://cluster.local/ns/foo/sa/web"}}))

@@ -152,7 +152,7 @@ func TestReplicasThatReadNone(t *testing.T) {
 	var mu sync.Mutex
 	notes := []board.Note{{Replica: "b", Format: 3}}
 	a.config.Notes = func() []board.Note { mu.Lock(); defer mu.Unlock(); return notes }
-	const why = "replica b does not say that it reads documents with foreign trust domains (format 4)"
+	const why = "replica b has not reported support for federated trust domains (document format 4)"
 	for what, err := range map[string]error{
 		"a fetch": a.poller.Refresh(t.Context(), partner),
 		"an import": func() error {
@@ -281,7 +281,7 @@ func TestDriverPolls(t *testing.T) {
 	if a.stored().Sequence != 8 {
 		t.Errorf("a has %d", a.stored().Sequence)
 	}
-	for name, want := range map[string]string{"x.example": "there is no relationship with trust domain x.example", "X": "trust domain"} {
+	for name, want := range map[string]string{"x.example": "trust domain x.example is not in `federation`", "X": "trust domain"} {
 		if _, err := b.RefreshTrust(t.Context(), &chanceryv1.RefreshTrustRequest{TrustDomain: name}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -348,17 +348,17 @@ func TestImport(t *testing.T) {
 	}{
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: good}, changed: true},
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: good}},
-		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: older}, code: codes.FailedPrecondition, want: "its sequence goes back, from 7 to 6"},
+		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: older}, code: codes.FailedPrecondition, want: "its sequence number decreased, from 7 to 6"},
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: older, Older: true}, changed: true},
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "b.example", Bundle: good}, changed: true}, // such as to begin with
 		{q: &chanceryv1.ImportTrustRequest{Bundle: good}, code: codes.InvalidArgument, want: "trust domain is empty"},
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example"}, code: codes.InvalidArgument, want: "SPIFFE bundle of c.example"},
-		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: []byte("{}")}, code: codes.InvalidArgument, want: "no array of keys"},
-		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "cluster.local", Bundle: good}, code: codes.FailedPrecondition, want: "is our own"},
-		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: good, Forget: true}, code: codes.InvalidArgument, want: "no bundle is given"},
+		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: []byte("{}")}, code: codes.InvalidArgument, want: "missing keys array"},
+		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "cluster.local", Bundle: good}, code: codes.FailedPrecondition, want: "is the local trust domain"},
+		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: good, Forget: true}, code: codes.InvalidArgument, want: "must not set bundle or older"},
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "b.example", Forget: true}, code: codes.FailedPrecondition, want: "so its bundle would be fetched again"},
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Forget: true}, changed: true},
-		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Forget: true}, code: codes.FailedPrecondition, want: "there is no bundle of a foreign trust domain c.example"},
+		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Forget: true}, code: codes.FailedPrecondition, want: "no bundle is stored for federated trust domain c.example"},
 	} {
 		changed, err := do(c.q)
 		if changed != c.changed || status.Code(err) != c.code || err != nil && !strings.Contains(err.Error(), c.want) {
@@ -379,7 +379,7 @@ func TestD24OursIsNotForeign(t *testing.T) {
 		next.State(own).Former = []string{"old.example"}
 		return nil
 	}))
-	for name, want := range map[string]string{"alias.example": "is in trustDomainAliases", "old.example": "is one of our own, of a migration", "cluster.local": "is our own"} {
+	for name, want := range map[string]string{"alias.example": "is in trustDomainAliases", "old.example": "belongs to this CA through a migration", "cluster.local": "is the local trust domain"} {
 		if _, err := a.ImportTrust(t.Context(), &chanceryv1.ImportTrustRequest{TrustDomain: name, Bundle: w.json()}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("import of %s: %v", name, err)
 		}
@@ -395,7 +395,7 @@ func TestD24OursIsNotForeign(t *testing.T) {
 	if err := a.poller.Refresh(t.Context(), partner); err == nil || !strings.Contains(err.Error(), "of a migration") || a.stored() != nil {
 		t.Errorf("a migration to it: %v", err)
 	}
-	if s := w.server("c", w.federated()); s.err == nil || !strings.Contains(s.err.Error(), "federation[0].trustDomain: trust domain b.example is one of our own") {
+	if s := w.server("c", w.federated()); s.err == nil || !strings.Contains(s.err.Error(), "federation[0].trustDomain: trust domain b.example belongs to this CA") {
 		t.Errorf("a start then: %v", s.err)
 	}
 	must(0, a.k.Change(t.Context(), func(next *document.Document) error { next.State(own).Rotation = nil; return nil }))
@@ -512,21 +512,21 @@ func TestMetrics(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.show(6, root("older"))
-	if err := a.poller.Refresh(t.Context(), partner); err == nil || !strings.Contains(err.Error(), "its sequence goes back") {
+	if err := a.poller.Refresh(t.Context(), partner); err == nil || !strings.Contains(err.Error(), "its sequence number decreased") {
 		t.Errorf("%v", err)
 	}
 	err := testutil.GatherAndCompare(a.reg, strings.NewReader(`
-# HELP chancery_federation_failing 1 if this server's last try to fetch the bundle of a foreign trust domain failed, else 0.
+# HELP chancery_federation_failing 1 if this server's last fetch of a federated bundle failed, else 0.
 # TYPE chancery_federation_failing gauge
 chancery_federation_failing{trust_domain="b.example"} 1
-# HELP chancery_federation_failures_total Fetches of the bundle of a foreign trust domain that failed.
+# HELP chancery_federation_failures_total Failed fetches of a federated bundle.
 # TYPE chancery_federation_failures_total counter
 chancery_federation_failures_total{trust_domain="b.example"} 1
-# HELP chancery_trust_bundle_roots Roots in the bundle of a trust domain. 0: nothing of it is trusted.
+# HELP chancery_trust_bundle_roots Roots in the bundle of a trust domain. With 0, none of its certificates are trusted.
 # TYPE chancery_trust_bundle_roots gauge
 chancery_trust_bundle_roots{trust_domain="b.example"} 1
 chancery_trust_bundle_roots{trust_domain="cluster.local"} 1
-# HELP chancery_trust_bundle_sequence Number of the bundle of a trust domain: the generation of an own one, spiffe_sequence of a foreign one.
+# HELP chancery_trust_bundle_sequence Sequence number of a bundle: the generation of a local trust domain, or the spiffe_sequence of a federated one.
 # TYPE chancery_trust_bundle_sequence gauge
 chancery_trust_bundle_sequence{trust_domain="b.example"} 7
 chancery_trust_bundle_sequence{trust_domain="cluster.local"} 1
@@ -535,7 +535,7 @@ chancery_trust_bundle_sequence{trust_domain="cluster.local"} 1
 		t.Error(err)
 	}
 	all, e := a.Report()
-	if len(all) != 1 || all[0].GetRoots() != 1 || all[0].GetSince() == nil || !strings.Contains(all[0].GetRelationship().GetError(), "goes back") || e != nil {
+	if len(all) != 1 || all[0].GetRoots() != 1 || all[0].GetSince() == nil || !strings.Contains(all[0].GetRelationship().GetError(), "sequence number decreased") || e != nil {
 		t.Errorf("%v, %v", all, e)
 	}
 }
@@ -576,7 +576,7 @@ func TestCertificateOfTheEndpoint(t *testing.T) {
 	ended, ke := pair(-time.Minute)
 	write("c.pem", ended)
 	write("k.pem", ke)
-	if err := k.read(); err == nil || !strings.Contains(err.Error(), "ended at 20") {
+	if err := k.read(); err == nil || !strings.Contains(err.Error(), "expired at 20") {
 		t.Errorf("one that has ended: %v", err)
 	}
 	write("c.pem", make([]byte, trust.MaxPEMBytes+1))

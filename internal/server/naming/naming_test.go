@@ -46,18 +46,18 @@ func TestParse(t *testing.T) {
 		{Config{}, "naming: clusters and rules are both empty"},
 		{Config{Clusters: []ClusterConfig{{Name: "east", TrustDomain: "other"}, {Name: "here"}}, RootNamespace: "root", ClusterDomain: "k8s.example.com"}, ""},
 		{Config{Clusters: []ClusterConfig{{Name: "east"}, {Name: "east"}}}, `naming.clusters[1].name: "east" occurs twice`},
-		{Config{Clusters: []ClusterConfig{{Name: "west"}}}, `naming.clusters[0].name: "west" is none of the server's`},
+		{Config{Clusters: []ClusterConfig{{Name: "west"}}}, `naming.clusters[0].name: "west" is not in the server's`},
 		{Config{Clusters: []ClusterConfig{{Name: "files"}}}, `naming.clusters[0].name: cluster "files" of`},
 		{Config{Clusters: []ClusterConfig{{Name: "east", TrustDomain: "A"}}}, `naming.clusters[0].trustDomain: trust domain "A"`},
 		{Config{Clusters: []ClusterConfig{{Name: "east"}}, RootNamespace: "a/b"}, "naming.rootNamespace"},
 		{Config{Clusters: []ClusterConfig{{Name: "east"}}, ClusterDomain: "*.local"}, "naming.clusterDomain"},
 		{rule("web", "spiffe://td/x"), `naming.rules[0].service: service "web" should be`},
 		{rule("shop/web"), ""},
-		{rule("shop/web", "spiffe://td/chancery/server"), "naming.rules[0].identities[0]: spiffe://td/chancery/server is one of Chancery's own"},
+		{rule("shop/web", "spiffe://td/chancery/server"), "naming.rules[0].identities[0]: spiffe://td/chancery/server is reserved for Chancery"},
 		{rule("shop/web", "spiffe://td/x", "spiffe://td"), "naming.rules[0].identities[1]: SPIFFE ID"},
-		{rule("shop/web", make([]string, naming.MaxNamed+1)...), "201 identities; at most 200"},
-		{Config{Rules: []RuleConfig{{Service: "a/b"}, {Service: "a/b"}}}, `naming.rules[1].service: "a/b" is that of rules[0] already`},
-		{Config{Rules: make([]RuleConfig, maxRules+1)}, "10001 rules; at most 10000"},
+		{rule("shop/web", make([]string, naming.MaxNamed+1)...), "201 identities; the limit is 200"},
+		{Config{Rules: []RuleConfig{{Service: "a/b"}, {Service: "a/b"}}}, `naming.rules[1].service: "a/b" is already in rules[0]`},
+		{Config{Rules: make([]RuleConfig, maxRules+1)}, "10001 rules; the limit is 10000"},
 	} {
 		_, err := Parse(&c.in, domain(t, "td"), known)
 		if (err == nil) != (c.error == "") || err != nil && !strings.Contains(err.Error(), c.error) {
@@ -277,7 +277,7 @@ func TestAClusterThatWasNeverRead(t *testing.T) {
 	deadline := time.Now().Add(30 * time.Second)
 	for {
 		_, err := d.ShowNaming(t.Context(), &chanceryv1.ShowNamingRequest{})
-		if err != nil && strings.Contains(err.Error(), "cluster east: pods cannot be read since") {
+		if err != nil && strings.Contains(err.Error(), "cluster east: pods unreadable since") {
 			break
 		}
 		if time.Now().After(deadline) {
@@ -285,7 +285,7 @@ func TestAClusterThatWasNeverRead(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	if trouble, unread := d.Trouble(); !unread || !strings.Contains(trouble, "cluster east: pods cannot be read since") {
+	if trouble, unread := d.Trouble(); !unread || !strings.Contains(trouble, "cluster east: pods unreadable since") {
 		t.Errorf("%q, unread %t", trouble, unread)
 	}
 	families, err := reg.Gather()

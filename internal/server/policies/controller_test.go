@@ -351,7 +351,7 @@ func TestReached(t *testing.T) {
 		}
 	}
 	all, resp := w.list()
-	if text := strings.Join(resp.GetTrouble(), "; "); !strings.Contains(text, "shop/web-1 of d keeps the policies that it had: 4000000 bytes") {
+	if text := strings.Join(resp.GetTrouble(), "; "); !strings.Contains(text, "shop/web-1 of d keeps its previous policies: 4000000 bytes") {
 		t.Errorf("that an agent is told nothing is no trouble: %s", text)
 	}
 	for i, p := range resp.GetPolicies() {

@@ -192,19 +192,19 @@ func TestSaysWhatCounts(t *testing.T) {
 	said := func(want string) {
 		t.Helper()
 		p.w.Look()
-		if got := log.String(); strings.Count(got, "file cannot be taken") != 1 || !strings.Contains(got, want) {
+		if got := log.String(); strings.Count(got, "cannot load policy file") != 1 || !strings.Contains(got, want) {
 			t.Errorf("want %q once, got %s", want, got)
 		}
 		log.Reset()
 	}
 	p.write(p.file, "x")
 	p.write("a.yaml", "bad")
-	said("was not since the start; until it is, or is taken away, nothing of any file counts")
+	said("at startup; no policy file takes effect until it is fixed or removed")
 	p.write("a.yaml", "fine")
 	p.w.Look()
 	log.Reset()
 	p.write("a.yaml", "bad again")
-	said("what was last taken of it counts")
+	said("its last good version stays in effect")
 	p.write("b.yaml", "bad")
-	said("nothing of it counts")
+	said("ignoring it")
 }

@@ -26,8 +26,8 @@ func TestOlderIsNoRejection(t *testing.T) {
 	}
 	n, some := Older(all)
 	want := []string{
-		"shop/a of x: it keeps what another server read of AuthorizationPolicy in cluster east up to revision 300, and refuses what this server read up to 100",
-		"shop/b of x: it keeps what another server read of AuthorizationPolicy in cluster east up to revision 300, and refuses what this server read up to 100, which cannot read them now",
+		"shop/a of x: it keeps another server's AuthorizationPolicy from cluster east at revision 300, and rejects this server's revision 100",
+		"shop/b of x: it keeps another server's AuthorizationPolicy from cluster east at revision 300, and rejects this server's revision 100; this server cannot read them now",
 	}
 	if n != 2 || !slices.Equal(some, want) {
 		t.Errorf("older are %d: %s", n, strings.Join(some, "\n"))

@@ -83,7 +83,7 @@ func TestKeep(t *testing.T) {
 	configs := s.Client.AdmissionregistrationV1().ValidatingWebhookConfigurations()
 	made, err := configs.Create(ctx, &o, metav1.CreateOptions{})
 	must(err)
-	wants("no right to patch", "needs get and patch of it")
+	wants("no right to patch", "needs get and patch on it")
 	role.Rules = []rbacv1.PolicyRule{rights}
 	_, err = s.Client.RbacV1().ClusterRoles().Update(ctx, &role, metav1.UpdateOptions{})
 	must(err)

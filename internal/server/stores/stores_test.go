@@ -73,8 +73,8 @@ func TestErrors(t *testing.T) {
 		{Config{Postgres: pg, Kubernetes: new(kube.Config)}, "state: more than one of"},
 		{Config{Postgres: pg}, "state.sealingKey is missing"},
 		{Config{Kubernetes: &kube.Config{Namespace: "n", InCluster: true}}, "state.sealingKey is missing"},
-		{Config{SQLite: "s", Replica: "A"}, `state.replica: "A" cannot be a replica's name`},
-		{Config{SQLite: "s", Replica: "a_b"}, "set one such as server-1"},
+		{Config{SQLite: "s", Replica: "A"}, `state.replica: "A" is not a valid replica name`},
+		{Config{SQLite: "s", Replica: "a_b"}, "use one such as server-1"},
 		{Config{SQLite: "s", Replica: strings.Repeat("a", 254)}, "1 to 253"},
 		{Config{Postgres: &postgres.Config{URL: "postgres://u:secret@h/d"}, SealingKey: "k"}, "state.postgres: url"},
 		{Config{Kubernetes: &kube.Config{Namespace: "n"}, SealingKey: "k"}, "state.kubernetes: neither kubeconfig nor inCluster"},
@@ -148,7 +148,7 @@ func TestDirThatIsNone(t *testing.T) {
 	}
 	for name, c := range map[string]struct{ dir, want string }{
 		"missing": {filepath.Join(dir, "none"), "none: no such file or directory"},
-		"a file":  {file, "file is not a folder"},
+		"a file":  {file, "file is not a directory"},
 	} {
 		p := parsed(t, Config{SQLite: filepath.Join(dir, "state.db"), Dir: c.dir})
 		for _, open := range []func() (store.Store, error){
@@ -159,7 +159,7 @@ func TestDirThatIsNone(t *testing.T) {
 			if err == nil {
 				st.Close()
 				t.Errorf("%s: it was opened", name)
-			} else if got := p.Explain(err, "s.yaml").Error(); !strings.HasPrefix(got, "config s.yaml: state.dir: ") || !strings.Contains(got, c.want) || !strings.Contains(got, "it should be a folder of this server alone") {
+			} else if got := p.Explain(err, "s.yaml").Error(); !strings.HasPrefix(got, "config s.yaml: state.dir: ") || !strings.Contains(got, c.want) || !strings.Contains(got, "it must be a directory that only this server uses") {
 				t.Errorf("%s: %s", name, got)
 			}
 		}

@@ -140,11 +140,11 @@ func TestAnotherSealingKey(t *testing.T) {
 	if err := os.WriteFile(key, []byte("AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	configError := "it was not written with the sealing key " + key
-	if err := Init(t.Context(), s, io.Discard); !errors.Is(err, store.ErrConflict) || !strings.Contains(err.Error(), configError) || strings.Contains(err.Error(), "starts with them") {
+	wrongKey := "it was not written with the sealing key " + key
+	if err := Init(t.Context(), s, io.Discard); !errors.Is(err, store.ErrConflict) || !strings.Contains(err.Error(), wrongKey) || strings.Contains(err.Error(), "starts with them") {
 		t.Errorf("init: %v", err)
 	}
-	if _, err := Open(t.Context(), s, discard); err == nil || !strings.Contains(err.Error(), configError) {
+	if _, err := Open(t.Context(), s, discard); err == nil || !strings.Contains(err.Error(), wrongKey) {
 		t.Errorf("server: %v", err)
 	}
 }

@@ -62,9 +62,9 @@ func TestLatestEnd(t *testing.T) {
 // TestBadRequestsAreRefused, with what would be right.
 func TestBadRequestsAreRefused(t *testing.T) {
 	for _, c := range []struct{ kind, reason, want string }{
-		{"", "", `"" cannot be rotated; it should be root or issuer`},
-		{"leaf", "", `"leaf" cannot be rotated`},
-		{"root", "policy", `reason "policy" is not known; it should be now, empty or compromised`},
+		{"", "", `cannot rotate ""; use root or issuer`},
+		{"leaf", "", `cannot rotate "leaf"`},
+		{"root", "policy", `unknown reason "policy"; use now, compromised or none`},
 	} {
 		_, err := parseRequest(&chanceryv1.StartRotationRequest{Kind: c.kind, Reason: c.reason})
 		if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), c.want) {

@@ -460,10 +460,10 @@ func TestMigrating(t *testing.T) {
 	w.until("the new domain", func(s *policy.Set) bool { return slices.Equal(s.Mesh.TrustDomains, []string{"new", "td", "alias"}) })
 }
 
-// TestMetricsAreDocumented: docs/policy.md has each metric, and no other.
+// TestMetricsAreDocumented: docs/metrics.md has each policy metric that is registered, and no other.
 func TestMetricsAreDocumented(t *testing.T) {
 	w := newWorld(t, &Config{}, nil)
-	data, err := os.ReadFile("../../../docs/policy.md")
+	data, err := os.ReadFile("../../../docs/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// Source yields a caller's current view and a channel that is closed once there is a newer one. It does not block,
-// is safe for concurrent use, and never returns a nil view.
+// Source returns a caller's current view and a channel that is closed when there is a newer one. It must not block or
+// return a nil view, and must be safe for concurrent use.
 type Source func() (*View, <-chan struct{})
 
 // Peer is the process at the other end of a connection.
@@ -17,12 +17,12 @@ type Peer = socket.Peer
 // Listen opens the agent's socket; see socket.Listen.
 func Listen(path string) (net.Listener, error) { return socket.Listen(path) }
 
-// Attest says who a peer is and returns what it may see. It is asked once for each stream, when the stream opens. An
-// error means PermissionDenied: its text is logged, and the caller is told only the reason of a *Refused.
+// Attest identifies a peer and returns the source of its views. It is called once per stream, when the stream opens. An
+// error results in PermissionDenied: its text is logged, and the caller sees only the Reason of a *Refused.
 type Attest func(ctx context.Context, p Peer) (Source, error)
 
-// Refused is an error of Attest with a reason that may be told to the caller and counted: one of a few fixed words
-// in snake_case, such as "uid_not_allowed".
+// Refused is an Attest error whose Reason is safe to send to the caller and to use as a metric label. Reason must come
+// from a small fixed set of snake_case codes, such as "uid_not_allowed".
 type Refused struct {
 	Reason string
 	Err    error

@@ -1,23 +1,21 @@
-// Package sds is the serving side of the node agent: on one Unix socket it hands the identities and trust bundles of
-// a View to proxies, as Envoy SDS v3 (state of the world, delta, fetch), and to SPIFFE workloads, as the X.509
-// profile of the SPIFFE Workload API; with gRPC health and reflection.
+// Package sds serves identities and trust bundles on the agent's Unix socket: to proxies over Envoy SDS v3 (state of
+// the world, delta and fetch), and to workloads over the X.509 profile of the SPIFFE Workload API. It also serves gRPC
+// health and reflection.
 //
-// It owns the protocols: names, versions, acknowledgements, who is connected and what each has confirmed (Streams).
-// It decides nothing about identity: Config.Attest says who a peer is, and that caller's Source yields Views. Every
-// answer is made from one View, so key, chain and bundle always belong together (DESIGN.md invariant 6).
+// Config.Attest identifies each caller and returns a Source of Views. Every response is built from one View, so its
+// key, chain and bundle always match. Server.Streams reports what each stream was sent and has acknowledged.
 //
-// It refuses to end a stream because of an unknown name, to send a validation context that would accept anybody (an
-// empty list of roots or of SAN matchers), to read a file outside Config.Files, and to log a key. It issues nothing,
-// renews nothing and knows nothing of Kubernetes.
+// An unknown name never closes a stream. No validation context is sent that would accept every peer, such as one
+// without roots, no file outside Config.Files is read, and no key is logged.
 //
-// The names that an Envoy may ask for:
+// A proxy can request these names:
 //
-//	default                   the caller's first identity: chain and key
-//	spiffe://TD/PATH          that identity, if it is one of the caller's, in whichever of the authority's trust domains
-//	ROOTCA                    validation context with the roots of the authority's own trust domains
-//	spiffe://TD               validation context with the roots of that trust domain; nobody's, if it is a former one
-//	ALL                       the SPIFFE validator with the roots of every trusted domain, each for its own
-//	service:NS/NAME           a SAN matcher for each identity that the service may have, with the roots that vouch for these
-//	file-cert:CERT~KEY        chain and key from files
-//	file-root:CA              validation context with the roots in a file
+//	default              the chain and key of the caller's first identity
+//	spiffe://TD/PATH     that identity of the caller, in any of the CA's trust domains
+//	ROOTCA               a validation context with the roots of the CA's trust domains
+//	spiffe://TD          a validation context for one trust domain; that of a former one accepts no peer
+//	ALL                  the SPIFFE validator, with the roots of each trusted domain
+//	service:NS/NAME      a validation context that accepts only the service's identities
+//	file-cert:CERT~KEY   a chain and key from files
+//	file-root:CA         a validation context with the roots in a file
 package sds

@@ -16,16 +16,17 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file is about what is known of those who are served (decision D1), and about the order in which they are served (D5).
+// Two rules govern sending an SVID. It is recorded in the consumer table first, so that rotations know who may still
+// present it. And a proxy gets an SVID under a new root only after it has acknowledged that root.
 
 const (
-	// retryAfter is how soon a stream tries again to get an SVID that it was not given.
+	// retryAfter is how soon a stream retries an SVID that was withheld.
 	retryAfter = time.Second
-	// patience is how long a proxy may take to acknowledge new roots before it is said that its new SVID waits for them.
-	patience = 5 * time.Second
+	// rootACKTimeout is how long a proxy may take to acknowledge new roots before a warning is logged.
+	rootACKTimeout = 5 * time.Second
 )
 
-// join notes a stream in its caller's table; nil where none is kept.
+// join registers a stream in its caller's consumer table. It returns nil if there is no table.
 func (s *Server) join(sub *subscription) *consumers.Stream {
 	if s.cfg.Consumers == nil {
 		return nil
@@ -42,14 +43,14 @@ func (s *Server) join(sub *subscription) *consumers.Stream {
 }
 
 func (s *Server) leave(sub *subscription) {
-	sub.unsettled(0)
+	sub.scheduleRetry(0)
 	if sub.consumer != nil {
 		sub.consumer.Leave()
 	}
 }
 
-// enter and exit keep the streams of each process. mu is held.
-func (s *Server) enter(sub *subscription) {
+// addStream and removeStream maintain the index of SDS streams by process. mu is held.
+func (s *Server) addStream(sub *subscription) {
 	p := consumers.ProcessOf(sub.peer)
 	if s.processes[p] == nil {
 		s.processes[p] = map[*subscription]struct{}{}
@@ -57,7 +58,7 @@ func (s *Server) enter(sub *subscription) {
 	s.processes[p][sub] = struct{}{}
 }
 
-func (s *Server) exit(sub *subscription) {
+func (s *Server) removeStream(sub *subscription) {
 	p := consumers.ProcessOf(sub.peer)
 	if delete(s.processes[p], sub); len(s.processes[p]) == 0 {
 		delete(s.processes, p)
@@ -75,25 +76,25 @@ func (s *Server) siblings(sub *subscription) []*subscription {
 	return out
 }
 
-// due is an identity that a stream has a name for.
-type due struct {
+// wantedSVID is an identity that a stream subscribes to.
+type wantedSVID struct {
 	name, version string
 	id            *trust.Identity
-	has           string              // version that the client has; empty for none
-	chain         []*x509.Certificate // of that, where it is known
+	has           string              // the version that the client has; empty if none
+	chain         []*x509.Certificate // the chain of that version, if known
 }
 
-// dues returns the identities that a stream should have.
-func (sub *subscription) dues(s *Server, v *View) []due {
+// wantedSVIDs returns the identities that a stream should have.
+func (sub *subscription) wantedSVIDs(s *Server, v *View) []wantedSVID {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
-	var out []due
+	var out []wantedSVID
 	add := func(name string) {
 		a := v.Answer(s.files, name)
 		if a.Identity == nil {
 			return
 		}
-		d := due{name: name, version: a.Version, id: a.Identity}
+		d := wantedSVID{name: name, version: a.Version, id: a.Identity}
 		if e := sub.Names[name]; e != nil && e.Sent != nil {
 			d.has, d.chain = e.Sent.Version, e.chain
 		}
@@ -116,15 +117,15 @@ func (sub *subscription) dues(s *Server, v *View) []due {
 	return out
 }
 
-// prepare sees to what must come before a stream is sent identities: the roots that they need are acknowledged (D5), and the table
-// of consumers has them (D1). Those that have to wait are kept back, and the stream is woken for them.
+// prepare decides which SVIDs a stream may be sent now: the proxy must have acknowledged their roots, and the consumer
+// table must have recorded them. The others are withheld, and a retry is scheduled.
 func (s *Server) prepare(sub *subscription, v *View) {
-	keep, again := map[string]bool{}, time.Duration(0)
+	withheld, again := map[string]bool{}, time.Duration(0)
 	var entries []consumers.SVID
-	var fresh []string // names that get something new
-	for _, d := range sub.dues(s, v) {
-		if d.has != "" && d.has != d.version && s.waits(sub, v, d) {
-			keep[d.name], again = true, retryAfter
+	var fresh []string // names with a new version
+	for _, d := range sub.wantedSVIDs(s, v) {
+		if d.has != "" && d.has != d.version && s.mustWithhold(sub, v, d) {
+			withheld[d.name], again = true, retryAfter
 			continue
 		}
 		if d.has != d.version {
@@ -136,7 +137,7 @@ func (s *Server) prepare(sub *subscription, v *View) {
 		if err := sub.consumer.Hand(context.Background(), entries); err != nil {
 			again = retryAfter
 			for _, name := range fresh {
-				keep[name] = true
+				withheld[name] = true
 				s.cfg.Metrics.kept.WithLabelValues("disk").Inc()
 			}
 			s.cfg.Logger.Debug("SVID not served; the proxy keeps its current one",
@@ -144,13 +145,13 @@ func (s *Server) prepare(sub *subscription, v *View) {
 		}
 	}
 	sub.mu.Lock()
-	sub.keep = keep
+	sub.withheld = withheld
 	sub.mu.Unlock()
-	sub.unsettled(again)
+	sub.scheduleRetry(again)
 }
 
-// unsettled has a stream woken after a while; 0: not any more.
-func (sub *subscription) unsettled(after time.Duration) {
+// scheduleRetry wakes the stream after a delay. Zero cancels the retry.
+func (sub *subscription) scheduleRetry(after time.Duration) {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	if sub.retry != nil {
@@ -166,20 +167,22 @@ func svidOf(name, version string, id *trust.Identity) consumers.SVID {
 	return consumers.SVID{Name: name, Version: version, Issuer: id.Leaf().AuthorityKeyId, Serial: id.Serial(), NotAfter: id.NotAfter()}
 }
 
-// waits reports whether a new SVID waits until its proxy has acknowledged the root above it. It does while what the proxy has works:
-// a working identity is not replaced by one that the proxy's own roots do not vouch for (invariant 7). Once that one is about to
-// end, or its root has left the bundle, or it was revoked, the new one is sent in any case: it is all that peers take.
-func (s *Server) waits(sub *subscription, v *View, d due) bool {
+// mustWithhold reports whether a new SVID must wait until the proxy has acknowledged its root. It waits for as long as
+// the current SVID works, with no timeout, because a working identity must not be replaced by one that the proxy's own
+// roots do not verify. Once the current SVID is about to expire, is revoked, or has lost its root, the new one is sent
+// regardless: peers accept nothing else.
+func (s *Server) mustWithhold(sub *subscription, v *View, d wantedSVID) bool {
 	var roots []*x509.Certificate
 	if own := v.Own(); own != nil {
 		roots = own.All()
 	}
 	root, now := pki.ParentID(d.id.Chain[len(d.id.Chain)-1], roots), time.Now()
 	lacks := false
-	sameRoot := len(d.chain) > 0 && bytes.Equal(pki.ParentID(d.chain[len(d.chain)-1], roots), root) // an ordinary renewal
+	// An ordinary renewal keeps the root and is never withheld.
+	sameRoot := len(d.chain) > 0 && bytes.Equal(pki.ParentID(d.chain[len(d.chain)-1], roots), root)
 	if !sameRoot && HasRoot(v.Own(), root) {
 		for _, o := range s.siblings(sub) {
-			lacks = lacks || o.lacks(v, root)
+			lacks = lacks || o.lacksRoot(v, root)
 		}
 	}
 	sub.mu.Lock()
@@ -197,7 +200,7 @@ func (s *Server) waits(sub *subscription, v *View, d due) bool {
 		s.cfg.Metrics.kept.WithLabelValues("order").Inc()
 	}
 	waited := now.Sub(e.since)
-	works := waited < patience // of what was sent before the agent was started nothing is known
+	works := waited < rootACKTimeout // the chain is unknown if it was sent on an earlier stream
 	if d.chain != nil {
 		works = StillWorks(d.chain, v.Own(), now)
 	}
@@ -208,7 +211,7 @@ func (s *Server) waits(sub *subscription, v *View, d due) bool {
 			"sending a new SVID although the proxy has not acknowledged its root: the current SVID is no longer "+
 				"usable", args...)
 		e.since, e.warned = time.Time{}, false
-	case waited >= patience && !e.warned:
+	case waited >= rootACKTimeout && !e.warned:
 		e.warned = true
 		s.cfg.Logger.Warn(
 			"proxy has not acknowledged the new roots; it keeps its current SVID while that remains usable", args...)
@@ -216,8 +219,8 @@ func (s *Server) waits(sub *subscription, v *View, d due) bool {
 	return works
 }
 
-// lacks reports whether a stream has a validation context of the trust domain that was acknowledged without a root.
-func (sub *subscription) lacks(v *View, root []byte) bool {
+// lacksRoot reports whether the stream's acknowledged version of a local validation context lacks a root.
+func (sub *subscription) lacksRoot(v *View, root []byte) bool {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	for name, e := range sub.Names {
@@ -228,8 +231,8 @@ func (sub *subscription) lacks(v *View, root []byte) bool {
 	return false
 }
 
-// observe tells the table of consumers what is known of a stream, and wakes the streams of the same process for which that makes a
-// difference.
+// observe reports a stream's ACKs and NACKs to the consumer table. If its acknowledged roots changed, it wakes the
+// other streams of the same process that are withholding an SVID.
 func (s *Server) observe(sub *subscription, v *View) {
 	o := consumers.Observed{SVIDs: map[string]string{}, Contexts: map[string]uint64{}, Rejected: map[string]string{}}
 	var acked []string
@@ -237,7 +240,7 @@ func (s *Server) observe(sub *subscription, v *View) {
 	o.Node = sub.Node
 	for name, e := range sub.Names {
 		k := KindOf(name)
-		narrowed := v.Narrowed(name) // what was acknowledged of it before stands, and is behind
+		narrowed := v.Narrowed(name) // its earlier ACK remains on record, so the consumer lags
 		svid, context := k == KindDefault || k == KindIdentity, v.TrustsOwn(name) || narrowed
 		switch {
 		case !svid && !context:
@@ -260,31 +263,31 @@ func (s *Server) observe(sub *subscription, v *View) {
 	}
 	slices.Sort(acked)
 	trusts := strings.Join(acked, "\n")
-	news := trusts != sub.told
-	sub.told = trusts
+	changed := trusts != sub.ackedContexts
+	sub.ackedContexts = trusts
 	sub.mu.Unlock()
 	if sub.consumer != nil {
 		sub.consumer.See(o)
 	}
-	if !news {
+	if !changed {
 		return
 	}
 	for _, o := range s.siblings(sub) {
-		if o != sub && o.isKept() {
+		if o != sub && o.isWithholding() {
 			go o.pump.Wake()
 		}
 	}
 }
 
-func (sub *subscription) isKept() bool {
+func (sub *subscription) isWithholding() bool {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
-	return len(sub.keep) > 0
+	return len(sub.withheld) > 0
 }
 
-// entered reports whether the table of consumers has all SVIDs of a view, which a stream of the Workload API is about to be sent.
-// If not, the stream tries again soon.
-func (s *Server) entered(sub *subscription, v *View) bool {
+// recordSVIDs records a view's SVIDs in the consumer table before a Workload API stream is sent them. If that fails, it
+// schedules a retry and returns false.
+func (s *Server) recordSVIDs(sub *subscription, v *View) bool {
 	sub.mu.Lock()
 	sub.retryAt = nil
 	sub.mu.Unlock()
@@ -308,15 +311,15 @@ func (s *Server) entered(sub *subscription, v *View) bool {
 	return false
 }
 
-// again is when a stream of the Workload API tries again; nil: it has nothing to try.
-func (sub *subscription) again() <-chan time.Time {
+// retryTimer fires when a Workload API stream should retry. It is nil if no retry is scheduled.
+func (sub *subscription) retryTimer() <-chan time.Time {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	return sub.retryAt
 }
 
-// delivered notes what a stream of the Workload API holds. Its clients do not acknowledge: what was delivered counts.
-func (s *Server) delivered(sub *subscription, version string, v *View) {
+// recordDelivery records what a Workload API stream was sent. That API has no ACKs, so delivery counts as one.
+func (s *Server) recordDelivery(sub *subscription, version string, v *View) {
 	sub.mu.Lock()
 	e := sub.Names[sub.api]
 	if e == nil || e.Sent.Version != version {

@@ -5,7 +5,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 )
 
-// Metrics counts what the server does. Labels are bounded: resources are counted by kind, never by name.
+// Metrics holds the server's metrics. Labels are bounded: resources are counted by kind, never by name.
 type Metrics struct {
 	streams  *prometheus.GaugeVec   // by api
 	pushes   *prometheus.CounterVec // by api
@@ -16,7 +16,7 @@ type Metrics struct {
 	kept     *prometheus.CounterVec // by reason
 }
 
-// NewMetrics registers the server's metrics; with a nil registerer they are counted, but shown nowhere.
+// NewMetrics registers the server's metrics. With a nil registerer they are not exported.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	f := promauto.With(reg)
 	counter := func(name, help, label string) *prometheus.CounterVec {

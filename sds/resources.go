@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Names of resources that every caller may ask for, and prefixes of families of names.
+// Resource names that any caller may request, and prefixes of parameterized names.
 const (
 	NameDefault    = "default"
 	NameRoots      = "ROOTCA"
@@ -21,7 +21,7 @@ const (
 	PrefixFileRoot = "file-root:"
 )
 
-// Kind is the family of a resource name; it is the bounded label under which a name is counted.
+// Kind classifies resource names. It is used as a bounded metric label.
 type Kind string
 
 const (
@@ -36,7 +36,7 @@ const (
 	KindOther    Kind = "other"
 )
 
-// KindOf returns the family of a name.
+// KindOf returns the kind of a resource name.
 func KindOf(name string) Kind {
 	switch name {
 	case NameDefault:
@@ -63,7 +63,7 @@ func KindOf(name string) Kind {
 	return KindOther
 }
 
-// Validates reports whether resources of this kind are validation contexts, which say whom to trust.
+// Validates reports whether resources of this kind are validation contexts.
 func (k Kind) Validates() bool {
 	switch k {
 	case KindRoots, KindDomain, KindAll, KindService, KindFileRoot:
@@ -72,29 +72,29 @@ func (k Kind) Validates() bool {
 	return false
 }
 
-// AnswerState is what a name means in a view.
+// AnswerState is the outcome of looking up a name in a view.
 type AnswerState int
 
 const (
 	AnswerUnknown AnswerState = iota // no such resource for this caller
-	AnswerPending                    // its turn comes: nothing has been issued yet, so a proxy is left to wait rather than told no
+	AnswerPending                    // not available yet; the proxy waits instead of being told that it does not exist
 	AnswerKnown
 )
 
-// Answer is what a view holds under a name. The version is that of the content, computed from public inputs without
-// making the resource, so that streams can compare before anything is marshalled.
+// Answer is the result of looking up a name in a view. Version is computed from public inputs without building the
+// resource, so that streams can compare versions before anything is marshaled.
 type Answer struct {
 	Standing AnswerState
 	Version  string
 	Build    func() (*tlsv3.Secret, error)
-	Identity *trust.Identity // whose chain and key it is; nil for all else
+	Identity *trust.Identity // set if the resource is an SVID
 }
 
 func known(version string, build func() (*tlsv3.Secret, error)) Answer {
 	return Answer{Standing: AnswerKnown, Version: version, Build: build}
 }
 
-// Answer looks a name up. Files are taken from the watcher.
+// Answer looks up a resource name. File contents come from f.
 func (v *View) Answer(f *files.Watcher, name string) Answer {
 	switch k := KindOf(name); k {
 	case KindDefault, KindIdentity:
@@ -117,8 +117,8 @@ func (v *View) Answer(f *files.Watcher, name string) Answer {
 	return Answer{}
 }
 
-// identity returns the identity that a name stands for. Those of the same path in all of the authority's trust domains are one: a name in
-// the old domain of a migration stands for what has taken its place.
+// identity returns the identity for a name. IDs with the same path in any of the CA's trust domains are equivalent, so
+// after a migration a name in the old domain resolves to the new identity.
 func (v *View) identity(name string) *trust.Identity {
 	for _, id := range v.Identities {
 		if name == NameDefault || id.ID.String() == name {
@@ -155,7 +155,7 @@ func contextAnswer(v *View, k Kind, name string) Answer {
 			case b.Domain().URI() != name:
 			case v.isFormer(b):
 				return NobodyAnswer
-			case v.Own().Of(b.Domain()) == nil: // a plain context would take whatever its roots sign, such as names of ours (decision D24)
+			case v.Own().Of(b.Domain()) == nil: // federated: a plain context would let its roots sign local IDs
 				return spiffeAnswer([]*trust.Bundle{b}, nil)
 			default:
 				return rootsAnswer(b.Roots(), b.CRLs(), nil)
@@ -168,23 +168,23 @@ func contextAnswer(v *View, k Kind, name string) Answer {
 	return rootsAnswer(v.Own().All(), v.Own().CRLs(), nil)
 }
 
-// IsService reports whether a name is one of a service, and which.
+// IsService parses a name of the form service:NS/NAME.
 func IsService(name string) (service string, ok bool) {
 	service, ok = strings.CutPrefix(name, PrefixService)
 	ns, rest, slash := strings.Cut(service, "/")
 	return service, ok && slash && ns != "" && rest != "" && !strings.Contains(rest, "/")
 }
 
-// parties are the identities that may serve a service, by what vouches for them.
-type parties struct {
-	own     []string        // of the own trust domains,
-	foreign []string        // and of others,
-	bundles []*trust.Bundle // whose bundles these are
+// serviceIDs holds the identities that may serve a service, grouped by the roots that verify them.
+type serviceIDs struct {
+	own     []string        // in the CA's trust domains
+	foreign []string        // in federated trust domains
+	bundles []*trust.Bundle // of those federated trust domains
 }
 
-// servedBy sorts the identities of a service. Of the own trust domains each stands for those of the same path in the others; of foreign
-// ones of which nothing is known none counts.
-func (v *View) servedBy(ids []trust.ID) (p parties) {
+// servedBy groups a service's identities. A local identity also stands for the same path in the CA's other current
+// trust domains. A federated identity is dropped if its trust domain has no known roots.
+func (v *View) servedBy(ids []trust.ID) (p serviceIDs) {
 	own := v.Own()
 	for _, id := range ids {
 		if own.Of(id.Domain()) != nil {
@@ -211,12 +211,12 @@ func (v *View) servedBy(ids []trust.ID) (p parties) {
 	return p
 }
 
-// serviceAnswer is a context that takes the identities of a service and nobody else. One without matchers would take every identity, so
-// where nobody may serve it, it takes nobody.
+// serviceAnswer returns a validation context that accepts only a service's identities. A context without matchers would
+// accept every identity, so a service without identities gets one that accepts none.
 //
-// In a plain context each root vouches for each matcher. So that of a service with identities of the own trust domains has the own roots,
-// and matchers for these alone; one with foreign identities only is the SPIFFE validator, which binds roots to domains, with matchers
-// (decisions D23 and D24).
+// In a plain context any root can satisfy any matcher. A service with local identities therefore gets the local roots
+// and matchers for those identities only. A service with only federated identities gets the SPIFFE validator, which
+// binds roots to trust domains, with matchers.
 func serviceAnswer(v *View, service string) Answer {
 	ids, known := v.Naming[service]
 	if _, is := IsService(PrefixService + service); !known && v.Asks && is {
@@ -235,8 +235,8 @@ func serviceAnswer(v *View, service string) Answer {
 	return NobodyAnswer
 }
 
-// LeftOut returns the identities of a service that its context does not take: those of foreign trust domains, where it has some of the own,
-// and where nothing is known of their domain.
+// LeftOut returns the federated identities that a service's validation context omits, because the service also has
+// local identities or because their trust domain is unknown.
 func (v *View) LeftOut(service string) (out []string) {
 	if v.Own() == nil {
 		return nil
@@ -254,18 +254,18 @@ func (v *View) LeftOut(service string) (out []string) {
 	return out
 }
 
-// isAlias reports whether an identity is one of the own under the name of an alias, which servers list beside it: of a trust domain without roots, and
-// of the path of one that is taken.
-func (v *View) isAlias(p parties, id trust.ID) bool {
+// isAlias reports whether id is an accepted local identity under a trust domain alias. Servers list aliases next to the
+// real ID; they have the same path, and a trust domain without a bundle.
+func (v *View) isAlias(p serviceIDs, id trust.ID) bool {
 	return slices.Contains(p.own, id.WithDomain(v.Own().Domain()).String()) &&
 		!slices.ContainsFunc(v.Bundles, func(b *trust.Bundle) bool { return b.Domain() == id.Domain() })
 }
 
-// rootsAnswer is a plain validation context: roots and CRLs and, for a service, its identities.
+// rootsAnswer returns a plain validation context: roots, CRLs and, for a service, SAN matchers.
 //
-// ROOTCA and spiffe://TD carry no SAN matchers, and never may: Envoy joins this context with its cluster's
-// default_validation_context by MergeFrom, which appends repeated fields, and matchers are alternatives. A matcher
-// sent from here would not narrow the one in Envoy's configuration but widen it.
+// ROOTCA and spiffe://TD must never have SAN matchers. Envoy merges this context into its default_validation_context
+// with MergeFrom, which appends repeated fields, and accepts a peer that satisfies any matcher. A matcher sent from
+// here would widen the one in Envoy's configuration instead of narrowing it.
 func rootsAnswer(roots []*x509.Certificate, crls *trust.CRLs, peers []string) Answer {
 	parts := RawOf(roots)
 	for _, p := range peers {
@@ -277,7 +277,7 @@ func rootsAnswer(roots []*x509.Certificate, crls *trust.CRLs, peers []string) An
 	})
 }
 
-// AppendCRLs appends what stands for a bundle's CRLs; nothing where there are none.
+// AppendCRLs appends a digest of a bundle's CRLs, if it has any, to the inputs of a version.
 func AppendCRLs(parts [][]byte, b *trust.Bundle) [][]byte { return appendCRLs(parts, b.CRLs()) }
 
 func appendCRLs(parts [][]byte, c *trust.CRLs) [][]byte {
@@ -290,7 +290,7 @@ func appendCRLs(parts [][]byte, c *trust.CRLs) [][]byte {
 
 func allAnswer(bundles []*trust.Bundle) Answer { return spiffeAnswer(bundles, nil) }
 
-// spiffeAnswer is Envoy's SPIFFE validator, with matchers where there are any.
+// spiffeAnswer returns Envoy's SPIFFE validator, with a SAN matcher for each of peers.
 func spiffeAnswer(bundles []*trust.Bundle, peers []string) Answer {
 	sorted := slices.SortedFunc(slices.Values(bundles), func(a, b *trust.Bundle) int {
 		return strings.Compare(a.Domain().String(), b.Domain().String())
@@ -308,7 +308,7 @@ func spiffeAnswer(bundles []*trust.Bundle, peers []string) Answer {
 	})
 }
 
-// fileAnswer is the content of files that the name tells.
+// fileAnswer returns the content of the files that a name refers to.
 func fileAnswer(f *files.Watcher, name string) Answer {
 	ref, ok := FileRef(name)
 	if !ok {
@@ -326,7 +326,7 @@ func fileAnswer(f *files.Watcher, name string) Answer {
 	})
 }
 
-// FileRef returns the files that a name of the form file-cert:CERT~KEY or file-root:CA tells; ok is false for others.
+// FileRef parses a name of the form file-cert:CERT~KEY or file-root:CA.
 func FileRef(name string) (ref files.Ref, ok bool) {
 	if ca, is := strings.CutPrefix(name, PrefixFileRoot); is {
 		return files.Ref{Certificates: ca}, true
@@ -336,12 +336,12 @@ func FileRef(name string) (ref files.Ref, ok bool) {
 	return files.Ref{Certificates: cert, Key: key}, is && both && key != ""
 }
 
-// NobodyVersion is the version of a context that trusts nobody.
+// NobodyVersion is the version of NobodyAnswer.
 const NobodyVersion = "nobody"
 
-// NobodyAnswer is what a validation context becomes when its roots or its name go. Envoy ignores the removal of a
-// secret, over delta as over state of the world, and would go on trusting the last roots it got; so it is first sent
-// a context that no certificate satisfies, and only then told that the name is gone.
+// NobodyAnswer replaces a validation context whose roots or name have been removed. Envoy ignores the removal of a
+// secret, in delta as in state of the world, and keeps trusting the last roots that it received. So it is first sent a
+// context that no certificate satisfies, and only then the removal.
 var NobodyAnswer = known(NobodyVersion, func() (*tlsv3.Secret, error) { return NobodySecret(), nil })
 
 // RawOf returns the DER bytes of certificates.

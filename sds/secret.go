@@ -20,12 +20,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file writes identities and bundles as Envoy secrets: TLS certificates and validation contexts.
-//
-// It refuses to write a validation context that would accept anybody: where there are no roots it writes one that
-// nothing can verify against.
-
-// CertificateSecret returns a chain, leaf first and without the root, and its key.
+// CertificateSecret encodes a chain (leaf first, without the root) and its key as an Envoy secret.
 func CertificateSecret(chain []*x509.Certificate, key crypto.Signer) (*tlsv3.Secret, error) {
 	keyPEM, err := trust.EncodeKey(key)
 	if err != nil {
@@ -34,7 +29,7 @@ func CertificateSecret(chain []*x509.Certificate, key crypto.Signer) (*tlsv3.Sec
 	return CertificatePEMSecret(trust.EncodeCertificates(chain...), keyPEM), nil
 }
 
-// CertificatePEMSecret returns a chain and its key that are in PEM already.
+// CertificatePEMSecret is like CertificateSecret for a PEM-encoded chain and key.
 func CertificatePEMSecret(chain, key []byte) *tlsv3.Secret {
 	return &tlsv3.Secret{Type: &tlsv3.Secret_TlsCertificate{TlsCertificate: &tlsv3.TlsCertificate{
 		CertificateChain: inline(chain),
@@ -42,10 +37,12 @@ func CertificatePEMSecret(chain, key []byte) *tlsv3.Secret {
 	}}}
 }
 
-// RootsSecret returns a validation context with roots and CRLs and, where peers must have one of certain identities, a URI matcher for each.
+// RootsSecret returns a validation context with roots, CRLs, and a URI SAN matcher for each of peers. Without roots it
+// accepts no certificate.
 //
-// Envoy looks up leaves only: for issuers it would want a CRL of the root, whose key may be offline. And it refuses all
-// leaves of an issuer without a CRL once there is any, so there is either one for each or none (decision D22).
+// Envoy is told to check only leaves for revocation: to check issuers it would need a CRL from the root, whose key may
+// be offline. Once it has any CRL, it rejects every leaf whose issuer has none, so crls must cover all issuers or be
+// empty.
 func RootsSecret(roots []*x509.Certificate, crls *trust.CRLs, peers []string) *tlsv3.Secret {
 	c := &tlsv3.CertificateValidationContext{TrustedCa: inline(trust.EncodeCertificates(orNobody(roots)...)), MatchTypedSubjectAltNames: matchers(peers)}
 	if crls := crls.PEM(); len(crls) > 0 {
@@ -54,7 +51,7 @@ func RootsSecret(roots []*x509.Certificate, crls *trust.CRLs, peers []string) *t
 	return validation(c)
 }
 
-// matchers returns one for each identity.
+// matchers returns an exact URI SAN matcher for each identity.
 func matchers(peers []string) (out []*tlsv3.SubjectAltNameMatcher) {
 	for _, p := range peers {
 		out = append(out, &tlsv3.SubjectAltNameMatcher{
@@ -65,15 +62,14 @@ func matchers(peers []string) (out []*tlsv3.SubjectAltNameMatcher) {
 	return out
 }
 
-// RootsPEMSecret returns a validation context with roots that are in PEM already; there must be at least one.
+// RootsPEMSecret returns a validation context with PEM-encoded roots. There must be at least one.
 func RootsPEMSecret(roots []byte) *tlsv3.Secret {
 	return validation(&tlsv3.CertificateValidationContext{TrustedCa: inline(roots)})
 }
 
-// RootsByDomainSecret returns Envoy's SPIFFE validator, which verifies each peer against the roots of the peer's own domain
-// and no other. A flat pool of all roots would let any domain vouch for the identities of another (decision D24). It takes
-// no CRLs: Envoy's SPIFFE validator ignores them, and one that is sent would only look as if it worked (decision D23). Where peers must have
-// one of certain identities, it has a URI matcher for each.
+// RootsByDomainSecret returns Envoy's SPIFFE validator, with a URI SAN matcher for each of peers. It verifies a peer
+// only against the roots of the peer's own trust domain; a flat pool of roots would let one domain sign the identities
+// of another. It carries no CRLs, because that validator ignores them.
 func RootsByDomainSecret(bundles []*trust.Bundle, peers []string) (*tlsv3.Secret, error) {
 	cfg := new(tlsv3.SPIFFECertValidatorConfig)
 	for _, b := range bundles {
@@ -95,9 +91,9 @@ func RootsByDomainSecret(bundles []*trust.Bundle, peers []string) (*tlsv3.Secret
 // NobodySecret returns a validation context that no certificate satisfies.
 func NobodySecret() *tlsv3.Secret { return RootsPEMSecret(trust.EncodeCertificates(nobody())) }
 
-// RootsOf returns a bundle's roots for a client. An empty bundle means that nothing of the domain is trusted (Trust
-// Domain and Bundle, section 4), but Envoy takes an empty trusted_ca as leave to verify nothing, and go-spiffe drops
-// a whole message over it; so they get a root that nothing verifies against.
+// RootsOf returns the roots to send to a client. An empty bundle means that nothing in the domain is trusted (SPIFFE
+// Trust Domain and Bundle, section 4). But Envoy skips verification if trusted_ca is empty, and go-spiffe drops the
+// whole message, so an empty bundle yields a placeholder root that nothing verifies against.
 func RootsOf(b *trust.Bundle) []*x509.Certificate { return orNobody(b.Roots()) }
 
 func orNobody(roots []*x509.Certificate) []*x509.Certificate {
@@ -107,11 +103,11 @@ func orNobody(roots []*x509.Certificate) []*x509.Certificate {
 	return roots
 }
 
-// nobody is the certificate of a CA whose key is forgotten as soon as it is made, so that nothing can ever verify
-// against it. It is no root of anything (invariant 11): it stands for "no roots" where the wire cannot say so.
+// nobody returns a CA certificate whose key was discarded, so that nothing verifies against it. It represents "no
+// roots" where the protocol cannot.
 var nobody = sync.OnceValue(func() *x509.Certificate {
 	cert, err := newNobody()
-	if err != nil { // neither input nor environment can bring this about
+	if err != nil { // does not depend on input or the environment
 		panic(fmt.Sprintf("creating the placeholder certificate for an empty bundle: %v", err))
 	}
 	return cert
@@ -126,7 +122,7 @@ func newNobody() (*x509.Certificate, error) {
 		SerialNumber:          big.NewInt(1),
 		Subject:               pkix.Name{CommonName: "nobody is trusted"},
 		NotBefore:             time.Unix(0, 0),
-		NotAfter:              time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC), // RFC 5280 4.1.2.5: no end
+		NotAfter:              time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC), // RFC 5280 4.1.2.5: no expiry
 		IsCA:                  true,
 		BasicConstraintsValid: true,
 		KeyUsage:              x509.KeyUsageCertSign,

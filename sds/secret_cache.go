@@ -19,17 +19,17 @@ import (
 // Secret is one version of a secret: its Name, its Version, and Packed, the marshaled resource. It is immutable.
 type Secret = xds.Resource
 
-// SecretCache shares resources between streams: each is marshalled once, and lives as long as somebody holds it. The zero
-// value is ready; its methods are safe for concurrent use.
+// SecretCache shares secrets between streams. Each is marshaled once and kept for as long as it is referenced. The zero
+// value is ready, and it is safe for concurrent use.
 type SecretCache struct {
-	mu sync.Mutex // guards made; held while a resource is made, so that it is made once
-	// made is keyed by the content's version and not by pointers, which would keep old private keys in memory.
+	mu sync.Mutex // guards made; held while a secret is built, so that it is built once
+	// made is keyed by content version and holds weak pointers, so that old private keys do not stay in memory.
 	made map[cacheKey]weak.Pointer[Secret]
 }
 
 type cacheKey struct{ name, version string }
 
-// Get returns the resource of this name and version, which build makes where there is none. build sets no name.
+// Get returns the secret with this name and version, calling build if it is not cached. Get sets its name.
 func (c *SecretCache) Get(name, version string, build func() (*tlsv3.Secret, error)) (*Secret, error) {
 	key := cacheKey{name, version}
 	c.mu.Lock()
@@ -63,9 +63,9 @@ func (c *SecretCache) forget(key cacheKey) {
 	}
 }
 
-// SecretVersion names content by its hash, so that a version survives a restart of the agent and a proxy that comes
-// back is not sent what it has. The layout number changes when the same inputs are rendered differently. Private keys
-// are left out: the certificate stands for its key, and versions are logged.
+// SecretVersion hashes content into a version, so that versions survive an agent restart and a reconnecting proxy is
+// not sent what it already has. The layout number must change when the same inputs are rendered differently. Private
+// keys are left out, because the certificate identifies its key and versions are logged.
 func SecretVersion(what string, parts ...[]byte) string {
 	const layout = "1:"
 	h := sha256.New()
@@ -79,7 +79,7 @@ func SecretVersion(what string, parts ...[]byte) string {
 	return hex.EncodeToString(h.Sum(nil)[:16])
 }
 
-// SecretVersionOf names a set of resources by their names and versions.
+// SecretVersionOf returns the version of a set of secrets.
 func SecretVersionOf(rs []*Secret) string {
 	if len(rs) == 1 {
 		return rs[0].Version

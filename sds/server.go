@@ -26,53 +26,53 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// drainTimeout bounds how long clients that do not read can hold up the end of Run.
+// drainTimeout limits how long clients that do not read can delay the return of Run.
 const drainTimeout = 5 * time.Second
 
-// Config is what a server needs.
+// Config configures a Server.
 type Config struct {
-	// Attest says who a peer is. Required.
+	// Attest identifies callers. Required.
 	Attest Attest
 
-	// Files lists the directories whose files file-cert: and file-root: names may name. Every caller that Attest
-	// accepts can read the keys in them, unless View.Pod restricts it. None: such names are unknown.
+	// Files lists the directories that file-cert: and file-root: names may refer to. Every caller that Attest accepts
+	// can read the keys in them, unless View.Pod restricts it. If it is empty, such names are unknown.
 	Files []string
 
-	// Consumers returns the table in which a caller is noted before it gets an SVID (decision D1). Nil, or a nil table: it is noted
-	// nowhere.
+	// Consumers returns the table that records a caller before it gets an SVID. If it is nil or returns nil, the caller
+	// is not recorded.
 	Consumers func(Peer) *consumers.Table
 
-	// Services is told which services are asked for by name; see View.Asks. May be nil.
+	// Services is notified of subscriptions to service: names; see View.Asks. Optional.
 	Services Services
 
 	// Pods attributes connections to pods, in node mode. Optional.
 	Pods *socket.Pods
 
-	// Also are other services on the socket. Each asks for itself whom it serves.
+	// Also lists other gRPC services to serve on the socket. Each must authorize its own callers.
 	Also []Service
 
 	Logger  *slog.Logger // nil: nothing is logged
 	Metrics *Metrics     // nil: nothing is counted
 }
 
-// Service is another one on the socket.
+// Service is an additional gRPC service on the socket.
 type Service interface{ Register(grpc.ServiceRegistrar) }
 
 // Server serves views on a socket. Its methods are safe for concurrent use.
 type Server struct {
-	cfg   Config
-	files *files.Watcher
-	holds Subscriptions
-	cache SecretCache
+	cfg     Config
+	files   *files.Watcher
+	watches Subscriptions
+	cache   SecretCache
 
-	wakes    xds.Hub       // what SDS streams wait on for changes of their views
-	stopping chan struct{} // closed when Run's context ends; streams end then
+	wakes    xds.Hub       // wakes SDS streams when their view changes
+	stopping chan struct{} // closed when Run's context is canceled
 	ran      chan struct{} // full once Run has been called
 
 	mu        sync.Mutex // guards streams, processes, stopped, and adding to workloads
 	streams   map[*subscription]struct{}
-	processes map[consumers.Process]map[*subscription]struct{} // the SDS streams of each
-	stopped   bool                                             // no stream may open any more
+	processes map[consumers.Process]map[*subscription]struct{} // SDS streams by process
+	stopped   bool                                             // no new stream may open
 	workloads sync.WaitGroup                                   // open streams of the Workload API
 }
 
@@ -94,7 +94,7 @@ func NewServer(cfg Config) (*Server, error) {
 	s := &Server{
 		cfg:      cfg,
 		files:    f,
-		holds:    Subscriptions{Files: f, Services: cfg.Services, Logger: cfg.Logger},
+		watches:  Subscriptions{Files: f, Services: cfg.Services, Logger: cfg.Logger},
 		stopping: make(chan struct{}),
 		ran:      make(chan struct{}, 1),
 		streams:  make(map[*subscription]struct{}),
@@ -104,8 +104,8 @@ func NewServer(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// Run serves on ln, which must be a Unix socket (see Listen), until ctx ends or the listener fails; it closes ln. At
-// the end clients get Unavailable, which they answer by coming back. A server runs once.
+// Run serves on ln, which must be a Unix socket (see Listen), until ctx is canceled or the listener fails. It closes
+// ln. On shutdown clients get Unavailable, which makes them reconnect. Run can be called only once.
 func (s *Server) Run(ctx context.Context, ln net.Listener) error {
 	return s.serve(ctx, ln, socket.Credentials{Limit: socket.NewLimit(), Pods: s.cfg.Pods})
 }
@@ -120,7 +120,7 @@ func (s *Server) serve(ctx context.Context, ln net.Listener, creds credentials.T
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { s.files.Run(ctx) })
-	wg.Go(func() { s.followFiles(ctx) })
+	wg.Go(func() { s.watchFiles(ctx) })
 	wg.Go(func() {
 		<-ctx.Done()
 		h.Shutdown()
@@ -145,7 +145,7 @@ func (s *Server) newGRPC(creds credentials.TransportCredentials) (*grpc.Server, 
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: 5 * time.Minute}),
 		// By default gRPC disconnects clients that ping more often than every five minutes.
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 100 * time.Millisecond, PermitWithoutStream: true}),
-		// A node has many connections that are silent nearly always: small buffers.
+		// A node has many connections, which are almost always idle, so buffers are small.
 		grpc.ReadBufferSize(1<<10),
 		grpc.WriteBufferSize(16<<10),
 		grpc.ChainUnaryInterceptor(socket.GuardUnary),
@@ -167,8 +167,8 @@ func (s *Server) newGRPC(creds credentials.TransportCredentials) (*grpc.Server, 
 
 var errStopping = status.Error(codes.Unavailable, "the agent is shutting down; reconnect")
 
-// drain ends all calls. Calls of the Workload API end by themselves; SDS streams wait for requests, which only the
-// end of their connection interrupts.
+// drain closes all calls. Workload API calls return by themselves. SDS streams block waiting for requests, which only
+// closing the connection interrupts.
 func (s *Server) drain(g *grpc.Server) {
 	s.mu.Lock()
 	s.stopped = true
@@ -183,7 +183,7 @@ func (s *Server) drain(g *grpc.Server) {
 	g.GracefulStop()
 }
 
-// open attests the caller of a stream and enters the stream in the list; close takes it out.
+// open attests the caller of a stream and registers the stream. close unregisters it.
 func (s *Server) open(ctx context.Context, api string) (*subscription, Source, error) {
 	p, source, err := s.attest(ctx)
 	if err != nil {
@@ -192,7 +192,7 @@ func (s *Server) open(ctx context.Context, api string) (*subscription, Source, e
 	first, _ := source()
 	sub := s.newSubscription(api, p, first.Pod)
 	sub.pump = &xds.Pump[*View]{
-		Wakes: &s.wakes, Source: source, After: func(v *View) { s.observe(sub, v) }, Ended: func() { sub.unsettled(0) },
+		Wakes: &s.wakes, Source: source, After: func(v *View) { s.observe(sub, v) }, Ended: func() { sub.scheduleRetry(0) },
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -204,7 +204,7 @@ func (s *Server) open(ctx context.Context, api string) (*subscription, Source, e
 	if sub.isWorkload() {
 		s.workloads.Add(1)
 	} else {
-		s.enter(sub)
+		s.addStream(sub)
 	}
 	s.cfg.Metrics.streams.WithLabelValues(api).Inc()
 	return sub, source, nil
@@ -219,7 +219,7 @@ func (s *Server) close(sub *subscription) {
 	if sub.isWorkload() {
 		s.workloads.Done()
 	} else {
-		s.exit(sub)
+		s.removeStream(sub)
 	}
 	s.cfg.Metrics.streams.WithLabelValues(sub.api).Dec()
 }
@@ -233,7 +233,7 @@ func (s *Server) attest(ctx context.Context) (Peer, Source, error) {
 	switch {
 	case err == nil:
 		return p, source, nil
-	case ctx.Err() != nil: // the caller went away meanwhile
+	case ctx.Err() != nil: // the caller has disconnected
 		return Peer{}, nil, status.FromContextError(ctx.Err()).Err()
 	}
 	reason := "not_attested"

@@ -7,35 +7,35 @@ import (
 	"time"
 )
 
-// StreamStatus is what one open stream was sent and has confirmed.
+// StreamStatus describes what an open stream was sent and has acknowledged.
 type StreamStatus struct {
 	API       string // APIStateOfTheWorld and so on
 	Peer      Peer
-	Node      string // node id that a proxy gave for itself; not proven
+	Node      string // the proxy's node ID, which is self-reported
 	Since     time.Time
-	Resources []ResourceStatus // by name
+	Resources []ResourceStatus // sorted by name
 	LastNACK  *NACK            // nil if the proxy rejected nothing
 }
 
-// ResourceStatus is one name of a stream.
+// ResourceStatus is the state of one subscribed name.
 type ResourceStatus struct {
 	Name    string
 	Unknown bool      // the name does not exist for this caller
-	Sent    Confirmed // zero if nothing was sent; streams of the Workload API have no confirmation beyond this
+	Sent    Confirmed // zero if nothing was sent; Workload API streams never get beyond this
 	Acked   Confirmed // zero until the proxy has acknowledged
 }
 
-// Confirmed is a version of a resource's content, and the newest view generation in which this was the content: a
-// proxy that acknowledged the content once has thereby what every later generation with the same content asks for.
+// Confirmed is a resource version and the latest view generation in which it was current. One ACK covers every later
+// generation with the same content.
 type Confirmed struct {
 	Version    string
 	Generation uint64
 }
 
-// NACK is a rejection of a response in the proxy's own words.
+// NACK is a proxy's rejection of a response, with its error message.
 type NACK struct {
 	Time    time.Time
-	Names   []string // all that was in the response
+	Names   []string // all resources in the response
 	Message string
 }
 

@@ -54,11 +54,11 @@ type subscription struct {
 
 	mu sync.Mutex // guards the rest, so that Streams never sees a half-applied request
 	*xds.Subscription[*entry, item]
-	nack    *NACK
-	keep    map[string]bool  // names whose new SVID must not be sent yet
-	retry   *time.Timer      // wakes the stream to retry them; may be nil
-	retryAt <-chan time.Time // the same for a Workload API stream
-	told    string           // acknowledged validation contexts when the process's other streams were last woken
+	nack          *NACK
+	withheld      map[string]bool  // names whose new SVID must not be sent yet
+	retry         *time.Timer      // wakes the stream to retry them; may be nil
+	retryAt       <-chan time.Time // the same for a Workload API stream
+	ackedContexts string           // acknowledged validation contexts when the process's other streams were last woken
 }
 
 // entry is the state of one subscribed name.
@@ -94,12 +94,12 @@ func (s *Server) newSubscription(api string, p Peer, pod *Pod) *subscription {
 }
 
 func (sub *subscription) OnSubscribe(name string) *entry {
-	return &entry{held: sub.pod.Allows(name) && sub.server.holds.Hold(name)}
+	return &entry{held: sub.pod.Allows(name) && sub.server.watches.Hold(name)}
 }
 
 func (sub *subscription) OnUnsubscribe(name string, e *entry) {
 	if e.held {
-		sub.server.holds.Drop(name)
+		sub.server.watches.Drop(name)
 	}
 }
 
@@ -171,7 +171,7 @@ func (s *Server) compare(sub *subscription, v *View) (d xds.Diff) {
 	for _, name := range slices.Sorted(maps.Keys(sub.Names)) {
 		e := sub.Names[name]
 		a := v.Answer(s.files, name)
-		if sub.keep[name] {
+		if sub.withheld[name] {
 			a.Standing = AnswerPending
 		}
 		d.Resolved = d.Resolved || a.Standing != AnswerPending
@@ -207,9 +207,9 @@ func (e *entry) confirm(v *View, a Answer) {
 	}
 }
 
-// currentOf returns what a name should hold now; nil means nothing.
+// currentOf returns the secret that the client should have for a name, or nil for none.
 func (s *Server) currentOf(api string, e *entry, name string, a Answer) *Secret {
-	var has *Secret // sent on this stream, not remembered by its client from an earlier one
+	var has *Secret // sent on this stream, not just reported by the client from an earlier one
 	if e.Sent != nil && e.Sent.Packed != nil {
 		has = e.Sent
 	}
@@ -217,8 +217,8 @@ func (s *Server) currentOf(api string, e *entry, name string, a Answer) *Secret 
 	case a.Standing == AnswerPending:
 		return has
 	case a.Standing == AnswerUnknown:
-		// Only what this stream was sent is taken back so: an agent that has just started may not know every bundle
-		// yet that its clients remember.
+		// Replace only a context that was sent on this stream: an agent that has just started may not yet have
+		// every bundle that its clients remember.
 		if has == nil || !KindOf(name).Validates() || has.Version == NobodyVersion && api == APIDelta {
 			return nil
 		}

@@ -8,27 +8,24 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns what one caller may see at one moment, and what each name that it may ask for means in that: an answer with
-// the version of its content.
-//
-// It refuses to answer with a validation context that would accept anybody, and knows of no streams.
-
-// View is all that one caller may see at one moment. It is immutable (invariant 6).
+// View is an immutable snapshot of everything that one caller may see.
 type View struct {
-	// Identities of the caller; the first is its default. None means that the caller is known but nothing has been
-	// issued to it yet: streams wait.
+	// Identities lists the caller's identities, the default first. If it is empty, the caller is known but nothing has
+	// been issued to it yet, and its streams wait.
 	Identities []*trust.Identity
 
-	// Hints tells the identities apart for the workload (Workload API, "hint"); parallel to Identities or shorter.
+	// Hints holds the Workload API hint for each of Identities. It may be shorter.
 	Hints []string
 
-	// Bundles of all trusted domains with their CRLs: the caller's own first, with its kin, then foreign ones.
+	// Bundles lists the trust bundles with their CRLs: first the local one, which includes the CA's other trust domains
+	// (Kin), then the federated ones.
 	Bundles []*trust.Bundle
 
-	// Naming maps a service, "NS/NAME", to the identities that may serve it; nobody may where there are none.
+	// Naming maps a service, "NS/NAME", to the identities that may serve it. An empty list allows none.
 	Naming map[string][]trust.ID
 
-	// Asks says that whoever may serve another service is being asked for. If not, there is no such service.
+	// Asks is set if services missing from Naming are being looked up, so that their names are pending instead of
+	// unknown.
 	Asks bool
 
 	// Generation grows with each change of the view.
@@ -56,7 +53,7 @@ func (p *Pod) Allows(name string) bool {
 	return inside(ref.Certificates) && (ref.Key == "" || inside(ref.Key))
 }
 
-// Own returns the bundle of the caller's own trust domain with its kin; nil if there is none yet.
+// Own returns the local bundle, or nil if there is none yet.
 func (v *View) Own() *trust.Bundle {
 	if len(v.Bundles) == 0 {
 		return nil
@@ -64,8 +61,8 @@ func (v *View) Own() *trust.Bundle {
 	return v.Bundles[0]
 }
 
-// domains returns the bundles of all trust domains one by one: the own ones first, of which former ones have no roots, then foreign ones.
-// No foreign one is one of the own (decision D24).
+// domains returns one bundle per trust domain: first the CA's, of which former ones have no roots, then the federated
+// ones. A federated bundle for one of the CA's trust domains is ignored.
 func (v *View) domains() []*trust.Bundle {
 	if v.Own() == nil {
 		return nil
@@ -79,17 +76,17 @@ func (v *View) domains() []*trust.Bundle {
 	return out
 }
 
-// trusted returns those of the domains that anything is trusted of, or may be again: former ones are left out.
+// trusted is like domains, without the CA's former trust domains.
 func (v *View) trusted() []*trust.Bundle {
 	return slices.DeleteFunc(v.domains(), func(b *trust.Bundle) bool { return v.isFormer(b) })
 }
 
-// isFormer reports whether a bundle is that of a trust domain that the own one was before.
+// isFormer reports whether b belongs to a trust domain that the CA has migrated away from.
 func (v *View) isFormer(b *trust.Bundle) bool {
 	return len(b.Roots()) == 0 && b.Domain() != v.Own().Domain() && v.Own().Of(b.Domain()) != nil
 }
 
-// BundleOf returns the bundle that an identity's peers verify it against: that of its own trust domain alone.
+// BundleOf returns the bundle that peers verify an identity against, which is that of its own trust domain only.
 func (v *View) BundleOf(id *trust.Identity) *trust.Bundle {
 	for _, b := range v.domains() {
 		if b.Domain() == id.ID.Domain() {
@@ -102,8 +99,8 @@ func (v *View) BundleOf(id *trust.Identity) *trust.Bundle {
 	return id.Bundle
 }
 
-// Hint returns the hint of the identity with this index. Hints must be unique in a response and at most 1,024 bytes
-// (SPIFFE Workload API, section 5.2.1): the first holder keeps it, the others have none.
+// Hint returns the hint of identity i. Hints must be unique in a response and at most 1,024 bytes long (SPIFFE Workload
+// API, section 5.2.1), so of duplicates only the first is kept.
 func (v *View) Hint(i int) string {
 	if i >= len(v.Hints) || len(v.Hints[i]) > 1024 {
 		return ""
@@ -116,8 +113,9 @@ func (v *View) Hint(i int) string {
 	return v.Hints[i]
 }
 
-// TrustsOwn reports whether a name is that of a validation context with the roots of the caller's own trust domain: what the caller
-// acknowledges of it says which generation of the bundle it has. During a migration a context of one of the two domains says that of none.
+// TrustsOwn reports whether a name is a validation context with all local roots, so that its ACK proves which bundle
+// generation the caller has. During a migration, a context for only one of the two trust domains proves nothing: a
+// proxy without another context counts as unknown and blocks the migration.
 func (v *View) TrustsOwn(name string) bool {
 	own := v.Own()
 	switch k := KindOf(name); k {
@@ -138,8 +136,9 @@ func (v *View) TrustsOwn(name string) bool {
 	return false
 }
 
-// Narrowed reports whether a name is that of a context which had all roots of the own trust domain before a migration began, and has those of one of
-// its two domains since: who goes by it refuses peers that have moved, whatever other contexts he has.
+// Narrowed reports whether a name is a validation context that had all local roots before a migration began and now
+// covers only one of the two trust domains. A proxy that uses it rejects migrated peers, whatever other contexts it
+// has.
 func (v *View) Narrowed(name string) bool {
 	own := v.Own()
 	return own != nil && name == own.Domain().URI() && !v.TrustsOwn(name)

@@ -1,30 +1,27 @@
 package sds
 
 import (
+	"context"
 	"log/slog"
 
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds/files"
 )
 
-// This file owns what is watched, or asked for, because the names that somebody subscribes to stand for it: files, and services.
-//
-// It refuses nothing by itself: whoever watches or asks does, and it says so.
-
-// Services is told which services are asked for.
+// Services is notified of the services that clients subscribe to.
 type Services interface {
 	Hold(service string) error
-	Drop(service string) // takes back a Hold that gave no error
+	Drop(service string) // undoes a successful Hold
 }
 
-// Subscriptions passes names on.
+// Subscriptions watches the files and services that subscribed names refer to.
 type Subscriptions struct {
 	Files    *files.Watcher
 	Services Services // may be nil
 	Logger   *slog.Logger
 }
 
-// Hold has what a name stands for watched, or asked for, and reports whether Drop should take that back.
+// Hold starts watching the files or service that a name refers to. If it returns true, Drop must be called later.
 func (h *Subscriptions) Hold(name string) bool {
 	var err error
 	what := "cannot watch the files of a requested resource"
@@ -42,11 +39,29 @@ func (h *Subscriptions) Hold(name string) bool {
 	return err == nil
 }
 
-// Drop takes a Hold back.
+// Drop undoes a successful Hold.
 func (h *Subscriptions) Drop(name string) {
 	if ref, ok := FileRef(name); ok {
 		h.Files.Drop(ref)
 	} else if service, ok := IsService(name); ok {
 		h.Services.Drop(service)
+	}
+}
+
+// watchFiles wakes all streams when the content of a file changes, until ctx is canceled.
+func (s *Server) watchFiles(ctx context.Context) {
+	changed := s.files.Changes()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		}
+		changed = s.files.Changes() // before the streams read the files, so that no change is missed
+		s.mu.Lock()
+		for sub := range s.streams {
+			go sub.pump.Wake()
+		}
+		s.mu.Unlock()
 	}
 }

@@ -21,8 +21,8 @@ type workloadService struct {
 // keys, so rotations stop waiting for it when it exits.
 const HeaderKeysInMemory = "chancery-keys-in-memory"
 
-// FetchX509SVID streams the caller's SVIDs. A caller to whom nothing has been issued yet waits; one that had SVIDs
-// and loses the last of them gets PermissionDenied (Workload API section 4.1).
+// FetchX509SVID streams the caller's SVIDs. A caller that has no SVID yet waits. One that loses its last SVID gets
+// PermissionDenied (Workload API, section 4.1).
 func (s *workloadService) FetchX509SVID(_ *workload.X509SVIDRequest, stream workload.SpiffeWorkloadAPI_FetchX509SVIDServer) error {
 	return deliver(s.Server, stream, APIX509SVID, SVIDVersion, SVIDResponse)
 }
@@ -32,8 +32,8 @@ func (s *workloadService) FetchX509Bundles(_ *workload.X509BundlesRequest, strea
 	return deliver(s.Server, stream, APIX509Bundles, BundlesVersion, BundlesResponse)
 }
 
-// deliver sends the message that render makes of the view whenever its version changes; version is empty while there
-// is nothing to send.
+// deliver sends the result of render whenever the view's version changes. The version is empty while there is nothing
+// to send.
 func deliver[T any](s *Server, stream grpc.ServerStreamingServer[T], api string, version func(*View) string, render func(*View) (*T, error)) error {
 	sub, source, err := s.open(stream.Context(), api)
 	if err != nil {
@@ -52,7 +52,7 @@ func deliver[T any](s *Server, stream grpc.ServerStreamingServer[T], api string,
 			return status.Error(codes.PermissionDenied,
 				"no identity issued: all of the caller's identities were withdrawn")
 		case now == sent:
-		case api == APIX509SVID && !s.entered(sub, seen): // the caller keeps what it has
+		case api == APIX509SVID && !s.recordSVIDs(sub, seen): // the caller keeps its current SVID
 			kept = true
 		default:
 			msg, err := render(seen)
@@ -70,11 +70,11 @@ func deliver[T any](s *Server, stream grpc.ServerStreamingServer[T], api string,
 			sent = now
 		}
 		if !kept && sent != "" {
-			s.delivered(sub, sent, seen)
+			s.recordDelivery(sub, sent, seen)
 		}
 		select {
 		case <-changed:
-		case <-sub.again():
+		case <-sub.retryTimer():
 		case <-stream.Context().Done():
 			return status.FromContextError(stream.Context().Err()).Err()
 		case <-s.stopping:

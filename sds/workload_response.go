@@ -13,10 +13,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// lastPart is the part of an SVID's life at whose beginning it does not count as working any more, where another one waits.
-const lastPart = 10
+// expiryDivisor makes an SVID count as unusable in the last tenth of its lifetime, if a replacement is waiting.
+const expiryDivisor = 10
 
-// SVIDVersion is the version of what FetchX509SVID sends; empty while there is nothing to send.
+// SVIDVersion returns the version of the FetchX509SVID response, or "" if there is nothing to send.
 func SVIDVersion(v *View) string {
 	if len(v.Identities) == 0 {
 		return ""
@@ -30,7 +30,7 @@ func SVIDVersion(v *View) string {
 	return SecretVersion("svids", append(parts, []byte(BundlesVersion(v)))...)
 }
 
-// SVIDResponse is what FetchX509SVID sends.
+// SVIDResponse builds the FetchX509SVID response.
 func SVIDResponse(v *View) (*workload.X509SVIDResponse, error) {
 	resp := &workload.X509SVIDResponse{FederatedBundles: make(map[string][]byte), Crl: crlsOf(v)}
 	for _, b := range v.trusted() {
@@ -54,7 +54,7 @@ func SVIDResponse(v *View) (*workload.X509SVIDResponse, error) {
 	return resp, nil
 }
 
-// crlsOf returns the CRLs of all domains; kin share theirs. The Workload API has one list for all of them.
+// crlsOf returns the CRLs of all trust domains, which the Workload API carries in one list.
 func crlsOf(v *View) [][]byte {
 	var out [][]byte
 	for _, b := range v.Bundles {
@@ -63,7 +63,7 @@ func crlsOf(v *View) [][]byte {
 	return out
 }
 
-// BundlesVersion is the version of what FetchX509Bundles sends; empty while there is nothing to send.
+// BundlesVersion returns the version of the FetchX509Bundles response, or "" if there is nothing to send.
 func BundlesVersion(v *View) string {
 	if len(v.Bundles) == 0 {
 		return ""
@@ -75,7 +75,7 @@ func BundlesVersion(v *View) string {
 	return SecretVersion("bundles", parts...)
 }
 
-// BundlesResponse is what FetchX509Bundles sends.
+// BundlesResponse builds the FetchX509Bundles response.
 func BundlesResponse(v *View) (*workload.X509BundlesResponse, error) {
 	resp := &workload.X509BundlesResponse{Bundles: make(map[string][]byte, len(v.Bundles)), Crl: crlsOf(v)}
 	for _, b := range v.trusted() {
@@ -84,29 +84,29 @@ func BundlesResponse(v *View) (*workload.X509BundlesResponse, error) {
 	return resp, nil
 }
 
-// WorkloadName is the name of an SVID of the Workload API in a table of consumers: its own, for a process may have the same one over
-// SDS.
+// WorkloadName returns the consumer table's name for an SVID served over the Workload API. It differs from the SDS
+// name, because a process may get the same SVID over both.
 func WorkloadName(id *trust.Identity) string { return "x509:" + id.ID.String() }
 
-// WorkloadVersion is the version of such an SVID.
+// WorkloadVersion returns the consumer table's version for such an SVID.
 func WorkloadVersion(id *trust.Identity) string {
 	return SecretVersion("identity", RawOf(id.Chain)...)
 }
 
-// HasRoot reports whether a bundle, or one of its kin, has the root with a subject key identifier.
+// HasRoot reports whether a bundle has a root with this subject key identifier, in any of the CA's trust domains.
 func HasRoot(b *trust.Bundle, id []byte) bool {
 	return b != nil && hasRoot(b.All(), id)
 }
 
-// StillWorks reports whether peers that have the bundle take an SVID, and will for a while. Only the roots of its own trust domain vouch
-// for it.
+// StillWorks reports whether peers with bundle b accept an SVID and will for some time. Only the roots of the SVID's
+// own trust domain count.
 func StillWorks(chain []*x509.Certificate, b *trust.Bundle, now time.Time) bool {
 	leaf := chain[0]
 	id, err := trust.LeafID(leaf)
 	if err != nil || b.Of(id.Domain()) == nil {
 		return false
 	}
-	margin := leaf.NotAfter.Sub(leaf.NotBefore) / lastPart
+	margin := leaf.NotAfter.Sub(leaf.NotBefore) / expiryDivisor
 	return now.Before(leaf.NotAfter.Add(-margin)) && hasRoot(b.Of(id.Domain()).Roots(), pki.ParentID(chain[len(chain)-1], b.All())) && b.CRLs().Check(leaf) == nil
 }
 

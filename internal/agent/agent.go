@@ -31,7 +31,7 @@ type mode interface {
 
 // Serve runs an agent as the main job of this process, until ctx is canceled.
 func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
-	boundGarbage()
+	setGCPercent()
 	registry := process.NewRegistry()
 	metrics, l, err := s.listen() // the socket's lock also protects the files opened below
 	if err != nil {
@@ -43,14 +43,14 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 		return err
 	}
 	defer table.Close()
-	named := client.OpenNaming(client.NamingConfig{File: s.Bundle + endNaming, Logger: logger})
+	named := client.OpenNaming(client.NamingConfig{File: s.Bundle + suffixNaming, Logger: logger})
 	var server *sds.Server
 	config := KeeperConfig{
 		Client: client.Config{
 			Servers: s.Addresses(), Domain: s.domain, Cluster: s.Cluster, ID: s.id, TTL: s.ttl,
 			Roots: client.RootsFile(s.ServerRoots), RootsAt: "serverRoots, " + s.ServerRoots,
 			Token: client.TokenFile(s.TokenFile), Metrics: client.NewMetrics(registry), Anchor: pinned, Naming: named,
-			Foreign: client.OpenFederation(client.FederationConfig{File: s.Bundle + endFederation, Anchor: pinned, Logger: logger}),
+			Foreign: client.OpenFederation(client.FederationConfig{File: s.Bundle + suffixFederation, Anchor: pinned, Logger: logger}),
 		},
 		Logger: logger, Observe: CountRenewals(registry), Table: table,
 		NotEnforcing: func() []string { return NotEnforcing(server.Streams()) },
@@ -66,7 +66,7 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	}
 	m.configure(&serving)
 	if server, err = sds.NewServer(serving); err != nil {
-		return s.wrong(err)
+		return s.configError(err)
 	}
 	registry.MustRegister(Expiries(m.keepers)...)
 	registry.MustRegister(Evidence(m.keepers)...)
@@ -85,7 +85,7 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 func (s *Settings) newMode(c KeeperConfig, reg prometheus.Registerer) (mode, error) {
 	cache, err := openCache(s.Cache, c.Logger)
 	if err != nil {
-		return nil, s.wrong(err)
+		return nil, s.configError(err)
 	}
 	if s.Node != nil {
 		return newNode(s, c, cache, reg)
@@ -93,20 +93,20 @@ func (s *Settings) newMode(c KeeperConfig, reg prometheus.Registerer) (mode, err
 	return newSidecar(s, c, cache, reg)
 }
 
-// open reads what is kept over restarts.
+// open loads the state that persists across restarts.
 func (s *Settings) open(logger *slog.Logger) (*consumers.Table, *client.Anchor, error) {
 	kept, err := client.OpenAnchor(client.AnchorConfig{File: s.Bundle, Domain: s.domain, Logger: logger})
 	if err != nil {
-		return nil, nil, s.wrong(fmt.Errorf("bundle: %w", err))
+		return nil, nil, s.configError(fmt.Errorf("bundle: %w", err))
 	}
 	table, err := consumers.Open(consumers.Config{File: s.Consumers, Logger: logger})
 	if err != nil {
-		return nil, nil, s.wrong(fmt.Errorf("consumers: %w", err))
+		return nil, nil, s.configError(fmt.Errorf("consumers: %w", err))
 	}
 	return table, kept, nil
 }
 
-// listen opens the metrics address and the socket, and says where.
+// listen opens the metrics listener and the socket, and writes the address file.
 func (s *Settings) listen() (metrics, workloads net.Listener, err error) {
 	defer func() {
 		for _, l := range []net.Listener{metrics, workloads} {
@@ -116,17 +116,17 @@ func (s *Settings) listen() (metrics, workloads net.Listener, err error) {
 		}
 	}()
 	if metrics, err = process.Listen("metrics", s.Metrics); err != nil {
-		return nil, nil, s.wrong(err)
+		return nil, nil, s.configError(err)
 	}
 	lock := s.Socket + ".lock"
 	if s.Node != nil {
 		lock = filepath.Join(s.Node.StateDir, "socket.lock")
 		if err := os.MkdirAll(s.policyDir(), 0o700); err != nil {
-			return metrics, nil, s.wrong(fmt.Errorf("node.stateDir: %w", err))
+			return metrics, nil, s.configError(fmt.Errorf("node.stateDir: %w", err))
 		}
 	}
 	if workloads, err = socket.ListenWithLock(s.Socket, lock); err != nil {
-		return metrics, nil, s.wrong(fmt.Errorf("socket: %w", err))
+		return metrics, nil, s.configError(fmt.Errorf("socket: %w", err))
 	}
 	return metrics, workloads, process.WriteAddrFile(s.AddrFile, fmt.Sprintf("metrics=%s\n", metrics.Addr()))
 }

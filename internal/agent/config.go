@@ -22,9 +22,9 @@ const maxServers = 16 // entries in servers
 
 // Suffixes of the files stored next to the bundle file.
 const (
-	endFederation = ".federation"
-	endNaming     = ".naming"
-	endPolicies   = ".policies"
+	suffixFederation = ".federation"
+	suffixNaming     = ".naming"
+	suffixPolicies   = ".policies"
 )
 
 // Config is the file read by `chancery agent -c FILE`. Relative paths are resolved against the file's directory.
@@ -164,7 +164,7 @@ func Load(file string) (*Settings, error) {
 func parseConfig(data []byte, file string) (*Settings, error) {
 	s := &Settings{file: file}
 	if err := process.DecodeConfig(data, &s.Config); err != nil {
-		return nil, s.wrong(err)
+		return nil, s.configError(err)
 	}
 	process.SetDefault(&s.Socket, DefaultSocket)
 	process.SetDefault(&s.Metrics, "127.0.0.1:9444")
@@ -178,7 +178,7 @@ func parseConfig(data []byte, file string) (*Settings, error) {
 	}
 	for _, check := range []func() error{s.checkPresent, s.parse, s.parseIdentity, s.parseNode, s.parseNaming, s.parseWorkload} {
 		if err := check(); err != nil {
-			return nil, s.wrong(err)
+			return nil, s.configError(err)
 		}
 	}
 	return s, nil
@@ -195,8 +195,8 @@ func (s *Settings) Addresses() []string {
 	return s.Servers
 }
 
-// wrong prefixes an error with the name of the config file.
-func (s *Settings) wrong(err error) error { return fmt.Errorf("config %s: %w", s.file, err) }
+// configError prefixes an error with the name of the config file.
+func (s *Settings) configError(err error) error { return fmt.Errorf("config %s: %w", s.file, err) }
 
 func (s *Settings) checkPresent() error {
 	if s.Server != "" && len(s.Servers) > 0 {
@@ -220,8 +220,8 @@ func (s *Settings) checkPresent() error {
 	if err := process.CheckDistinct([]process.File{
 		{Field: "cache.file", Path: cache.File}, {Field: "cache.keyFile", Path: cache.KeyFile},
 		{Field: "socket", Path: s.Socket}, {Field: "consumers", Path: s.Consumers}, {Field: "bundle", Path: s.Bundle},
-		{Field: "bundle with " + endFederation, Path: s.Bundle + endFederation}, {Field: "bundle with " + endNaming, Path: s.Bundle + endNaming},
-		{Field: "bundle with " + endPolicies, Path: s.Bundle + endPolicies}, {Field: "addrFile", Path: s.AddrFile}},
+		{Field: "bundle with " + suffixFederation, Path: s.Bundle + suffixFederation}, {Field: "bundle with " + suffixNaming, Path: s.Bundle + suffixNaming},
+		{Field: "bundle with " + suffixPolicies, Path: s.Bundle + suffixPolicies}, {Field: "addrFile", Path: s.AddrFile}},
 		[]process.File{{Field: "serverRoots", Path: s.ServerRoots}, {Field: "tokenFile", Path: s.TokenFile}, {Field: "labelsFile", Path: s.LabelsFile}}); err != nil {
 		return err
 	}

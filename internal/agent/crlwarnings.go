@@ -7,15 +7,15 @@ import (
 	"github.com/chancery-project/chancery/sds"
 )
 
-// NotEnforcing tells which of the clients that are connected now take no notice of CRLs, and why (decision D23).
+// NotEnforcing describes the connected clients that do not enforce CRLs, and why.
 func NotEnforcing(streams []sds.StreamStatus) []string {
 	type process struct {
 		pid  int32
 		node string
 	}
-	type state struct{ served, judges bool }
+	type state struct{ served, validates bool }
 	all, workloads := 0, 0
-	proxies := map[process]state{} // of all its streams: Envoy opens one for each secret
+	proxies := map[process]state{} // across all its streams: Envoy opens one per secret
 	for _, st := range streams {
 		if st.API == sds.APIX509SVID || st.API == sds.APIX509Bundles {
 			workloads++
@@ -28,9 +28,9 @@ func NotEnforcing(streams []sds.StreamStatus) []string {
 			case r.Unknown:
 			case r.Name == sds.NameAll:
 				all++
-				p.judges = true // it is counted already
+				p.validates = true // already counted
 			case carriesCRLs(r.Name):
-				p.judges = true
+				p.validates = true
 			case r.Name == sds.NameDefault || strings.HasPrefix(r.Name, "spiffe://"):
 				p.served = true
 			}
@@ -39,7 +39,7 @@ func NotEnforcing(streams []sds.StreamStatus) []string {
 	}
 	elsewhere := 0
 	for _, p := range proxies {
-		if p.served && !p.judges {
+		if p.served && !p.validates {
 			elsewhere++
 		}
 	}
@@ -65,7 +65,7 @@ func carriesCRLs(name string) bool {
 	return name == sds.NameRoots || strings.HasPrefix(name, sds.PrefixService) || isID && !strings.Contains(domain, "/")
 }
 
-// notices is NotEnforcing, and before it that no proxy has the CRLs that were acknowledged.
+// notices returns the NotEnforcing messages, preceded by a warning if acknowledged CRLs are being withheld.
 func (k *Keeper) notices() []string {
 	var out []string
 	if why := k.Withheld(); why != "" {

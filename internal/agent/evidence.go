@@ -17,19 +17,19 @@ import (
 )
 
 const (
-	// unfitSpread is within which time another SVID is asked for, where new roots do not vouch for the one in use: a whole fleet
-	// may be told at once.
+	// unfitSpread is the window for renewing an SVID that does not verify against new roots. The renewal is spread out
+	// because the whole fleet may get those roots at once.
 	unfitSpread = 5 * time.Second
-	// unfitTime is how long such roots wait for another SVID.
+	// unfitTime is how long such roots wait for the renewal.
 	unfitTime = time.Minute
 )
 
 // repeatSpread widens the window for an early renewal when the previous one returned an SVID from the same issuer.
 var repeatSpread = backoff.Backoff{Initial: 10 * time.Second, Max: 10 * time.Minute}
 
-// apply takes over roots and CRLs. Roots that do not vouch for the SVID in use come with the next one, which is asked for at once;
-// if there is none within a minute, they count nevertheless, where the authority itself has signed them: whoever has them takes
-// our SVID no more, and a root that may be in the wrong hands must not stay (decision D6 over invariant 7).
+// apply adopts new roots and CRLs. If the current SVID does not verify against them, it requests a new SVID, and they
+// take effect with it. If none arrives within unfitTime, roots signed by the pinned bundle key are enforced anyway:
+// peers that have them already reject this SVID, and a possibly compromised root must not stay trusted.
 func (k *Keeper) apply(b *trust.Bundle) error {
 	err := k.Adopt(b)
 	_, unfit := errors.AsType[*rotate.Unfit](err)
@@ -43,7 +43,7 @@ func (k *Keeper) apply(b *trust.Bundle) error {
 	if k.since.IsZero() || k.unfit != b.Generation() {
 		k.unfit, k.since = b.Generation(), time.Now()
 	}
-	k.urge(id.Leaf(), unfitSpread)
+	k.renewEarly(id.Leaf(), unfitSpread)
 	if time.Since(k.since) < unfitTime || !k.pinned() {
 		return err
 	}
@@ -54,23 +54,24 @@ func (k *Keeper) apply(b *trust.Bundle) error {
 	return k.Enforce(b)
 }
 
-// urge has an SVID replaced before its time, once. If what it was replaced by is of the same issuer and is to be replaced again, the
-// server that signs does not know what the one knows that asks: then there is ever more time, lest a fleet asks round and round. mu is held.
-func (k *Keeper) urge(leaf *x509.Certificate, within time.Duration) {
-	if k.urged == leaf {
+// renewEarly schedules one early renewal of an SVID. If the previous early renewal returned an SVID from the same
+// issuer, the signing server is behind the one that requests renewal. The window then grows, so that the fleet does not
+// renew in a loop. mu is held.
+func (k *Keeper) renewEarly(leaf *x509.Certificate, within time.Duration) {
+	if k.renewing == leaf {
 		return
 	}
-	if k.urged != nil && bytes.Equal(k.urged.AuthorityKeyId, leaf.AuthorityKeyId) {
+	if k.renewing != nil && bytes.Equal(k.renewing.AuthorityKeyId, leaf.AuthorityKeyId) {
 		within = max(within, repeatSpread.Delay(k.repeats))
 		k.repeats++
 	} else {
 		k.repeats = 0
 	}
-	k.urged = leaf
+	k.renewing = leaf
 	k.Renew(within)
 }
 
-// reissue replaces the SVID within a time if one of these issuers has signed it.
+// reissue renews the SVID within the given time if one of these issuers signed it.
 func (k *Keeper) reissue(issuers [][]byte, within time.Duration) {
 	id, _ := k.Current()
 	if id == nil || !slices.ContainsFunc(issuers, func(i []byte) bool { return bytes.Equal(i, id.Leaf().AuthorityKeyId) }) {
@@ -78,16 +79,16 @@ func (k *Keeper) reissue(issuers [][]byte, within time.Duration) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.urged != id.Leaf() {
+	if k.renewing != id.Leaf() {
 		k.logger.Info("server requested early renewal of the SVID",
 			"spiffe_id", id.ID.String(), "issuer", id.Leaf().AuthorityKeyId, "within", within.String())
 	}
-	k.urge(id.Leaf(), within)
+	k.renewEarly(id.Leaf(), within)
 }
 
-// evidence is what the server is told of the agent's consumers, and of the agent itself (decision D1).
+// evidence returns the report to the server on the agent and its consumers, which rotation gates rely on.
 func (k *Keeper) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
-	changed := k.table.Changed() // before the look, so that nothing falls between
+	changed := k.table.Changed() // before reading, so that no change is missed
 	id, _ := k.Current()
 	var own uint64
 	if id != nil {
@@ -134,5 +135,5 @@ func addHeld(s *chanceryv1.ConsumersState, id *trust.Identity, pod string) {
 	}
 }
 
-// maxHeld is the bound of ConsumersState.held.
+// maxHeld is the limit of ConsumersState.held.
 const maxHeld = 32

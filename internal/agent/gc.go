@@ -5,13 +5,13 @@ import (
 	"runtime/debug"
 )
 
-// garbage is how much of what is in use an agent lets become garbage, in percent: it runs on every node, beside workloads that want the memory,
-// and does so little that collecting twice as often cannot be measured. What is scraped from /metrics alone made 3 MB at Go's default.
-const garbage = 50
+// gcPercent is the agent's default GOGC. The agent shares every node's memory with workloads, and allocates so little
+// that collecting twice as often has no measurable cost.
+const gcPercent = 50
 
-// boundGarbage bounds it. Who sets GOGC knows better.
-func boundGarbage() {
+// setGCPercent applies gcPercent unless GOGC is set.
+func setGCPercent() {
 	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(garbage)
+		debug.SetGCPercent(gcPercent)
 	}
 }

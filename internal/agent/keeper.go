@@ -21,37 +21,39 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Keeper is a keeper of one identity with the client that renews it and keeps its roots and CRLs up to date.
+// Keeper manages one identity. It combines the SVID rotator with the client that renews the SVID and keeps its roots
+// and CRLs up to date.
 type Keeper struct {
 	*rotate.Keeper
 	client       *client.Client
 	cache        *svidCache // nil if there is none
 	logger       *slog.Logger
 	notEnforcing func() []string
-	table        *consumers.Table // nil: none is kept
+	table        *consumers.Table // nil if there is none
 	pinned       func() bool
-	foreign      *client.Federation        // nil: nothing is known of foreign trust domains
-	naming       *client.NamingTable       // nil: nothing is asked for
-	streams      func() []sds.StreamStatus // of whoever is served; nil: they name nothing
+	foreign      *client.Federation        // nil: no federated bundles
+	naming       *client.NamingTable       // nil: service identities are not requested
+	streams      func() []sds.StreamStatus // the open streams; may be nil
 
-	mu      sync.Mutex        // guards all below
-	urged   *x509.Certificate // that was to be replaced before its time last
-	repeats int               // consecutive early renewals that did not change the issuer
-	unfit   uint64            // generation of the roots that the SVID in use does not verify against, as they came last
-	since   time.Time         // when they first came
+	mu       sync.Mutex        // guards all below
+	renewing *x509.Certificate // the last SVID for which an early renewal was scheduled
+	repeats  int               // consecutive early renewals that did not change the issuer
+	unfit    uint64            // generation of the latest roots that the current SVID does not verify against
+	since    time.Time         // when those roots first arrived
 }
 
-// KeeperConfig is what a Keeper is made of.
+// KeeperConfig configures a Keeper.
 type KeeperConfig struct {
-	Client       client.Config // but for Current, and Logger
+	Client       client.Config // NewKeeper sets Current and Logger
 	Logger       *slog.Logger
-	Observe      func(error)               // told the outcome of each try to renew; nil = nobody
+	Observe      func(error)               // receives the result of each renewal attempt; optional
 	NotEnforcing func() []string           // as in client.SyncConfig
-	Table        *consumers.Table          // of those whom the identity is served to; nil: none is kept
-	Streams      func() []sds.StreamStatus // of these, for what they name; nil: nothing is said of that
+	Table        *consumers.Table          // records the identity's consumers; optional
+	Streams      func() []sds.StreamStatus // the open streams, to report the names in use; optional
 }
 
-// NewKeeper joins a keeper and a client: the client shows the keeper's SVID, the keeper gets what the client brings.
+// NewKeeper connects an SVID rotator and a client. The client authenticates with the rotator's SVID and supplies its
+// renewals.
 func NewKeeper(c KeeperConfig) *Keeper {
 	k := unconnectedKeeper(c)
 	if c.Table != nil {
@@ -85,7 +87,7 @@ func unconnectedKeeper(c KeeperConfig) *Keeper {
 // reconnected cuts short the backoff of a failing renewal, because a server is reachable again.
 func (k *Keeper) reconnected() { k.Retry(2 * time.Second) }
 
-// Run keeps the identity fresh, and its roots and CRLs, until ctx ends.
+// Run keeps the SVID, roots and CRLs up to date until ctx is canceled.
 func (k *Keeper) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return k.Keeper.Run(ctx) })
@@ -112,7 +114,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// checkpoints returns the last checkpoint of each issuance log, one after the other.
+// checkpoints returns the latest checkpoint of each issuance log, concatenated.
 func (k *Keeper) checkpoints() string { return strings.Join(k.client.Checkpoints(), "\n") }
 
 func (k *Keeper) served() ([]*trust.Identity, <-chan struct{}) {
@@ -123,7 +125,7 @@ func (k *Keeper) served() ([]*trust.Identity, <-chan struct{}) {
 	return []*trust.Identity{id}, changed
 }
 
-// ready returns nil if the keeper has an identity that has not ended.
+// ready returns nil if the keeper has an unexpired identity.
 func ready(k *Keeper) error {
 	id, _ := k.Current()
 	if id == nil {

@@ -17,19 +17,14 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file owns who the agent's workload is for policies: its namespace and account by its identity, its labels by the config or a file that
-// the kubelet keeps up to date, and the gateway that it is.
-//
-// It refuses to take a workload whose labels are not known for one without labels: policies that select it by one would not count.
-
 const (
-	maxFile   = 256 << 10
-	maxLabels = 64
-	maxKey    = 253 + 1 + 63
-	maxValue  = 63
-	maxName   = 253
-	// lookEvery is how often the file of labels is read.
-	lookEvery = 2 * time.Second
+	maxLabelsFile = 256 << 10
+	maxLabels     = 64
+	maxKey        = 253 + 1 + 63
+	maxValue      = 63
+	maxName       = 253
+	// labelsPollInterval is how often the labels file is read.
+	labelsPollInterval = 2 * time.Second
 )
 
 // WorkloadOf returns the workload of an identity, without labels. It needs a path of the form /ns/NAMESPACE/sa/ACCOUNT.
@@ -46,7 +41,7 @@ func WorkloadOf(id trust.ID, host string) (policy.Workload, error) {
 	return w, nil
 }
 
-// CheckLabels reports what is wrong with labels.
+// CheckLabels validates labels against the limits of the Sync protocol.
 func CheckLabels(labels map[string]string) error {
 	if n := len(labels); n > maxLabels {
 		return fmt.Errorf("%d labels; at most %d can be sent to a server", n, maxLabels)
@@ -91,12 +86,12 @@ func ReadLabels(file string) (map[string]string, error) {
 		return nil, err
 	}
 	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxFile+1))
+	data, err := io.ReadAll(io.LimitReader(f, maxLabelsFile+1))
 	if err != nil {
 		return nil, err
 	}
-	if len(data) > maxFile {
-		return nil, fmt.Errorf("%s is larger than %d bytes", file, maxFile)
+	if len(data) > maxLabelsFile {
+		return nil, fmt.Errorf("%s is larger than %d bytes", file, maxLabelsFile)
 	}
 	labels, err := ParseLabels(data)
 	if err != nil {
@@ -105,12 +100,13 @@ func ReadLabels(file string) (map[string]string, error) {
 	return labels, nil
 }
 
-// WatchLabels tells of the labels in a file when they have changed and were read so twice, since some write files piece by piece, until ctx ends. While the
-// file cannot be read, what was read last counts.
-func WatchLabels(ctx context.Context, file string, labels map[string]string, logger *slog.Logger, tell func(map[string]string)) error {
-	ticker := time.NewTicker(lookEvery)
+// WatchLabels polls a labels file until ctx is canceled, and calls onChange with new labels. A change must be read
+// twice, because the file may not be written atomically. While the file is unreadable, the last labels stay in effect:
+// treating it as empty would let the workload escape the policies that select it.
+func WatchLabels(ctx context.Context, file string, labels map[string]string, logger *slog.Logger, onChange func(map[string]string)) error {
+	ticker := time.NewTicker(labelsPollInterval)
 	defer ticker.Stop()
-	said := ""
+	logged := ""
 	var before, next map[string]string
 	for {
 		select {
@@ -122,21 +118,21 @@ func WatchLabels(ctx context.Context, file string, labels map[string]string, log
 		before = next
 		next, err = ReadLabels(file)
 		if err != nil {
-			if said != err.Error() {
-				said = err.Error()
-				logger.Error("cannot read the workload's labels; policies use the labels last read", "reason", said)
+			if logged != err.Error() {
+				logged = err.Error()
+				logger.Error("cannot read the workload's labels; policies use the labels last read", "reason", logged)
 			}
 			continue
 		}
-		if said = ""; before != nil && maps.Equal(next, before) && !maps.Equal(next, labels) {
+		if logged = ""; before != nil && maps.Equal(next, before) && !maps.Equal(next, labels) {
 			labels = next
 			logger.Info("workload labels changed", "labels", len(labels))
-			tell(labels)
+			onChange(labels)
 		}
 	}
 }
 
-// GatewayOf is the one that a workload is, checked.
+// GatewayOf validates a workload's gateway.
 func GatewayOf(g policy.Gateway) (*policy.Gateway, error) {
 	if g.Name == "" {
 		return nil, errors.New("name is missing; set it to the name of the Gateway object")

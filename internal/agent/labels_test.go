@@ -95,19 +95,19 @@ func TestFollow(t *testing.T) {
 		go func() {
 			ended <- WatchLabels(ctx, file, first, slog.New(slog.NewTextHandler(&log, nil)), func(l map[string]string) { told = append(told, fmt.Sprint(l)) })
 		}()
-		time.Sleep(lookEvery / 2)
+		time.Sleep(labelsPollInterval / 2)
 		for _, text := range []string{"app=\"web\"\n", "app=\"api\"\n", "nonsense", "nonsense", "", "app=\"api\"\n"} {
 			write(text)
-			time.Sleep(2 * lookEvery)
+			time.Sleep(2 * labelsPollInterval)
 		}
 		write("")
-		time.Sleep(lookEvery) // read once only
+		time.Sleep(labelsPollInterval) // read once only
 		write("app=\"api\"\n")
-		time.Sleep(2 * lookEvery)
+		time.Sleep(2 * labelsPollInterval)
 		if err := os.Remove(file); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * lookEvery)
+		time.Sleep(2 * labelsPollInterval)
 		cancel()
 		if err := <-ended; err != nil {
 			t.Error(err)
@@ -120,7 +120,7 @@ func TestFollow(t *testing.T) {
 		}
 	})
 	file := filepath.Join(t.TempDir(), "large")
-	if err := os.WriteFile(file, make([]byte, maxFile+1), 0o600); err != nil {
+	if err := os.WriteFile(file, make([]byte, maxLabelsFile+1), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := ReadLabels(file); err == nil || !strings.Contains(err.Error(), "larger") {

@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// Expiries are collectors of the time that the keepers' SVIDs, roots and CRLs have left.
+// Expiries returns collectors for the remaining lifetime of the keepers' SVIDs, roots and CRLs.
 func Expiries(keepers func() []*Keeper) []prometheus.Collector {
 	crls := process.Expiries{
 		Name: "chancery_agent_crl_expiry_seconds",
@@ -65,7 +65,7 @@ func svidExpiries(keepers func() []*Keeper) prometheus.Collector {
 	}
 }
 
-// CountRenewals returns a function that counts the outcomes of tries to renew, and when one last succeeded.
+// CountRenewals returns a function that counts renewal attempts and records the time of the last success.
 func CountRenewals(reg prometheus.Registerer) func(error) {
 	last := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "chancery_agent_last_renewal_timestamp_seconds", Help: "Unix time of the last successful SVID renewal.",
@@ -84,7 +84,7 @@ func CountRenewals(reg prometheus.Registerer) func(error) {
 	}
 }
 
-// Evidence are collectors of what is known of the keepers' consumers.
+// Evidence returns collectors for the state of the keepers' consumers.
 func Evidence(keepers func() []*Keeper) []prometheus.Collector {
 	gauge := func(name, help string, read func() float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, read)

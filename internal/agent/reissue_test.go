@@ -35,7 +35,7 @@ import (
 )
 
 // urged is a fleet of agents, and a server that has them replace their SVIDs.
-type urged struct {
+type renewing struct {
 	t        *testing.T
 	domain   trust.Domain
 	made     [2]*ca.Created // two authorities
@@ -48,8 +48,8 @@ type urged struct {
 	keepers  []*Keeper
 }
 
-func newUrged(t *testing.T, n int) *urged {
-	u := &urged{t: t, domain: must(trust.ParseDomain("cluster.local")), hub: agents.New(agents.Config{}), logPath: filepath.Join(t.TempDir(), "audit.jsonl")}
+func newUrged(t *testing.T, n int) *renewing {
+	u := &renewing{t: t, domain: must(trust.ParseDomain("cluster.local")), hub: agents.New(agents.Config{}), logPath: filepath.Join(t.TempDir(), "audit.jsonl")}
 	u.log = must(audit.Open(u.logPath))
 	t.Cleanup(func() { u.log.Close() })
 	for i := range u.made {
@@ -95,14 +95,14 @@ func newUrged(t *testing.T, n int) *urged {
 }
 
 // sign has one of the authorities sign from now on.
-func (u *urged) sign(by int) {
+func (u *renewing) sign(by int) {
 	u.issuer.Store(must(ca.NewIssuer(ca.IssuerConfig{
 		Domain: u.domain, Key: u.made[by].IssuerKey, Chain: []*x509.Certificate{u.made[by].Issuer}, LogID: ca.MinLogID + 1, Log: u.log, Bundle: u.bundle,
 	})))
 }
 
 // publish sends an update, and waits until all agents have it.
-func (u *urged) publish(r *chanceryv1.Reissue) {
+func (u *renewing) publish(r *chanceryv1.Reissue) {
 	u.t.Helper()
 	m := &chanceryv1.SyncUpdate{Bundle: &chanceryv1.Bundle{TrustDomain: u.domain.String(), Generation: u.bundle.Generation()}, Reissue: r}
 	for _, root := range u.bundle.Roots() {
@@ -117,7 +117,7 @@ func (u *urged) publish(r *chanceryv1.Reissue) {
 	})
 }
 
-func (u *urged) await(what string, holds func() bool) {
+func (u *renewing) await(what string, holds func() bool) {
 	u.t.Helper()
 	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
@@ -127,7 +127,7 @@ func (u *urged) await(what string, holds func() bool) {
 }
 
 // allBy reports whether each agent has an SVID by one of the authorities.
-func (u *urged) allBy(by int) bool {
+func (u *renewing) allBy(by int) bool {
 	return !slices.ContainsFunc(u.keepers, func(k *Keeper) bool {
 		id, _ := k.Current()
 		return id == nil || !bytes.Equal(id.Leaf().AuthorityKeyId, u.made[by].Issuer.SubjectKeyId)
@@ -135,7 +135,7 @@ func (u *urged) allBy(by int) bool {
 }
 
 // issued counts the certificates of each agent, from the audit log.
-func (u *urged) issued() map[string]int {
+func (u *renewing) issued() map[string]int {
 	out := map[string]int{}
 	for line := range strings.Lines(string(must(os.ReadFile(u.logPath)))) {
 		var r audit.Record

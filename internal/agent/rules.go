@@ -17,24 +17,20 @@ import (
 	"github.com/chancery-project/chancery/sds/rbac"
 )
 
-// This file joins what servers say of the policies of one workload with those who enforce them on the agent's socket.
-//
-// It refuses to serve whoever is not let in, and anything but denials while nothing is known.
-
-// Rules are the policies of one workload.
+// Rules connects one workload's policies, as received from servers, to the proxies that enforce them.
 type Rules struct {
 	Table    *client.PolicyTable
 	enforced *rbac.Workload
 }
 
-// NewRules returns the policies of a workload. What was kept in the file counts at once.
+// NewRules returns the Rules of a workload. Policies cached in file take effect immediately.
 func NewRules(file string, w policy.Workload, logger *slog.Logger) *Rules {
 	r := &Rules{enforced: rbac.NewWorkload(logger)}
 	r.Table = client.OpenPolicies(client.PolicyConfig{File: file, Workload: w, Enforce: r.enforced.Enforce, State: r.state, Logger: logger})
 	return r
 }
 
-// state is what has become of the policies that are enforced.
+// state reports which policies the proxies have acknowledged or rejected.
 func (r *Rules) state() (client.PolicyState, <-chan struct{}) {
 	is, changed := r.enforced.State()
 	s := client.PolicyState{Taken: is.Taken, Consumers: is.Consumers}
@@ -44,16 +40,16 @@ func (r *Rules) state() (client.PolicyState, <-chan struct{}) {
 	return s, changed
 }
 
-// RulesConfig is what serves policies.
+// RulesConfig configures RuleServices.
 type RulesConfig struct {
-	// Of returns whose policies a peer enforces. An error refuses it.
+	// Of returns the policies that a peer enforces. An error refuses the peer.
 	Of      func(sds.Peer) (*Rules, error)
-	Tell    bool // denials of ext_authz name the policy
+	Tell    bool // ext_authz denials name the policy
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
 }
 
-// RuleServices returns what serves policies: as filters, and as checks.
+// RuleServices returns the ECDS and ext_authz services.
 func RuleServices(c RulesConfig) ([]sds.Service, error) {
 	of := func(p sds.Peer) (*rbac.Workload, error) {
 		r, err := c.Of(p)
@@ -81,7 +77,7 @@ func RuleServices(c RulesConfig) ([]sds.Service, error) {
 	return []sds.Service{filters, checks}, nil
 }
 
-// Ready returns nil if it is known which policies count.
+// Ready returns nil once the workload's policies are known.
 func (r *Rules) Ready() error {
 	if r.Table.Status().Set == nil {
 		return errors.New("no policies received from a server yet: proxies are configured to deny all traffic")
@@ -89,7 +85,7 @@ func (r *Rules) Ready() error {
 	return nil
 }
 
-// String says which policies count and who enforces them, for people.
+// String describes the policies in effect and their consumers, for the /policies page.
 func (r *Rules) String() string {
 	var b strings.Builder
 	s := r.Table.Status()
@@ -120,7 +116,7 @@ func (r *Rules) String() string {
 	return strings.TrimSuffix(b.String(), "\n")
 }
 
-// RuleCollectors are of what is known of some workloads.
+// RuleCollectors returns collectors for the policy state of the workloads that all returns.
 func RuleCollectors(all func() []*Rules) []prometheus.Collector {
 	gauge := func(name, help string, read func(client.PolicyStatus) int) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "chancery_agent_policy_" + name, Help: help}, func() float64 {

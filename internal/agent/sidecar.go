@@ -14,15 +14,15 @@ import (
 type sidecar struct {
 	settings *Settings
 	keeper   *Keeper
-	police   *police
+	policies *sidecarPolicies
 }
 
 func newSidecar(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Registerer) (*sidecar, error) {
-	police, err := s.police(reg, c.Logger)
+	policies, err := s.newSidecarPolicies(reg, c.Logger)
 	if err != nil {
 		return nil, err
 	}
-	c.Client.Policies = police.client()
+	c.Client.Policies = policies.client()
 	k := NewKeeper(c)
 	if k.cache = cache; cache != nil {
 		cache.entries = func() ([]cacheEntry, <-chan struct{}) {
@@ -33,26 +33,26 @@ func newSidecar(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Re
 			entries[0].restore(k, bundle)
 		}
 	}
-	return &sidecar{s, k, police}, nil
+	return &sidecar{s, k, policies}, nil
 }
 
 func (s *sidecar) configure(c *sds.Config) {
 	source := SourceOf(s.keeper, s.settings.naming)
-	c.Also = s.police.services
+	c.Also = s.policies.services
 	c.Attest = func(_ context.Context, p sds.Peer) (sds.Source, error) { return source, s.settings.admit(p) }
 }
 
 func (s *sidecar) keepers() []*Keeper { return []*Keeper{s.keeper} }
 
-func (s *sidecar) ready() error { return cmp.Or(ready(s.keeper), s.police.ready()) }
+func (s *sidecar) ready() error { return cmp.Or(ready(s.keeper), s.policies.ready()) }
 
 func (s *sidecar) pages() map[string]func() string {
-	return map[string]func() string{"/checkpoints": s.keeper.checkpoints, "/policies": s.police.String}
+	return map[string]func() string{"/checkpoints": s.keeper.checkpoints, "/policies": s.policies.String}
 }
 
 func (s *sidecar) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.keeper.Run(ctx) })
-	g.Go(func() error { return s.police.run(ctx) })
+	g.Go(func() error { return s.policies.run(ctx) })
 	return g.Wait()
 }

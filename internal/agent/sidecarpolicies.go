@@ -15,11 +15,11 @@ import (
 	"github.com/chancery-project/chancery/sds"
 )
 
-// police are the policies of the workload, and what serves them.
-type police struct {
+// sidecarPolicies serves the policies of a sidecar's workload.
+type sidecarPolicies struct {
 	settings *Settings
 	logger   *slog.Logger
-	rules    *Rules // nil: the config has no workload
+	rules    *Rules // nil if the config has no labels
 	services []sds.Service
 }
 
@@ -27,7 +27,8 @@ var errNoWorkload = errors.New(
 	"the agent's config has neither labels nor labelsFile, so the applicable policies are unknown; use " +
 		"`labels: {}` for a workload without labels")
 
-// parseWorkload reads what policies go by.
+// parseWorkload builds the workload that policies select on. Without labels or labelsFile no policies are served,
+// because a workload with unknown labels would escape the policies that select it.
 func (s *Settings) parseWorkload() (err error) {
 	if s.Labels == nil && s.LabelsFile == "" {
 		if s.Gateway != nil {
@@ -38,7 +39,7 @@ func (s *Settings) parseWorkload() (err error) {
 	if s.Labels != nil && s.LabelsFile != "" {
 		return errors.New("labels and labelsFile are both set; set one")
 	}
-	host, _ := os.Hostname() // the pod's name, as a rule
+	host, _ := os.Hostname() // usually the pod's name
 	w, err := WorkloadOf(s.id, host)
 	if err != nil {
 		return fmt.Errorf("labels: %w", err)
@@ -67,18 +68,18 @@ func (s *Settings) parseWorkload() (err error) {
 	return nil
 }
 
-// police returns what serves the workload's policies. What was kept counts at once.
-func (s *Settings) police(reg prometheus.Registerer, logger *slog.Logger) (_ *police, err error) {
-	p := &police{settings: s, logger: logger}
+// newSidecarPolicies creates the policy services. Cached policies take effect immediately.
+func (s *Settings) newSidecarPolicies(reg prometheus.Registerer, logger *slog.Logger) (_ *sidecarPolicies, err error) {
+	p := &sidecarPolicies{settings: s, logger: logger}
 	if s.rules != nil {
-		p.rules = NewRules(s.Bundle+endPolicies, *s.rules, logger)
+		p.rules = NewRules(s.Bundle+suffixPolicies, *s.rules, logger)
 		reg.MustRegister(RuleCollectors(func() []*Rules { return []*Rules{p.rules} })...)
 	}
 	p.services, err = RuleServices(RulesConfig{Of: p.of, Tell: s.DenialsNamePolicies, Logger: logger, Metrics: reg})
 	return p, err
 }
 
-// admit says whether somebody is served by the socket.
+// admit returns an error unless the peer's Unix user may use the socket.
 func (s *Settings) admit(p sds.Peer) error {
 	if s.allowed(p.UID) {
 		return nil
@@ -86,8 +87,8 @@ func (s *Settings) admit(p sds.Peer) error {
 	return &sds.Refused{Reason: "uid_not_allowed", Err: fmt.Errorf("uid %d is not in allowUIDs", p.UID)}
 }
 
-// of returns whose policies somebody gets.
-func (p *police) of(peer sds.Peer) (*Rules, error) {
+// of returns the policies for a peer.
+func (p *sidecarPolicies) of(peer sds.Peer) (*Rules, error) {
 	if err := p.settings.admit(peer); err != nil {
 		return nil, err
 	}
@@ -97,16 +98,16 @@ func (p *police) of(peer sds.Peer) (*Rules, error) {
 	return p.rules, nil
 }
 
-// client is what asks servers; nil where there is nothing to ask.
-func (p *police) client() client.Policies {
+// client returns the policy subscription for Sync, or nil if no policies are served.
+func (p *sidecarPolicies) client() client.Policies {
 	if p.rules == nil {
 		return nil
 	}
 	return p.rules.Table
 }
 
-// run keeps what is known, and the workload's labels, until ctx ends.
-func (p *police) run(ctx context.Context) error {
+// run maintains the policy cache and watches the labels file, until ctx is canceled.
+func (p *sidecarPolicies) run(ctx context.Context) error {
 	if p.rules == nil {
 		return nil
 	}
@@ -124,16 +125,16 @@ func (p *police) run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// ready returns nil if it is known which policies count, or there are none to serve.
-func (p *police) ready() error {
+// ready returns nil if the policies are known or none are served.
+func (p *sidecarPolicies) ready() error {
 	if p.rules == nil {
 		return nil
 	}
 	return p.rules.Ready()
 }
 
-// String says which policies count and who enforces them, for people.
-func (p *police) String() string {
+// String returns the /policies page.
+func (p *sidecarPolicies) String() string {
 	if p.rules == nil {
 		return "No policies are served: " + errNoWorkload.Error() + "."
 	}

@@ -12,30 +12,30 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// SourceOf shows one keeper's identity to whoever is let in, with what is known of foreign trust domains and of who may serve a service. What
-// naming says of a service counts, whatever a server says. A view is made once for each change.
+// SourceOf returns views of a keeper's identity, the federated bundles and the services' identities. Entries in naming
+// override the server's.
 func SourceOf(k *Keeper, naming map[string][]trust.ID) sds.Source {
 	return newViews(k, naming).current
 }
 
 func newViews(k *Keeper, naming map[string][]trust.ID) *views {
-	return &views{keeper: k, naming: naming, view: &sds.View{Naming: naming, Asks: k.naming != nil}, said: map[string]string{}}
+	return &views{keeper: k, naming: naming, view: &sds.View{Naming: naming, Asks: k.naming != nil}, logged: map[string]string{}}
 }
 
-// views makes a view for each change.
+// views builds one view per change.
 type views struct {
 	keeper  *Keeper
-	naming  map[string][]trust.ID // of the config
+	naming  map[string][]trust.ID // from the config
 	evicted <-chan struct{}       // closed when the pod is gone; nil in sidecar mode
 
 	mu      sync.Mutex // guards all below
 	of      inputs
-	view    *sds.View     // of these
-	changed chan struct{} // closed when one of them has changed; nil before the first
-	said    map[string]string
+	view    *sds.View     // built from of
+	changed chan struct{} // closed when an input changes; nil before the first call
+	logged  map[string]string
 }
 
-// inputs are what a view is made of. The channels, which are others after each change, stand for what came with them.
+// inputs are the sources of a view. Each change replaces a channel, so comparing channels detects changes.
 type inputs struct {
 	id               *trust.Identity
 	foreign          []*trust.Bundle
@@ -47,7 +47,7 @@ func (i *inputs) same(o *inputs) bool {
 	return i.id == o.id && i.federated == o.federated && i.named == o.named
 }
 
-// current returns the view of this moment, and a channel that is closed when there may be another one.
+// current returns the current view, and a channel that is closed when it may have changed.
 func (v *views) current() (*sds.View, <-chan struct{}) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -76,7 +76,7 @@ func (v *views) current() (*sds.View, <-chan struct{}) {
 	}
 	if v.changed == nil {
 		v.changed = make(chan struct{})
-		go func(changed chan struct{}) { // as long as the agent, or until the next change
+		go func(changed chan struct{}) { // runs until the next change
 			defer close(changed)
 			select {
 			case <-v.evicted:
@@ -89,7 +89,7 @@ func (v *views) current() (*sds.View, <-chan struct{}) {
 	return v.make(in), v.changed
 }
 
-// make returns the view of what there is. mu is held.
+// make returns the view for in, reusing the last one if nothing changed. mu is held.
 func (v *views) make(in inputs) *sds.View {
 	if in.same(&v.of) {
 		return v.view
@@ -104,7 +104,7 @@ func (v *views) make(in inputs) *sds.View {
 	if id := in.id; id != nil {
 		next.Identities, next.Bundles = []*trust.Identity{id}, []*trust.Bundle{id.Bundle}
 		for _, b := range in.foreign {
-			if id.Bundle.Of(b.Domain()) == nil { // else it is one of the own by now, and only the own roots count (decision D24)
+			if id.Bundle.Of(b.Domain()) == nil { // a trust domain that became local is verified by local roots only
 				next.Bundles = append(next.Bundles, b)
 			}
 		}
@@ -114,30 +114,30 @@ func (v *views) make(in inputs) *sds.View {
 	return next
 }
 
-// warn says which identities the contexts of services do not take, once. mu is held.
+// warn logs, once per change, the identities omitted from a service's validation context. mu is held.
 func (v *views) warn(next *sds.View) {
 	for service := range next.Naming {
 		left := strings.Join(next.LeftOut(service), " ")
-		if v.said[service] == left {
+		if v.logged[service] == left {
 			continue
 		}
-		if v.said[service] = left; left != "" {
+		if v.logged[service] = left; left != "" {
 			v.keeper.logger.Warn(
 				"federated identities omitted from a service's validation context: their trust domain is unknown, or "+
 					"the service also has local identities, whose roots must not validate federated ones",
 				"service", service, "left_out", left)
 		}
 	}
-	maps.DeleteFunc(v.said, func(service, left string) bool { return left == "" || next.Naming[service] == nil })
+	maps.DeleteFunc(v.logged, func(service, left string) bool { return left == "" || next.Naming[service] == nil })
 }
 
-// services passes on which services are asked for, but for those that the config has.
+// services forwards service subscriptions to the server, except for services defined in the config.
 type services struct {
 	table  *client.NamingTable
 	config map[string][]trust.ID
 }
 
-// Hold implements holds.Services.
+// Hold implements sds.Services.
 func (s services) Hold(service string) error {
 	if _, own := s.config[service]; own {
 		return nil
@@ -145,27 +145,28 @@ func (s services) Hold(service string) error {
 	return s.table.Hold(service)
 }
 
-// Drop implements holds.Services.
+// Drop implements sds.Services.
 func (s services) Drop(service string) {
 	if _, own := s.config[service]; !own {
 		s.table.Drop(service)
 	}
 }
 
-// Bounds of what a server is told of names.
+// Limits of the names reported to a server.
 const (
 	maxNames     = 20
 	maxNameBytes = 300
 )
 
-// namesOf returns the foreign trust domains whose roots are asked for in vain; and the names that are asked for of trust domains that
-// the own one was before or, during a migration, may be leaving.
+// namesOf returns the trust domains whose roots were requested but are unknown, and the requested names in trust
+// domains that the CA has left or is migrating between. The agent sees no handshakes, so requested names are its only
+// sign of which trust domains are in use.
 func namesOf(streams []sds.StreamStatus, own *trust.Bundle) (unknown, former []string) {
 	if own == nil {
 		return nil, nil
 	}
 	migrating := slices.ContainsFunc(own.Kin(), func(b *trust.Bundle) bool { return len(b.Roots()) > 0 })
-	rank := func(d trust.Domain) int { // those that have no roots any more come first
+	rank := func(d trust.Domain) int { // trust domains without roots come first
 		switch b := own.Of(d); {
 		case len(b.Roots()) == 0:
 			return 0
@@ -204,7 +205,7 @@ func namesOf(streams []sds.StreamStatus, own *trust.Bundle) (unknown, former []s
 	return unknown[:min(len(unknown), maxNames)], former[:min(len(former), maxNames)]
 }
 
-// names is what the server is told of names.
+// names returns the names to report to the server; see namesOf.
 func (k *Keeper) names() (unknown, former []string) {
 	id, _ := k.Current()
 	if id == nil || k.streams == nil {

@@ -108,7 +108,7 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 	woken("who serves a service", changed)
 	want("with naming", "foo/api=2 foo/fixed=1")
 
-	v := &views{keeper: k, naming: config, view: &sds.View{Asks: true}, said: map[string]string{}}
+	v := &views{keeper: k, naming: config, view: &sds.View{Asks: true}, logged: map[string]string{}}
 	line := must(must(trust.NewBundle(domainOf("own.test"), 2, []*x509.Certificate{own})).WithKin(must(trust.NewBundle(domainOf("next.test"), 2, []*x509.Certificate{next}))))
 	federation(2, "foreign.test", "next.test")
 	bundles, federated := k.foreign.Bundles()

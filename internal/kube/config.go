@@ -21,12 +21,11 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// Config reads how to reach an API server from a kubeconfig file; an empty path means the service account of the pod that
-// we run in. The file is trusted: it may name programs to run for credentials.
+// Config loads the API server's address and credentials from a kubeconfig file or, if the path is empty, from the pod's
+// service account. The file is trusted: it may name programs to run for credentials.
 //
-// The client has no rate limit of its own. The API server's priority and fairness is the one place that can tell who
-// harms whom; a client's limit only makes bursts of requests wait for each other. There is no timeout either, since it
-// would end watches: each call should have a deadline.
+// The client has no rate limit. The API server's priority and fairness handles overload, and a client-side limit would
+// only delay bursts. There is no timeout either, because it would close watches: each call should have a deadline.
 func Config(path string) (*rest.Config, error) {
 	cfg, err := load(path)
 	if err != nil {
@@ -39,7 +38,7 @@ func Config(path string) (*rest.Config, error) {
 	return cfg, nil
 }
 
-// Client is Config with the HTTP client that the groups of its API server share. It asks the API server nothing.
+// Client is like Config, and also returns an HTTP client for all API groups to share. It sends no request.
 func Client(path string) (*rest.Config, *http.Client, error) {
 	cfg, err := Config(path)
 	if err != nil {
@@ -52,11 +51,11 @@ func Client(path string) (*rest.Config, *http.Client, error) {
 	return cfg, client, nil
 }
 
-// Group returns a client for the objects of one group and version, which the scheme knows. Groups of one API server share the HTTP client.
+// Group returns a REST client for one API group and version, whose types the scheme must know.
 func Group(cfg *rest.Config, client *http.Client, scheme *runtime.Scheme, gv schema.GroupVersion) (*rest.RESTClient, error) {
 	c := rest.CopyConfig(cfg)
 	c.QPS, c.GroupVersion, c.APIPath = -1, &gv, "/apis"
-	c.WarningHandler = rest.NoWarnings{} // they would go to standard error, past our log
+	c.WarningHandler = rest.NoWarnings{} // they would bypass the logger and go to standard error
 	if gv.Group == "" {
 		c.APIPath = "/api"
 	}
@@ -73,7 +72,7 @@ func load(path string) (*rest.Config, error) {
 		return cfg, nil
 	}
 	cfg, err := clientcmd.BuildConfigFromFlags("", path)
-	if clientcmd.IsEmptyConfig(err) { // its own text names an environment variable that we do not read
+	if clientcmd.IsEmptyConfig(err) { // its message names an environment variable that is not used here
 		return nil, fmt.Errorf(
 			"reading kubeconfig %q: no cluster is defined; expected a file like ~/.kube/config, with clusters, "+
 				"users, contexts and current-context", path)

@@ -5,9 +5,9 @@ import (
 	"strconv"
 )
 
-const maxFlights = 64 // responses without an answer that are remembered
+const maxFlights = 64 // limit of unanswered responses that are remembered
 
-// Flights are the responses of a stream that await their ACK or NACK. The zero value has none.
+// Flights tracks the responses of a stream that await an ACK or NACK. The zero value is ready.
 type Flights[I any] struct {
 	nonce uint64
 	open  []flight[I]
@@ -18,7 +18,7 @@ type flight[I any] struct {
 	items []I
 }
 
-// Launch gives a response its nonce and remembers what is in it.
+// Launch records the items of a response and returns its nonce.
 func (f *Flights[I]) Launch(items []I) (nonce string) {
 	f.nonce++
 	nonce = strconv.FormatUint(f.nonce, 16)
@@ -28,14 +28,15 @@ func (f *Flights[I]) Launch(items []I) (nonce string) {
 	return nonce
 }
 
-// Land returns what was in the response with this nonce (nil if that has been answered before), and false if the answer is stale. State of
-// the world (last): it is stale unless it is to the last response. Delta: it counts for its own response, whatever was sent since.
+// Land returns the items of the response with this nonce, or nil if it was already answered. Earlier responses are
+// forgotten. If last is set, as for state of the world, only the latest nonce is valid, and any other is reported as
+// stale by returning false. In delta xDS an answer applies to its own response, whatever was sent since.
 func (f *Flights[I]) Land(nonce string, last bool) ([]I, bool) {
 	if last && nonce != strconv.FormatUint(f.nonce, 16) {
 		return nil, false
 	}
 	i := slices.IndexFunc(f.open, func(x flight[I]) bool { return x.nonce == nonce })
-	if i < 0 { // a request with new names goes under the nonce of the last response
+	if i < 0 { // a request that changes the names repeats the latest nonce
 		return nil, true
 	}
 	items := f.open[i].items

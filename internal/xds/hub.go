@@ -2,13 +2,12 @@ package xds
 
 import "sync"
 
-// This file lets many waiters wait for the same channel to be closed without a goroutine for each: a node agent
-// has thousands of streams that are silent nearly always, and a goroutine with its stack is the dearest part of one.
-
-// Hub wakes waiters. The zero value is ready. Its methods are safe for concurrent use.
+// Hub lets many waiters wait for the same channel without a goroutine each. A node agent has thousands of mostly idle
+// streams, and a goroutine's stack is the most expensive part of one. The zero value is ready, and it is safe for
+// concurrent use.
 type Hub struct {
 	mu sync.Mutex // guards groups, their members, and the waiters' group
-	// groups has one goroutine for each channel that somebody waits for.
+	// groups has one entry, and one goroutine, per channel being waited for.
 	groups map[<-chan struct{}]*group
 }
 
@@ -17,7 +16,7 @@ type group struct {
 	empty   chan struct{} // closed when the last member has left
 }
 
-// Waiter is called, in a goroutine of its own, each time the channel that it waits for is closed.
+// Waiter has its Wake function called, in a new goroutine, when the channel that it waits for is closed.
 type Waiter struct {
 	Wake func()
 
@@ -25,8 +24,8 @@ type Waiter struct {
 	group   *group
 }
 
-// Wait makes w wait for c, and no longer for what it waited for before. It is woken at once if c is closed already,
-// and once only for the same c.
+// Wait makes w wait for c instead of its previous channel. It is woken immediately if c is already closed, and only
+// once for the same c.
 func (h *Hub) Wait(w *Waiter, c <-chan struct{}) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -47,7 +46,7 @@ func (h *Hub) Wait(w *Waiter, c <-chan struct{}) {
 	w.channel, w.group = c, g
 }
 
-// Leave ends the wait. A call of Wake that has begun may still be running.
+// Leave cancels the wait. A call of Wake that has already started may still be running.
 func (h *Hub) Leave(w *Waiter) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -6,22 +6,23 @@ import (
 	"sync"
 )
 
-// Pump keeps one stream up to date. Its only standing goroutine is the handler's, which waits for requests; changes wake it for one turn.
+// Pump keeps one stream up to date. Its only long-lived goroutine is the gRPC handler's, which waits for requests. Each
+// request or change triggers one turn.
 type Pump[V any] struct {
 	Wakes *Hub
-	// Source returns what there is now, and a channel that is closed once that is something else.
+	// Source returns the current data and a channel that is closed when it changes.
 	Source func() (V, <-chan struct{})
-	// After is told what a turn has brought the stream up to; Ended that nothing is sent any more. Both may be nil.
+	// After is called with the data of each completed turn, and Ended when the stream closes. Both are optional.
 	After func(V)
 	Ended func()
 
 	waiter Waiter
-	mu     sync.Mutex    // held for a whole turn, sending included: one response is out before the next is made
-	push   func(V) error // sends what is new; nil before the stream is followed, and once it has ended
+	mu     sync.Mutex    // held for a whole turn, including the send, so that responses are serialized
+	push   func(V) error // sends updates; nil before Follow starts and after it returns
 }
 
-// turn takes in what a request changes, sends what is new, and waits for the next change. A change that comes while
-// a slow client holds up a turn is not queued: the next turn takes what there is at its moment.
+// turn applies a request, sends any updates, and registers for the next change. Changes are not queued while a slow
+// client blocks a turn: the next turn uses the latest data.
 func (p *Pump[V]) turn(request func() error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -42,10 +43,10 @@ func (p *Pump[V]) turn(request func() error) error {
 	return nil
 }
 
-// Wake takes a turn because of a change. If sending fails, gRPC has ended the stream, which the handler notices.
+// Wake runs a turn without a request. If sending fails, gRPC has closed the stream, which the handler notices.
 func (p *Pump[V]) Wake() { _ = p.turn(func() error { return nil }) }
 
-// end makes sure that nothing is sent any more.
+// end prevents any further sends.
 func (p *Pump[V]) end() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -56,8 +57,8 @@ func (p *Pump[V]) end() {
 	p.Wakes.Leave(&p.waiter)
 }
 
-// Follow runs one stream until its client or the server ends it: each request goes to handle, and after that, and
-// whenever there is something else, push brings the client up to date. The two are never called at once.
+// Follow runs a stream until it closes. It calls handle for each request, and calls push after each request and each
+// change to bring the client up to date. The two never run concurrently.
 func Follow[Req, V any](in interface{ Recv() (Req, error) }, p *Pump[V], handle func(Req) error, push func(V) error) error {
 	defer p.end()
 	p.mu.Lock()

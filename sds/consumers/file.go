@@ -17,21 +17,21 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
-// format of the file.
+// format is the version of the file format.
 const format = 1
 
-// maxFile bounds a file that is read. A table of maxConsumers with two SVIDs each is smaller.
+// maxFile limits the file's size. A table of maxConsumers with two SVIDs each fits.
 const maxFile = 32 << 20
 
-// content is the file.
+// content is the file's JSON structure.
 type content struct {
 	Format int      `json:"format"`
 	Agent  hexBytes `json:"agent"`
 	Rows   []row    `json:"rows"`
 }
 
-// Open reads a table, or begins one where there is none that can be read: then the agent has another ID, and whoever counts on the
-// table before it waits until all that was in it has ended. A file that cannot be written is an error.
+// Open loads a table, or creates one if the file is missing or unreadable. A new table has a new agent ID, so rotations
+// keep waiting for the old table's SVIDs to expire. A file that cannot be written is an error.
 func Open(c Config) (*Table, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -72,7 +72,7 @@ func Open(c Config) (*Table, error) {
 	return t, nil
 }
 
-// hold keeps other processes from the file. The kernel lets go of it with the process.
+// hold locks the file against other processes. The kernel releases the lock when the process exits.
 func hold(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -106,7 +106,7 @@ func readFile(path string) ([]byte, error) {
 	return data, err
 }
 
-// load takes a file over, strictly.
+// load parses and validates a file.
 func (t *Table) load(data []byte) error {
 	var c content
 	if err := strictjson.Unmarshal(data, &c); err != nil {
@@ -142,7 +142,7 @@ func (t *Table) load(data []byte) error {
 	return nil
 }
 
-// join returns the next write, which has all that is in the table now. mu is held.
+// join returns the next write, which includes everything now in the table. mu is held.
 func (t *Table) join() *batch {
 	if t.next == nil {
 		t.next = &batch{done: make(chan struct{})}
@@ -154,7 +154,7 @@ func (t *Table) join() *batch {
 	return t.next
 }
 
-// write writes as long as somebody waits for it. Those that come while it does share the next write.
+// write runs while any write is pending. Callers that arrive during a write share the next one.
 func (t *Table) write() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -169,7 +169,7 @@ func (t *Table) write() {
 			err = durable.Replace(t.file, data, 0o600)
 		}
 		t.mu.Lock()
-		if err != nil { // what is in the table and not in the file was handed to nobody; it stays in the table, to be safe
+		if err != nil { // unsaved SVIDs were not served, but stay in the table to be safe
 			b.err = fmt.Errorf("writing the consumer table: %w", err)
 			t.dirty = t.dirty || wasDirty
 			t.logger.Error("cannot write the consumer table; consumers keep their current SVIDs",
@@ -187,13 +187,13 @@ func (t *Table) write() {
 	t.writing = false
 }
 
-// unsaved is an SVID that a write is the first to have.
+// unsaved is an SVID that is being written for the first time.
 type unsaved struct {
 	of            *consumer
 	name, version string
 }
 
-// encode returns the file, and what is in it for the first time. mu is held.
+// encode returns the file's content and the SVIDs that are new in it. mu is held.
 func (t *Table) encode() ([]byte, []unsaved, error) {
 	c := content{Format: format, Agent: t.id[:], Rows: []row{}}
 	var news []unsaved
@@ -221,8 +221,8 @@ func (t *Table) encode() ([]byte, []unsaved, error) {
 	return data, news, err
 }
 
-// bootID returns what the kernel calls this run of the machine; empty if it does not say: then no row is taken for that of a
-// process that is there.
+// bootID returns the kernel's boot ID. If it is unavailable, the result is empty and no stored row is matched to a
+// running process.
 func bootID() string {
 	data, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil || len(data) > 2*maxNode {

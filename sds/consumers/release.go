@@ -9,7 +9,8 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// This file releases consumers on positive evidence that they are gone. A closed stream is not such evidence.
+// A consumer is released before its SVIDs expire only on positive evidence that it is gone. A closed stream or a
+// deleted pod object is not such evidence.
 
 // pidNamespace identifies this process's PID namespace. It is empty if unknown.
 var pidNamespace = sync.OnceValue(func() string {

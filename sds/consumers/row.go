@@ -10,33 +10,33 @@ import (
 	"time"
 )
 
-// row is what the file says of one consumer.
+// row is the stored record of one consumer.
 type row struct {
 	UID    uint32 `json:"uid"`
 	PID    int32  `json:"pid"`
 	Start  uint64 `json:"start"`
-	Boot   string `json:"boot,omitempty"` // of the machine
-	Count  int    `json:"count"`          // of processes, where several are counted together
+	Boot   string `json:"boot,omitempty"` // the machine's boot ID
+	Count  int    `json:"count"`          // number of processes, if several were merged
 	API    string `json:"api"`
 	Node   string `json:"node,omitempty"`
 	Pod    string `json:"pod,omitempty"` // in node mode
 	PodUID string `json:"podUID,omitempty"`
 	// InMemory is set if the process does not export its keys. It names the PID namespace in which PID is valid.
 	InMemory string      `json:"inMemory,omitempty"`
-	SVIDs    []handed    `json:"svids"` // in the order in which they were handed out
+	SVIDs    []handed    `json:"svids"` // in the order served
 	Contexts []trusts    `json:"contexts,omitempty"`
 	Rejected []rejection `json:"rejected,omitempty"`
 }
 
-// rejection is what a consumer did not take of what it was sent, in its own words, and has not taken since.
+// rejection is a NACK, with the consumer's error message, that no later ACK has superseded.
 type rejection struct {
 	Name  string `json:"name"`
 	Words string `json:"words"`
 
-	stray time.Time // as of trusts
+	stray time.Time // as in trusts
 }
 
-// handed is an SVID that was handed out, and not yet replaced.
+// handed is an SVID that was served and not yet replaced.
 type handed struct {
 	Name     string    `json:"name"`
 	Version  string    `json:"version"`
@@ -45,25 +45,25 @@ type handed struct {
 	NotAfter time.Time `json:"notAfter"`
 	Acked    bool      `json:"acked,omitempty"`
 
-	saved bool          // the file has it
-	life  time.Duration // when it ends, on the table's clock
+	saved bool          // it is in the file
+	life  time.Duration // its expiry on the table's monotonic clock
 }
 
-// trusts is a validation context of the trust domain that a consumer has.
+// trusts is a local validation context that a consumer has.
 type trusts struct {
 	Name       string `json:"name"`
 	Generation uint64 `json:"generation"`
 
-	stray time.Time // since when no stream asks for it; zero while one does
+	stray time.Time // since when no stream subscribes to it; zero while one does
 }
 
-// hexBytes are written in hex.
+// hexBytes is encoded as hex in JSON.
 type hexBytes []byte
 
-// MarshalText writes them.
+// MarshalText implements encoding.TextMarshaler.
 func (b hexBytes) MarshalText() ([]byte, error) { return []byte(hex.EncodeToString(b)), nil }
 
-// UnmarshalText reads them.
+// UnmarshalText implements encoding.TextUnmarshaler.
 func (b *hexBytes) UnmarshalText(text []byte) (err error) {
 	*b, err = hex.DecodeString(string(text))
 	return err
@@ -73,30 +73,30 @@ func (b hexBytes) equal(o hexBytes) bool { return bytes.Equal(b, o) }
 
 func (r *row) process() Process { return Process{r.UID, r.PID, r.Start} }
 
-// find returns the place of an SVID; below 0 if it is not there.
+// find returns the index of an SVID, or -1.
 func (r *row) find(name, version string) int {
 	return slices.IndexFunc(r.SVIDs, func(h handed) bool { return h.Name == name && h.Version == version })
 }
 
-// moment is a point of time on two clocks: the wall's, and one that counts since the table was opened and is never set.
+// moment is a time on both the wall clock and a monotonic clock that starts when the table is opened.
 type moment struct {
 	wall time.Time
 	up   time.Duration
 }
 
-// ended reports whether an SVID has ended, by both clocks: one that is only set ahead for a while makes nobody forget what it has.
+// ended reports whether an SVID has expired on both clocks, so that a wall clock jump cannot drop it early.
 func (h *handed) ended(now moment) bool { return !now.wall.Before(h.NotAfter) && now.up >= h.life }
 
-// drop gives up what has ended.
+// drop removes expired SVIDs.
 func (r *row) drop(now moment) (changed bool) {
 	n := len(r.SVIDs)
 	r.SVIDs = slices.DeleteFunc(r.SVIDs, func(h handed) bool { return h.ended(now) })
 	return len(r.SVIDs) != n
 }
 
-// generation is the lowest that the consumer has acknowledged of all that it asks for; 0 if that is not known. A proxy that rejects
-// some of what it was sent is not known to work with the rest: Envoy rejects what comes last of a certificate and a validation
-// context that do not go together, and has acknowledged the other.
+// generation returns the lowest bundle generation that the consumer has acknowledged across its validation contexts, or
+// 0 if that is unknown. Any outstanding NACK makes it unknown: given a certificate and a validation context that do not
+// fit together, Envoy acknowledges the first to arrive and rejects the other.
 func (r *row) generation() uint64 {
 	if len(r.Contexts) == 0 || len(r.Rejected) > 0 {
 		return 0
@@ -114,7 +114,7 @@ func compare(a, b uint64) int {
 	return 0
 }
 
-// merge takes another row in: of each issuer the SVID that ends last, and the lowest generation.
+// merge adds another row, keeping the lowest generation and each issuer's last SVID to expire.
 func (r *row) merge(o *row) {
 	r.Count += max(o.Count, 1)
 	r.Contexts[0].Generation = min(r.Contexts[0].Generation, o.generation())
@@ -129,7 +129,7 @@ func (r *row) merge(o *row) {
 	}
 }
 
-// name is for people.
+// name describes the consumer for status output.
 func (r *row) name() string {
 	if r.Count > 1 {
 		return fmt.Sprintf("%d disconnected processes, uid %d", r.Count, r.UID)
@@ -149,7 +149,7 @@ func (r *row) name() string {
 	return b.String()
 }
 
-// check holds a row of a file against the bounds.
+// check validates a stored row.
 func (r *row) check() error {
 	switch {
 	case len(r.SVIDs) == 0 || len(r.SVIDs) > 2*maxSVIDs:

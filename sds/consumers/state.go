@@ -11,23 +11,23 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// Bounds of a State.
+// Limits of a State.
 const (
 	maxHeld    = 32
 	maxLagging = 5
 )
 
-// State is what others are told of a table.
+// State summarizes a table for the server.
 type State struct {
 	Agent      [16]byte
-	Consumers  int       // that may present an SVID still
-	Generation uint64    // the lowest that one of them has acknowledged; 0 if there is one of which it is not known, or none at all
-	Until      time.Time // when the last SVID ends; zero without consumers
+	Consumers  int       // those that may still present an SVID
+	Generation uint64    // the lowest acknowledged; 0 if there are no consumers or it is unknown for any
+	Until      time.Time // when the last SVID expires; zero without consumers
 	Held       []Held    // by issuer
-	Lagging    []Lagging // some of those behind, the last first
+	Lagging    []Lagging // a sample of the lagging consumers, furthest behind first
 }
 
-// Held is an issuer whose SVIDs some may present still.
+// Held is an issuer whose SVIDs consumers may still present.
 type Held struct {
 	Issuer    []byte // subject key identifier
 	Until     time.Time
@@ -35,14 +35,14 @@ type Held struct {
 	Pod       string // one pod among the consumers, in node mode
 }
 
-// Lagging is a consumer that is behind.
+// Lagging is a consumer that has not acknowledged the latest generation.
 type Lagging struct {
 	Name       string
 	Generation uint64
 	Why        string
 }
 
-// State returns what is known now; newest is the generation that consumers should have.
+// State returns the current summary. newest is the generation that consumers should have.
 func (t *Table) State(newest uint64) State {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -79,14 +79,14 @@ func (t *Table) State(newest uint64) State {
 	for _, key := range slices.Sorted(maps.Keys(held)) {
 		s.Held = append(s.Held, *held[key])
 	}
-	if len(s.Held) > maxHeld { // those that end last; there are never so many
+	if len(s.Held) > maxHeld { // not expected in practice; keep those that expire last
 		slices.SortStableFunc(s.Held, func(a, b Held) int { return b.Until.Compare(a.Until) })
 		s.Held = s.Held[:maxHeld]
 	}
 	return s
 }
 
-// rows are those that count. mu is held.
+// rows returns the consumers that have SVIDs. mu is held.
 func (t *Table) rows() []*consumer {
 	out := slices.Clone(t.gone)
 	for _, c := range t.live {
@@ -97,7 +97,7 @@ func (t *Table) rows() []*consumer {
 	return out
 }
 
-// hold adds the issuers of what a row may present, once each.
+// hold adds the issuers of a consumer's unexpired SVIDs to all, once each.
 func (c *consumer) hold(all map[string]*Held, now moment, n int) {
 	mine := map[string]time.Time{}
 	for _, h := range c.SVIDs {
@@ -112,14 +112,14 @@ func (c *consumer) hold(all map[string]*Held, now moment, n int) {
 			all[key] = h
 		}
 		h.Consumers += n
-		h.Pod = max(h.Pod, c.Pod) // the same one each time
+		h.Pod = max(h.Pod, c.Pod) // a deterministic choice
 		if until.After(h.Until) {
 			h.Until = until
 		}
 	}
 }
 
-// why says why a row is behind.
+// why explains why a consumer is lagging.
 func (c *consumer) why(until time.Time) string {
 	end := text.Time(until)
 	switch {
@@ -135,7 +135,7 @@ func (c *consumer) why(until time.Time) string {
 	return "has not acknowledged the latest roots in " + text.Clip(oldest.Name, maxNode)
 }
 
-// String is for logs.
+// String formats the state for logs.
 func (s *State) String() string {
 	return fmt.Sprintf("agent %s, %d consumers, generation %d", hex.EncodeToString(s.Agent[:]), s.Consumers, s.Generation)
 }

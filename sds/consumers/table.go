@@ -1,9 +1,11 @@
-// Package consumers owns the table of those whom an agent has handed SVIDs (decision D1): what each may present still, which
-// generation of the trust domain's bundle it has acknowledged, and what it said when it rejected one. A consumer is a process; it
-// counts until its last SVID ends, connected or not, also over restarts of the agent: an SVID is in the file before it is handed out.
+// Package consumers records which processes received SVIDs from an agent: the SVIDs that each may still present, the
+// bundle generation that it has acknowledged, and its NACKs. Rotations use this as evidence. A consumer counts until
+// its last SVID expires, whether or not it is connected. An SVID is written to disk before it is served, so the record
+// survives agent restarts.
 //
-// It refuses to guess. What a consumer did not acknowledge it does not have; who has an SVID and no validation context is unknown;
-// a table that was lost gets another name, so that nobody takes an empty one for good news.
+// Nothing is assumed. A consumer has only what it acknowledged, and one with an SVID but no validation context is
+// unknown. A table that replaces a lost one gets a new ID, so that it cannot be mistaken for evidence that there are no
+// consumers.
 package consumers
 
 import (
@@ -20,28 +22,28 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// Bounds of a table.
+// Limits of a table.
 const (
-	maxConsumers = 20000 // that are told apart
-	maxApart     = 1000  // of those that are not connected; beyond that they are counted together, by user
-	maxSVIDs     = 64    // of one consumer
-	maxContexts  = 1000  // likewise
-	maxRejected  = 64    // likewise
+	maxConsumers = 20000 // rows
+	maxApart     = 1000  // disconnected consumers; beyond this they are merged by user
+	maxSVIDs     = 64    // per consumer
+	maxContexts  = 1000  // per consumer
+	maxRejected  = 64    // per consumer
 	maxName      = 4096  // bytes of a resource name
-	maxWords     = 300   // bytes of a rejection
+	maxWords     = 300   // bytes of a NACK message
 	maxPod       = 160   // bytes of a pod's namespace and name
-	maxNode      = 100   // bytes of what a consumer calls itself
+	maxNode      = 100   // bytes of a node ID
 
-	// strayFor is how long a validation context counts that a process no longer asks for, while it is connected otherwise: its
-	// streams may have broken one by one and come back.
+	// strayFor is how long a validation context still counts after its stream closed while the process has other
+	// streams. Streams may break and reconnect one at a time.
 	strayFor = 2 * time.Minute
-	// saveEvery is how often what may be lost in a crash is written.
+	// saveEvery is how often changes that are safe to lose in a crash are written.
 	saveEvery = 5 * time.Second
-	// writeTime bounds the wait for the disk.
+	// writeTime limits the wait for the disk.
 	writeTime = 5 * time.Second
 )
 
-// Process is who is at the other end: one process, whatever connections and streams it has.
+// Process identifies a consumer across all its connections and streams.
 type Process struct {
 	UID   uint32
 	PID   int32
@@ -51,81 +53,80 @@ type Process struct {
 // ProcessOf returns the process behind a connection.
 func ProcessOf(p socket.Peer) Process { return Process{p.UID, p.PID, p.Start} }
 
-// SVID is one that is about to be handed out, under the name that it was asked for by.
+// SVID is an SVID about to be served, under the resource name that was requested.
 type SVID struct {
 	Name     string
-	Version  string // of the content; what an acknowledgement names
+	Version  string // the resource version that an ACK refers to
 	Issuer   []byte // subject key identifier
 	Serial   string // hex
 	NotAfter time.Time
 }
 
-// Observed is all that is known of one stream.
+// Observed is the state of one stream.
 type Observed struct {
-	Node string // what its client calls itself
-	// SVIDs says for each name of an identity that was sent which version was acknowledged last; empty if none was.
+	Node string // the client's self-reported node ID
+	// SVIDs maps each identity name that was sent to the last version acknowledged, or "".
 	SVIDs map[string]string
-	// Contexts says for each name of a validation context of the trust domain which generation of the bundle was acknowledged
-	// last; 0 if none was.
+	// Contexts maps each local validation context to the last bundle generation acknowledged, or 0.
 	Contexts map[string]uint64
-	// Rejected says of each name, of either kind, that was rejected last and not taken since, with which words. Taken are the names
-	// of which that which was sent last was acknowledged.
+	// Rejected maps each name with an outstanding NACK to the error message. Taken lists the names whose latest version
+	// was acknowledged.
 	Rejected map[string]string
 	Taken    []string
 }
 
-// Config says where a table lies.
+// Config configures a Table.
 type Config struct {
-	File   string       // its folder must be there
+	File   string       // its directory must exist
 	Logger *slog.Logger // nil: nothing is logged
 }
 
-// Table is the table of consumers of one agent. It is safe for concurrent use.
+// Table is one agent's consumer table. It is safe for concurrent use.
 type Table struct {
 	file   string
 	logger *slog.Logger
 	lock   *os.File // held for as long as the table is used
-	boot   string   // of the machine: processes of another one are gone
+	boot   string   // the boot ID; processes of other boots have exited
 	opened time.Time
 
 	mu      sync.Mutex // guards all below
 	id      [16]byte
 	live    map[Process]*consumer // of this boot
-	gone    []*consumer           // of another boot, and those that are counted together
-	changed chan struct{}         // closed when what State returns has changed
-	dirty   bool                  // the file lacks something that may be lost
+	gone    []*consumer           // of earlier boots, and merged rows
+	changed chan struct{}         // closed when the result of State changes
+	dirty   bool                  // there are unwritten changes that are safe to lose
 	saved   time.Time             // when the file was last written
-	next    *batch                // what the next write is for; nil for nothing
-	writing bool                  // somebody writes
+	next    *batch                // the pending write; nil if none
+	writing bool                  // a write is in progress
 }
 
-// consumer is a row, and what is known of it while it is connected.
+// consumer is a row and its open streams.
 type consumer struct {
 	row
 	streams map[*Stream]struct{}
-	joined  time.Time // when the first of its streams came
+	joined  time.Time // when its first stream opened
 }
 
 // Stream is one stream of a consumer.
 type Stream struct {
 	table *Table
 	of    *consumer
-	seen  Observed // last
+	seen  Observed // the latest
 }
 
-// batch is a write that some wait for.
+// batch is a write that callers wait for.
 type batch struct {
 	done chan struct{}
-	err  error // once done is closed
+	err  error // valid once done is closed
 }
 
-// ID names the table. Another one means that what an earlier one said is lost.
+// ID identifies the table. A new ID means that the earlier table was lost.
 func (t *Table) ID() []byte { return bytes.Clone(t.id[:]) }
 
-// Close lets go of the file.
+// Close releases the file's lock.
 func (t *Table) Close() error { return t.lock.Close() }
 
-// Join notes a stream that a process has opened; Leave ends it.
+// Join registers a stream that a process has opened. Call Leave when it closes.
 func (t *Table) Join(p Process, api string) *Stream {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -158,7 +159,8 @@ func (s *Stream) SetPod(name, uid string) {
 	s.of.Pod, s.of.PodUID = text.Clip(name, maxPod), text.Clip(uid, maxNode)
 }
 
-// Hand enters SVIDs that are about to be sent, and returns once the file has them. After an error they must not be sent.
+// Hand records SVIDs that are about to be sent, and returns once they are on disk. After an error they must not be
+// sent.
 func (s *Stream) Hand(ctx context.Context, svids []SVID) error {
 	t := s.table
 	t.mu.Lock()
@@ -177,7 +179,7 @@ func (s *Stream) Hand(ctx context.Context, svids []SVID) error {
 	}
 }
 
-// enter adds what is new to a row, and returns the write to wait for; nil if all of it is in the file. mu is held.
+// enter adds new SVIDs to a row and returns the write to wait for, or nil if all are on disk. mu is held.
 func (t *Table) enter(c *consumer, svids []SVID) (*batch, error) {
 	if len(svids) == 0 {
 		return nil, nil
@@ -210,7 +212,7 @@ func (t *Table) enter(c *consumer, svids []SVID) (*batch, error) {
 	return t.join(), nil
 }
 
-// shrink gives up the row's oldest SVID that another one of the same issuer outlives: what counts is how long an issuer's are there.
+// shrink drops the oldest SVID that another from the same issuer outlives. Only each issuer's last expiry matters.
 func (r *row) shrink() bool {
 	for i, v := range r.SVIDs {
 		outlived := func(o handed) bool {
@@ -224,7 +226,7 @@ func (r *row) shrink() bool {
 	return false
 }
 
-// See takes over what is known of a stream now.
+// See updates the table with the current state of a stream.
 func (s *Stream) See(o Observed) {
 	t := s.table
 	t.mu.Lock()
@@ -259,7 +261,8 @@ func (s *Stream) See(o Observed) {
 	}
 }
 
-// acknowledge notes that a process uses this version of a name now: what it had before is replaced, unless another stream has it.
+// acknowledge records that a process now uses this version. It replaces earlier versions, unless another stream may
+// still have them.
 func (s *Stream) acknowledge(name, version string) (changed bool) {
 	c := s.of
 	at := c.find(name, version)
@@ -280,7 +283,7 @@ func (s *Stream) acknowledge(name, version string) (changed bool) {
 	return changed
 }
 
-// holds reports whether some stream may have that version still: it acknowledged it last, or nothing yet. mu is held.
+// holds reports whether any stream may still have a version: its last ACK was for it, or it has sent none. mu is held.
 func (c *consumer) holds(name, version string) bool {
 	for s := range c.streams {
 		if v, sent := s.seen.SVIDs[name]; sent && (v == version || v == "") {
@@ -290,7 +293,7 @@ func (c *consumer) holds(name, version string) bool {
 	return false
 }
 
-// giveUp drops what a stream asked for before and no stream does now: the process has no use for it. mu is held.
+// giveUp drops the names that a stream unsubscribed from and no other stream uses. mu is held.
 func (c *consumer) giveUp(before Observed) (changed bool) {
 	contexts, rejected := len(c.Contexts), len(c.Rejected)
 	c.Contexts = slices.DeleteFunc(c.Contexts, func(x trusts) bool {
@@ -304,10 +307,10 @@ func (c *consumer) giveUp(before Observed) (changed bool) {
 	return len(c.Contexts) != contexts || len(c.Rejected) != rejected
 }
 
-// reject notes a rejection. mu is held.
+// reject records a NACK. mu is held.
 func (c *consumer) reject(name, words string) (changed bool) {
 	at := slices.IndexFunc(c.Rejected, func(r rejection) bool { return r.Name == name })
-	if at < 0 && (len(c.Rejected) >= maxRejected || len(name) > maxName) { // then all of these count as one, which stays
+	if at < 0 && (len(c.Rejected) >= maxRejected || len(name) > maxName) { // the overflow shares one permanent entry
 		name = ""
 		at = slices.IndexFunc(c.Rejected, func(r rejection) bool { return r.Name == name })
 	}
@@ -321,7 +324,7 @@ func (c *consumer) reject(name, words string) (changed bool) {
 	return changed
 }
 
-// rejects reports whether some stream has rejected a name. mu is held.
+// rejects reports whether any stream has an outstanding NACK for a name. mu is held.
 func (c *consumer) rejects(name string) bool {
 	for s := range c.streams {
 		if _, is := s.seen.Rejected[name]; is {
@@ -331,7 +334,7 @@ func (c *consumer) rejects(name string) bool {
 	return false
 }
 
-// knows reports whether some stream has a name of either kind. mu is held.
+// knows reports whether any stream has an SVID or validation context with this name. mu is held.
 func (c *consumer) knows(name string) bool {
 	for s := range c.streams {
 		_, svid := s.seen.SVIDs[name]
@@ -343,7 +346,7 @@ func (c *consumer) knows(name string) bool {
 	return c.asks(name)
 }
 
-// asks reports whether some stream asks for a validation context. mu is held.
+// asks reports whether any stream subscribes to a validation context. mu is held.
 func (c *consumer) asks(name string) bool {
 	for s := range c.streams {
 		if _, is := s.seen.Contexts[name]; is {
@@ -353,13 +356,13 @@ func (c *consumer) asks(name string) bool {
 	return false
 }
 
-// trust brings what a row says of a validation context in line with its streams: the lowest of what they acknowledged. A stream
-// that has not yet acknowledged anything leaves what the process had before. mu is held.
+// trust sets a validation context's generation to the lowest that the consumer's streams have acknowledged. A stream
+// without an ACK leaves the previous value. mu is held.
 func (c *consumer) trust(name string, reported uint64) (changed bool) {
 	at := slices.IndexFunc(c.Contexts, func(x trusts) bool { return x.Name == name })
 	if at < 0 {
 		if len(c.Contexts) >= maxContexts || len(name) > maxName {
-			name = "" // then all of these count as one, which nobody acknowledges
+			name = "" // the overflow shares one entry, which is never acknowledged
 			if at = slices.IndexFunc(c.Contexts, func(x trusts) bool { return x.Name == name }); at >= 0 {
 				return false
 			}
@@ -384,7 +387,7 @@ func (c *consumer) trust(name string, reported uint64) (changed bool) {
 	return changed
 }
 
-// Leave notes that a stream has ended. What its process holds, it holds still.
+// Leave records that a stream has closed. Its process still counts as having its SVIDs.
 func (s *Stream) Leave() {
 	t := s.table
 	t.mu.Lock()
@@ -409,7 +412,7 @@ func (s *Stream) Leave() {
 	t.tell()
 }
 
-// Run sees to what ends, and to what may be lost in a crash, until ctx ends.
+// Run drops expired entries and saves the table periodically, until ctx is canceled.
 func (t *Table) Run(ctx context.Context) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -432,7 +435,7 @@ func (t *Table) now() moment {
 	return moment{now, now.Sub(t.opened)}
 }
 
-// look drops what has ended, and begins a write if one is due.
+// look drops expired entries and starts a write if one is due.
 func (t *Table) look(now moment, every time.Duration) *batch {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -440,11 +443,11 @@ func (t *Table) look(now moment, every time.Duration) *batch {
 	if !t.dirty || now.wall.Sub(t.saved) < every && !now.wall.Before(t.saved) {
 		return nil
 	}
-	t.saved = now.wall // also if it fails: it is tried again
+	t.saved = now.wall // even on failure; the write is retried later
 	return t.join()
 }
 
-// prune drops what has ended. mu is held.
+// prune drops expired entries. mu is held.
 func (t *Table) prune(now moment) {
 	changed := false
 	all := t.gone[:0:0]
@@ -483,7 +486,7 @@ func (t *Table) prune(now moment) {
 	}
 }
 
-// gather counts those that are not connected together, by user. One that comes back begins another row. mu is held.
+// gather merges disconnected consumers by user. One that reconnects gets a new row. mu is held.
 func (t *Table) gather() {
 	byUser := map[uint32]*consumer{}
 	all := t.gone
@@ -505,14 +508,14 @@ func (t *Table) gather() {
 	}
 }
 
-// Changed is closed once what State returns has changed.
+// Changed returns a channel that is closed when the result of State changes.
 func (t *Table) Changed() <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.changed
 }
 
-// tell says that something has changed. mu is held.
+// tell signals a change. mu is held.
 func (t *Table) tell() {
 	close(t.changed)
 	t.changed = make(chan struct{})

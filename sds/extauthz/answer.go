@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// allow is the answer to what is allowed, with what the workload gets instead of its tokens.
+// allow builds the response for an allowed request, with the header changes from token verification.
 func allow(v verdict, isHTTP bool) *authv3.CheckResponse {
 	answer := &authv3.CheckResponse{Status: &rpcstatus.Status{Code: int32(codes.OK)}}
 	if !isHTTP {
@@ -20,10 +20,10 @@ func allow(v verdict, isHTTP bool) *authv3.CheckResponse {
 	set := map[string]*corev3.HeaderValue{}
 	for _, h := range v.tokens.AddHeaders {
 		if one := set[h.Name]; one != nil {
-			one.Value += "," + h.Value // an option to append would overwrite, unless it is said in a field that is deprecated
+			one.Value += "," + h.Value // an append action would overwrite, unless a deprecated field is used
 			continue
 		}
-		// The proxy removes after it has set, so what is set must not be removed: it overwrites.
+		// Envoy removes headers after setting them, so a header that is set is overwritten instead of removed.
 		set[h.Name] = &corev3.HeaderValue{Key: h.Name, Value: h.Value}
 		ok.Headers = append(ok.Headers, &corev3.HeaderValueOption{Header: set[h.Name], AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD})
 	}
@@ -36,7 +36,7 @@ func allow(v verdict, isHTTP bool) *authv3.CheckResponse {
 	return answer
 }
 
-// deny is the answer to everything else.
+// deny builds the response for a denied request.
 func (s *Server) deny(v verdict, isHTTP bool) *authv3.CheckResponse {
 	answer := &authv3.CheckResponse{Status: &rpcstatus.Status{Code: int32(codes.PermissionDenied)}}
 	if !isHTTP {

@@ -1,9 +1,9 @@
-// Package extauthz owns the ext_authz service of the agent (envoy.service.auth.v3.Authorization): it answers for proxies that cannot take
-// filters of ours, and as a provider of CUSTOM, by the policies of the workload that asks.
+// Package extauthz implements the agent's ext_authz service (envoy.service.auth.v3.Authorization). It serves proxies
+// that cannot use Chancery's filters, and acts as a CUSTOM provider. Package policy decides each check, using the
+// calling workload's policies and the attributes that the proxy sends.
 //
-// It refuses to decide anything itself (policy does, by what the proxy tells of the request), to allow what it cannot read, to allow
-// anything for a workload of which no policies are known, and to answer with an error what it can deny: what a proxy does with an error is
-// a setting of the proxy.
+// It fails closed: an invalid request is denied, and so is every request while the workload's policies are unknown.
+// Failures are reported as denials and not as errors, because a proxy may be configured to allow traffic on an error.
 package extauthz
 
 import (
@@ -25,26 +25,27 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// Metadata that a proxy's configuration may send along (grpc_service.initial_metadata).
+// gRPC metadata that a proxy can be configured to send (grpc_service.initial_metadata).
 const (
-	MetadataProvider = envoy.MetadataProvider // we are asked as a provider of CUSTOM
-	MetadataPort     = envoy.MetadataPort     // the workload's port, where the proxy's listener has another one
-	MetadataRemote   = envoy.MetadataRemote   // the client's address as the proxy knows it
+	MetadataProvider = envoy.MetadataProvider // the agent is called as a CUSTOM provider
+	MetadataPort     = envoy.MetadataPort     // the workload's port, if the proxy's listener uses another
+	MetadataRemote   = envoy.MetadataRemote   // the client's address as determined by the proxy
 )
 
-// Config is what a Server is made of.
+// Config configures a Server.
 type Config struct {
-	// Policies returns what counts for the workload of that peer; nil: nothing is known of it, and everything is denied (decision D26). An error
-	// refuses the peer: it is nobody's. It is asked for each check, so it should be quick, and return the same pointer while nothing changes.
+	// Policies returns the policies of a peer's workload, or nil if they are unknown, which denies everything. An error
+	// refuses the peer. It is called for each check, so it must be fast and return the same pointer until the policies
+	// change.
 	Policies func(context.Context, socket.Peer) (*policy.Effective, error)
-	// Tell names the policy that denied in the answer's body. Default: the body says that access is denied, and no more.
+	// Tell adds the reason and the denying policy to the response body, which is otherwise just "access denied".
 	Tell    bool
 	Now     func() time.Time      // nil: time.Now
 	Logger  *slog.Logger          // nil: nothing is logged
-	Metrics prometheus.Registerer // nil: shown nowhere
+	Metrics prometheus.Registerer // nil: metrics are not exported
 }
 
-// Server is the service.
+// Server is the ext_authz service.
 type Server struct {
 	authv3.UnimplementedAuthorizationServer
 	cfg    Config
@@ -70,20 +71,20 @@ func New(cfg Config) *Server {
 // Register adds the service to a gRPC server, whose connections must have credentials of sds/socket.
 func (s *Server) Register(g grpc.ServiceRegistrar) { authv3.RegisterAuthorizationServer(g, s) }
 
-// Results that are counted.
+// Values of the result label.
 const (
 	resultAllow   = "allow"
 	resultDeny    = "deny"
-	resultToken   = "token"   // it was not taken
-	resultRefused = "refused" // who asks is nobody's workload, or what it says cannot be read
+	resultToken   = "token"   // a token was rejected
+	resultRefused = "refused" // the caller is not authorized, or the request is invalid
 	resultUnknown = "unknown" // no policies are known
 )
 
-// verdict is what becomes of a request.
+// verdict is the outcome of a check.
 type verdict struct {
 	result string
-	status int    // of HTTP
-	why    string // for the log, and the body where Config.Tell says so
+	status int    // HTTP status code
+	why    string // for the log, and for the body if Config.Tell is set
 	policy *policy.Ref
 	tokens jwt.Outcome
 }
@@ -92,7 +93,7 @@ func refused(result, why string) verdict {
 	return verdict{result: result, status: http.StatusForbidden, why: why}
 }
 
-// Check answers for one request or connection.
+// Check authorizes one request or connection.
 func (s *Server) Check(ctx context.Context, req *authv3.CheckRequest) (*authv3.CheckResponse, error) {
 	q, err := query(ctx, req)
 	v := verdict{}
@@ -101,7 +102,7 @@ func (s *Server) Check(ctx context.Context, req *authv3.CheckRequest) (*authv3.C
 	} else {
 		v = s.judge(ctx, q)
 	}
-	if ctx.Err() != nil { // nobody hears the answer
+	if ctx.Err() != nil { // the caller has gone
 		return nil, ctx.Err()
 	}
 	isHTTP := httpOf(req) != nil
@@ -140,13 +141,13 @@ func (s *Server) judge(ctx context.Context, q asked) verdict {
 	}
 	var tokens jwt.Outcome
 	if q.Request != nil {
-		// Where the proxy asks us as a provider it verifies tokens itself, after us: the token must still be there then.
+		// After calling a CUSTOM provider the proxy verifies tokens itself, so they must stay in the request.
 		if tokens = r.tokens.Verify(q.Request, s.cfg.Now()); q.provider {
 			tokens.RemoveHeaders, tokens.AddHeaders, tokens.RemoveParams = nil, nil, nil
 		}
 	}
 	if q.provider {
-		q.External = policy.ExternalAllows // the proxy asks the others
+		q.External = policy.ExternalAllows // the proxy calls the other providers
 	}
 	decider, err := r.decider(&q)
 	if err != nil {
@@ -167,7 +168,7 @@ func (s *Server) judge(ctx context.Context, q asked) verdict {
 	return v
 }
 
-// metadataOf returns what the proxy's configuration sends along; an error if it sends one name twice.
+// metadataOf returns a gRPC metadata value. A repeated key is an error.
 func metadataOf(ctx context.Context, name string) (string, error) {
 	switch v := metadata.ValueFromIncomingContext(ctx, name); len(v) {
 	case 0:

@@ -16,16 +16,16 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// asked is a query as the proxy told it.
+// asked is a policy query built from a check request.
 type asked struct {
 	policy.Query
-	provider bool                // we are asked as a provider of CUSTOM
-	joined   bool                // headers of one name came as one, with commas between
-	came     map[string][]string // the headers
+	provider bool                // the agent is called as a CUSTOM provider
+	joined   bool                // repeated headers were joined with commas
+	came     map[string][]string // the headers as received
 	blind    blind
 }
 
-// blind are fields that the proxy did not tell, where it could have: nobody knows whether they were absent.
+// blind is a set of attributes that the proxy did not send, so it is unknown whether the request had them.
 type blind uint8
 
 const (
@@ -43,7 +43,7 @@ func httpOf(req *authv3.CheckRequest) *authv3.AttributeContext_HttpRequest {
 	return req.GetAttributes().GetRequest().GetHttp()
 }
 
-// query reads what a proxy tells of a request or connection.
+// query parses a check request.
 func query(ctx context.Context, req *authv3.CheckRequest) (asked, error) {
 	a := req.GetAttributes()
 	q := asked{Query: policy.Query{Capability: policy.TCP}}
@@ -63,7 +63,7 @@ func query(ctx context.Context, req *authv3.CheckRequest) (asked, error) {
 		q.came = q.Request.Headers
 		q.joined = len(h.GetHeaderMap().GetHeaders()) == 0
 		if !q.Peer.Remote.IsValid() {
-			q.blind |= blindRemote // behind other proxies it is another than the connection's, by rules that only the proxy knows
+			q.blind |= blindRemote // behind other proxies, only the proxy can determine the client's address
 		}
 	}
 	if a.GetTlsSession() == nil {
@@ -72,7 +72,7 @@ func query(ctx context.Context, req *authv3.CheckRequest) (asked, error) {
 	return q, nil
 }
 
-// read reads what the proxy's configuration sends along.
+// read parses the gRPC metadata.
 func (q *asked) read(ctx context.Context) error {
 	provider, err := metadataOf(ctx, MetadataProvider)
 	if err != nil {
@@ -94,7 +94,7 @@ func (q *asked) read(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if remote != "" && remote != "-" { // what a proxy writes that knows none
+	if remote != "" && remote != "-" { // Envoy sends "-" for an unknown address
 		if q.Peer.Remote, err = netip.ParseAddr(remote); err != nil {
 			return fmt.Errorf("metadata %s: %.60q is not an IP address", MetadataRemote, remote)
 		}
@@ -133,7 +133,7 @@ func peerOf(a *authv3.AttributeContext) (policy.Peer, error) {
 	return p, nil
 }
 
-// address reads where a connection comes from or goes to. A pipe has none.
+// address parses a connection's source or destination. A pipe has no address.
 func address(what string, p *authv3.AttributeContext_Peer) (netip.AddrPort, error) {
 	switch a := p.GetAddress().GetAddress().(type) {
 	case nil:
@@ -153,7 +153,7 @@ func address(what string, p *authv3.AttributeContext_Peer) (netip.AddrPort, erro
 	return netip.AddrPort{}, nil
 }
 
-// request reads an HTTP request. Its headers come as one value for each name, or one by one where the proxy sends them raw.
+// request parses an HTTP request. Headers arrive joined by name, or individually if the proxy sends raw headers.
 func request(h *authv3.AttributeContext_HttpRequest) *policy.Request {
 	r := &policy.Request{Method: h.GetMethod(), Host: h.GetHost(), Path: h.GetPath(), Headers: map[string][]string{}}
 	for name, value := range h.GetHeaders() {

@@ -13,12 +13,12 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// forgetAfter is how long what was made ready for a process is kept after its last check.
+// forgetAfter is how long a process's prepared policies are kept after its last check.
 const forgetAfter = 10 * time.Minute
 
-// cache keeps what was made ready for each process that asks.
+// cache holds the prepared policies of each calling process.
 type cache struct {
-	mu  sync.Mutex // guards all, and used of each
+	mu  sync.Mutex // guards all, and the used field of its entries
 	all map[process]*ready
 }
 
@@ -27,7 +27,7 @@ type process struct {
 	start uint64
 }
 
-// of returns what a set was made into; it is made again when the process has another one.
+// of returns the prepared form of a process's policies, rebuilding it when they change.
 func (c *cache) of(p socket.Peer, d *policy.Effective, now time.Time) (*ready, error) {
 	key := process{p.PID, p.Start}
 	c.mu.Lock()
@@ -52,14 +52,14 @@ func (c *cache) of(p socket.Peer, d *policy.Effective, now time.Time) (*ready, e
 	return r, nil
 }
 
-// ready is a set made ready to answer checks.
+// ready is a policy set prepared for checks.
 type ready struct {
 	of     *policy.Effective
 	set    *policy.Set
 	tokens *jwt.Verifier
-	uses   blind    // fields that rules look at
-	meta   []string // filters whose metadata they look at
-	names  []string // headers that they look at, in lower case
+	uses   blind    // attributes that rules use
+	meta   []string // filters whose metadata rules use
+	names  []string // headers that rules use, in lower case
 	used   time.Time
 
 	mu       sync.Mutex // guards deciders
@@ -97,7 +97,8 @@ func newReady(d *policy.Effective, now time.Time) (*ready, error) {
 	return r, nil
 }
 
-// others are the policies but for those of CUSTOM that name the agent: its answer to them is what the others say. One that cannot be asked for stays, and denies.
+// others returns the policies without the CUSTOM ones that name the agent, whose answer is given by the remaining
+// policies. An invalid CUSTOM policy stays, and denies.
 func (r *ready) others() []*policy.Authorization {
 	names := map[string]bool{}
 	for _, a := range r.set.Authorizations {
@@ -114,15 +115,15 @@ func (r *ready) others() []*policy.Authorization {
 	})
 }
 
-// decider returns who decides for a proxy that does not tell some fields. What cannot be seen is left out by the rule of the action (decision
-// D27): an ALLOW rule that needs it never matches; of others the field alone goes, so that they match more.
+// decider returns the policies to apply when the proxy did not send some attributes. Access is never widened: an ALLOW
+// rule that needs a missing attribute never matches, and other rules drop only that condition, so they match more.
 func (r *ready) decider(q *asked) (*policy.Effective, error) {
 	b := q.blind
-	// A proxy says only what its configuration lists, and nothing of what it does not have: so none could be either.
+	// A proxy sends only the metadata that its configuration lists, so missing metadata may be unset or just not sent.
 	if slices.ContainsFunc(r.meta, func(filter string) bool { return q.Peer.Metadata[filter] == nil }) {
 		b |= blindMetadata
 	}
-	// Rules look at each header of a name by itself. Nobody knows whether one with a comma was two.
+	// Rules match each occurrence of a header, and a value with a comma may have been two.
 	if q.joined && slices.ContainsFunc(r.names, func(name string) bool {
 		return slices.ContainsFunc(q.came[name], func(v string) bool { return strings.Contains(v, ",") })
 	}) {

@@ -1,10 +1,9 @@
-// Package files watches certificate and key files that proxies may be given by name, and keeps the last good content
-// of each.
+// Package files watches the certificate and key files that proxies request by name, and keeps the last valid content of
+// each.
 //
-// It reads only files under the directories it was given, whatever symlinks say. Files are read again every few
-// seconds rather than watched through the kernel: Kubernetes swaps whole directories behind symlinks, and a poll sees
-// every way to change a file. It refuses to take over content that does not parse, or a chain whose key is not there
-// yet: a set of files changes as a set or not at all.
+// It reads only under the configured directories, even through symlinks. It polls instead of using inotify, because
+// Kubernetes swaps whole directories behind symlinks. Content that does not parse, or a chain without its matching key,
+// is ignored, so a set of files changes atomically.
 package files
 
 import (
@@ -31,9 +30,9 @@ const (
 	maxRefs      = 1000 // watched at once
 )
 
-// Config is what a watcher needs.
+// Config configures a Watcher.
 type Config struct {
-	Dirs   []string // nothing outside these is read; none: every Ref is refused
+	Dirs   []string // the only directories that are read; if empty, every Ref is refused
 	Logger *slog.Logger
 }
 
@@ -80,7 +79,7 @@ func New(cfg Config) (*Watcher, error) {
 	return w, nil
 }
 
-// Run reads the held files again every 5 s until ctx ends.
+// Run rereads the held files every 5s until ctx is canceled.
 func (w *Watcher) Run(ctx context.Context) {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
@@ -103,7 +102,7 @@ func (w *Watcher) Run(ctx context.Context) {
 	}
 }
 
-// announce wakes all who wait for changes.
+// announce signals a change.
 func (w *Watcher) announce() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -132,12 +131,12 @@ func (w *Watcher) Hold(r Ref) error {
 	}
 	w.mu.Unlock()
 	if held == nil && w.load(r) {
-		w.announce() // to others who came to hold it meanwhile
+		w.announce() // another caller may have started holding it meanwhile
 	}
 	return nil
 }
 
-// Drop takes back one Hold that succeeded.
+// Drop undoes one successful Hold.
 func (w *Watcher) Drop(r Ref) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -165,8 +164,8 @@ func (w *Watcher) Changes() <-chan struct{} {
 	return w.changed
 }
 
-// load reads a ref's files and takes over what they hold, unless it is in error or nobody holds the ref any more. It
-// reports whether that is something new.
+// load reads a ref's files and stores their content, unless it is invalid or the ref is no longer held. It reports
+// whether the content changed.
 func (w *Watcher) load(r Ref) (changed bool) {
 	c, err := w.read(r)
 	w.mu.Lock()
@@ -212,8 +211,7 @@ func (w *Watcher) allow(path string) (dir, rest string, err error) {
 	return "", "", fmt.Errorf("path %q is not under a directory listed in the files setting", path)
 }
 
-// read returns the present content, checked. That a chain must go with its key also catches a pair of which only one
-// file has been replaced so far.
+// read returns the current content, validated. Matching the key to the chain also catches a half-replaced pair.
 func (w *Watcher) read(r Ref) (*Content, error) {
 	data, err := w.readFile(r.Certificates)
 	if err != nil {
@@ -253,7 +251,7 @@ func (w *Watcher) readFile(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer root.Close()
-	// O_NONBLOCK: opening a pipe that somebody put there must not hang the poll.
+	// O_NONBLOCK keeps a FIFO at this path from blocking the poll.
 	file, err := root.OpenFile(rest, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err

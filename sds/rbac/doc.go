@@ -1,11 +1,11 @@
-// Package rbac serves the policies of a workload to Envoys whose listeners name our filters, by ECDS v3 on the agent's socket (state of the world,
-// delta, fetch), and says which of them have taken what.
+// Package rbac serves a workload's policies to Envoy as filter configurations, over ECDS v3 (state of the world, delta
+// and fetch) on the agent's socket, and reports which proxies have acknowledged them.
 //
-// It refuses to leave a proxy without an answer: while nothing is known, what it gets denies everything (decision D26); what cannot be compiled, or
-// is rejected, leaves what was there before. A name that is not one of ours stays without an answer by itself, and disturbs no other.
+// It fails closed: if no policies arrive, proxies get filters that deny everything. If policies do not compile or a
+// proxy rejects them, the previous ones stay in effect. An unknown name does not affect the others.
 //
-// The names, each with @PORT at its end where the listener's port is not the workload's:
+// The resource names follow. Append @PORT if the listener's port is not the workload's.
 //
-//	chancery.http.custom, .ext_authz, .jwt, .audit, .deny, .allow    filters of an HTTP connection manager, in this order
+//	chancery.http.custom, .ext_authz, .jwt, .audit, .deny, .allow    HTTP filters, in this order
 //	chancery.tcp.custom, .ext_authz, .audit, .deny, .allow           network filters, in this order
 package rbac

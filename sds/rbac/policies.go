@@ -17,23 +17,24 @@ import (
 	"github.com/chancery-project/chancery/policy/envoy"
 )
 
-const maxPorts = 100 // that one workload's policies are compiled for
+const maxPorts = 100 // limit of ports that one workload's policies are compiled for
 
-// policies are what counts for a workload at one moment, compiled for the ports that are asked for.
+// policies is one policy set of a workload, compiled on demand for each requested port.
 type policies struct {
 	number    uint64
-	effective *policy.Effective // nil: nothing is known
+	effective *policy.Effective // nil if no policies are known
 
 	mu    sync.Mutex // guards all below
 	ports map[uint16]map[string]*resource
-	// kept is room for ports of the policies before, so that whoever was served then gets what is new, though others ask for more ports.
+	// kept reserves slots for the ports in use under the previous set, so that their proxies get updates even if other
+	// clients request more ports.
 	kept map[uint16]bool
 }
 
 // resource is the configuration of one filter.
 type resource = xds.Resource
 
-// unknown are the filters while nothing is known; New says whether there is an error.
+// unknown returns the deny-all filters that are served while no policies are known. New checks the error.
 var unknown = sync.OnceValues(func() (map[string]*corev3.TypedExtensionConfig, error) { return envoy.Nothing().ECDS() })
 
 func nothing() map[string]*corev3.TypedExtensionConfig {
@@ -41,7 +42,7 @@ func nothing() map[string]*corev3.TypedExtensionConfig {
 	return all
 }
 
-// parse returns which of our filters a name is of, and for which port; 0 for that of the listener.
+// parse splits a resource name into a filter and a port. Port 0 means the listener's port.
 func parse(name string) (filter string, port uint16, ok bool) {
 	filter, text, has := strings.Cut(name, "@")
 	if has {
@@ -55,7 +56,7 @@ func parse(name string) (filter string, port uint16, ok bool) {
 	return filter, port, ok
 }
 
-// resourceOf returns what a name of ours holds. With an error it is what denies everything.
+// resourceOf returns the resource for a valid name. On an error it also returns a deny-all resource.
 func (p *policies) resourceOf(name string) (*resource, error) {
 	filter, port, _ := parse(name)
 	r, err := p.get(filter, port)
@@ -66,13 +67,13 @@ func (p *policies) resourceOf(name string) (*resource, error) {
 	return r, err
 }
 
-// get returns what a filter of ours holds.
+// get returns one filter of a port.
 func (p *policies) get(filter string, port uint16) (*resource, error) {
 	all, err := p.chain(port)
 	return all[filter], err
 }
 
-// chain returns what all filters of a port hold.
+// chain returns all filters of a port.
 func (p *policies) chain(port uint16) (map[string]*resource, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -94,7 +95,7 @@ func (p *policies) chain(port uint16) (map[string]*resource, error) {
 	return all, nil
 }
 
-// keep makes room for those ports of the policies before that are still asked for. It is called before anybody else knows p.
+// keep reserves slots for the previous set's ports that are still requested. It is called before p is shared.
 func (p *policies) keep(before *policies, asked map[uint16]bool) {
 	before.mu.Lock()
 	defer before.mu.Unlock()
@@ -106,7 +107,7 @@ func (p *policies) keep(before *policies, asked map[uint16]bool) {
 	}
 }
 
-// compile makes the resources of a port.
+// compile builds the resources of a port.
 func (p *policies) compile(port uint16) (map[string]*resource, error) {
 	filters := nothing()
 	if p.effective != nil {
@@ -129,7 +130,7 @@ func (p *policies) compile(port uint16) (map[string]*resource, error) {
 	return out, nil
 }
 
-// pack makes one resource.
+// pack builds one resource. Its version is a hash of its content, so an agent restart changes nothing for proxies.
 func pack(filter string, port uint16, f *corev3.TypedExtensionConfig) (*resource, error) {
 	name := filter
 	if port != 0 {
@@ -145,7 +146,7 @@ func pack(filter string, port uint16, f *corev3.TypedExtensionConfig) (*resource
 	return &resource{Name: name, Version: hex.EncodeToString(sum[:12]), Packed: packed}, nil
 }
 
-// deny is what a filter holds of which nothing can be compiled: it denies everything.
+// deny returns the deny-all form of a filter.
 func deny(filter string, port uint16) (*resource, error) {
 	return pack(filter, port, nothing()[filter])
 }

@@ -304,7 +304,7 @@ func TestD26NothingKnown(t *testing.T) {
 			t.Error("something is known")
 		}
 		got := c.next()
-		eq(t, "who asks waits", time.Since(start), patience)
+		eq(t, "who asks waits", time.Since(start), firstPoliciesTimeout)
 		eq(t, "denied", denies(t, got["chancery.http.deny"]), "nothing-known")
 		if w.workload.Effective() != nil {
 			t.Error("that nothing is known is taken for policies")
@@ -326,10 +326,10 @@ func TestD26NothingKnown(t *testing.T) {
 		// One whose word comes in time is not told to deny.
 		w.workload = NewWorkload(nil)
 		c = w.sotw("chancery.http.deny")
-		time.Sleep(patience / 2)
+		time.Sleep(firstPoliciesTimeout / 2)
 		w.enforce(setOf(9))
 		eq(t, "denied", denies(t, c.next()["chancery.http.deny"]), "")
-		time.Sleep(2 * patience)
+		time.Sleep(2 * firstPoliciesTimeout)
 		if e := w.workload.Effective(); e == nil || e.Set().Generation != 9 {
 			t.Error("after a while nothing is known any more")
 		}
@@ -377,7 +377,7 @@ func TestRejections(t *testing.T) {
 	c.next()
 	c.nack(strings.Repeat("w", 3000))
 	s := w.until("it is rejected", func(s State) bool { return len(s.Rejections) == 1 })
-	if r := s.Rejections[0]; r.Resource != "chancery.http.deny" || !strings.HasPrefix(r.Consumer, "proxy-1 pid ") || len(r.Why) != maxWhy || s.Taken != n {
+	if r := s.Rejections[0]; r.Resource != "chancery.http.deny" || !strings.HasPrefix(r.Consumer, "proxy-1 pid ") || len(r.Why) != maxNACKBytes || s.Taken != n {
 		t.Errorf("it is %+v", s)
 	}
 	c.nack("again") // the answer to a response that was answered

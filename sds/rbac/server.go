@@ -16,16 +16,16 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// Config is what a Server is made of.
+// Config configures a Server.
 type Config struct {
-	// Attest returns the workload whose policies a peer enforces. It is asked once for each stream. An error refuses the peer; the text is logged,
-	// and must not be told. Required.
+	// Attest returns the workload whose policies a peer enforces. It is called once per stream. An error refuses the
+	// peer; its text is logged but not sent. Required.
 	Attest  func(context.Context, socket.Peer) (*Workload, error)
 	Logger  *slog.Logger          // nil: nothing is logged
-	Metrics prometheus.Registerer // nil: nothing is shown
+	Metrics prometheus.Registerer // nil: metrics are not exported
 }
 
-// Server is the service.
+// Server is the ECDS service.
 type Server struct {
 	extensionv3.UnimplementedExtensionConfigDiscoveryServiceServer
 	cfg   Config

@@ -55,29 +55,29 @@ type subscription struct {
 // entry is the state of one subscribed name.
 type entry struct {
 	xds.Entry
-	unknown  bool   // the name is not that of a Chancery filter
-	number   uint64 // the latest policy set in which Sent is current
-	nth      uint64 // the sequence number of the last send; the same version can be sent twice
-	heard    uint64 // the sequence number of the last send that was answered
-	acked    string // the last version acknowledged; empty if unknown
-	some     bool   // any version has been acknowledged
-	taken    uint64 // the latest policy set in which acked is current; 0 before the first ACK
-	awaited  string // the version whose answer the process's transition waits for; empty if none
-	rejected string // the client's error message, if it rejected the last version sent
+	unknown     bool   // the name is not that of a Chancery filter
+	number      uint64 // the latest policy set in which Sent is current
+	sentSeq     uint64 // the sequence number of the last send; the same version can be sent twice
+	answeredSeq uint64 // the sequence number of the last send that was answered
+	acked       string // the last version acknowledged; empty if unknown
+	everAcked   bool   // any version has been acknowledged
+	taken       uint64 // the latest policy set in which acked is current; 0 before the first ACK
+	awaited     string // the version whose answer the process's transition waits for; empty if none
+	rejected    string // the client's error message, if it rejected the last version sent
 }
 
 // has reports whether the client has a version: it acknowledged it, and has answered everything sent since.
-func (e *entry) has(version string) bool { return e.acked == version && e.heard == e.nth }
+func (e *entry) has(version string) bool { return e.acked == version && e.answeredSeq == e.sentSeq }
 
 // item records one resource of a response.
 type item struct {
-	name, version string
-	number, nth   uint64
+	name, version   string
+	number, sentSeq uint64
 }
 
 func (sub *subscription) itemOf(r *resource) item {
 	e := sub.Names[r.Name] // still there: names are removed only by this stream's own requests
-	return item{r.Name, r.Version, e.number, e.nth}
+	return item{r.Name, r.Version, e.number, e.sentSeq}
 }
 
 func (s *Server) newSubscription(w *Workload, p socket.Peer) *subscription {
@@ -109,7 +109,7 @@ func (sub *subscription) OnRestore(e *entry) {
 		e.Sent = nil
 		return
 	}
-	e.acked, e.some = text.Clip(e.Sent.Version, maxNameLen), true
+	e.acked, e.everAcked = text.Clip(e.Sent.Version, maxNameLen), true
 	e.Sent = &resource{Name: e.Sent.Name, Version: e.acked}
 }
 
@@ -119,11 +119,11 @@ func (sub *subscription) OnUpdate(subscribed bool) {
 	if sub.process == nil {
 		return
 	}
-	if subscribed && sub.process.passage != nil {
+	if subscribed && sub.process.transition != nil {
 		sub.workload.await(sub.process)
 	}
-	sub.workload.follow(sub.process)
-	sub.workload.look()
+	sub.workload.advance(sub.process)
+	sub.workload.scheduleStateUpdate()
 }
 
 func (sub *subscription) OnAnswer(items []item, nack *rpcstatus.Status) {
@@ -131,7 +131,7 @@ func (sub *subscription) OnAnswer(items []item, nack *rpcstatus.Status) {
 	if nack == nil {
 		sub.server.acks.Inc()
 	} else {
-		message = cmp.Or(text.Clip(nack.GetMessage(), maxWhy), fmt.Sprintf("rejected with code %d", nack.GetCode()))
+		message = cmp.Or(text.Clip(nack.GetMessage(), maxNACKBytes), fmt.Sprintf("rejected with code %d", nack.GetCode()))
 		sub.reportNACK(items, message)
 	}
 	for _, it := range items {
@@ -139,14 +139,14 @@ func (sub *subscription) OnAnswer(items []item, nack *rpcstatus.Status) {
 		if e == nil || e.Sent == nil {
 			continue
 		}
-		latest, had := e.nth == it.nth, e.has(it.version)
+		latest, had := e.sentSeq == it.sentSeq, e.has(it.version)
 		if latest {
-			e.heard = it.nth
+			e.answeredSeq = it.sentSeq
 			sub.answered(e, it.version)
 		}
 		switch {
 		case nack == nil:
-			if e.acked, e.some, e.taken = it.version, true, it.number; latest {
+			if e.acked, e.everAcked, e.taken = it.version, true, it.number; latest {
 				e.taken, e.rejected = e.number, ""
 			}
 		case !latest || had: // a NACK of several resources does not affect one that the client already had
@@ -187,14 +187,14 @@ func (s *Server) compare(sub *subscription, now *policies) xds.Diff {
 		s.unknown.Inc()
 		s.cfg.Logger.Info("unknown filter requested", "node", sub.Node, "uid", sub.peer.UID, "resource", name)
 	}
-	w.look()
+	w.scheduleStateUpdate()
 	return d
 }
 
 // offer adds the filter that the client should have now to d.
 func (sub *subscription) offer(d *xds.Diff, name string, now *policies) {
 	e := sub.Names[name]
-	r, of, err := sub.holds(name, now)
+	r, of, err := sub.resolve(name, now)
 	if err != nil {
 		sub.server.cfg.Logger.Error(
 			"cannot compile policies; proxies keep their current filter, or deny all traffic if they have none",
@@ -209,7 +209,7 @@ func (sub *subscription) offer(d *xds.Diff, name string, now *policies) {
 	}
 	if d.Offer(&e.Entry, r) {
 		sub.sends++
-		e.nth, e.rejected = sub.sends, ""
+		e.sentSeq, e.rejected = sub.sends, ""
 	}
 	if of == nil {
 		return

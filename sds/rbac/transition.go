@@ -15,20 +15,21 @@ import (
 	"github.com/chancery-project/chancery/sds/consumers"
 )
 
-// This file brings a proxy from one set of policies to the next. A proxy takes each filter by itself, so that between two of them it enforces neither
-// what was nor what is to be: a DENY that became an ALLOW would let pass for a moment what neither lets pass. So it is led over in three steps, each
-// begun when the one before was acknowledged, and at no moment lets pass what both sets deny, nor denies what both let pass:
+// Envoy applies each filter's update separately, so between two updates it enforces neither the old policies nor the
+// new ones. If a DENY becomes an ALLOW, a request that both sets deny could briefly pass. A transition therefore has
+// three steps, each started once the previous one is acknowledged. At no point does the proxy allow what both sets
+// deny, or deny what both allow.
 //
-//	first   what denies more than before: the filter of denials denies what either set denies; what the CUSTOM of either asks about is denied; CUSTOM
-//	        or tokens that were not looked at before are
-//	middle  what has no such form: ALLOW, the provider of CUSTOM; tokens that are looked at otherwise than before (rules of one set may see claims of
-//	        the other's tokens then)
-//	last    what denies less than before: the filter of denials denies what the new set does; the new CUSTOM is asked about; CUSTOM or tokens that are
-//	        not looked at any more go
+//	first   Tighten. The deny filter denies what either set denies, requests that either set's CUSTOM policies
+//	        match are denied, and CUSTOM or JWT filters that were no-ops are enabled.
+//	middle  Changes with no stricter intermediate form: ALLOW, the CUSTOM provider, and changed JWT rules. The rules
+//	        of one set may then see claims from the other set's tokens.
+//	last    Loosen. The deny and CUSTOM filters take their new form, and unused CUSTOM or JWT filters become no-ops.
 //
-// A chain of which a filter is rejected goes no further: what was before is still enforced, with what denies more than that.
+// If the proxy rejects a filter, its chain goes no further: the old rules stay in effect, with the added denials.
 //
-// Where a change is about one filter, or CUSTOM that was not there before, or tokens, DENY or ALLOW alone, the three are one.
+// A change to only one of CUSTOM, JWT, DENY and ALLOW takes a single step, unless it replaces both the CUSTOM rules and
+// their provider.
 
 type step int
 
@@ -38,50 +39,51 @@ const (
 	last
 )
 
-// stepPatience is how long a proxy is waited for in all steps together. After that it is told the rest at once: it must not hold off what is new.
-const stepPatience = time.Second
+// transitionTimeout limits all steps of a transition together. After it, the remaining updates are sent at once, so
+// that a proxy cannot block new policies.
+const transitionTimeout = time.Second
 
-// process is one that enforces policies, by all its streams: a proxy has one for each filter. Its fields are guarded by the workload's lock.
+// process is a proxy with all its streams; Envoy opens one per filter. It is guarded by the workload's lock.
 type process struct {
-	streams map[*subscription]struct{}
-	at      *policies // that it has, or was told of; nil while nothing is known
-	passage *passage  // from these to newer ones; nil: there are none
-	waiting int       // entries whose answer the step waits for
+	streams    map[*subscription]struct{}
+	at         *policies   // the set that it has or was sent; nil until there is one
+	transition *transition // from that set to a newer one; nil if none is in progress
+	waiting    int         // entries whose answer the current step waits for
 }
 
-// passage is the way from some policies to others.
-type passage struct {
+// transition takes a process from one policy set to another.
+type transition struct {
 	from, to *policies
 	step     step
 	plans    map[chain]plan
-	patience *time.Timer
+	timeout  *time.Timer
 
-	held  map[chain]step // chains of which a filter was rejected go no further: what they had is still enforced
-	rests bool           // all that can be done is done, and some are held
+	held    map[chain]step // chains stopped by a rejected filter; their previous rules stay in effect
+	stalled bool           // no step remains, but some chains are held
 }
 
-// chain is where filters stand in a row.
+// chain identifies a filter chain.
 type chain struct {
 	tcp  bool
 	port uint16
 }
 
-// plan says in which step each filter of a chain becomes the new one. One that is not named does in the first.
+// plan gives the step in which each filter of a chain is replaced. The default is the first step.
 type plan struct {
 	steps   map[string]step
-	between map[string]*resource // what a filter is before its step; none: what it was
+	between map[string]*resource // a filter's intermediate form before its step; default: the old filter
 }
 
-// idles are the filters that do nothing.
-var idles = sync.OnceValue(func() map[string]*corev3.TypedExtensionConfig {
+// noopFilters returns the filters that do nothing.
+var noopFilters = sync.OnceValue(func() map[string]*corev3.TypedExtensionConfig {
 	all, err := envoy.Idle().ECDS()
 	if err != nil {
-		panic("rbac: " + err.Error()) // a constant that cannot be written
+		panic("rbac: " + err.Error()) // the input is constant
 	}
 	return all
 })
 
-// join has a workload know a stream, leave forget it.
+// join registers a stream with the workload. leave unregisters it.
 func (w *Workload) join(sub *subscription) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -101,84 +103,88 @@ func (w *Workload) leave(sub *subscription) {
 	delete(p.streams, sub)
 	if len(p.streams) == 0 {
 		delete(w.processes, consumers.ProcessOf(sub.peer))
-		if p.passage != nil {
-			p.passage.patience.Stop()
+		if p.transition != nil {
+			p.transition.timeout.Stop()
 		}
 	} else {
-		w.follow(p)
+		w.advance(p)
 	}
-	w.look()
+	w.scheduleStateUpdate()
 }
 
-// lead begins to bring a process to the newest policies, unless it is on its way to others, which ends first. mu is held.
-func (w *Workload) lead(p *process) {
+// startTransition starts moving a process to the latest policies, unless a transition is in progress. mu is held.
+func (w *Workload) startTransition(p *process) {
 	switch {
-	case p.passage != nil && p.passage.rests:
-		p.at, p.passage = p.passage.left(), nil
-	case p.passage != nil || p.at == w.policies:
+	case p.transition != nil && p.transition.stalled:
+		p.at, p.transition = p.transition.left(), nil
+	case p.transition != nil || p.at == w.policies:
 		return
-	case p.at == nil || p.at.effective == nil: // what stands for "nothing is known" denies by each filter alone
+	case p.at == nil || p.at.effective == nil: // each deny-all filter denies by itself, so order does not matter
 		p.at = w.policies
 		return
 	}
-	g := &passage{from: p.at, to: w.policies, plans: map[chain]plan{}, held: map[chain]step{}}
-	g.patience = time.AfterFunc(stepPatience, func() {
+	g := &transition{from: p.at, to: w.policies, plans: map[chain]plan{}, held: map[chain]step{}}
+	g.timeout = time.AfterFunc(transitionTimeout, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if p.passage == g {
+		if p.transition == g {
 			w.logger.Warn(
 				"proxy did not acknowledge a policy transition in time; sending all remaining filter updates at once",
-				"waited", stepPatience.String(), "filters", p.waiting)
-			w.arrive(p)
+				"waited", transitionTimeout.String(), "filters", p.waiting)
+			w.finishTransition(p)
 			w.wake()
 		}
 	})
-	p.passage = g
+	p.transition = g
 	w.await(p)
-	w.follow(p)
+	w.advance(p)
 }
 
-// arrive ends a passage, and begins the next one. What is held stays so until there are other policies. mu is held.
-func (w *Workload) arrive(p *process) {
-	g := p.passage
-	g.patience.Stop()
+// finishTransition completes a transition and starts the next one. Held chains stay held until the policies change. mu
+// is held.
+func (w *Workload) finishTransition(p *process) {
+	g := p.transition
+	g.timeout.Stop()
 	if g.hold(p); len(g.held) > 0 {
-		g.step, g.rests = last, true
+		g.step, g.stalled = last, true
 	} else {
-		p.at, p.passage = g.to, nil
+		p.at, p.transition = g.to, nil
 	}
 	if w.await(p); g.to != w.policies {
-		w.lead(p)
+		w.startTransition(p)
 		w.wake()
 	}
 }
 
-// hold stops the chains in which the proxy has rejected a filter in place of one that it had before. One that it never had refuses all that comes.
-func (g *passage) hold(p *process) {
+// hold stops the chains in which the proxy rejected an update to a filter that it already had. A filter that it never
+// had rejects all traffic anyway.
+func (g *transition) hold(p *process) {
 	for sub := range p.streams {
 		for name, e := range sub.Names {
-			if e.unknown || e.rejected == "" || !e.some {
+			if e.unknown || e.rejected == "" || !e.everAcked {
 				continue
 			}
 			c := chainOf(name)
 			r, of, err := g.resourceOf(name)
-			if err == nil && of != g.from && r.Version == e.Sent.Version && g.at(c) < last { // else it has what it rejects, as far as is known
+			// Otherwise the proxy already has the rejected version, as far as is known.
+			if err == nil && of != g.from && r.Version == e.Sent.Version && g.at(c) < last {
 				g.held[c] = g.at(c)
 			}
 		}
 	}
 }
 
-// at is the step that a chain has come to.
-func (g *passage) at(c chain) step {
+// at returns the step that a chain has reached.
+func (g *transition) at(c chain) step {
 	if s, ok := g.held[c]; ok {
 		return s
 	}
 	return g.step
 }
 
-// left is what a proxy has after a passage that rests: the new policies but for the chains that are held, of which it counts as having what it had.
-func (g *passage) left() *policies {
+// left returns what a proxy has after a stalled transition: the new policies, except for the held chains, which count
+// as unchanged.
+func (g *transition) left() *policies {
 	g.to.mu.Lock()
 	p := &policies{number: g.from.number, effective: g.to.effective, ports: maps.Clone(g.to.ports)}
 	g.to.mu.Unlock()
@@ -203,48 +209,48 @@ func chainOf(name string) chain {
 	return chain{isTCP(filter), port}
 }
 
-// follow takes a passage as far as the proxy's answers allow. mu is held.
-func (w *Workload) follow(p *process) {
-	news := false
-	for p.passage != nil && p.waiting == 0 && !p.passage.rests {
-		if p.passage.step == last {
-			w.arrive(p) // which may begin the next one, and follow it
+// advance takes a transition as far as the proxy's answers allow. mu is held.
+func (w *Workload) advance(p *process) {
+	pending := false
+	for p.transition != nil && p.waiting == 0 && !p.transition.stalled {
+		if p.transition.step == last {
+			w.finishTransition(p) // may start and advance the next transition
 			break
 		}
-		p.passage.hold(p)
-		p.passage.step++
-		news = w.await(p) || news
+		p.transition.hold(p)
+		p.transition.step++
+		pending = w.await(p) || pending
 	}
-	if news { // else nobody is woken for nothing: a change of one filter is all told in the first step
+	if pending { // avoid needless wakeups: a change to one filter is sent entirely in the first step
 		w.wake()
 	}
 }
 
-// await notes which answers a step needs, and says whether there is anything to send for it. mu is held.
-func (w *Workload) await(p *process) (news bool) {
+// await records which answers the current step needs, and reports whether there is anything to send. mu is held.
+func (w *Workload) await(p *process) (pending bool) {
 	p.waiting = 0
 	for sub := range p.streams {
 		for name, e := range sub.Names {
 			e.awaited = ""
-			if p.passage == nil || e.unknown {
+			if p.transition == nil || e.unknown {
 				continue
 			}
-			r, _, err := p.passage.resourceOf(name)
+			r, _, err := p.transition.resourceOf(name)
 			if err != nil {
-				news = true // the stream says so
+				pending = true // the stream logs the error
 				continue
 			}
 			unsent := e.Sent == nil || r.Version != e.Sent.Version
-			if news = news || unsent; unsent || !e.has(r.Version) && e.rejected == "" {
+			if pending = pending || unsent; unsent || !e.has(r.Version) && e.rejected == "" {
 				e.awaited = r.Version
 				p.waiting++
 			}
 		}
 	}
-	return news
+	return pending
 }
 
-// answered notes that a proxy has taken or rejected a version of an entry. follow is called after it. The lock is held.
+// answered records an ACK or NACK of a version. The caller holds the lock and then calls advance.
 func (sub *subscription) answered(e *entry, version string) {
 	if e.awaited == version && version != "" {
 		e.awaited = ""
@@ -252,11 +258,12 @@ func (sub *subscription) answered(e *entry, version string) {
 	}
 }
 
-// holds returns what a name of ours holds for a stream, and the policies of which that is so; nil if it is in between two. The lock is held.
-func (sub *subscription) holds(name string, now *policies) (*resource, *policies, error) {
+// resolve returns the resource that a stream should have for a valid name, and the policy set that it belongs to. The
+// set is nil for an intermediate form. The lock is held.
+func (sub *subscription) resolve(name string, now *policies) (*resource, *policies, error) {
 	switch p := sub.process; {
-	case p != nil && p.passage != nil:
-		return p.passage.resourceOf(name)
+	case p != nil && p.transition != nil:
+		return p.transition.resourceOf(name)
 	case p != nil:
 		now = p.at
 	}
@@ -264,8 +271,8 @@ func (sub *subscription) holds(name string, now *policies) (*resource, *policies
 	return r, now, err
 }
 
-// resourceOf returns what a name holds in the passage's step, and the policies of which that is so; nil if it is so of neither.
-func (g *passage) resourceOf(name string) (*resource, *policies, error) {
+// resourceOf is like resolve for the transition's current step.
+func (g *transition) resourceOf(name string) (*resource, *policies, error) {
 	to, err := g.to.resourceOf(name)
 	if err != nil {
 		return to, g.to, err
@@ -288,8 +295,8 @@ func (g *passage) resourceOf(name string) (*resource, *policies, error) {
 	return to, g.to, nil
 }
 
-// plan says how a chain changes.
-func (g *passage) plan(c chain) plan {
+// plan returns the plan for a chain.
+func (g *transition) plan(c chain) plan {
 	if p, ok := g.plans[c]; ok {
 		return p
 	}
@@ -303,7 +310,7 @@ func (g *passage) plan(c chain) plan {
 	return p
 }
 
-// newPlan takes what all filters of a port are before and after.
+// newPlan plans a chain's transition, given all filters of its port before and after.
 func newPlan(c chain, from, to map[string]*resource) plan {
 	custom, ask, jwt, deny, allow := envoy.HTTPCustom, envoy.HTTPExtAuthz, envoy.HTTPJWT, envoy.HTTPDeny, envoy.HTTPAllow
 	if c.tcp {
@@ -333,7 +340,8 @@ func newPlan(c chain, from, to map[string]*resource) plan {
 	if changed(jwt) {
 		p.steps[jwt] = appears(from[jwt], to[jwt], c.port)
 		if changes++; p.steps[jwt] == first && readsTokens(from) || p.steps[jwt] == last && readsTokens(to) {
-			// Rules of the set that verifies no tokens would match for the first time with those of the other. There is nothing better than to deny everything.
+			// The rules of the set that verifies no tokens would start to match the other set's tokens. The only safe
+			// intermediate form denies everything.
 			p.steps[jwt] = middle
 			p.steps[deny], merge[deny] = last, envoy.DenyAll
 		}
@@ -347,15 +355,15 @@ func newPlan(c chain, from, to map[string]*resource) plan {
 	return p
 }
 
-// readsTokens says whether a set's rules look at tokens.
+// readsTokens reports whether a set's rules use JWT claims.
 func readsTokens(all map[string]*resource) bool {
 	return envoy.ReadsTokens(all[envoy.HTTPDeny].Packed.GetValue()) || envoy.ReadsTokens(all[envoy.HTTPAllow].Packed.GetValue())
 }
 
-// appears says in which step a filter becomes the new one that either does something or nothing.
+// appears returns the step for a filter: first if it was a no-op, last if it becomes one, otherwise middle.
 func appears(from, to *resource, port uint16) step {
 	filter, _, _ := strings.Cut(from.Name, "@")
-	nothing, err := pack(filter, port, idles()[filter])
+	nothing, err := pack(filter, port, noopFilters()[filter])
 	switch {
 	case err != nil:
 	case from.Version == nothing.Version:
@@ -366,7 +374,7 @@ func appears(from, to *resource, port uint16) step {
 	return middle
 }
 
-// between makes a filter of two. If that cannot be it denies everything, as where nothing is known.
+// between merges two versions of a filter with f. If that fails, the result denies everything.
 func between(filter string, port uint16, from, to *resource, f func(before, after *anypb.Any) (*anypb.Any, error)) *resource {
 	r, err := func() (*resource, error) {
 		before, after := new(corev3.TypedExtensionConfig), new(corev3.TypedExtensionConfig)

@@ -221,9 +221,9 @@ func TestPassage(t *testing.T) {
 					t.Fatalf("case %d: it does not end with what it should", moved)
 				}
 			}
-			t.Logf("%d passages with %d states between; seed %d", moved, states, seed)
+			t.Logf("%d transitions with %d states between; seed %d", moved, states, seed)
 			if moved < 100 || states < 3*moved/2 {
-				t.Errorf("too little was tried: %d passages, %d states", moved, states)
+				t.Errorf("too little was tried: %d transitions, %d states", moved, states)
 			}
 		})
 	}
@@ -234,7 +234,7 @@ func providers(s *policy.Set) bool {
 	return slices.ContainsFunc(s.Authorizations, func(a *policy.Authorization) bool { return a.Action == policy.Custom })
 }
 
-// TestPassageOfDeny has what a passage is for: a DENY that becomes an ALLOW.
+// TestPassageOfDeny has what a transition is for: a DENY that becomes an ALLOW.
 func TestPassageOfDeny(t *testing.T) {
 	set := func(text string) *policy.Set { return setOf(1, text) }
 	m := newModel(t, rand.New(rand.NewPCG(1, 1)), httpChain)
@@ -289,14 +289,14 @@ func TestPassageOfRejected(t *testing.T) {
 		m.w.mu.Lock()
 		p := m.subs[envoy.HTTPAllow].process
 		e := m.subs[envoy.HTTPAllow].Names[envoy.HTTPAllow]
-		if p.passage == nil || !p.passage.rests || e.taken >= m.w.policies.number || e.rejected == "" {
-			t.Errorf("the passage is %+v, of ALLOW is known %+v", p.passage, e)
+		if p.transition == nil || !p.transition.stalled || e.taken >= m.w.policies.number || e.rejected == "" {
+			t.Errorf("the transition is %+v, of ALLOW is known %+v", p.transition, e)
 		}
 		m.w.mu.Unlock()
 		m.reject = ""
 		m.enforce(setOf(5, "ALLOW b"), whole)
 		want("taken", "0 1", "0 1 0 1")
-		if p.passage != nil || p.at != m.w.policies {
+		if p.transition != nil || p.at != m.w.policies {
 			t.Errorf("the process is left with %+v", p)
 		}
 	}
@@ -315,9 +315,9 @@ func TestPassageEnds(t *testing.T) {
 			case "is mute":
 				eq(t, who, len(rulesOf(t, m.has[envoy.HTTPDeny])), 1)
 				m.enforce(setOf(3, "ALLOW c"), nothing) // waits behind the other
-				time.Sleep(2 * stepPatience)
+				time.Sleep(2 * transitionTimeout)
 				m.settle(nothing)
-				time.Sleep(2 * stepPatience)
+				time.Sleep(2 * transitionTimeout)
 				m.settle(nothing)
 			case "goes":
 				m.w.leave(m.subs[envoy.HTTPAllow])
@@ -327,7 +327,7 @@ func TestPassageEnds(t *testing.T) {
 			}
 			eq(t, who, len(rulesOf(t, m.has[envoy.HTTPDeny])), 0)
 			for _, sub := range m.subs {
-				if p := sub.process; p.passage != nil || p.waiting != 0 || p.at != m.w.policies {
+				if p := sub.process; p.transition != nil || p.waiting != 0 || p.at != m.w.policies {
 					t.Errorf("%s: the process is left with %+v", who, p)
 				}
 				m.w.leave(sub)
@@ -356,7 +356,7 @@ func TestPassagesInTurn(t *testing.T) {
 	eq(t, "changes", n, 6)
 	eq(t, "denials", len(rulesOf(t, m.has[envoy.HTTPDeny])), 1)
 	eq(t, "what is allowed", len(rulesOf(t, m.has[envoy.HTTPAllow])), 0)
-	time.Sleep(2 * gather)
+	time.Sleep(2 * stateDelay)
 	m.w.mu.Lock()
 	defer m.w.mu.Unlock()
 	for name, sub := range m.subs {
@@ -375,7 +375,7 @@ func TestSameVersionAgain(t *testing.T) {
 			m.mute = envoy.HTTPDeny
 			_, err := m.w.Enforce(setOf(2, texts...))
 			must(t, err)
-			for i := range 4 { // all steps, by patience
+			for i := range 4 { // all steps, by timeout
 				for _, name := range httpChain {
 					now, _ := m.w.current()
 					d := m.server.compare(m.subs[name], now)
@@ -390,13 +390,13 @@ func TestSameVersionAgain(t *testing.T) {
 					nonces = append(nonces, nonce)
 				}
 				if i > 1 {
-					time.Sleep(stepPatience)
+					time.Sleep(transitionTimeout)
 					synctest.Wait()
 				}
 			}
 		}
 		state := func() uint64 {
-			time.Sleep(2 * gather)
+			time.Sleep(2 * stateDelay)
 			synctest.Wait()
 			s, _ := m.w.State()
 			return s.Taken
@@ -420,7 +420,7 @@ func TestSameVersionAgain(t *testing.T) {
 	})
 }
 
-// TestPassageWaitsForNames: a filter that is asked for again in the middle of a passage is waited for, as the proxy still holds what it was sent before.
+// TestPassageWaitsForNames: a filter that is asked for again in the middle of a transition is waited for, as the proxy still holds what it was sent before.
 func TestPassageWaitsForNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newModel(t, rand.New(rand.NewPCG(1, 1)), httpChain)

@@ -12,59 +12,60 @@ import (
 )
 
 const (
-	// patience is how long consumers are left to wait for the first word on their policies. After that they are told to deny all (decision D26).
-	patience = 5 * time.Second
-	// gather is how long acknowledgements are gathered before they are counted.
-	gather      = 10 * time.Millisecond
-	maxRejected = 5
-	maxWhy      = 1000
+	// firstPoliciesTimeout is how long proxies wait for the first policies. After it they are sent deny-all filters.
+	firstPoliciesTimeout = 5 * time.Second
+	// stateDelay is how long ACKs are batched before the State is updated.
+	stateDelay   = 10 * time.Millisecond
+	maxRejected  = 5
+	maxNACKBytes = 1000
 )
 
-// Workload has the policies of one workload, and knows who enforces them. Its methods are safe for concurrent use.
+// Workload holds one workload's policies and tracks the proxies that enforce them. It is safe for concurrent use.
 type Workload struct {
 	logger *slog.Logger
 
-	mu        sync.Mutex // guards all below, and the entries of streams
-	policies  *policies  // the newest; nil: to be waited for
-	changed   chan struct{}
-	processes map[consumers.Process]*process // with a stream or more
-	state     State
-	looking   bool          // it is brought up to date soon
-	said      chan struct{} // closed when the state is another one
-	waiting   *time.Timer   // for the first word
+	mu           sync.Mutex // guards the rest, and all subscriptions
+	policies     *policies  // the latest set; nil until the first arrives or times out
+	changed      chan struct{}
+	processes    map[consumers.Process]*process // those with at least one stream
+	state        State
+	stateDue     bool          // an update of state is scheduled
+	stateChanged chan struct{} // closed when state changes
+	waiting      *time.Timer   // for firstPoliciesTimeout
 }
 
-// State is what is known of those who enforce the policies of a workload.
+// State describes the proxies that enforce a workload's policies.
 type State struct {
-	// Taken is what Enforce has returned for the newest policies that all of them have; 0 if one has none, or there is nobody.
+	// Taken is the number, as returned by Enforce, of the latest set that all proxies have acknowledged. It is 0 if
+	// there are no proxies or one has no set yet.
 	Taken      uint64
-	Consumers  int         // processes that are connected
-	Rejections []Rejection // of the newest policies, at most 5
+	Consumers  int         // connected processes
+	Rejections []Rejection // of the latest set; at most 5
 }
 
-// Rejection is a proxy's word on why it did not take a resource.
+// Rejection is a proxy's NACK of a resource, with its error message.
 type Rejection struct{ Resource, Consumer, Why string }
 
-// NewWorkload returns a workload of which nothing is known yet.
+// NewWorkload returns a workload without policies.
 func NewWorkload(logger *slog.Logger) *Workload {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
 	}
-	w := &Workload{logger: logger, changed: make(chan struct{}), processes: map[consumers.Process]*process{}, said: make(chan struct{})}
-	w.waiting = time.AfterFunc(patience, func() {
+	w := &Workload{logger: logger, changed: make(chan struct{}), processes: map[consumers.Process]*process{}, stateChanged: make(chan struct{})}
+	w.waiting = time.AfterFunc(firstPoliciesTimeout, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if w.policies == nil {
 			w.logger.Error("no policies received for this workload; proxies are configured to deny all traffic",
-				"waited", patience.String())
+				"waited", firstPoliciesTimeout.String())
 			w.set(&policies{})
 		}
 	})
 	return w
 }
 
-// Enforce has policies enforced, and returns the number by which State says that all have them; it grows. What cannot be compiled is an error: what
-// was enforced before stands.
+// Enforce starts serving a policy set and returns its number, which increases with each call; see State.Taken. A set
+// that does not compile is rejected as a whole, and the previous one stays in effect.
 func (w *Workload) Enforce(set *policy.Set) (number uint64, err error) {
 	effective, err := policy.NewEffective(set)
 	if err != nil {
@@ -74,8 +75,8 @@ func (w *Workload) Enforce(set *policy.Set) (number uint64, err error) {
 	if _, err := next.chain(0); err != nil {
 		return 0, err
 	}
-	for port := range w.askedNow() { // by nobody held up
-		_, _ = next.chain(port) // whoever asks for it is told the error
+	for port := range w.askedNow() { // compile without holding the lock
+		_, _ = next.chain(port) // an error recurs for the stream that requests the port
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -89,7 +90,7 @@ func (w *Workload) askedNow() map[uint16]bool {
 	return w.asked()
 }
 
-// set takes others over. mu is held.
+// set installs a new policy set. mu is held.
 func (w *Workload) set(next *policies) {
 	w.waiting.Stop()
 	next.number = 1
@@ -99,18 +100,18 @@ func (w *Workload) set(next *policies) {
 	}
 	w.policies = next
 	for _, p := range w.processes {
-		w.lead(p)
+		w.startTransition(p)
 	}
 	w.wake()
 }
 
-// wake has all streams look what is new for them. mu is held.
+// wake makes all streams check for updates. mu is held.
 func (w *Workload) wake() {
 	close(w.changed)
 	w.changed = make(chan struct{})
 }
 
-// asked returns the ports that consumers ask for. mu is held.
+// asked returns the ports that are being served. mu is held.
 func (w *Workload) asked() map[uint16]bool {
 	ports := map[uint16]bool{}
 	for _, p := range w.processes {
@@ -125,7 +126,7 @@ func (w *Workload) asked() map[uint16]bool {
 	return ports
 }
 
-// Effective returns the policies that count; nil while nothing is known, when everything is to be denied (decision D26).
+// Effective returns the policies in effect. It returns nil if none are known, and the caller must then deny everything.
 func (w *Workload) Effective() *policy.Effective {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -135,34 +136,34 @@ func (w *Workload) Effective() *policy.Effective {
 	return w.policies.effective
 }
 
-// current returns the policies to send; nil for none yet.
+// current returns the policies to send, or nil if there are none yet.
 func (w *Workload) current() (*policies, <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.policies, w.changed
 }
 
-// State returns what is known of those who enforce the policies, and a channel that is closed when that is something else.
+// State returns the current State and a channel that is closed when it changes.
 func (w *Workload) State() (State, <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.state, w.said
+	return w.state, w.stateChanged
 }
 
-// look has the state brought up to date a moment later: a change is acknowledged by many. mu is held.
-func (w *Workload) look() {
-	if w.looking {
+// scheduleStateUpdate updates the State after a short delay, because one change causes many ACKs. mu is held.
+func (w *Workload) scheduleStateUpdate() {
+	if w.stateDue {
 		return
 	}
-	w.looking = true
-	time.AfterFunc(gather, w.count)
+	w.stateDue = true
+	time.AfterFunc(stateDelay, w.updateState)
 }
 
-// count brings the state up to date.
-func (w *Workload) count() {
+// updateState recomputes the State.
+func (w *Workload) updateState() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.looking = false
+	w.stateDue = false
 	var s State
 	first := true
 	for _, p := range w.processes {
@@ -192,6 +193,6 @@ func (w *Workload) count() {
 		return
 	}
 	w.state = s
-	close(w.said)
-	w.said = make(chan struct{})
+	close(w.stateChanged)
+	w.stateChanged = make(chan struct{})
 }

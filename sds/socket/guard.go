@@ -12,11 +12,11 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// SecurityHeader must come with every request, so that a workload cannot be tricked into fetching for somebody else
-// by a forged URL (SPIFFE Workload Endpoint, section 6.1).
+// SecurityHeader is required on every Workload API request, to prevent server-side request forgery (SPIFFE Workload
+// Endpoint, section 6.1).
 const SecurityHeader = "workload.spiffe.io"
 
-// guard lets through what the Workload API allows and this agent serves.
+// guard rejects Workload API calls that lack the security header or are not supported.
 func guard(ctx context.Context, method string) error {
 	if !strings.HasPrefix(method, "/"+workload.SpiffeWorkloadAPI_ServiceDesc.ServiceName+"/") {
 		return nil
@@ -30,7 +30,7 @@ func guard(ctx context.Context, method string) error {
 	return nil
 }
 
-// GuardUnary is the guard of calls.
+// GuardUnary is the unary interceptor that guards the Workload API.
 func GuardUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	if err := guard(ctx, info.FullMethod); err != nil {
 		return nil, err
@@ -38,7 +38,7 @@ func GuardUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next g
 	return next(ctx, req)
 }
 
-// GuardStream is the guard of streams.
+// GuardStream is the stream interceptor that guards the Workload API.
 func GuardStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if err := guard(ss.Context(), info.FullMethod); err != nil {
 		return err

@@ -7,9 +7,9 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
-// Limit bounds the connections of each Unix user but root. Anybody on the machine may connect to the socket; without a
-// bound anybody could use up the agent's file descriptors, of which each connection takes two, and with them its
-// way to the server.
+// Limit caps the connections of each Unix user except root. Any local user can connect to the socket, and each
+// connection takes two file descriptors, so without a cap one user could exhaust them and cut the agent off from its
+// server.
 type Limit struct {
 	most int
 
@@ -17,7 +17,7 @@ type Limit struct {
 	conns map[uint32]int
 }
 
-// maxPerUser is the limit where file descriptors abound: a node's sidecars often share one user.
+// maxPerUser is high because a node's sidecars often share one user.
 const maxPerUser = 4096
 
 // NewLimit returns a limit of 4,096 connections for each user, or an eighth of our file descriptors if that is less.

@@ -14,18 +14,17 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
-// maxPath is the room in sockaddr_un, less the closing zero.
+// maxPath is the size of sun_path without the terminating NUL.
 const maxPath = len(syscall.RawSockaddrUnix{}.Path) - 1
 
-// Listen opens the agent's socket. A socket that nobody answers is left over from a crash and is replaced; one that
-// another process serves, and a path that is not a socket, are errors. A missing parent directory is made.
+// Listen opens the agent's socket and creates its directory if necessary. A stale socket from a crash is replaced. A
+// socket that another process serves, or a path that is not a socket, is an error.
 //
-// A lock on PATH.lock is held until the listener is closed, and the kernel lets go of it with the process: of two that find
-// the same left-over socket at once, one gets it, and the other cannot take a fresh one for left over.
+// PATH.lock stays locked until the listener is closed or the process exits, so that two processes cannot both replace a
+// stale socket.
 //
-// The socket's mode is 0666: who may connect is decided for each call, on credentials that the kernel vouches for.
-// Whoever can write the directory can put a socket of their own in its place and pose as the agent, so it must belong
-// to the agent's user.
+// The socket's mode is 0666, because each call is authorized by the peer's kernel credentials. Anyone who can write to
+// the directory can replace the socket and impersonate the agent, so it must belong to the agent's user.
 func Listen(path string) (net.Listener, error) { return ListenWithLock(path, path+".lock") }
 
 // ListenWithLock is like Listen with the lock file elsewhere. A workload that could open the lock file could keep the
@@ -40,7 +39,7 @@ func ListenWithLock(path, lockFile string) (net.Listener, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return nil, fmt.Errorf("listening on socket: %w", err)
 	}
-	if _, err := isSocket(path); err != nil { // before a lock's file is left beside something else
+	if _, err := isSocket(path); err != nil { // check first, to avoid leaving a lock file behind
 		return nil, fmt.Errorf("listening on socket %s: %w", path, err)
 	}
 	lock, err := hold(lockFile)
@@ -61,8 +60,8 @@ type listener struct {
 	lock *os.File
 }
 
-// Close removes the socket, and only then lets others have it. The lock's file stays: removing it would give two
-// processes a lock each.
+// Close removes the socket and then releases the lock. The lock file stays: removing it could give two processes a lock
+// each.
 func (l *listener) Close() error {
 	return errors.Join(l.UnixListener.Close(), ignoreClosed(l.lock.Close()))
 }
@@ -108,7 +107,7 @@ func bind(path string) (*net.UnixListener, error) {
 
 var errServed = errors.New("another process serves this socket; stop it or choose another path")
 
-// isSocket reports whether a socket lies there. Anything else that does is an error.
+// isSocket reports whether path is a socket. Any other kind of file is an error.
 func isSocket(path string) (bool, error) {
 	info, err := os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) {

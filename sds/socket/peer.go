@@ -1,7 +1,5 @@
-// Package socket owns the agent's Unix socket: opening it without taking it from a live process, and learning from
-// the kernel which process is at the other end of a connection.
-//
-// It refuses to say who a peer is where the kernel does not vouch for it. What a peer may have is not its business.
+// Package socket opens the agent's Unix socket, and identifies the process at the other end of each connection from
+// kernel credentials. It also limits connections per user and per pod. Authorization is left to its callers.
 package socket
 
 import (
@@ -21,13 +19,13 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
-// Peer is the process at the other end of a connection, as the kernel noted it when the connection was made.
+// Peer is the process at the other end of a connection, as the kernel recorded it at connection time.
 type Peer struct {
 	UID, GID uint32
 	PID      int32 // in our PID namespace; 0 if the peer is not visible from there
 
-	// Start tells processes apart that had the same PID one after the other: when the process was started, in clock ticks
-	// since the machine was. Where that cannot be known it is a number of this connection alone, with the highest bit set.
+	// Start distinguishes processes that reuse a PID. It is the process's start time in clock ticks since boot or, if
+	// that is unknown, a random number unique to the connection with the highest bit set.
 	Start uint64
 
 	// PIDFD refers to that very process, even after its PID has been given to another. It is closed with the
@@ -43,7 +41,7 @@ type Peer struct {
 	unverified bool // the kernel supports pidfds and gave none, so PID may already belong to another process
 }
 
-// Credentials are gRPC server credentials that add no security, but learn from the kernel who connects.
+// Credentials are gRPC server credentials that identify the peer through the kernel. They add no encryption.
 type Credentials struct {
 	Limit *Limit // of connections; nil = none
 	Pods  *Pods  // attributes connections to pods; optional
@@ -91,7 +89,7 @@ func (c Credentials) Clone() credentials.TransportCredentials { return c }
 // OverrideServerName does nothing on a server.
 func (Credentials) OverrideServerName(string) error { return nil }
 
-// peerConn gives back what its peer holds when it is closed.
+// peerConn releases its connection slot and pidfd when it is closed.
 type peerConn struct {
 	net.Conn
 	peer  Peer
@@ -145,7 +143,7 @@ func peerOfConn(c net.Conn) (Peer, error) {
 	return p, nil
 }
 
-// startOf returns when a process was started, as the kernel counts it, or else a number that no other connection has.
+// startOf returns the value for Peer.Start.
 func startOf(p Peer) uint64 {
 	unknown := mrand.Uint64() | 1<<63
 	if p.PID <= 0 || p.unverified {
@@ -155,7 +153,7 @@ func startOf(p Peer) uint64 {
 	if err != nil {
 		return unknown
 	}
-	if p.PIDFD != nil && !alive(p.PIDFD) { // its PID may be another's by now
+	if p.PIDFD != nil && !alive(p.PIDFD) { // its PID may have been reused
 		return unknown
 	}
 	start, ok := startTime(string(stat))
@@ -168,7 +166,7 @@ func startOf(p Peer) uint64 {
 // Alive reports whether PID still belongs to the process that connected. Call it after reading from /proc/PID.
 func (p Peer) Alive() bool { return startOf(p) == p.Start }
 
-// startTime reads field 22 of /proc/PID/stat. The second, in brackets, is what the program calls itself, and may hold anything.
+// startTime reads field 22 of /proc/PID/stat. Field 2, in parentheses, is the program's name and may contain anything.
 func startTime(stat string) (uint64, bool) {
 	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
 	if len(fields) < 20 {
@@ -178,7 +176,7 @@ func startTime(stat string) (uint64, bool) {
 	return n, err == nil
 }
 
-// alive reports whether a pidfd's process has not ended.
+// alive reports whether a pidfd's process is still running.
 func alive(pidfd *os.File) bool {
 	raw, err := pidfd.SyscallConn()
 	if err != nil {

@@ -164,7 +164,9 @@ func (sub *subscription) scheduleRetry(after time.Duration) {
 }
 
 func svidOf(name, version string, id *trust.Identity) consumers.SVID {
-	return consumers.SVID{Name: name, Version: version, Issuer: id.Leaf().AuthorityKeyId, Serial: id.Serial(), NotAfter: id.NotAfter()}
+	return consumers.SVID{
+		Name: name, Version: version, Issuer: id.Leaf().AuthorityKeyId, Serial: id.Serial(), NotAfter: id.NotAfter(),
+	}
 }
 
 // mustWithhold reports whether a new SVID must wait until the proxy has acknowledged its root. It waits for as long as
@@ -204,7 +206,8 @@ func (s *Server) mustWithhold(sub *subscription, v *View, d wantedSVID) bool {
 	if d.chain != nil {
 		works = StillWorks(d.chain, v.Own(), now)
 	}
-	args := []any{"node", sub.Node, "uid", sub.peer.UID, "resource", text.Clip(d.name, maxLoggedName), "root", fmt.Sprintf("%x", root)}
+	args := []any{"node", sub.Node, "uid", sub.peer.UID, "resource", text.Clip(d.name, maxLoggedName),
+		"root", fmt.Sprintf("%x", root)}
 	switch {
 	case !works:
 		s.cfg.Logger.Warn(

@@ -196,7 +196,9 @@ func (v *View) servedBy(ids []trust.ID) (p serviceIDs) {
 			}
 			continue
 		}
-		i := slices.IndexFunc(v.Bundles, func(b *trust.Bundle) bool { return b.Domain() == id.Domain() && len(b.Roots()) > 0 })
+		i := slices.IndexFunc(v.Bundles, func(b *trust.Bundle) bool {
+			return b.Domain() == id.Domain() && len(b.Roots()) > 0
+		})
 		if i < 0 {
 			continue
 		}

@@ -44,7 +44,9 @@ func CertificatePEMSecret(chain, key []byte) *tlsv3.Secret {
 // be offline. Once it has any CRL, it rejects every leaf whose issuer has none, so crls must cover all issuers or be
 // empty.
 func RootsSecret(roots []*x509.Certificate, crls *trust.CRLs, peers []string) *tlsv3.Secret {
-	c := &tlsv3.CertificateValidationContext{TrustedCa: inline(trust.EncodeCertificates(orNobody(roots)...)), MatchTypedSubjectAltNames: matchers(peers)}
+	c := &tlsv3.CertificateValidationContext{
+		TrustedCa: inline(trust.EncodeCertificates(orNobody(roots)...)), MatchTypedSubjectAltNames: matchers(peers),
+	}
 	if crls := crls.PEM(); len(crls) > 0 {
 		c.Crl, c.OnlyVerifyLeafCertCrl = inline(crls), true
 	}
@@ -84,7 +86,9 @@ func RootsByDomainSecret(bundles []*trust.Bundle, peers []string) (*tlsv3.Secret
 	}
 	return validation(&tlsv3.CertificateValidationContext{
 		MatchTypedSubjectAltNames: matchers(peers),
-		CustomValidatorConfig:     &corev3.TypedExtensionConfig{Name: "envoy.tls.cert_validator.spiffe", TypedConfig: typed},
+		CustomValidatorConfig: &corev3.TypedExtensionConfig{
+			Name: "envoy.tls.cert_validator.spiffe", TypedConfig: typed,
+		},
 	}), nil
 }
 

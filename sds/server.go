@@ -144,7 +144,8 @@ func (s *Server) newGRPC(creds credentials.TransportCredentials) (*grpc.Server, 
 		// A connection without a stream costs memory and file descriptors and does nothing.
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: 5 * time.Minute}),
 		// By default gRPC disconnects clients that ping more often than every five minutes.
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 100 * time.Millisecond, PermitWithoutStream: true}),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 100 * time.Millisecond,
+			PermitWithoutStream: true}),
 		// A node has many connections, which are almost always idle, so buffers are small.
 		grpc.ReadBufferSize(1<<10),
 		grpc.WriteBufferSize(16<<10),
@@ -192,7 +193,8 @@ func (s *Server) open(ctx context.Context, api string) (*subscription, Source, e
 	first, _ := source()
 	sub := s.newSubscription(api, p, first.Pod)
 	sub.pump = &xds.Pump[*View]{
-		Wakes: &s.wakes, Source: source, After: func(v *View) { s.observe(sub, v) }, Ended: func() { sub.scheduleRetry(0) },
+		Wakes: &s.wakes, Source: source, After: func(v *View) { s.observe(sub, v) },
+		Ended: func() { sub.scheduleRetry(0) },
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -241,6 +243,7 @@ func (s *Server) attest(ctx context.Context) (Peer, Source, error) {
 		reason = r.Reason
 	}
 	s.cfg.Metrics.refusals.WithLabelValues(reason).Inc()
-	s.cfg.Logger.Warn("caller refused", "uid", p.UID, "gid", p.GID, "pid", p.PID, "reason", reason, "error", err.Error())
+	s.cfg.Logger.Warn("caller refused", "uid", p.UID, "gid", p.GID, "pid", p.PID, "reason", reason,
+		"error", err.Error())
 	return Peer{}, nil, status.Errorf(codes.PermissionDenied, "no identity issued: %s", reason)
 }

@@ -48,7 +48,9 @@ func (p *Pod) Allows(name string) bool {
 		return true
 	}
 	inside := func(path string) bool {
-		return slices.ContainsFunc(p.Dirs, func(dir string) bool { return strings.HasPrefix(filepath.Clean(path), dir+"/") })
+		return slices.ContainsFunc(p.Dirs, func(dir string) bool {
+			return strings.HasPrefix(filepath.Clean(path), dir+"/")
+		})
 	}
 	return inside(ref.Certificates) && (ref.Key == "" || inside(ref.Key))
 }

@@ -23,24 +23,32 @@ const HeaderKeysInMemory = "chancery-keys-in-memory"
 
 // FetchX509SVID streams the caller's SVIDs. A caller that has no SVID yet waits. One that loses its last SVID gets
 // PermissionDenied (Workload API, section 4.1).
-func (s *workloadService) FetchX509SVID(_ *workload.X509SVIDRequest, stream workload.SpiffeWorkloadAPI_FetchX509SVIDServer) error {
+func (s *workloadService) FetchX509SVID(
+	_ *workload.X509SVIDRequest, stream workload.SpiffeWorkloadAPI_FetchX509SVIDServer,
+) error {
 	return deliver(s.Server, stream, APIX509SVID, SVIDVersion, SVIDResponse)
 }
 
 // FetchX509Bundles streams the bundles of all trust domains that the caller may verify.
-func (s *workloadService) FetchX509Bundles(_ *workload.X509BundlesRequest, stream workload.SpiffeWorkloadAPI_FetchX509BundlesServer) error {
+func (s *workloadService) FetchX509Bundles(
+	_ *workload.X509BundlesRequest, stream workload.SpiffeWorkloadAPI_FetchX509BundlesServer,
+) error {
 	return deliver(s.Server, stream, APIX509Bundles, BundlesVersion, BundlesResponse)
 }
 
 // deliver sends the result of render whenever the view's version changes. The version is empty while there is nothing
 // to send.
-func deliver[T any](s *Server, stream grpc.ServerStreamingServer[T], api string, version func(*View) string, render func(*View) (*T, error)) error {
+func deliver[T any](
+	s *Server, stream grpc.ServerStreamingServer[T], api string,
+	version func(*View) string, render func(*View) (*T, error),
+) error {
 	sub, source, err := s.open(stream.Context(), api)
 	if err != nil {
 		return err
 	}
 	defer s.close(sub)
-	if sub.consumer != nil && slices.Contains(metadata.ValueFromIncomingContext(stream.Context(), HeaderKeysInMemory), "true") {
+	inMemory := metadata.ValueFromIncomingContext(stream.Context(), HeaderKeysInMemory)
+	if sub.consumer != nil && slices.Contains(inMemory, "true") {
 		sub.consumer.KeysInMemory()
 	}
 	sent := ""

@@ -107,7 +107,8 @@ func StillWorks(chain []*x509.Certificate, b *trust.Bundle, now time.Time) bool 
 		return false
 	}
 	margin := leaf.NotAfter.Sub(leaf.NotBefore) / expiryDivisor
-	return now.Before(leaf.NotAfter.Add(-margin)) && hasRoot(b.Of(id.Domain()).Roots(), pki.ParentID(chain[len(chain)-1], b.All())) && b.CRLs().Check(leaf) == nil
+	return now.Before(leaf.NotAfter.Add(-margin)) &&
+		hasRoot(b.Of(id.Domain()).Roots(), pki.ParentID(chain[len(chain)-1], b.All())) && b.CRLs().Check(leaf) == nil
 }
 
 func hasRoot(roots []*x509.Certificate, id []byte) bool {

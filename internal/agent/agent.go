@@ -50,7 +50,9 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 			Servers: s.Addresses(), Domain: s.domain, Cluster: s.Cluster, ID: s.id, TTL: s.ttl,
 			Roots: client.RootsFile(s.ServerRoots), RootsAt: "serverRoots, " + s.ServerRoots,
 			Token: client.TokenFile(s.TokenFile), Metrics: client.NewMetrics(registry), Anchor: pinned, Naming: named,
-			Foreign: client.OpenFederation(client.FederationConfig{File: s.Bundle + suffixFederation, Anchor: pinned, Logger: logger}),
+			Foreign: client.OpenFederation(client.FederationConfig{
+				File: s.Bundle + suffixFederation, Anchor: pinned, Logger: logger,
+			}),
 		},
 		Logger: logger, Observe: CountRenewals(registry), Table: table,
 		NotEnforcing: func() []string { return NotEnforcing(server.Streams()) },

@@ -176,7 +176,8 @@ func parseConfig(data []byte, file string) (*Settings, error) {
 	if err := process.Absolute(file, paths...); err != nil {
 		return nil, err
 	}
-	for _, check := range []func() error{s.checkPresent, s.parse, s.parseIdentity, s.parseNode, s.parseNaming, s.parseWorkload} {
+	checks := []func() error{s.checkPresent, s.parse, s.parseIdentity, s.parseNode, s.parseNaming, s.parseWorkload}
+	for _, check := range checks {
 		if err := check(); err != nil {
 			return nil, s.configError(err)
 		}
@@ -220,9 +221,12 @@ func (s *Settings) checkPresent() error {
 	if err := process.CheckDistinct([]process.File{
 		{Field: "cache.file", Path: cache.File}, {Field: "cache.keyFile", Path: cache.KeyFile},
 		{Field: "socket", Path: s.Socket}, {Field: "consumers", Path: s.Consumers}, {Field: "bundle", Path: s.Bundle},
-		{Field: "bundle with " + suffixFederation, Path: s.Bundle + suffixFederation}, {Field: "bundle with " + suffixNaming, Path: s.Bundle + suffixNaming},
-		{Field: "bundle with " + suffixPolicies, Path: s.Bundle + suffixPolicies}, {Field: "addrFile", Path: s.AddrFile}},
-		[]process.File{{Field: "serverRoots", Path: s.ServerRoots}, {Field: "tokenFile", Path: s.TokenFile}, {Field: "labelsFile", Path: s.LabelsFile}}); err != nil {
+		{Field: "bundle with " + suffixFederation, Path: s.Bundle + suffixFederation},
+		{Field: "bundle with " + suffixNaming, Path: s.Bundle + suffixNaming},
+		{Field: "bundle with " + suffixPolicies, Path: s.Bundle + suffixPolicies},
+		{Field: "addrFile", Path: s.AddrFile}},
+		[]process.File{{Field: "serverRoots", Path: s.ServerRoots}, {Field: "tokenFile", Path: s.TokenFile},
+			{Field: "labelsFile", Path: s.LabelsFile}}); err != nil {
 		return err
 	}
 	if i := slices.Index(s.Files, ""); i >= 0 {

@@ -74,7 +74,9 @@ func (k *Keeper) renewEarly(leaf *x509.Certificate, within time.Duration) {
 // reissue renews the SVID within the given time if one of these issuers signed it.
 func (k *Keeper) reissue(issuers [][]byte, within time.Duration) {
 	id, _ := k.Current()
-	if id == nil || !slices.ContainsFunc(issuers, func(i []byte) bool { return bytes.Equal(i, id.Leaf().AuthorityKeyId) }) {
+	if id == nil || !slices.ContainsFunc(issuers, func(i []byte) bool {
+		return bytes.Equal(i, id.Leaf().AuthorityKeyId)
+	}) {
 		return
 	}
 	k.mu.Lock()

@@ -80,7 +80,8 @@ func unconnectedKeeper(c KeeperConfig) *Keeper {
 	pinned := c.Client.Anchor
 	return &Keeper{
 		notEnforcing: c.NotEnforcing, logger: c.Logger, table: c.Table, streams: c.Streams,
-		foreign: c.Client.Foreign, naming: c.Client.Naming, pinned: func() bool { return pinned != nil && pinned.Pinned() },
+		foreign: c.Client.Foreign, naming: c.Client.Naming,
+		pinned: func() bool { return pinned != nil && pinned.Pinned() },
 	}
 }
 
@@ -92,7 +93,9 @@ func (k *Keeper) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return k.Keeper.Run(ctx) })
 	g.Go(func() error {
-		s := client.SyncConfig{Served: k.served, Apply: k.apply, NotEnforcing: k.notices, Reissue: k.reissue, Names: k.names}
+		s := client.SyncConfig{
+			Served: k.served, Apply: k.apply, NotEnforcing: k.notices, Reissue: k.reissue, Names: k.names,
+		}
 		s.Connected = k.reconnected
 		if k.cache != nil {
 			s.Applied = k.cache.setUpdate

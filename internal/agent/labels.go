@@ -35,7 +35,8 @@ func WorkloadOf(id trust.ID, host string) (policy.Workload, error) {
 			"policies apply to workloads in a namespace; the path of %s must be /ns/NAMESPACE/sa/ACCOUNT", id)
 	}
 	w := policy.Workload{Namespace: namespace, ServiceAccount: account}
-	if host != "" && len(host) <= maxName && strings.IndexFunc(host, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '/' }) < 0 {
+	invalid := func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '/' }
+	if host != "" && len(host) <= maxName && strings.IndexFunc(host, invalid) < 0 {
 		w.Name = host
 	}
 	return w, nil
@@ -51,7 +52,8 @@ func CheckLabels(labels map[string]string) error {
 			return fmt.Errorf("label %.80q with value %.80q is not valid UTF-8", key, value)
 		}
 		if key == "" || len(key) > maxKey || len(value) > maxValue {
-			return fmt.Errorf("label %.80q has a key of %d bytes and a value of %d; expected 1 to %d and at most %d", key, len(key), len(value), maxKey, maxValue)
+			return fmt.Errorf("label %.80q has a key of %d bytes and a value of %d; expected 1 to %d and at most %d",
+				key, len(key), len(value), maxKey, maxValue)
 		}
 	}
 	return nil
@@ -69,7 +71,8 @@ func ParseLabels(data []byte) (map[string]string, error) {
 		key, quoted, ok := strings.Cut(line, "=")
 		value, err := strconv.Unquote(quoted)
 		if !ok || err != nil || !strings.HasPrefix(quoted, `"`) {
-			return nil, fmt.Errorf("line %d is %.100q; expected KEY=\"VALUE\", as the downward API writes metadata.labels", n, line)
+			return nil, fmt.Errorf("line %d is %.100q; expected KEY=\"VALUE\", as the downward API writes metadata.labels",
+				n, line)
 		}
 		if _, twice := labels[key]; twice {
 			return nil, fmt.Errorf("line %d: label %.100q occurs twice", n, key)
@@ -103,7 +106,9 @@ func ReadLabels(file string) (map[string]string, error) {
 // WatchLabels polls a labels file until ctx is canceled, and calls onChange with new labels. A change must be read
 // twice, because the file may not be written atomically. While the file is unreadable, the last labels stay in effect:
 // treating it as empty would let the workload escape the policies that select it.
-func WatchLabels(ctx context.Context, file string, labels map[string]string, logger *slog.Logger, onChange func(map[string]string)) error {
+func WatchLabels(
+	ctx context.Context, file string, labels map[string]string, logger *slog.Logger, onChange func(map[string]string),
+) error {
 	ticker := time.NewTicker(labelsPollInterval)
 	defer ticker.Stop()
 	logged := ""

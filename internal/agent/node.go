@@ -83,7 +83,8 @@ func (n *node) run(ctx context.Context) error {
 	g.Go(func() error {
 		return n.client.Sync(ctx, client.SyncConfig{
 			Pods:  func(list *chanceryv1.NodePods) { n.setPods(ctx, list) },
-			Apply: n.apply, Applied: n.cache.setUpdate, Reissue: n.reissue, Connected: n.reconnected, Reconnect: n.reconnect,
+			Apply: n.apply, Applied: n.cache.setUpdate, Reissue: n.reissue,
+			Connected: n.reconnected, Reconnect: n.reconnect,
 			Served: n.served, Consumers: n.evidence, NotEnforcing: n.notices, Names: n.names,
 		})
 	})
@@ -172,7 +173,8 @@ func (n *node) podOf(ctx context.Context, peer sds.Peer) (*pod, error) {
 		case <-time.After(time.Until(deadline)):
 		}
 		if listErr == nil {
-			return nil, &sds.Refused{Reason: reasonUnknownPod, Err: fmt.Errorf("the server lists no pod with UID %s", peer.PodUID)}
+			return nil, &sds.Refused{Reason: reasonUnknownPod,
+				Err: fmt.Errorf("the server lists no pod with UID %s", peer.PodUID)}
 		}
 		select {
 		case n.reconnect <- struct{}{}: // another server may have the list
@@ -216,7 +218,9 @@ func (n *node) ready() error {
 }
 
 func (n *node) pages() map[string]func() string {
-	pages := map[string]func() string{"/checkpoints": func() string { return strings.Join(n.client.Checkpoints(), "\n") }}
+	pages := map[string]func() string{"/checkpoints": func() string {
+		return strings.Join(n.client.Checkpoints(), "\n")
+	}}
 	if addr, err := netip.ParseAddrPort(n.settings.Metrics); err == nil && addr.Addr().IsLoopback() {
 		pages["/policies"] = n.policies.String // elsewhere, any pod could read the policies of the others
 	}

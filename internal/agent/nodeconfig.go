@@ -76,9 +76,11 @@ func (s *Settings) parseNode() (err error) {
 	}
 	s.podUID = attest.New(s.Node.CgroupRoot).PodUID
 	shared := filepath.Dir(s.Socket)
-	for _, path := range append([]string{s.Node.StateDir, s.Consumers, s.Bundle, s.Cache.File, s.Cache.KeyFile, s.TokenFile}, s.Files...) {
+	private := []string{s.Node.StateDir, s.Consumers, s.Bundle, s.Cache.File, s.Cache.KeyFile, s.TokenFile}
+	for _, path := range append(private, s.Files...) {
 		if rel, err := filepath.Rel(shared, path); err == nil && filepath.IsLocal(rel) {
-			return fmt.Errorf("%s is in the socket's directory %s, which pods mount; give the socket its own", path, shared)
+			return fmt.Errorf("%s is in the socket's directory %s, which pods mount; give the socket its own", path,
+				shared)
 		}
 	}
 	return nil

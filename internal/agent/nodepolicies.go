@@ -61,7 +61,9 @@ func newNodePolicies(n *node, reg prometheus.Registerer) (_ *nodePolicies, err e
 func (p *nodePolicies) all() []*podRules {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.SortedFunc(maps.Values(p.pods), func(a, b *podRules) int { return strings.Compare(a.pod.uid, b.pod.uid) })
+	return slices.SortedFunc(maps.Values(p.pods), func(a, b *podRules) int {
+		return strings.Compare(a.pod.uid, b.pod.uid)
+	})
 }
 
 // of returns the policies of a caller's pod.
@@ -72,7 +74,8 @@ func (p *nodePolicies) of(peer sds.Peer) (*Rules, error) {
 	}
 	if g := policy.GatewayOf(pod.spec.Load().Labels); g != nil && g.Waypoint {
 		// Its policies depend on the Services that it serves, which the pod does not name.
-		return nil, fmt.Errorf("pod %s is a waypoint, whose policies need a sidecar agent with gateway.services", pod.name)
+		return nil, fmt.Errorf("pod %s is a waypoint, whose policies need a sidecar agent with gateway.services",
+			pod.name)
 	}
 	r := p.subscribe(pod)
 	<-r.waiting.Done()

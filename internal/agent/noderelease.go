@@ -32,7 +32,8 @@ func (n *node) releaseTerminated(ctx context.Context) {
 		running, err := attestor.RunningPods(os.DirFS("/proc"))
 		if err != nil {
 			warn.Do(func() {
-				n.config.Logger.Warn("cannot list processes; rotations wait until the SVIDs of deleted pods expire", "reason", err.Error())
+				n.config.Logger.Warn("cannot list processes; rotations wait until the SVIDs of deleted pods expire",
+					"reason", err.Error())
 			})
 			continue
 		}

@@ -26,7 +26,9 @@ type Rules struct {
 // NewRules returns the Rules of a workload. Policies cached in file take effect immediately.
 func NewRules(file string, w policy.Workload, logger *slog.Logger) *Rules {
 	r := &Rules{enforced: rbac.NewWorkload(logger)}
-	r.Table = client.OpenPolicies(client.PolicyConfig{File: file, Workload: w, Enforce: r.enforced.Enforce, State: r.state, Logger: logger})
+	r.Table = client.OpenPolicies(client.PolicyConfig{
+		File: file, Workload: w, Enforce: r.enforced.Enforce, State: r.state, Logger: logger,
+	})
 	return r
 }
 
@@ -35,7 +37,9 @@ func (r *Rules) state() (client.PolicyState, <-chan struct{}) {
 	is, changed := r.enforced.State()
 	s := client.PolicyState{Taken: is.Taken, Consumers: is.Consumers}
 	for _, x := range is.Rejections {
-		s.Rejections = append(s.Rejections, &chanceryv1.PolicyRejection{Resource: x.Resource, Consumer: x.Consumer, Why: x.Why})
+		s.Rejections = append(s.Rejections, &chanceryv1.PolicyRejection{
+			Resource: x.Resource, Consumer: x.Consumer, Why: x.Why,
+		})
 	}
 	return s, changed
 }
@@ -59,7 +63,8 @@ func RuleServices(c RulesConfig) ([]sds.Service, error) {
 		return r.enforced, nil
 	}
 	filters, err := rbac.New(rbac.Config{
-		Attest: func(_ context.Context, p sds.Peer) (*rbac.Workload, error) { return of(p) }, Logger: c.Logger, Metrics: c.Metrics,
+		Attest: func(_ context.Context, p sds.Peer) (*rbac.Workload, error) { return of(p) }, Logger: c.Logger,
+		Metrics: c.Metrics,
 	})
 	if err != nil {
 		return nil, err
@@ -89,7 +94,8 @@ func (r *Rules) Ready() error {
 func (r *Rules) String() string {
 	var b strings.Builder
 	s := r.Table.Status()
-	fmt.Fprintf(&b, "workload %s, account %s, %d labels\n", s.Workload, s.Workload.ServiceAccount, len(s.Workload.Labels))
+	fmt.Fprintf(&b, "workload %s, account %s, %d labels\n", s.Workload, s.Workload.ServiceAccount,
+		len(s.Workload.Labels))
 	switch {
 	case s.Set == nil:
 		b.WriteString("no policies received: all traffic is denied\n")
@@ -119,13 +125,14 @@ func (r *Rules) String() string {
 // RuleCollectors returns collectors for the policy state of the workloads that all returns.
 func RuleCollectors(all func() []*Rules) []prometheus.Collector {
 	gauge := func(name, help string, read func(client.PolicyStatus) int) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "chancery_agent_policy_" + name, Help: help}, func() float64 {
-			n := 0
-			for _, r := range all() {
-				n += read(r.Table.Status())
-			}
-			return float64(n)
-		})
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "chancery_agent_policy_" + name, Help: help},
+			func() float64 {
+				n := 0
+				for _, r := range all() {
+					n += read(r.Table.Status())
+				}
+				return float64(n)
+			})
 	}
 	is := func(b bool) int {
 		if b {

@@ -58,7 +58,9 @@ func (s *Settings) parseWorkload() (err error) {
 			if x.Namespace == "" {
 				x.Namespace = w.Namespace
 			}
-			made.Services = append(made.Services, policy.TargetRef{Group: x.Group, Kind: x.Kind, Namespace: x.Namespace, Name: x.Name})
+			made.Services = append(made.Services, policy.TargetRef{
+				Group: x.Group, Kind: x.Kind, Namespace: x.Namespace, Name: x.Name,
+			})
 		}
 		if w.Gateway, err = GatewayOf(made); err != nil {
 			return fmt.Errorf("gateway: %w", err)

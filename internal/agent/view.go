@@ -19,7 +19,9 @@ func SourceOf(k *Keeper, naming map[string][]trust.ID) sds.Source {
 }
 
 func newViews(k *Keeper, naming map[string][]trust.ID) *views {
-	return &views{keeper: k, naming: naming, view: &sds.View{Naming: naming, Asks: k.naming != nil}, logged: map[string]string{}}
+	return &views{
+		keeper: k, naming: naming, view: &sds.View{Naming: naming, Asks: k.naming != nil}, logged: map[string]string{},
+	}
 }
 
 // views builds one view per change.

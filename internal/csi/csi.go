@@ -1,5 +1,5 @@
-// Package csi is a CSI driver for inline volumes that contain the agent's socket. Pods under the restricted Pod Security
-// Standard may use such volumes, but not hostPath.
+// Package csi is a CSI driver for inline volumes that contain the agent's socket. Pods under the restricted Pod
+// Security Standard may use such volumes, but not hostPath.
 //
 // It mounts the socket's directory rather than the socket, so pods see the new socket of a restarted agent. The mount
 // is read-only, so no pod can replace the socket.
@@ -74,7 +74,9 @@ func Serve(ctx context.Context, c Config) error {
 
 // GetInfo names no endpoint, which makes the kubelet send CSI calls to the registration socket.
 func (d *driver) GetInfo(context.Context, *registration.InfoRequest) (*registration.PluginInfo, error) {
-	return &registration.PluginInfo{Type: registration.CSIPlugin, Name: DriverName, SupportedVersions: []string{"1.0.0"}}, nil
+	return &registration.PluginInfo{
+		Type: registration.CSIPlugin, Name: DriverName, SupportedVersions: []string{"1.0.0"},
+	}, nil
 }
 
 func (d *driver) NotifyRegistrationStatus(

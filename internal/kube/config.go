@@ -52,7 +52,9 @@ func Client(path string) (*rest.Config, *http.Client, error) {
 }
 
 // Group returns a REST client for one API group and version, whose types the scheme must know.
-func Group(cfg *rest.Config, client *http.Client, scheme *runtime.Scheme, gv schema.GroupVersion) (*rest.RESTClient, error) {
+func Group(
+	cfg *rest.Config, client *http.Client, scheme *runtime.Scheme, gv schema.GroupVersion,
+) (*rest.RESTClient, error) {
 	c := rest.CopyConfig(cfg)
 	c.QPS, c.GroupVersion, c.APIPath = -1, &gv, "/apis"
 	c.WarningHandler = rest.NoWarnings{} // they would bypass the logger and go to standard error
@@ -102,7 +104,8 @@ func OwnIssuer() (string, error) {
 		return "", err
 	}
 	var claims jwt.Claims
-	token, err := jwt.ParseSigned(cfg.BearerToken, []jose.SignatureAlgorithm{jose.RS256, jose.ES256, jose.ES384, jose.ES512})
+	token, err := jwt.ParseSigned(cfg.BearerToken,
+		[]jose.SignatureAlgorithm{jose.RS256, jose.ES256, jose.ES384, jose.ES512})
 	if err != nil || token.UnsafeClaimsWithoutVerification(&claims) != nil {
 		return "", fmt.Errorf("%s is not a JWT", cfg.BearerTokenFile)
 	}

@@ -92,7 +92,9 @@ func (w *Watch) Run(ctx context.Context) {
 		cache.ReflectorOptions{
 			Name: w.Resource, Logger: &quiet,
 			// The cap bounds how long changes are missed after the API server is back.
-			Backoff: &wait.Backoff{Duration: 500 * time.Millisecond, Factor: 2, Jitter: 0.5, Steps: 6, Cap: 10 * time.Second},
+			Backoff: &wait.Backoff{
+				Duration: 500 * time.Millisecond, Factor: 2, Jitter: 0.5, Steps: 6, Cap: 10 * time.Second,
+			},
 		})
 	go reflector.RunWithContext(logr.NewContext(ctx, quiet)) // not awaited: it may sleep out a backoff first
 	<-ctx.Done()

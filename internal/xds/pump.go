@@ -59,7 +59,9 @@ func (p *Pump[V]) end() {
 
 // Follow runs a stream until it closes. It calls handle for each request, and calls push after each request and each
 // change to bring the client up to date. The two never run concurrently.
-func Follow[Req, V any](in interface{ Recv() (Req, error) }, p *Pump[V], handle func(Req) error, push func(V) error) error {
+func Follow[Req, V any](
+	in interface{ Recv() (Req, error) }, p *Pump[V], handle func(Req) error, push func(V) error,
+) error {
 	defer p.end()
 	p.mu.Lock()
 	p.push, p.waiter.Wake = push, p.Wake

@@ -69,7 +69,9 @@ func (s *Subscription[E, R]) DeltaResponse(d Diff, record func(*Resource) R) *di
 		Nonce:             s.launch(d.Changed, record),
 	}
 	for _, r := range d.Changed {
-		resp.Resources = append(resp.Resources, &discoveryv3.Resource{Name: r.Name, Version: r.Version, Resource: r.Packed})
+		resp.Resources = append(resp.Resources, &discoveryv3.Resource{
+			Name: r.Name, Version: r.Version, Resource: r.Packed,
+		})
 	}
 	return resp
 }

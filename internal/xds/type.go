@@ -52,7 +52,8 @@ func (t *Type) checkCount(names []string) error {
 func (t *Type) checkLengths(names []string) error {
 	for _, name := range names {
 		if len(name) > t.MaxNameLen {
-			return status.Errorf(codes.InvalidArgument, "resource name %.80q... is %d bytes long; at most %d are allowed",
+			return status.Errorf(codes.InvalidArgument,
+				"resource name %.80q... is %d bytes long; at most %d are allowed",
 				name, len(name), t.MaxNameLen)
 		}
 	}

@@ -36,7 +36,10 @@ func Open(c Config) (*Table, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	t := &Table{file: c.File, logger: c.Logger, boot: bootID(), opened: time.Now(), live: map[Process]*consumer{}, changed: make(chan struct{})}
+	t := &Table{
+		file: c.File, logger: c.Logger, boot: bootID(), opened: time.Now(), live: map[Process]*consumer{},
+		changed: make(chan struct{}),
+	}
 	var err error
 	if t.lock, err = hold(c.File + ".lock"); err != nil {
 		return nil, err

@@ -156,7 +156,8 @@ func (r *row) check() error {
 		return fmt.Errorf("invalid number of SVIDs (%d)", len(r.SVIDs))
 	case len(r.Contexts) > maxContexts+1:
 		return fmt.Errorf("too many validation contexts (%d)", len(r.Contexts))
-	case len(r.API) > maxNode || len(r.Node) > maxNode || len(r.Boot) > maxNode || len(r.Pod) > maxPod || len(r.PodUID) > maxNode || len(r.InMemory) > maxNode:
+	case len(r.API) > maxNode || len(r.Node) > maxNode || len(r.Boot) > maxNode || len(r.Pod) > maxPod ||
+		len(r.PodUID) > maxNode || len(r.InMemory) > maxNode:
 		return errors.New("a text field is too long")
 	case len(r.Rejected) > maxRejected+1:
 		return fmt.Errorf("too many rejections (%d)", len(r.Rejected))

@@ -137,5 +137,6 @@ func (c *consumer) why(until time.Time) string {
 
 // String formats the state for logs.
 func (s *State) String() string {
-	return fmt.Sprintf("agent %s, %d consumers, generation %d", hex.EncodeToString(s.Agent[:]), s.Consumers, s.Generation)
+	return fmt.Sprintf("agent %s, %d consumers, generation %d", hex.EncodeToString(s.Agent[:]), s.Consumers,
+		s.Generation)
 }

@@ -132,7 +132,9 @@ func (t *Table) Join(p Process, api string) *Stream {
 	defer t.mu.Unlock()
 	c := t.live[p]
 	if c == nil {
-		c = &consumer{row: row{UID: p.UID, PID: p.PID, Start: p.Start, Boot: t.boot, Count: 1}, streams: map[*Stream]struct{}{}}
+		c = &consumer{
+			row: row{UID: p.UID, PID: p.PID, Start: p.Start, Boot: t.boot, Count: 1}, streams: map[*Stream]struct{}{},
+		}
 		t.live[p] = c
 	}
 	if c.API == "" {
@@ -193,7 +195,9 @@ func (t *Table) enter(c *consumer, svids []SVID) (*batch, error) {
 			wait = wait || !c.SVIDs[i].saved
 			continue
 		}
-		h := handed{Name: v.Name, Version: v.Version, Issuer: hexBytes(v.Issuer), Serial: v.Serial, NotAfter: v.NotAfter.UTC()}
+		h := handed{
+			Name: v.Name, Version: v.Version, Issuer: hexBytes(v.Issuer), Serial: v.Serial, NotAfter: v.NotAfter.UTC(),
+		}
 		h.life = t.now().up + time.Until(v.NotAfter)
 		if err := h.check(); err != nil {
 			return nil, fmt.Errorf("consumer table: %w", err)
@@ -465,7 +469,9 @@ func (t *Table) prune(now moment) {
 			n := len(c.Contexts) + len(c.Rejected)
 			old := func(stray time.Time) bool { return !stray.IsZero() && now.wall.Sub(stray) > strayFor }
 			c.Contexts = slices.DeleteFunc(c.Contexts, func(x trusts) bool { return old(x.stray) })
-			c.Rejected = slices.DeleteFunc(c.Rejected, func(r rejection) bool { return old(r.stray) && !c.knows(r.Name) })
+			c.Rejected = slices.DeleteFunc(c.Rejected, func(r rejection) bool {
+				return old(r.stray) && !c.knows(r.Name)
+			})
 			changed = changed || len(c.Contexts)+len(c.Rejected) != n
 		} else if len(c.SVIDs) == 0 {
 			delete(t.live, p)

@@ -25,7 +25,9 @@ func allow(v verdict, isHTTP bool) *authv3.CheckResponse {
 		}
 		// Envoy removes headers after setting them, so a header that is set is overwritten instead of removed.
 		set[h.Name] = &corev3.HeaderValue{Key: h.Name, Value: h.Value}
-		ok.Headers = append(ok.Headers, &corev3.HeaderValueOption{Header: set[h.Name], AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD})
+		ok.Headers = append(ok.Headers, &corev3.HeaderValueOption{
+			Header: set[h.Name], AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD,
+		})
 	}
 	for _, name := range v.tokens.RemoveHeaders {
 		if set[name] == nil {
@@ -53,7 +55,9 @@ func (s *Server) deny(v verdict, isHTTP bool) *authv3.CheckResponse {
 		Headers: []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "content-type", Value: "text/plain"}}},
 	}
 	if v.status == http.StatusUnauthorized {
-		denied.Headers = append(denied.Headers, &corev3.HeaderValueOption{Header: &corev3.HeaderValue{Key: "www-authenticate", Value: `Bearer error="invalid_token"`}})
+		denied.Headers = append(denied.Headers, &corev3.HeaderValueOption{
+			Header: &corev3.HeaderValue{Key: "www-authenticate", Value: `Bearer error="invalid_token"`},
+		})
 	}
 	answer.HttpResponse = &authv3.CheckResponse_DeniedResponse{DeniedResponse: denied}
 	return answer

@@ -36,7 +36,8 @@ const (
 )
 
 var blindFields = map[policy.Field]blind{
-	policy.FieldRemoteIP: blindRemote, policy.FieldSNI: blindSNI, policy.FieldMetadata: blindMetadata, policy.FieldHeader: blindHeaders,
+	policy.FieldRemoteIP: blindRemote, policy.FieldSNI: blindSNI, policy.FieldMetadata: blindMetadata,
+	policy.FieldHeader: blindHeaders,
 }
 
 func httpOf(req *authv3.CheckRequest) *authv3.AttributeContext_HttpRequest {

@@ -67,7 +67,9 @@ type ready struct {
 }
 
 func newReady(d *policy.Effective, now time.Time) (*ready, error) {
-	r := &ready{of: d, set: d.Set(), tokens: jwt.New(d.Set().Requests), used: now, deciders: map[blind]*policy.Effective{}}
+	r := &ready{
+		of: d, set: d.Set(), tokens: jwt.New(d.Set().Requests), used: now, deciders: map[blind]*policy.Effective{},
+	}
 	for _, a := range r.set.Authorizations {
 		for _, rule := range a.Rules {
 			for _, c := range slices.Concat(rule.From, rule.To, []policy.Clause{rule.When}) {
@@ -161,7 +163,10 @@ func without(a *policy.Authorization, b blind) *policy.Authorization {
 		if a.Action == policy.Allow {
 			continue
 		}
-		c.Rules = append(c.Rules, policy.Rule{From: visible(rule.From, hidden), To: visible(rule.To, hidden), When: visible([]policy.Clause{rule.When}, hidden)[0]})
+		c.Rules = append(c.Rules, policy.Rule{
+			From: visible(rule.From, hidden), To: visible(rule.To, hidden),
+			When: visible([]policy.Clause{rule.When}, hidden)[0],
+		})
 	}
 	return &c
 }

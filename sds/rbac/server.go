@@ -49,8 +49,10 @@ func New(cfg Config) (*Server, error) {
 		return f.NewCounter(prometheus.CounterOpts{Name: "chancery_agent_policy_" + name, Help: help})
 	}
 	return &Server{
-		cfg:     cfg,
-		streams: f.NewGauge(prometheus.GaugeOpts{Name: "chancery_agent_policy_streams", Help: "Open ECDS streams on the agent's socket."}),
+		cfg: cfg,
+		streams: f.NewGauge(prometheus.GaugeOpts{
+			Name: "chancery_agent_policy_streams", Help: "Open ECDS streams on the agent's socket.",
+		}),
 		pushes:  counter("pushes_total", "Responses sent on ECDS streams."),
 		acks:    counter("acks_total", "ECDS responses that a proxy acknowledged (ACK)."),
 		unknown: counter("unknown_names_total", "Requested ECDS resources that do not name a Chancery filter."),

@@ -131,7 +131,8 @@ func (sub *subscription) OnAnswer(items []item, nack *rpcstatus.Status) {
 	if nack == nil {
 		sub.server.acks.Inc()
 	} else {
-		message = cmp.Or(text.Clip(nack.GetMessage(), maxNACKBytes), fmt.Sprintf("rejected with code %d", nack.GetCode()))
+		message = cmp.Or(text.Clip(nack.GetMessage(), maxNACKBytes),
+			fmt.Sprintf("rejected with code %d", nack.GetCode()))
 		sub.reportNACK(items, message)
 	}
 	for _, it := range items {

@@ -312,7 +312,8 @@ func (g *transition) plan(c chain) plan {
 
 // newPlan plans a chain's transition, given all filters of its port before and after.
 func newPlan(c chain, from, to map[string]*resource) plan {
-	custom, ask, jwt, deny, allow := envoy.HTTPCustom, envoy.HTTPExtAuthz, envoy.HTTPJWT, envoy.HTTPDeny, envoy.HTTPAllow
+	custom, ask, jwt, deny, allow := envoy.HTTPCustom, envoy.HTTPExtAuthz, envoy.HTTPJWT, envoy.HTTPDeny,
+		envoy.HTTPAllow
 	if c.tcp {
 		custom, ask, jwt, deny, allow = envoy.TCPCustom, envoy.TCPExtAuthz, "", envoy.TCPDeny, envoy.TCPAllow
 	}
@@ -357,7 +358,8 @@ func newPlan(c chain, from, to map[string]*resource) plan {
 
 // readsTokens reports whether a set's rules use JWT claims.
 func readsTokens(all map[string]*resource) bool {
-	return envoy.ReadsTokens(all[envoy.HTTPDeny].Packed.GetValue()) || envoy.ReadsTokens(all[envoy.HTTPAllow].Packed.GetValue())
+	return envoy.ReadsTokens(all[envoy.HTTPDeny].Packed.GetValue()) ||
+		envoy.ReadsTokens(all[envoy.HTTPAllow].Packed.GetValue())
 }
 
 // appears returns the step for a filter: first if it was a no-op, last if it becomes one, otherwise middle.
@@ -375,10 +377,13 @@ func appears(from, to *resource, port uint16) step {
 }
 
 // between merges two versions of a filter with f. If that fails, the result denies everything.
-func between(filter string, port uint16, from, to *resource, f func(before, after *anypb.Any) (*anypb.Any, error)) *resource {
+func between(
+	filter string, port uint16, from, to *resource, f func(before, after *anypb.Any) (*anypb.Any, error),
+) *resource {
 	r, err := func() (*resource, error) {
 		before, after := new(corev3.TypedExtensionConfig), new(corev3.TypedExtensionConfig)
-		if err := errors.Join(proto.Unmarshal(from.Packed.GetValue(), before), proto.Unmarshal(to.Packed.GetValue(), after)); err != nil {
+		if err := errors.Join(proto.Unmarshal(from.Packed.GetValue(), before),
+			proto.Unmarshal(to.Packed.GetValue(), after)); err != nil {
 			return nil, err
 		}
 		config, err := f(before.GetTypedConfig(), after.GetTypedConfig())

@@ -51,7 +51,10 @@ func NewWorkload(logger *slog.Logger) *Workload {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
 	}
-	w := &Workload{logger: logger, changed: make(chan struct{}), processes: map[consumers.Process]*process{}, stateChanged: make(chan struct{})}
+	w := &Workload{
+		logger: logger, changed: make(chan struct{}), processes: map[consumers.Process]*process{},
+		stateChanged: make(chan struct{}),
+	}
 	w.waiting = time.AfterFunc(firstPoliciesTimeout, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()

@@ -22,10 +22,12 @@ func guard(ctx context.Context, method string) error {
 		return nil
 	}
 	if v := metadata.ValueFromIncomingContext(ctx, SecurityHeader); len(v) != 1 || v[0] != "true" {
-		return status.Errorf(codes.InvalidArgument, "metadata %q is missing; the SPIFFE Workload API requires it to be \"true\"", SecurityHeader)
+		return status.Errorf(codes.InvalidArgument,
+			"metadata %q is missing; the SPIFFE Workload API requires it to be \"true\"", SecurityHeader)
 	}
 	if !strings.HasPrefix(path.Base(method), "FetchX509") {
-		return status.Errorf(codes.Unimplemented, "%s: this agent serves the X.509 profile only (FetchX509SVID, FetchX509Bundles)", path.Base(method))
+		return status.Errorf(codes.Unimplemented,
+			"%s: this agent serves the X.509 profile only (FetchX509SVID, FetchX509Bundles)", path.Base(method))
 	}
 	return nil
 }

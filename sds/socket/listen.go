@@ -34,7 +34,8 @@ func ListenWithLock(path, lockFile string) (net.Listener, error) {
 		return nil, fmt.Errorf("running a server or an agent: %w", sys.ErrNeedsLinux)
 	}
 	if len(path) > maxPath {
-		return nil, fmt.Errorf("listening on socket: path %q is %d bytes long; the kernel allows %d", path, len(path), maxPath)
+		return nil, fmt.Errorf("listening on socket: path %q is %d bytes long; the kernel allows %d", path, len(path),
+			maxPath)
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return nil, fmt.Errorf("listening on socket: %w", err)

@@ -197,7 +197,7 @@ func PeerOf(ctx context.Context) (p Peer, ok bool) {
 	return Peer{}, false
 }
 
-// Exited reports whether the process with this PID and Peer.Start is known to have exited. It is false in case of doubt.
+// Exited reports whether the process with this PID and Peer.Start is known to have exited. It is false if unsure.
 func Exited(pid int32, start uint64) bool {
 	if pid <= 0 || start>>63 != 0 {
 		return false

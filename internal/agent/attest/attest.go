@@ -53,7 +53,8 @@ func New(cgroupRoot string) *Attestor {
 // PodUID returns the UID of a peer's pod. The error is an *sds.Refused.
 func (a *Attestor) PodUID(p sds.Peer) (string, error) {
 	if p.PID <= 0 {
-		return "", &sds.Refused{Reason: ReasonNotVisible, Err: errors.New("the agent needs the host's PID namespace (hostPID)")}
+		return "", &sds.Refused{Reason: ReasonNotVisible,
+			Err: errors.New("the agent needs the host's PID namespace (hostPID)")}
 	}
 	cgroups, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", p.PID))
 	if err != nil {
@@ -88,7 +89,8 @@ func (a *Attestor) parse(cgroups string) (string, error) {
 		found = uid
 	}
 	if found == "" {
-		return "", fmt.Errorf("no pod in cgroups %.1000q; if the kubelet has a cgroupRoot, set node.cgroupRoot", cgroups)
+		return "", fmt.Errorf("no pod in cgroups %.1000q; if the kubelet has a cgroupRoot, set node.cgroupRoot",
+			cgroups)
 	}
 	return found, nil
 }

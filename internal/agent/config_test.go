@@ -155,7 +155,7 @@ func TestConfigErrors(t *testing.T) {
 		{"tokenFile", "bundle: here\nlabelsFile: here.policies\ntokenFile", "bundle with .policies, which is written, and labelsFile", "each needs its own"},
 		{"ns/foo/sa/web", "web\nlabels: {}", "labels: ", "/ns/NAMESPACE/sa/ACCOUNT"},
 		{"tokenFile", "allowUIDs: [-1]\ntokenFile", "allowUIDs[0] should be", "from 0"},
-		{"tokenFile", "allowUids: [1]\ntokenFile", `there is no field "allowUids"`, "allowUIDs"},
+		{"tokenFile", "allowUids: [1]\ntokenFile", `unknown field "allowUids"`, "allowUIDs"},
 	} {
 		_, file, err := load(t, strings.Replace(minimal, c.old, c.new, 1))
 		if err == nil || !strings.HasPrefix(err.Error(), "config "+file+": "+c.field) || !strings.Contains(err.Error(), c.right) {

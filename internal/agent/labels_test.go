@@ -115,7 +115,7 @@ func TestFollow(t *testing.T) {
 		if got, want := strings.Join(told, " "), "map[app:api] map[] map[app:api]"; got != want {
 			t.Errorf("told is %s, want %s", got, want)
 		}
-		if n := strings.Count(log.String(), "cannot be read"); n != 2 {
+		if n := strings.Count(log.String(), "cannot read the workload"); n != 2 {
 			t.Errorf("it is said %d times that it cannot be read: %s", n, &log)
 		}
 	})

@@ -11,8 +11,11 @@ export CHANCERY_TOOLS ?= $(if $(filter 0,$(shell id -u)),/var/cache,$(HOME)/.cac
 run: build ## start everything embedded; ARGS="--svid-ttl 20s" shows rotation
 	./bin/chancery dev $(ARGS)
 
+# For `chancery version`, where the Go settings turn VCS stamping off.
+STAMP := -X main.commit=$(shell git rev-parse HEAD 2>/dev/null)
+
 build:
-	$(GO) build -trimpath -o bin/chancery ./cmd/chancery
+	$(GO) build -trimpath -ldflags '$(STAMP)' -o bin/chancery ./cmd/chancery
 
 IMAGE ?= chancery:dev
 ARCHS ?= amd64 arm64
@@ -20,7 +23,7 @@ IMAGE_DIR ?= $(CURDIR)/bin
 
 image: ## one archive per architecture in bin/; with PUSH=1, also uploads them as IMAGE
 	for arch in $(ARCHS); do \
-		CGO_ENABLED=0 GOOS=linux GOARCH=$$arch $(GO) build -trimpath -ldflags '-s -w' -tags '$(TAGS)' \
+		CGO_ENABLED=0 GOOS=linux GOARCH=$$arch $(GO) build -trimpath -ldflags '-s -w $(STAMP)' -tags '$(TAGS)' \
 			-o "$(IMAGE_DIR)/chancery-$$arch/chancery" ./cmd/chancery || exit; \
 	done
 	$(GO) -C deploy/image run . -name '$(IMAGE)' -push=$(or $(PUSH),0) $(foreach a,$(ARCHS),"$a=$(IMAGE_DIR)/chancery-$a")

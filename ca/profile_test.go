@@ -12,7 +12,8 @@ import (
 func TestProfileRefusesWhatItCannotMean(t *testing.T) {
 	for _, tc := range []struct{ yaml, want string }{
 		{"defaultTTL: 1h\nmaxTLL: 2h", `unknown field "maxTLL"`},
-		{"defaultTTL: 1d", "not a duration"},
+		{"defaultTTL: 1day", "not a duration"},
+		{"maxTTL: 1y", "8760h"},
 		{"defaultTTL: 1s", "below 5s"},
 		{"maxTTL: 9000h", "above 2160h"},
 		{"defaultTTL: 3h\nmaxTTL: 2h", "above maxTTL"},

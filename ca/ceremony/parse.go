@@ -148,9 +148,12 @@ func (s *step) parseTimes() error {
 }
 
 func parseTime(text string) (time.Time, error) {
+	if t, err := time.Parse(time.DateOnly, text); err == nil {
+		return t, nil
+	}
 	t, err := time.Parse("2006-01-02T15:04:05Z", text)
 	if err != nil || t.Nanosecond() != 0 {
-		return t, fmt.Errorf("%q must be a UTC time in whole seconds, such as 2026-11-30T00:00:00Z", text)
+		return t, fmt.Errorf("%q must be a date or a UTC time in whole seconds, such as 2026-11-30T00:00:00Z", text)
 	}
 	return t, nil
 }

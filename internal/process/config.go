@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
@@ -95,12 +96,12 @@ func CheckDistinct(written, read []File) error {
 	return nil
 }
 
-// Duration parses a config field that holds a non-negative duration (see ParseDuration). An empty value is 0.
+// Duration parses a config field that holds a non-negative duration (see text.ParseDuration). An empty value is 0.
 func Duration(field, s string) (time.Duration, error) {
 	if s == "" {
 		return 0, nil
 	}
-	d, err := ParseDuration(s)
+	d, err := text.ParseDuration(s)
 	if err != nil {
 		return 0, fmt.Errorf("%s: %w", field, err)
 	}

@@ -1,4 +1,4 @@
-// Package text formats values for messages and logs.
+// Package text formats values for messages and logs, and parses the durations and times that people write.
 package text
 
 import (

@@ -94,13 +94,7 @@ func show(out io.Writer, format string, r *status.Report) error {
 		}
 		return r.Err("doctor")
 	}
-	if r.CA != nil {
-		status.Print(out, r.CA)
-	}
-	r.PrintFindings(out)
-	fmt.Fprintf(out, "checked: %s\n", strings.Join(r.Checked, ", "))
-	if len(r.Findings) == 0 {
-		fmt.Fprintln(out, "no problems found")
-	}
+	r.PrintSummary(out)
+	fmt.Fprintf(out, "\nchecked: %s\n", strings.Join(r.Checked, ", "))
 	return r.Err("doctor")
 }

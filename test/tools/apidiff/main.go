@@ -122,11 +122,17 @@ func (m module) changes(old, now *types.Package, only string) (problems error) {
 		match := changed.FindStringSubmatch(c.Message)
 		onlyMoved := match != nil && m.resolve(old.Path(), match[1]) == m.resolve(now.Path(), match[2])
 		name := subject.FindString(strings.TrimPrefix(strings.TrimLeft(c.Message, "(*"), old.Path()+"."))
-		if !c.Compatible && !onlyMoved && (only == "" || name == only) {
+		if !c.Compatible && !onlyMoved && !reworded(old, c) && (only == "" || name == only) {
 			problems = errors.Join(problems, fmt.Errorf("%s: %s", old.Path(), c.Message))
 		}
 	}
 	return problems
+}
+
+// reworded reports whether a change is to the value of a constant that holds text for people.
+func reworded(p *types.Package, c apidiff.Change) bool {
+	name, _, ok := strings.Cut(c.Message, ": value changed")
+	return ok && slices.Contains([]string{"swap.Steps", "status.ExitCodes"}, p.Name()+"."+name)
 }
 
 func isAlias(p *types.Package, name string) bool {
@@ -149,6 +155,7 @@ func (m module) named(path, name string) *types.Named {
 
 // resolve replaces each type name in s, which is relative to a package, with the full name of its current definition.
 func (m module) resolve(path, s string) string {
+	s = strings.ReplaceAll(s, " any]", "]") // a generic alias is printed without its constraint
 	return identifier.ReplaceAllStringFunc(s, func(full string) string {
 		dot := strings.LastIndexByte(full, '.')
 		prefix, in := "", cmp.Or(full[:max(dot, 0)], path)

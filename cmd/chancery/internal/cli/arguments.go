@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // CleanSerial normalizes a hex serial as tools print it: in either case, with colons or with leading zeros.
@@ -27,10 +27,10 @@ func CleanSerial(s string) (string, error) {
 
 // TimeOrAgo parses a flag that holds a time, a date, or a duration before now.
 func TimeOrAgo(flag, s string, now time.Time) (time.Time, error) {
-	if ago, err := process.ParseDuration(s); err == nil && ago >= 0 {
+	if ago, err := text.ParseDuration(s); err == nil && ago >= 0 {
 		return now.Add(-ago), nil
 	}
-	t, err := process.ParseTime(s)
+	t, err := text.ParseTime(s)
 	if err != nil {
 		return t, fmt.Errorf(
 			"invalid %s %q: expected a time like 2026-11-30T08:00:00Z, a date like 2026-11-30, or a duration like "+

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // AddFormat adds -o, for text or json, to a command without a PreRunE. The value is checked before the command runs.
@@ -27,7 +28,7 @@ func (v *durationValue) String() string { return time.Duration(*v).String() }
 func (v *durationValue) Type() string { return "duration" }
 
 func (v *durationValue) Set(s string) error {
-	d, err := process.ParseDuration(s)
+	d, err := text.ParseDuration(s)
 	if err == nil {
 		*v = durationValue(d)
 	}

@@ -1,4 +1,4 @@
-package process
+package text
 
 import (
 	"strings"
@@ -25,9 +25,6 @@ func TestParseDuration(t *testing.T) {
 		if got, err := ParseDuration(s); err == nil || !strings.Contains(err.Error(), "too long") {
 			t.Errorf("%q: %s, %v", s, got, err)
 		}
-	}
-	if got, err := Duration("ttl", "7d"); err != nil || got != 168*time.Hour {
-		t.Errorf("config field: %s, %v", got, err)
 	}
 }
 

@@ -57,6 +57,7 @@ func checkCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&strict, "strict", false, "fail on warnings as well")
 	cmd.Flags().BoolVar(&ztunnel, "ztunnel", false, "also warn about rules that ztunnel cannot express")
 	cmd.Flags().StringArrayVar(&ignore, "ignore", nil, "ID of a lint to skip (repeatable)")
+	completeFlag(cmd, "ignore", lintCompletions()...)
 	AddFormat(cmd, &format)
 	return cmd
 }

@@ -61,6 +61,7 @@ func diffCommand() *cobra.Command {
 			return err
 		},
 	}
+	cmd.ValidArgsFunction = completeSide
 	d.source.Add(cmd)
 	cmd.Flags().BoolVar(&d.ztunnel, "ztunnel", false, "compare ztunnel's decisions on connections")
 	cmd.Flags().BoolVar(&d.exitCode, "exit-code", false, "exit with 1 if any decision differs")

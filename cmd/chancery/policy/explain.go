@@ -81,6 +81,8 @@ func explainCommand() *cobra.Command {
 	fs.StringVar(&q.call.External, "external", "", "answer of the CUSTOM policy's provider: allow or deny")
 	fs.BoolVar(&q.tcp, "tcp", false, "evaluate a TCP connection through Envoy instead of an HTTP request")
 	fs.BoolVar(&q.ztunnel, "ztunnel", false, "evaluate a connection as ztunnel sees it")
+	completeFlag(cmd, "external", "allow", "deny")
+	completeFlag(cmd, "method", "GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS")
 	return cmd
 }
 

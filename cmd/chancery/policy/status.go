@@ -23,7 +23,7 @@ func StatusCommand() *cobra.Command {
 	var server admin.Flags
 	var format string
 	cmd := &cobra.Command{
-		Use: "status [NAMESPACE[/NAME]] -c FILE|--admin SOCKET", Short: "Show the status of each policy on a running server",
+		Use: "status [NAMESPACE[/NAME]] [-c FILE|--admin SOCKET]", Short: "Show the status of each policy on a running server",
 		Args: cli.MaybeOneArg,
 		Long: "Prints each policy object: whether it is accepted, how many workloads it applies to, how many " +
 			"agents' proxies\n" +

@@ -1,4 +1,4 @@
-# Who is there in the samples: the workloads that the policies are for, and those that call them. Pods, Deployments and the like are read as well.
+# The workloads that the samples protect, and their callers. Pods, Deployments and similar objects work too.
 apiVersion: chancery.dev/v1
 kind: Workload
 metadata: {name: httpbin, namespace: foo, labels: {app: httpbin, version: v1}}

@@ -1,4 +1,5 @@
-# An ALLOW policy with an empty rule matches everything: other ALLOW policies then change nothing, DENY policies still do.
+# An ALLOW policy with an empty rule matches everything. Other ALLOW policies then have no effect, but DENY policies
+# still apply.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

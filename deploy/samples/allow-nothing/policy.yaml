@@ -1,4 +1,4 @@
-# An ALLOW policy without rules matches nothing. As there is one, and no other, all is denied.
+# An ALLOW policy without rules matches nothing. Since it is the only ALLOW policy, everything is denied.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

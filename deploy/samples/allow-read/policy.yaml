@@ -1,4 +1,4 @@
-# GET and HEAD are allowed on products, to everybody.
+# Allows GET and HEAD on products for everyone.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

@@ -1,4 +1,4 @@
-# Two sources, the account curl of default and the namespace dev, may GET from httpbin v1 with a valid token of one issuer.
+# The service account default/curl and the namespace dev may GET from httpbin v1, with a valid token from one issuer.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

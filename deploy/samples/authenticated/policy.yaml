@@ -1,4 +1,4 @@
-# With principals ["*"] everybody who has an identity is meant, and nobody else.
+# principals: ["*"] matches every peer with an identity, and no other.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

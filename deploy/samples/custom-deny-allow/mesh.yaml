@@ -1,4 +1,4 @@
-# Istio's mesh config, as far as this sample needs it: who is asked by CUSTOM policies that name authorizer.
+# The part of Istio's mesh config that this sample needs: the CUSTOM provider named authorizer.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,5 +1,5 @@
-# CUSTOM is asked first, then DENY, then ALLOW. What a CUSTOM policy matches is allowed only if its provider says so, and the others do not say
-# otherwise.
+# The order is CUSTOM, DENY, ALLOW. A request that matches a CUSTOM policy is allowed only if its provider and the other
+# policies allow it.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

@@ -1,4 +1,4 @@
-# A DENY policy with an empty rule matches everything, whatever else is allowed.
+# A DENY policy with an empty rule denies everything, whatever other policies allow.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

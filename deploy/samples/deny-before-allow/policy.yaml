@@ -1,4 +1,4 @@
-# A request that an ALLOW policy matches is denied all the same if a DENY policy matches it, too.
+# A request that matches both an ALLOW and a DENY policy is denied.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

@@ -1,4 +1,5 @@
-# Who is not of the namespace foo is denied. Plain text has no namespace, so that is denied as well: an exclusion matches what is not there.
+# Denies peers outside the namespace foo. That includes plaintext, because an exclusion also matches an absent
+# attribute.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

@@ -1,4 +1,4 @@
-# A policy that is tried out: what it would do is logged and counted, and nothing is denied by it.
+# A dry-run policy: its decisions are logged and counted, but not enforced.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

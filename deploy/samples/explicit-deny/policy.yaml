@@ -1,4 +1,4 @@
-# An explicit denial of one path, but for those with a claim, on top of what is allowed.
+# Denies one path unless the token has a claim, on top of an ALLOW policy.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

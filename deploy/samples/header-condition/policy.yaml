@@ -1,4 +1,4 @@
-# A condition besides source and operation: the header version must be v1 or v2.
+# A condition in addition to source and operation: the version header must be v1 or v2.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

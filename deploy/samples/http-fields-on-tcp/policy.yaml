@@ -1,5 +1,5 @@
-# What speaks of requests, on a workload of plain TCP. An ALLOW rule with such a field never matches there. Of a DENY rule the field alone is left
-# out, so that it denies more: here every connection from dev, and from nobody else. `chancery policy check` warns of both.
+# HTTP fields on a plain TCP workload. An ALLOW rule with such a field never matches. A DENY rule drops the field and so
+# denies more: here, every connection from dev. `chancery policy check` warns about both.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

@@ -1,4 +1,4 @@
-# Access at an ingress gateway, by the address of whoever connects, and by that of the client behind proxies.
+# Access control at an ingress gateway, by the direct peer's address and by the client's address behind proxies.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

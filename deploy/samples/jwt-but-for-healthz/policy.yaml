@@ -1,5 +1,5 @@
-# A valid token is required, but for the path /healthz: an exclusion. The first policy does not ask for a token there, and does not allow it either; the
-# second does.
+# A valid token is required on every path except /healthz. The first policy excludes that path, which does not allow it;
+# the second one allows it.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

@@ -1,4 +1,4 @@
-# The path /admin is denied without a valid token; all else needs none.
+# Only the path /admin requires a valid token.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

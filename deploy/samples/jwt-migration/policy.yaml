@@ -1,5 +1,5 @@
-# From one issuer's tokens to another's: the rule for the new ones is added, in a place of its own, and the old one stays until nobody sends its
-# tokens any more. Both are taken meanwhile, and a token is required.
+# Migrate between token issuers: add a rule for the new one, with its own location, and keep the old rule until its
+# tokens are no longer sent. Meanwhile both are accepted, and a token is required.
 apiVersion: security.istio.io/v1
 kind: RequestAuthentication
 metadata:

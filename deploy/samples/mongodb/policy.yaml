@@ -1,4 +1,4 @@
-# A workload of plain TCP: one account may reach its port.
+# A plain TCP workload: one service account may reach its port.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

@@ -1,4 +1,4 @@
-# Without any policy all is allowed, with and without an identity. (The one below is for another workload.)
+# Without a policy, everything is allowed, with or without an identity. (The one below applies to another workload.)
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

@@ -1,5 +1,6 @@
-# From no mTLS to mTLS alone without refusing anybody: DISABLE, then PERMISSIVE until every client has mTLS, then STRICT; here one workload at each
-# stage. The mesh's own mode is not set, which is PERMISSIVE. Of two that are for one workload the older counts.
+# Adopt mTLS without an outage: DISABLE, then PERMISSIVE until every client uses mTLS, then STRICT. There is one
+# workload at each stage. The mesh-wide mode is unset, which means PERMISSIVE. If two policies select a workload, the
+# older applies.
 apiVersion: security.istio.io/v1
 kind: PeerAuthentication
 metadata:

@@ -1,4 +1,4 @@
-# All workloads of the namespace foo take mTLS alone; those of other namespaces take plain text too.
+# All workloads in the namespace foo require mTLS. Those in other namespaces also accept plaintext.
 apiVersion: security.istio.io/v1
 kind: PeerAuthentication
 metadata:

@@ -1,5 +1,5 @@
-# Port 80 of example-app takes plain text; its other ports, whose mode is not set, do as the namespace says. Ports are those of the workload:
-# the Service's port 8000 leads to port 80.
+# Port 80 of example-app accepts plaintext; its other ports inherit the namespace's mode. Policies use the workload's
+# ports: the Service's port 8000 forwards to port 80.
 apiVersion: security.istio.io/v1
 kind: PeerAuthentication
 metadata:

@@ -1,5 +1,5 @@
-# Of several PeerAuthentications the one of the workload counts before that of the namespace, and that before the mesh's. Of two in one scope the
-# older counts. A mode that is not set is that of the wider scope.
+# A workload's PeerAuthentication overrides the namespace's, which overrides the mesh's. Within one scope the oldest
+# applies. An unset mode is inherited from the wider scope.
 apiVersion: security.istio.io/v1
 kind: PeerAuthentication
 metadata:

@@ -1,4 +1,4 @@
-# The workload reviews takes mTLS alone; its neighbours take plain text too, as nothing says otherwise.
+# The workload reviews requires mTLS. Its neighbors also accept plaintext, which is the default.
 apiVersion: security.istio.io/v1
 kind: PeerAuthentication
 metadata:

@@ -1,5 +1,5 @@
-# Identities need mTLS: a rule that goes by an exclusion alone also matches who has no identity at all. ALLOW with notPrincipals lets plain text
-# in, unless the port takes mTLS alone: with STRICT it is what it says. `chancery policy check` warns of the first.
+# A rule with only an exclusion also matches peers without an identity. So ALLOW with notPrincipals admits plaintext
+# unless the port is STRICT. `chancery policy check` warns about this.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

@@ -1,5 +1,5 @@
-# Where a policy is says whom it is for: in the root namespace all namespaces, elsewhere its own; and a selector narrows that to workloads with the
-# labels.
+# A policy in the root namespace applies to all namespaces, and any other to its own. A selector narrows that to
+# workloads with the labels.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

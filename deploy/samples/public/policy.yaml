@@ -1,4 +1,4 @@
-# Without a source everybody is meant, with an identity or without.
+# A rule without a source matches every peer, with or without an identity.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

@@ -1,5 +1,5 @@
-# Tokens of two issuers are verified, as if both RequestAuthentications were one. A request without a token is taken; one with a token that is
-# not valid is refused.
+# Tokens from two issuers are verified, as if both RequestAuthentications were one. A request without a token is
+# accepted; one with an invalid token is rejected.
 apiVersion: security.istio.io/v1
 kind: RequestAuthentication
 metadata:

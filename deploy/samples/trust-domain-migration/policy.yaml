@@ -1,4 +1,5 @@
-# From one trust domain to another without a change of policies: the old one stays as an alias, and principals that name either mean both.
+# Migrate to another trust domain without changing policies: the old one stays as an alias, and a principal in either
+# matches both.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

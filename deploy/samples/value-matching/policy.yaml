@@ -1,4 +1,4 @@
-# The four ways in which most fields match: exact, prefix, suffix, and presence, here on a header and a host.
+# Exact, prefix, suffix and presence matches, which most fields support, on a header and a host.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

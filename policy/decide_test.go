@@ -163,11 +163,11 @@ func TestD27_Capabilities(t *testing.T) {
 		problem    string
 	}{
 		{"HTTP sees all", policy.HTTP, "", authz(policy.Deny, "p", to(method)), policy.Allowed, ""},
-		{"ALLOW of HTTP on TCP", policy.TCP, "", authz(policy.Allow, "p", policy.Rule{When: policy.Clause{header}}), policy.Denied, "spec.rules[0].when[0].values: a port of TCP cannot see header: the ALLOW rule never matches"},
-		{"ALLOW, other rule", policy.TCP, "", authz(policy.Allow, "p", to(method), from(on(policy.FieldNamespace, "shop"))), policy.Allowed, "spec.rules[0]: a port of TCP cannot see method"},
+		{"ALLOW of HTTP on TCP", policy.TCP, "", authz(policy.Allow, "p", policy.Rule{When: policy.Clause{header}}), policy.Denied, "spec.rules[0].when[0].values: a TCP port cannot see header: the ALLOW rule never matches"},
+		{"ALLOW, other rule", policy.TCP, "", authz(policy.Allow, "p", to(method), from(on(policy.FieldNamespace, "shop"))), policy.Allowed, "spec.rules[0]: a TCP port cannot see method"},
 		{"ALLOW, one entry of from", policy.TCP, "", authz(policy.Allow, "p", policy.Rule{From: []policy.Clause{{on(policy.FieldNamespace, "shop")}, {on(policy.FieldRequestPrincipal, "*")}}}), policy.Denied, "cannot see requestPrincipal"},
 		{"ALLOW, Not", policy.TCP, "", authz(policy.Allow, "p", to(policy.Match{Field: policy.FieldPath, Not: values("/admin")})), policy.Denied, "cannot see path"},
-		{"DENY of HTTP denies all of TCP", policy.TCP, "", authz(policy.Deny, "p", to(method)), policy.Denied, "the field is left out, so that the DENY policy matches more"},
+		{"DENY of HTTP denies all of TCP", policy.TCP, "", authz(policy.Deny, "p", to(method)), policy.Denied, "the field is ignored, so the DENY policy matches more"},
 		{"DENY, field beside", policy.TCP, "", authz(policy.Deny, "p", from(on(policy.FieldNamespace, "other"), on(policy.FieldRequestPrincipal, "*"))), policy.Allowed, "cannot see requestPrincipal"},
 		{"DENY, SNI on TCP", policy.TCP, "", authz(policy.Deny, "p", policy.Rule{When: policy.Clause{sni}}), policy.Allowed, ""},
 		{"DENY, SNI in ztunnel", policy.Ztunnel, "", authz(policy.Deny, "p", policy.Rule{When: policy.Clause{sni}}), policy.Denied, "ztunnel cannot see sni"},
@@ -175,15 +175,15 @@ func TestD27_Capabilities(t *testing.T) {
 		{"ALLOW, trust domain in ztunnel", policy.Ztunnel, "", authz(policy.Allow, "p", from(on(policy.FieldTrustDomain, "cluster.local"))), policy.Allowed, ""},
 		{"DENY, trust domain in ztunnel", policy.Ztunnel, "", authz(policy.Deny, "p", from(on(policy.FieldTrustDomain, "evil"))), policy.Allowed, ""},
 		{"DENY, end of a trust domain in ztunnel", policy.Ztunnel, "", authz(policy.Deny, "p", from(on(policy.FieldTrustDomain, "*.local"))), policy.Denied, ""},
-		{"AUDIT in ztunnel", policy.Ztunnel, "", authz(policy.Audit, "p", everything), policy.Allowed, "ztunnel has no AUDIT"},
-		{"CUSTOM in ztunnel", policy.Ztunnel, "", custom("p", "a", from(on(policy.FieldNamespace, "shop"))), policy.Denied, "what the policy matches is denied there"},
-		{"CUSTOM in ztunnel, no match", policy.Ztunnel, "", custom("p", "a", from(on(policy.FieldNamespace, "other"))), policy.Allowed, "what the policy matches is denied there"},
-		{"CUSTOM of HTTP on TCP", policy.TCP, "", custom("p", "a", to(method)), policy.NeedsExternal, "the field is left out"},
+		{"AUDIT in ztunnel", policy.Ztunnel, "", authz(policy.Audit, "p", everything), policy.Allowed, "ztunnel does not support AUDIT"},
+		{"CUSTOM in ztunnel", policy.Ztunnel, "", custom("p", "a", from(on(policy.FieldNamespace, "shop"))), policy.Denied, "that match the policy are denied there"},
+		{"CUSTOM in ztunnel, no match", policy.Ztunnel, "", custom("p", "a", from(on(policy.FieldNamespace, "other"))), policy.Allowed, "that match the policy are denied there"},
+		{"CUSTOM of HTTP on TCP", policy.TCP, "", custom("p", "a", to(method)), policy.NeedsExternal, "the field is ignored"},
 		{"compat: DENY without a visible field", policy.Ztunnel, "istio", authz(policy.Deny, "p", to(method)), policy.Allowed, "matches nothing there (compat istio)"},
 		{"compat: when beside", policy.Ztunnel, "istio", authz(policy.Deny, "p", policy.Rule{When: policy.Clause{on(policy.FieldNamespace, "shop"), sni}}), policy.Allowed, "compat istio"},
 		{"compat: field beside", policy.Ztunnel, "istio", authz(policy.Deny, "p", from(on(policy.FieldNamespace, "shop"), on(policy.FieldRequestPrincipal, "x"))), policy.Denied, "compat istio"},
 		{"compat: everything is everything", policy.Ztunnel, "istio", authz(policy.Deny, "p", everything), policy.Denied, ""},
-		{"compat is for ztunnel", policy.TCP, "istio", authz(policy.Deny, "p", to(method)), policy.Denied, "the field is left out"},
+		{"compat is for ztunnel", policy.TCP, "istio", authz(policy.Deny, "p", to(method)), policy.Denied, "the field is ignored"},
 	} {
 		s, q := set(c.policy), request(t)
 		s.Mesh.Compat, s.Mesh.Providers, q.Capability = c.compat, map[string]policy.Provider{"a": {Type: "agent"}}, c.capability

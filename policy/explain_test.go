@@ -62,24 +62,24 @@ func TestExplainWords(t *testing.T) {
 		change   func(*policy.Set, *policy.Query)
 		want     string
 	}{
-		{nil, nil, "allowed: no AuthorizationPolicy is for this workload"},
-		{[]*policy.Authorization{authz(policy.Deny, "d")}, nil, "allowed: no policy denies it, and no ALLOW policy is for this workload"},
-		{[]*policy.Authorization{authz(policy.Allow, "p")}, nil, "denied: 1 ALLOW policy is for this workload, and none matches"},
+		{nil, nil, "allowed: no AuthorizationPolicy applies to this workload"},
+		{[]*policy.Authorization{authz(policy.Deny, "d")}, nil, "allowed: no policy denies it, and no ALLOW policy applies to this workload"},
+		{[]*policy.Authorization{authz(policy.Allow, "p")}, nil, "denied: 1 ALLOW policy applies to this workload, and none matches"},
 		{[]*policy.Authorization{authz(policy.Allow, "p"), authz(policy.Allow, "q")}, nil, "denied: 2 ALLOW policies are for this workload, and none matches"},
 		{[]*policy.Authorization{authz(policy.Deny, "d", everything)}, nil, "denied: rule 0 of the DENY policy AuthorizationPolicy shop/d matches"},
-		{[]*policy.Authorization{broken("b")}, nil, "denied: AuthorizationPolicy shop/b is not valid, and never was: everything that it is for is denied. spec.rules[0]"},
+		{[]*policy.Authorization{broken("b")}, nil, "denied: AuthorizationPolicy shop/b is invalid, with no earlier valid version: all traffic to its target is denied. spec.rules[0]"},
 		{[]*policy.Authorization{custom("c", "ext", everything)}, nil, "provider ext decides: rule 0 of AuthorizationPolicy shop/c matches, and no other policy denies it"},
 		{[]*policy.Authorization{custom("c", "ext", everything)}, func(_ *policy.Set, q *policy.Query) { q.External = policy.ExternalDenies }, "denied: rule 0 of AuthorizationPolicy shop/c matches, and provider ext denies it"},
 		{[]*policy.Authorization{custom("c", "none", everything)}, nil, `denied: provider "none" is not there; extensionProviders of the mesh config should have it: what AuthorizationPolicy shop/c matches is denied`},
 		{nil, func(s *policy.Set, q *policy.Query) {
 			s.Peer.Mode, s.Peer.From, q.Peer = policy.Strict, &mtls, policy.Peer{}
-		}, "denied: the connection is plain text, and PeerAuthentication shop/mtls says that port 8080 takes mTLS only (STRICT)"},
-		{nil, func(s *policy.Set, _ *policy.Query) { s.Peer.Mode, s.Peer.From = policy.Disable, &mtls }, "denied: the connection is mTLS, and PeerAuthentication shop/mtls says that port 8080 takes plain text only (DISABLE)"},
+		}, "denied: the connection is plaintext, and PeerAuthentication shop/mtls requires mTLS on port 8080 (STRICT)"},
+		{nil, func(s *policy.Set, _ *policy.Query) { s.Peer.Mode, s.Peer.From = policy.Disable, &mtls }, "denied: the connection is mTLS, and PeerAuthentication shop/mtls requires plaintext on port 8080 (DISABLE)"},
 		{nil, func(_ *policy.Set, q *policy.Query) { q.Request.Path = "/%00" }, "denied: the path cannot be normalised: proxies answer 400"},
 		{nil, func(s *policy.Set, q *policy.Query) {
 			s.Requests = []*policy.RequestAuthentication{{Ref: policy.Ref{Kind: "RequestAuthentication", Namespace: "shop", Name: "jwt"}}}
 			q.Request.BadToken = "it expired"
-		}, "denied: the request has a token that RequestAuthentication shop/jwt does not take: it expired"},
+		}, "denied: RequestAuthentication shop/jwt rejects the request's token: it expired"},
 	} {
 		s, q := set(c.policies...), request(t)
 		s.Mesh.Providers = map[string]policy.Provider{"ext": {Type: "agent"}}

@@ -45,25 +45,25 @@ type outer struct {
 // TestDecoding: each error names the field by its path, and says what would be right in words, in one line.
 func TestDecoding(t *testing.T) {
 	for in, want := range map[string]string{
-		`{"nam": 1}`:                      `there is no field "nam"; known are name, list, one, labels, yes, rate, n, own, last`,
-		`{"Name": "x"}`:                   `there is no field "Name"; known are name,`,
-		`{"Hidden": "x"}`:                 `there is no field "Hidden"; known are name,`,
-		`{"list": [{}, {"prot": 1}]}`:     `there is no field "list[1].prot"; known are port, count`,
-		`{"name": 3}`:                     "name should be text; put it in quotes if it looks like a number, or like yes or no",
+		`{"nam": 1}`:                      `unknown field "nam"; known fields are name, list, one, labels, yes, rate, n, own, last`,
+		`{"Name": "x"}`:                   `unknown field "Name"; known fields are name,`,
+		`{"Hidden": "x"}`:                 `unknown field "Hidden"; known fields are name,`,
+		`{"list": [{}, {"prot": 1}]}`:     `unknown field "list[1].prot"; known fields are port, count`,
+		`{"name": 3}`:                     "name should be a string; quote it if it looks like a number or a boolean",
 		`{"list": {}}`:                    "list should be a list, such as [a, b]",
-		`{"list": [3]}`:                   "list[0] should be a group of fields, such as port, count",
+		`{"list": [3]}`:                   "list[0] should be a mapping with fields such as port, count",
 		`{"list": [{"port": 70000}]}`:     "list[0].port should be a whole number from 0 to 65535",
 		`{"list": [{"port": 1.5}]}`:       "list[0].port should be a whole number from 0 to 65535",
 		`{"one": {"count": -1}}`:          "one.count should be a whole number from 0",
-		`{"one": []}`:                     "one should be a group of fields, such as port, count",
-		`{"labels": []}`:                  "labels should be a group of fields",
-		`{"labels": {"a": 1}}`:            "labels.a should be text; put it in quotes if it looks like a number, or like yes or no",
+		`{"one": []}`:                     "one should be a mapping with fields such as port, count",
+		`{"labels": []}`:                  "labels should be a mapping",
+		`{"labels": {"a": 1}}`:            "labels.a should be a string; quote it if it looks like a number or a boolean",
 		`{"yes": "y"}`:                    "yes should be true or false",
 		`{"rate": "x"}`:                   "rate should be a number",
 		`{"n": 1.5}`:                      "n should be a whole number",
 		`{"own": 3}`:                      "own: it should be one word",
 		`{"one": {"port": 1, "port": 2}}`: "one.port occurs twice",
-		`[]`:                              "it should hold fields, such as name, list, one, labels, yes",
+		`[]`:                              "expected a mapping with fields such as name, list, one, labels, yes",
 	} {
 		err := DecodingError(json.Unmarshal([]byte(in), new(outer), json.RejectUnknownMembers(true)))
 		if err == nil || !strings.HasPrefix(err.Error(), want) || strings.HasSuffix(want, "yes") && err.Error() != want {
@@ -73,7 +73,7 @@ func TestDecoding(t *testing.T) {
 	if err := DecodingError(json.Unmarshal([]byte(`3`), new(text))); err == nil || err.Error() != "it should be one word" {
 		t.Errorf("got %v", err)
 	}
-	if err := DecodingError(json.Unmarshal([]byte(`3`), new([]string))); err == nil || err.Error() != "it should be a list, such as [a, b]" {
+	if err := DecodingError(json.Unmarshal([]byte(`3`), new([]string))); err == nil || err.Error() != "expected a list, such as [a, b]" {
 		t.Errorf("got %v", err)
 	}
 	if other := errors.New("x"); DecodingError(other) != other || DecodingError(nil) != nil {
@@ -88,9 +88,9 @@ func TestYAML(t *testing.T) {
 		said string
 	}{
 		"a: 1\nb: 2\na: 3": {3, `key "a" occurs twice`},
-		"a: b: c":          {0, "it is no YAML: mapping values are not allowed in this context"},
-		"a: 1\nb: [1":      {2, "it is no YAML: did not find expected ',' or ']'"},
-		"\x01":             {0, "it is no YAML: control characters are not allowed"},
+		"a: b: c":          {0, "invalid YAML: mapping values are not allowed in this context"},
+		"a: 1\nb: [1":      {2, "invalid YAML: did not find expected ',' or ']'"},
+		"\x01":             {0, "invalid YAML: control characters are not allowed"},
 	} {
 		_, err := yaml.YAMLToJSONStrict([]byte(in))
 		if err == nil {

@@ -40,9 +40,9 @@ func TestFiles(t *testing.T) {
 // TestFilesPassesOverNothingUnknown: what may have held policies is never left out as if it were taken away.
 func TestFilesPassesOverNothingUnknown(t *testing.T) {
 	for want, create := range map[string]func() error{
-		"team is a link that cannot be followed": func() error { return os.Symlink("unmounted", "team") },
-		"loop is a link that cannot be followed": func() error { return os.Symlink("loop", "loop") },
-		"deny.yaml should be a regular file":     func() error { return syscall.Mkfifo("deny.yaml", 0o600) },
+		"team is a broken symlink":           func() error { return os.Symlink("unmounted", "team") },
+		"loop is a broken symlink":           func() error { return os.Symlink("loop", "loop") },
+		"deny.yaml should be a regular file": func() error { return syscall.Mkfifo("deny.yaml", 0o600) },
 	} {
 		t.Chdir(t.TempDir())
 		if err := create(); err != nil {

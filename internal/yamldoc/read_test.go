@@ -79,9 +79,9 @@ func TestNothingIsPassedOver(t *testing.T) {
 func TestReadSaysWhere(t *testing.T) {
 	for text, want := range map[string]string{
 		"a: 1\n---\nkind: X\nkind: Y\n":    `line 4: key "kind" occurs twice`,
-		"a: 1\n---\n# c\n\nkind: [1\n":     "line 5: it is no YAML: did not find expected",
-		"a: 1\n---\n- b\n":                 "line 3: it should hold fields, such as apiVersion, kind, metadata",
-		"a: 1\n---\n%kind: X\n":            "line 3: it is no YAML",
+		"a: 1\n---\n# c\n\nkind: [1\n":     "line 5: invalid YAML: did not find expected",
+		"a: 1\n---\n- b\n":                 "line 3: expected a mapping with fields such as apiVersion, kind, metadata",
+		"a: 1\n---\n%kind: X\n":            "line 3: invalid YAML",
 		"kind: {a: b}\n":                   "line 1: kind should be text",
 		"kind: List\nitems: [{kind: 3}]\n": "line 1: items[0]: kind should be text",
 	} {
@@ -109,11 +109,11 @@ func TestDecode(t *testing.T) {
 		Yes  bool    `json:"bool"`
 	}
 	for text, want := range map[string]string{
-		"colour: x":               `there is no field "colour"; known are name, list, bool`,
-		"Name: x":                 `there is no field "Name"; known are`,
+		"colour: x":               `unknown field "colour"; known fields are name, list, bool`,
+		"Name: x":                 `unknown field "Name"; known fields are`,
 		"list: [{number: 70000}":  "", // not even YAML
 		"list: [{number: 70000}]": "list[0].number should be a whole number from 0 to 65535",
-		"list: [{m: 1}]":          `there is no field "list[0].m"; known are number`,
+		"list: [{m: 1}]":          `unknown field "list[0].m"; known fields are number`,
 		"list: x":                 "list should be a list",
 		"name: 3":                 "name should be text",
 		"bool: 3":                 "bool should be true or false",

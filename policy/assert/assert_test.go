@@ -53,25 +53,25 @@ func known() []*workloads.Workload {
 func TestReadRefuses(t *testing.T) {
 	const rest = "to: shop/cart:80, from: shop/web, want: allow"
 	for text, want := range map[string]string{
-		"assertions: []":                                                  "assertions: there are none",
-		"assertion: []":                                                   `there is no field "assertion"`,
+		"assertions: []":                                                  "assertions: the list is empty",
+		"assertion: []":                                                   `unknown field "assertion"`,
 		"assertions: [{from: a/b, want: allow}]":                          "assertions[0]: to is missing",
 		"assertions: [{to: \"shop/cart:80\", want: allow}]":               "assertions[0]: from is missing",
 		"assertions: [{name: x, to: \"a/b:1\", from: a/b, want: yes}]":    "assertions[0].want should be text",
 		"assertions: [{name: x, to: \"a/b:1\", from: a/b, want: permit}]": `assertions[0] (x): want is "permit"; it should be allow, deny or ask`,
 		"assertions: [{" + rest + ", methods: []}]":                       "assertions[0]: methods is an empty list",
 		"assertions: [{" + rest + ", paths: []}]":                         "assertions[0]: paths is an empty list",
-		"assertions: [{" + rest + ", paths: orders}]":                     `paths[0] is "orders"; the path of a request begins with /`,
-		"assertions: [{" + rest + ", methods: 3}]":                        "assertions[0].methods: it should be text or a list",
-		"assertions: [{" + rest + ", headers: {a: {b: c}}}]":              "assertions[0].headers.a: it should be text or a list",
-		"assertions: [{" + rest + ", method: GET}]":                       `there is no field "assertions[0].method"; known are name, to, from, protocol, methods`,
+		"assertions: [{" + rest + ", paths: orders}]":                     `paths[0] is "orders"; a request path must start with /`,
+		"assertions: [{" + rest + ", methods: 3}]":                        "assertions[0].methods: expected a string or a list",
+		"assertions: [{" + rest + ", headers: {a: {b: c}}}]":              "assertions[0].headers.a: expected a string or a list",
+		"assertions: [{" + rest + ", method: GET}]":                       `unknown field "assertions[0].method"; known fields are name, to, from, protocol, methods`,
 		"assertions: [{" + rest + ", protocol: udp}]":                     `protocol is "udp"; it should be http, tcp or ztunnel`,
 		"assertions: [{" + rest + ", external: maybe}]":                   `external is "maybe"`,
-		"assertions: [{" + rest + ", rule: 1}]":                           "rule is given without by",
+		"assertions: [{" + rest + ", rule: 1}]":                           "rule requires by",
 		"assertions: [{" + rest + ", by: a/b, rule: -1}]":                 "rule is -1",
-		"assertions: [{" + rest + ", claims: {a: b}, token: x}]":          "claims and token are both given",
-		"assertions: [{" + rest + ", protocol: tcp, methods: GET}]":       "methods is given, but on protocol tcp no request is seen",
-		"assertions: [{" + rest + ", protocol: ztunnel, host: x}]":        "host is given, but on protocol ztunnel no request is seen",
+		"assertions: [{" + rest + ", claims: {a: b}, token: x}]":          "claims and token are mutually exclusive",
+		"assertions: [{" + rest + ", protocol: tcp, methods: GET}]":       "methods is set, but protocol tcp has only connections",
+		"assertions: [{" + rest + ", protocol: ztunnel, host: x}]":        "host is set, but protocol ztunnel has only connections",
 	} {
 		if _, err := read(t, text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", text, err, want)
@@ -130,12 +130,12 @@ func TestCasesRefuse(t *testing.T) {
 	for text, want := range map[string]string{
 		"{to: \"shop/none:80\", from: a/b, want: deny}":                                                 "assertions[0]: to: workload shop/none is not known",
 		"{to: shop/cart, from: a/b, want: deny}":                                                        "should be NAMESPACE/NAME:PORT",
-		"{to: \"shop/cart:80\", from: nobody, want: deny}":                                              `from: "nobody" is no peer`,
-		"{to: \"shop/cart:80\", from: \"https://x\", want: deny}":                                       "is no peer",
-		"{to: \"shop/cart:80\", from: a/b, want: deny, methods: \"GET X\"}":                             `method: "GET X" is none that a request can have`,
-		"{to: \"shop/cart:80\", from: a/b, want: deny, headers: {\":path\": x}}":                        `header: ":path" is no name of a header`,
-		"{to: \"shop/cart:80\", from: a/b, want: deny, sourceIP: 10.0.0}":                               `sourceIP: "10.0.0" is no address`,
-		"{to: \"shop/cart:90\", from: a/b, want: deny, paths: /x}":                                      "it speaks of a request, but port 90 of shop/cart is tcp",
+		"{to: \"shop/cart:80\", from: nobody, want: deny}":                                              `from: invalid peer "nobody"`,
+		"{to: \"shop/cart:80\", from: \"https://x\", want: deny}":                                       "invalid peer",
+		"{to: \"shop/cart:80\", from: a/b, want: deny, methods: \"GET X\"}":                             `method: "GET X" is not a valid HTTP method`,
+		"{to: \"shop/cart:80\", from: a/b, want: deny, headers: {\":path\": x}}":                        `header: ":path" is not a valid header name`,
+		"{to: \"shop/cart:80\", from: a/b, want: deny, sourceIP: 10.0.0}":                               `sourceIP: "10.0.0" is not an IP address`,
+		"{to: \"shop/cart:90\", from: a/b, want: deny, paths: /x}":                                      "it describes an HTTP request, but port 90 of shop/cart is tcp",
 		"{name: many, to: \"shop/cart:80\", from: [" + strings.Repeat("a/b,", 60000) + "], want: deny}": "assertions[0] (many): it stands for 60000 requests; at most",
 	} {
 		test, err := read(t, "assertions: ["+text+"]")

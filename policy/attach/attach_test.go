@@ -273,14 +273,14 @@ func TestWarnings(t *testing.T) {
 		peer("shop", "w-old", policy.Strict, 9, nil, "app", "api"), peer("shop", "w-young", policy.Strict, 1, nil, "tier", "x"), object("shop", "none", nil, "app", "none"), http, object("shop", "twice", nil)})
 	a.Put("two", object("shop", "twice", nil, "app", "other"))
 	for name, want := range map[string]string{
-		"selects": "a PeerAuthentication of the root namespace istio-system may have no selector",
+		"selects": "a PeerAuthentication in the root namespace istio-system cannot have a selector",
 		"old":     "",
-		"young":   "spec.portLevelMtls: ignored: ports count only in a PeerAuthentication with a selector; does not count: PeerAuthentication shop/old is older",
+		"young":   "spec.portLevelMtls: ignored: ports apply only in a PeerAuthentication with a selector; ignored: PeerAuthentication shop/old is older",
 		"w-old":   "",
-		"w-young": "spec.selector: does not count for 1 of its 1 workloads: an older PeerAuthentication selects them, such as PeerAuthentication shop/w-old",
+		"w-young": "spec.selector: ignored for 1 of its 1 workloads: an older PeerAuthentication selects them, such as PeerAuthentication shop/w-old",
 		"none":    "attached to nothing",
-		"twice":   "metadata.name: several sources have an object of this name; that of one counts, not that of two",
-		"http":    "spec.rules[0].when[0].values: a port of TCP cannot see header: the field is left out, so that the DENY policy matches more; spec.rules[0].when[0].values: ztunnel cannot see header",
+		"twice":   "metadata.name: several sources have an object with this name; using the one from one, not the one from two",
+		"http":    "spec.rules[0].when[0].values: a TCP port cannot see header: the field is ignored, so the DENY policy matches more; spec.rules[0].when[0].values: ztunnel cannot see header",
 	} {
 		i := slices.IndexFunc(a.Statuses(nil), func(s policy.Status) bool { return s.Ref.Name == name })
 		s := a.Statuses(nil)[i]
@@ -429,7 +429,7 @@ func TestTwoOfAName(t *testing.T) {
 	if names(sets[0]) != "" || names(sets[1]) != "shop/p" {
 		t.Errorf("web has %q, api %q", names(sets[0]), names(sets[1]))
 	}
-	if w := statuses[0].Warnings; len(w) != 1 || w[0].Message != "two objects have this name; that of a.yaml:1 counts, not that of b.yaml:7" {
+	if w := statuses[0].Warnings; len(w) != 1 || w[0].Message != "duplicate object name; using the one from a.yaml:1, not the one from b.yaml:7" {
 		t.Errorf("warnings %v", w)
 	}
 }

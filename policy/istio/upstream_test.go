@@ -20,17 +20,17 @@ import (
 // stricter is all for which we refuse what Istio's own validation takes: most of it the schemas of its definitions refuse; and the rest would never match,
 // be rejected by Envoy, or mean more than we can say.
 var stricter = regexp.MustCompile(`^(metadata\.[^:]*: |` + strings.Join([]string{
-	`[^:]*: is not a field; `, // Istio drops it; an API server does, too, or refuses it
-	`[^:]*: is (null|text|a number|a list|an object|true|false); it should be `, // where Istio's reader is lenient
+	`[^:]*: is an unknown field; `, // Istio drops it; an API server does, too, or refuses it
+	`[^:]*: is (null|a string|a number|a list|an object|true|false); it should be `, // where Istio's reader is lenient
 	`[^:]*: has \d+ (bytes|entries|labels); at most `, `[^:]*: has \d+ bytes; a label has at most 63`,
 	`spec\.rules\[\d+\]\.(from|to): is empty; `, // Istio refuses it as well where it sees it
-	`[^:]*\.serviceAccounts: cannot be set with `,
+	`[^:]*\.serviceAccounts: cannot be combined with `,
 	`spec\.jwtRules\[\d+\]: only one of jwks and jwksUri `,
 	`spec\.jwtRules\[\d+\]\.(jwksUri|jwks_uri|issuer|presence|timeout|outputPayloadToHeader|spaceDelimitedClaims\[\d+\]|fromHeaders\[\d+\]\.name|jwks): `,
 	`spec\.rules\[\d+\]\.when\[\d+\]\.key: `,
-	`[^:]*\.(namespaces|notNamespaces|values|notValues)\[\d+\]: .* (has a \* that is not alone|has a /, |asks for an entry of a list)`,
-	`[^:]*: .* (is an IPv4 address in the form of IPv6|is no address or network)`, // zones
-	`[^:]*\.(paths|notPaths)\[\d+\]: .* (should begin with /|has \d+ operators)`,
+	`[^:]*\.(namespaces|notNamespaces|values|notValues)\[\d+\]: .* (has a \* that is not a single|contains a /, |matches a list entry)`,
+	`[^:]*: .* (is an IPv4-mapped IPv6 address|is not an IP address or CIDR range)`, // zones
+	`[^:]*\.(paths|notPaths)\[\d+\]: .* (should start with /|has \d+ operators)`,
 	`spec\.(targetRef|targetRefs\[\d+\])\.(kind|group|name): `,
 	`spec\.provider`,
 }, "|") + `)`)

@@ -46,10 +46,10 @@ func TestParse(t *testing.T) {
 // TestParseRefuses: what cannot be a line says why.
 func TestParseRefuses(t *testing.T) {
 	for line, want := range map[string]string{
-		"junk":                             "it has 1 fields; Envoy's default format has 13, Istio's 22, and any other should be JSON",
-		"{":                                "it is no JSON object",
-		`{"method":3}`:                     "method should be text",
-		`{"path":"/","response_code":200}`: "it has a path and no method",
+		"junk":                             "it has 1 fields; Envoy's default format has 13 and Istio's has 22; use JSON for any other format",
+		"{":                                "malformed JSON object",
+		`{"method":3}`:                     "method should be a string",
+		`{"path":"/","response_code":200}`: "it has a path but no method",
 		`{"method":"GET","path":"/","downstream_peer_uri_san":"nobody"}`: "downstream_peer_uri_san:",
 		`{"method":"GET","path":"/","headers":{"a":3}}`:                  "headers.a should be text",
 		`[t] "GET / HTTP/1.1`:                             `a " is missing`,
@@ -101,21 +101,21 @@ func TestJudge(t *testing.T) {
 		{authz("ALLOW", `{to: [{operation: {methods: [GET]}}]}`), plain, "allow", ""},
 		{authz("ALLOW", `{to: [{operation: {methods: [PUT]}}]}`), plain, "deny", ""},
 		{authz("ALLOW", `{from: [{source: {principals: ["td/ns/default/sa/curl"]}}]}`), full, "allow", ""},
-		{authz("ALLOW", `{from: [{source: {principals: ["td/ns/default/sa/curl"]}}]}`), plain, "", "who called (downstream_peer_uri_san)"},
+		{authz("ALLOW", `{from: [{source: {principals: ["td/ns/default/sa/curl"]}}]}`), plain, "", "the caller's identity (downstream_peer_uri_san)"},
 		{authz("ALLOW", `{from: [{source: {principals: ["td/ns/default/sa/curl"]}}], to: [{operation: {paths: ["/b"]}}]}`), plain, "deny", ""},
 		{authz("ALLOW", `{when: [{key: "request.headers[v]", values: ["1"]}]}`), full, "", "header v (headers)"},
 		{authz("ALLOW", `{when: [{key: "request.headers[v]", values: ["1"]}]}`), strings.TrimSuffix(full, "}") + `,"headers":{"v":"1"}}`, "allow", ""},
 		{authz("ALLOW", `{when: [{key: "request.headers[v]", values: ["1"]}]}`), strings.TrimSuffix(full, "}") + `,"headers":{"v":null}}`, "deny", ""},
 		{authz("ALLOW", `{from: [{source: {ipBlocks: ["10.0.0.0/8"]}}]}`), full, "allow", ""},
-		{authz("ALLOW", `{from: [{source: {ipBlocks: ["10.0.0.0/8"]}}]}`), plain, "", "the address at the other end"},
+		{authz("ALLOW", `{from: [{source: {ipBlocks: ["10.0.0.0/8"]}}]}`), plain, "", "the direct peer's address"},
 		{authz("ALLOW", `{from: [{source: {remoteIpBlocks: ["11.0.0.0/8"]}}]}`), plain, "", "the client's address"},
 		{authz("ALLOW", `{when: [{key: connection.sni, values: ["s"]}]}`), full, "allow", ""},
-		{authz("ALLOW", `{when: [{key: connection.sni, values: ["s"]}]}`), plain, "", "the server name of TLS"},
+		{authz("ALLOW", `{when: [{key: connection.sni, values: ["s"]}]}`), plain, "", "the TLS server name"},
 		{authz("ALLOW", `{from: [{source: {requestPrincipals: ["*"]}}]}`) + tokens, full, "", "the token's claims (claims)"},
 		{authz("ALLOW", `{from: [{source: {requestPrincipals: ["*"]}}]}`) + tokens, strings.TrimSuffix(full, "}") + `,"claims":{"iss":"i","sub":"s"}}`, "allow", ""},
 		{authz("ALLOW", `{from: [{source: {requestPrincipals: ["*"]}}]}`) + tokens, strings.TrimSuffix(full, "}") + `,"claims":null}`, "deny", ""},
 		{"{}\n" + tokens, `{"method":"GET","path":"/","response_code":401,"response_code_details":"jwt_authn_access_denied{Jwt_is_expired}","upstream_host":"1.1.1.1:80"}`, "deny", ""},
-		{"{}\n---\n{apiVersion: security.istio.io/v1, kind: PeerAuthentication, metadata: {name: p, namespace: shop}, spec: {mtls: {mode: STRICT}}}", plain, "", "who called"},
+		{"{}\n---\n{apiVersion: security.istio.io/v1, kind: PeerAuthentication, metadata: {name: p, namespace: shop}, spec: {mtls: {mode: STRICT}}}", plain, "", "the caller's identity"},
 	} {
 		r, err := Parse([]byte(c.line))
 		if err != nil {

@@ -114,7 +114,7 @@ func TestGateways(t *testing.T) {
 func TestReadRefuses(t *testing.T) {
 	const ours = "{apiVersion: chancery.dev/v1, kind: Workload, metadata: {name: x, namespace: ns}, "
 	for text, want := range map[string]string{
-		ours + "colour: red}":                                                      `there is no field "colour"`,
+		ours + "colour: red}":                                                      `unknown field "colour"`,
 		ours + "ports: [{protocol: http}]}":                                        "ports[0].port is missing",
 		ours + "ports: [{port: 80}, {port: 81, protocol: udp}]}":                   `ports[1].protocol is "udp"; it should be http or tcp`,
 		ours + "ports: [{port: 99999}]}":                                           "ports[0].port should be a whole number from 0 to 65535",
@@ -142,9 +142,9 @@ func TestFind(t *testing.T) {
 		}
 	}
 	for name, want := range map[string]string{
-		"shop/cart":  "could be any of shop/cart-v1 (f:2), shop/cart-v2 (f:4)",
-		"shop/none":  "workload shop/none is not known; known are shop/cart-v1 (f:2), shop/cart-v2 (f:4), shop/web (f:6)",
-		"bank/vault": "is not known; known are",
+		"shop/cart":  "is ambiguous: it matches shop/cart-v1 (f:2), shop/cart-v2 (f:4)",
+		"shop/none":  "unknown workload shop/none; known workloads are shop/cart-v1 (f:2), shop/cart-v2 (f:4), shop/web (f:6)",
+		"bank/vault": "; known workloads are",
 		"cart":       "should be NAMESPACE/NAME",
 		"a/b/c":      "should be NAMESPACE/NAME",
 		"shop/":      "should be NAMESPACE/NAME",
@@ -153,7 +153,7 @@ func TestFind(t *testing.T) {
 			t.Errorf("%s: got %v, want %s", name, err, want)
 		}
 	}
-	if _, err := Find(nil, "a/b"); err == nil || !strings.Contains(err.Error(), "no workloads are") {
+	if _, err := Find(nil, "a/b"); err == nil || !strings.Contains(err.Error(), "no workloads were loaded") {
 		t.Errorf("without any: %v", err)
 	}
 	for _, bad := range []string{"shop/cart", "cart:80", "shop/cart:0", "shop/cart:99999", "shop/cart:http", "a/b/c:80"} {

@@ -149,7 +149,7 @@ func TestD27Problems(t *testing.T) {
 		all = append(all, p.String())
 	}
 	said := strings.Join(all, "\n")
-	for _, want := range []string{"spec.rules[0].to[0].operation.methods", "spec.rules[0].when[0]", "spec.rules[0].from[0].source.remoteIpBlocks", "end of a trust domain"} {
+	for _, want := range []string{"spec.rules[0].to[0].operation.methods", "spec.rules[0].when[0]", "spec.rules[0].from[0].source.remoteIpBlocks", "trust domain suffix"} {
 		if !strings.Contains(said, want) {
 			t.Errorf("nothing is said of %s:\n%s", want, said)
 		}

@@ -40,7 +40,7 @@ func TestCheckIsBounded(t *testing.T) {
 	if lines := strings.Count(text, "\n"); lines > 500 {
 		t.Errorf("%d lines", lines)
 	}
-	for _, want := range []string{fmt.Sprintf("and %d more errors; -o json has them\n", n-200), " more warnings; -o json has them\n", fmt.Sprintf("%d policies, 0 workloads: %d errors, ", 2*n, n)} {
+	for _, want := range []string{fmt.Sprintf("and %d more errors; see -o json\n", n-200), " more warnings; see -o json\n", fmt.Sprintf("%d policies, 0 workloads: %d errors, ", 2*n, n)} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q", want)
 		}

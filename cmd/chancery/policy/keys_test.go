@@ -125,11 +125,11 @@ func TestExplainWithKeys(t *testing.T) {
 		{"found by its issuer", issuerFound, "found", time.Hour, []string{found}, "allowed: ", ""},
 		{"inline needs none", issuerInline, "inline", time.Hour, nil, "allowed: ", ""},
 		{"another's key", issuerA, "b", time.Hour, []string{a, b}, "denied: ", ""},
-		{"nobody's key", issuerB, "other", time.Hour, []string{a, b}, "token not taken: ", ""},
-		{"expired", issuerA, "a", -time.Hour, []string{a}, "token not taken: it has expired", ""},
-		{"expired, no keys", issuerA, "a", -time.Hour, nil, "token not taken: it has expired", ""},
-		{"no keys", issuerA, "a", time.Hour, nil, "", `a token of "https://a.example" cannot be judged: the keys of that issuer are fetched by a server, and are not known here; give them by --jwks https://a.example=FILE`},
-		{"keys of another", issuerB, "b", time.Hour, []string{a}, "", `a token of "https://b.example?x=y" cannot be judged`},
+		{"nobody's key", issuerB, "other", time.Hour, []string{a, b}, "token rejected: ", ""},
+		{"expired", issuerA, "a", -time.Hour, []string{a}, "token rejected: it has expired", ""},
+		{"expired, no keys", issuerA, "a", -time.Hour, nil, "token rejected: it has expired", ""},
+		{"no keys", issuerA, "a", time.Hour, nil, "", `cannot verify a token from "https://a.example": that issuer's keys are fetched by a server and are not available here; supply them with --jwks https://a.example=FILE`},
+		{"keys of another", issuerB, "b", time.Hour, []string{a}, "", `cannot verify a token from "https://b.example?x=y"`},
 	} {
 		file := i.write("token", i.token(c.issuer, c.key, c.ends))
 		out, err := i.run(append([]string{"explain", "-f", i.path("policy.yaml"), "--plaintext", "--to", "shop/cart:8080", "--jwt", file}, c.flags...)...)
@@ -145,10 +145,10 @@ func TestExplainWithKeys(t *testing.T) {
 	}
 	// A token in a header is one, too.
 	header := "authorization: Bearer " + i.token(issuerA, "a", time.Hour)
-	if _, err := i.run("explain", "-f", i.path("policy.yaml"), "--plaintext", "--to", "shop/cart:8080", "--header", header); err == nil || !strings.Contains(err.Error(), "cannot be judged") {
+	if _, err := i.run("explain", "-f", i.path("policy.yaml"), "--plaintext", "--to", "shop/cart:8080", "--header", header); err == nil || !strings.Contains(err.Error(), "cannot verify a token") {
 		t.Errorf("in a header: %v", err)
 	}
-	if out, err := i.run("compile", "-f", i.path("policy.yaml"), "--for", "shop/cart", a, b, found); err != nil || strings.Contains(out, "are not known here") {
+	if out, err := i.run("compile", "-f", i.path("policy.yaml"), "--for", "shop/cart", a, b, found); err != nil || strings.Contains(out, "does not fetch the keys") {
 		t.Errorf("compiled: %v\n%s", err, out)
 	}
 }
@@ -158,17 +158,17 @@ func TestKeysAreReadStrictly(t *testing.T) {
 	i := newIssuing(t)
 	secret := i.write("secret.json", `{"keys": [{"kty": "oct", "k": "c2VjcmV0"}]}`)
 	for want, flags := range map[string][]string{
-		`--jwks "x" should be ISSUER=FILE`:                                       {"x"},
-		`--jwks "=x" should be ISSUER=FILE`:                                      {"=x"},
-		`--jwks "x=" should be ISSUER=FILE`:                                      {"x="},
-		`--jwks: the keys of "https://a.example" are given twice`:                {issuerA + "=" + i.path("a.json"), issuerA + "=" + i.path("b.json")},
-		"none.json: no such file":                                                {issuerA + "=" + i.path("none.json")},
-		"policy.yaml is no key set: it is not a JSON object":                     {issuerA + "=" + i.path("policy.yaml")},
-		"secret.json has only secrets (kty oct)":                                 {issuerA + "=" + secret},
-		"big.json is larger than 1048576 bytes":                                  {issuerA + "=" + i.write("big.json", strings.Repeat(" ", 1<<20+1))},
-		"is a directory":                                                         {issuerA + "=" + i.dir},
-		`"https://inline.example": its RequestAuthentication has the keys in it`: {issuerInline + "=" + i.path("a.json")},
-		`"https://c": no RequestAuthentication takes tokens of that issuer; those whose keys are fetched are https://a.example, https://b.example?x=y, https://found.example`: {"https://c=" + i.path("a.json")},
+		`--jwks "x" should be ISSUER=FILE`:                                    {"x"},
+		`--jwks "=x" should be ISSUER=FILE`:                                   {"=x"},
+		`--jwks "x=" should be ISSUER=FILE`:                                   {"x="},
+		`--jwks: the keys of "https://a.example" are given twice`:             {issuerA + "=" + i.path("a.json"), issuerA + "=" + i.path("b.json")},
+		"none.json: no such file":                                             {issuerA + "=" + i.path("none.json")},
+		"policy.yaml is not a key set: it is not a JSON object":               {issuerA + "=" + i.path("policy.yaml")},
+		"secret.json has only symmetric keys (kty oct)":                       {issuerA + "=" + secret},
+		"big.json is larger than 1048576 bytes":                               {issuerA + "=" + i.write("big.json", strings.Repeat(" ", 1<<20+1))},
+		"is a directory":                                                      {issuerA + "=" + i.dir},
+		`"https://inline.example": its RequestAuthentication has inline keys`: {issuerInline + "=" + i.path("a.json")},
+		`"https://c": no RequestAuthentication accepts tokens from that issuer; the issuers with fetched keys are https://a.example, https://b.example?x=y, https://found.example`: {"https://c=" + i.path("a.json")},
 	} {
 		args := []string{"explain", "-f", i.path("policy.yaml"), "--plaintext", "--to", "shop/cart:8080"}
 		for _, f := range flags {
@@ -204,10 +204,10 @@ func TestTestsWithKeys(t *testing.T) {
 		t.Errorf("%v\n%s", err, out)
 	}
 	for _, c := range []struct{ jwks, one, want string }{
-		{"", wrong, `assertions[0]: a token of "https://a.example" cannot be judged: the keys of that issuer are fetched by a server, and are not known here; give them by the field jwks of the test, as jwks: {"https://a.example": FILE}`},
-		{keys, "{want: allow, token: " + i.token(issuerFound, "found", time.Hour) + "}", `cannot be judged`},
+		{"", wrong, `assertions[0]: cannot verify a token from "https://a.example": that issuer's keys are fetched by a server and are not available here; supply them with the test's jwks field, as jwks: {"https://a.example": FILE}`},
+		{keys, "{want: allow, token: " + i.token(issuerFound, "found", time.Hour) + "}", `cannot verify a token`},
 		{"jwks: {\"https://a.example\": none.json}\n", good, `jwks: "https://a.example": open `},
-		{"jwks: [a.json]\n", good, "jwks should be a group of fields"},
+		{"jwks: [a.json]\n", good, "jwks should be a mapping"},
 	} {
 		out, err := i.run("test", assertions(c.jwks, c.one))
 		if err == nil || !strings.Contains(out+err.Error(), c.want) {

@@ -55,7 +55,7 @@ func TestFolder(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(dir, "empty"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := (&SourceFlags{Files: []string{filepath.Join(dir, "empty")}}).Load(t.Context()); err == nil || !strings.Contains(err.Error(), "has no file whose name ends in .yaml") {
+	if _, err := (&SourceFlags{Files: []string{filepath.Join(dir, "empty")}}).Load(t.Context()); err == nil || !strings.Contains(err.Error(), "has no .yaml, .yml or .json files") {
 		t.Errorf("an empty folder: %v", err)
 	}
 }
@@ -65,11 +65,11 @@ func TestWrong(t *testing.T) {
 	dir := t.TempDir()
 	for text, want := range map[string]string{
 		"a: 1\n": ":1: kind is missing",
-		"apiVersion: chancery.dev/v1\nkind: Workloads\n":                                                     ":1: Workloads : there is no kind Workloads of chancery.dev/v1; known are PolicyTest and Workload",
+		"apiVersion: chancery.dev/v1\nkind: Workloads\n":                                                     ":1: Workloads : unknown kind Workloads in chancery.dev/v1; known kinds are PolicyTest and Workload",
 		"# c\napiVersion: security.istio.io/v1\nkind: AuthorizationPolcy\nmetadata: {name: x}\n":             ":2: AuthorizationPolcy default/x: kind: ",
 		"apiVersion: security.istio.io/v1\nkind: PeerAuthentication\nmetadata: {name: x}\nspec: {mtl: {}}\n": ":1: PeerAuthentication default/x: spec.mtl: ",
-		"apiVersion: chancery.dev/v1\nkind: PolicyTest\nassertions: []\n":                                    "assertions: there are none",
-		allow + "---\n" + allow:                "is there twice, before at",
+		"apiVersion: chancery.dev/v1\nkind: PolicyTest\nassertions: []\n":                                    "assertions: the list is empty",
+		allow + "---\n" + allow:                ", first defined at",
 		"kind: X\nkind: Y\n":                   ":2: key \"kind\" occurs twice",
 		strings.Repeat("#", yamldoc.MaxFile+1): "larger than",
 	} {
@@ -110,7 +110,7 @@ func TestMesh(t *testing.T) {
 	}
 	bad := write(t, dir, "mesh/bad.yaml", "rootNamespace: [1]\n")
 	for want, f := range map[string]SourceFlags{
-		"which policies?":           {},
+		"no policies given":         {},
 		`--compat "linkerd"`:        {Files: []string{file}, Compat: "linkerd"},
 		"reading the mesh config":   {Files: []string{file}, MeshConfig: dir + "/none"},
 		"mesh config " + bad + ": ": {Files: []string{file}, MeshConfig: bad},
@@ -163,7 +163,7 @@ func TestClusterObjects(t *testing.T) {
 	}
 	w.object([]byte(`{"apiVersion":"security.istio.io/v1","kind":"AuthorizationPolicy","metadata":{"name":"a","namespace":"shop"},"spec":{"action":"DENY","rules":[{}]}}`), "the cluster")
 	w.object([]byte(`{"apiVersion":"security.istio.io/v1","kind":"AuthorizationPolicy","metadata":{"name":"b","namespace":"shop"},"spec":{"action":"DENY","rules":[{}]}}`), "the cluster")
-	if len(w.Objects) != 2 || w.Objects[0].Authorization.Action != policy.Allow || len(w.Notes) != 1 || !strings.Contains(w.Notes[0], "stands for that of the cluster") {
+	if len(w.Objects) != 2 || w.Objects[0].Authorization.Action != policy.Allow || len(w.Notes) != 1 || !strings.Contains(w.Notes[0], "overrides the one from the cluster") {
 		t.Errorf("%+v, %q", w.Objects, w.Notes)
 	}
 	for _, phase := range []string{"Running", "Pending", "Succeeded", "Failed"} {
@@ -191,7 +191,7 @@ func TestInvalidElsewhere(t *testing.T) {
 		if err := w.Invalid(); err != nil {
 			t.Fatalf("of %s: %v", from, err)
 		}
-		if len(w.Notes) != 1 || !strings.Contains(w.Notes[0], "shop/bad of "+from+" is not valid, and denies everything that it is for: spec.rules[0].tu") {
+		if len(w.Notes) != 1 || !strings.Contains(w.Notes[0], "shop/bad of "+from+" is invalid and denies all traffic to its target: spec.rules[0].tu") {
 			t.Errorf("notes of %s: %q", from, w.Notes)
 		}
 		for ns, denied := range map[string]bool{"shop": true, "other": false} {

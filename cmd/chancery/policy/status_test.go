@@ -32,18 +32,18 @@ func TestShow(t *testing.T) {
 		want, err    string
 	}{
 		{"none", "text", &chanceryv1.ListPoliciesResponse{}, "no policies\n", ""},
-		{"nothing read", "text", &chanceryv1.ListPoliciesResponse{Trouble: []string{"cluster east: not read yet"}}, "no policies\ntrouble: cluster east: not read yet\n", "not all policies can be read now"},
+		{"nothing read", "text", &chanceryv1.ListPoliciesResponse{Trouble: []string{"cluster east: not read yet"}}, "no policies\nproblem: cluster east: not read yet\n", "some policy sources cannot be read"},
 		{"fine", "text", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(fine, 7, 6)}},
-			"AuthorizationPolicy shop/web: accepted, 7 workloads, in force with 6 of 7 (a.yaml:1)\n  counts for shop/web-1, shop/web-2 and 5 more\n", ""},
+			"AuthorizationPolicy shop/web: accepted, 7 workloads, applied by 6 of 7 agents (a.yaml:1)\n  applies to shop/web-1, shop/web-2 and 5 more\n", ""},
 		{"broken", "text", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(broken, 0, 0), one(former, 0, 0)}, Omitted: 3},
-			"PeerAuthentication shop/p: NOT VALID, denies all on its target, 1 workloads (cluster east)\n  error: spec.mtls.mode: is \ufffd[2J\n" +
-				"PeerAuthentication shop/q: NOT VALID, counts as it last was, 0 workloads ()\n  warning: not attached\nand 3 more\n", "2 objects are not valid"},
+			"PeerAuthentication shop/p: INVALID, denies all traffic to its target, 1 workloads (cluster east)\n  error: spec.mtls.mode: is \ufffd[2J\n" +
+				"PeerAuthentication shop/q: INVALID, last valid version in effect, 0 workloads ()\n  warning: not attached\nand 3 more\n", "2 objects are invalid"},
 		{"rejected", "text", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(fine, 1, 0, "no such filter")}},
-			"AuthorizationPolicy shop/web: accepted, 7 workloads, in force with 0 of 1, REJECTED (a.yaml:1)\n  counts for shop/web-1, shop/web-2 and 5 more\n  rejected by envoy web-1: chancery.http.deny: no such filter\n",
+			"AuthorizationPolicy shop/web: accepted, 7 workloads, applied by 0 of 1 agents, REJECTED (a.yaml:1)\n  applies to shop/web-1, shop/web-2 and 5 more\n  rejected by envoy web-1: chancery.http.deny: no such filter\n",
 			"proxies reject 1 objects"},
-		{"both", "json", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(broken, 1, 0, "no")}}, `"why": "no"`, "1 objects are not valid, and proxies reject 1"},
+		{"both", "json", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(broken, 1, 0, "no")}}, `"why": "no"`, "1 objects are invalid, and proxies reject 1"},
 		{"json", "json", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(fine, 7, 6)}, Generation: 9}, `"acknowledged": 6`, ""},
-		{"no JSON", "text", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one("x", 7, 6)}}, "", "another version than this command"},
+		{"no JSON", "text", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one("x", 7, 6)}}, "", "may be a different version"},
 	} {
 		var out bytes.Buffer
 		err := showStatus(&out, c.format, c.resp)

@@ -416,7 +416,7 @@ func testStatus(t *testing.T, s *apiserver.Server) {
 	outcome.Warnings = []policy.Problem{{Message: "look"}}
 	write()
 	got = b.status("a")
-	b.expect(got, Accepted, "False", "not valid; the last version that was valid counts: spec.rules[0]: is wrong")
+	b.expect(got, Accepted, "False", "invalid; the last valid version remains in effect: spec.rules[0]: is wrong")
 	b.expect(got, Programmed, "False", "taken by 1 of 2 agents; rejected: node-1: no")
 	if len(got.Messages) != 3 || got.Messages[1].Level != "ERROR" || got.Messages[2].Level != "WARNING" {
 		t.Errorf("%+v", got.Messages)
@@ -577,7 +577,7 @@ func testRights(t *testing.T, s *apiserver.Server) {
 	b.follow(cfg)
 	b.wait("the right that lacks is told", func() bool {
 		trouble := b.reader.Trouble(0)
-		return len(trouble) == 3 && strings.Contains(trouble[0], "authorizationpolicies of cluster east cannot be read since ") && strings.Contains(trouble[0], "the server's account needs get, list and watch")
+		return len(trouble) == 3 && strings.Contains(trouble[0], "cannot read authorizationpolicies from cluster east since ") && strings.Contains(trouble[0], "the server's service account needs get, list and watch")
 	})
 	if b.reader.Whole() {
 		t.Error("nothing was read, and all is known")
@@ -650,7 +650,7 @@ func testWebhook(t *testing.T, s *apiserver.Server) {
 	}
 	warned.take()
 	b.create(istio.KindAuthorization, "good", "{action: DENY, rules: [{to: [{operation: {methods: [GET]}}]}]}")
-	if got := warned.take(); !strings.HasPrefix(got, "good: spec.rules[0]: has fields of HTTP only") {
+	if got := warned.take(); !strings.HasPrefix(got, "good: spec.rules[0]: has only HTTP fields") {
 		t.Errorf("warned of %q", got)
 	}
 	unnamed := policyOf(t, istio.KindPeer, "", "{mtls: {mode: STRICT}}")

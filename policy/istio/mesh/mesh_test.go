@@ -111,7 +111,7 @@ func TestProvidersThatCannotBeAsked(t *testing.T) {
 		"name: p, envoyExtAuthzGrpc: {service: a.b, port: 1, timeout: soon}":                                         "timeout: ",
 		"name: p, envoyExtAuthzGrpc: {service: a.b, port: 1, statusOnError: '299'}":                                  "statusOnError: ",
 		"name: p, envoyExtAuthzGrpc: {service: a.b, port: 1, includeRequestBodyInCheck: {}}":                         "includeRequestBodyInCheck.maxRequestBytes: ",
-		"name: p, envoyExtAuthzGrpc: {service: a.b, port: 1, pathPrefix: /a}":                                        "there is no field \"pathPrefix\"",
+		"name: p, envoyExtAuthzGrpc: {service: a.b, port: 1, pathPrefix: /a}":                                        "unknown field \"pathPrefix\"",
 		"name: p, envoyExtAuthzHttp: {service: a.b, port: 1, pathPrefix: a}":                                         "pathPrefix: ",
 		"name: p, envoyExtAuthzHttp: {service: a.b, port: 1, headersToUpstreamOnAllow: ['*']}":                       "headersToUpstreamOnAllow: ",
 		"name: p, envoyExtAuthzHttp: {service: a.b, port: 1, includeAdditionalHeadersInCheck: {'a b': c}}":           "includeAdditionalHeadersInCheck: ",

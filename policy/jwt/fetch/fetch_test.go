@@ -155,21 +155,21 @@ func TestFetchesByHTTPS(t *testing.T) {
 		{"discovery of another issuer", issuer("/liar"), `one of issuer "https://else"`},
 		{"discovery without keys", issuer("/none"), "no jwks_uri"},
 		{"discovery of plain HTTP", issuer("/plain"), "plain HTTP is not allowed"},
-		{"discovery of a page", issuer("/page"), "no discovery document"},
+		{"discovery of a page", issuer("/page"), "not a discovery document"},
 		{"discovery of nothing", issuer("/nothing"), "HTTP status 404"},
 		{"discovery by a name", policy.JWTRule{Issuer: "accounts@example"}, "set jwksUri or jwks"},
-		{"a page", uri("/html"), "no key set"},
+		{"a page", uri("/html"), "not a key set"},
 		{"large", uri("/large"), "more than 1048576 bytes"},
 		{"many", uri("/many"), "257 keys; at most 256"},
-		{"secrets", uri("/secret"), "only secrets"},
-		{"no good key", uri("/bad"), "no point of the curve"},
+		{"secrets", uri("/secret"), "only symmetric keys"},
+		{"no good key", uri("/bad"), "not a point on the curve"},
 		{"status", uri("/teapot"), "HTTP status 418"},
 		{"redirect to plain HTTP", uri("/downgraded"), "plain HTTP is not allowed"},
 		{"redirect in a circle", uri("/round"), "redirects more than 3 times"},
-		{"redirect to metadata", uri("/metadata"), "169.254.169.254 is not called"},
+		{"redirect to metadata", uri("/metadata"), "refusing to connect to 169.254.169.254"},
 		{"plain HTTP", policy.JWTRule{JWKSURI: "http://127.0.0.1:1/keys"}, "plain HTTP is not allowed"},
-		{"file", policy.JWTRule{JWKSURI: "file:///etc/passwd"}, "its scheme is not https"},
-		{"a user", policy.JWTRule{JWKSURI: "https://user:s3cret@127.0.0.1/keys"}, "it has a user"},
+		{"file", policy.JWTRule{JWKSURI: "file:///etc/passwd"}, "scheme is not https"},
+		{"a user", policy.JWTRule{JWKSURI: "https://user:s3cret@127.0.0.1/keys"}, "URL contains a user"},
 		{"no URI", policy.JWTRule{JWKSURI: "https://user:s3cret@[::1/%zz"}, "cannot be read"},
 	} {
 		f := New(Config{Roots: s.roots(), AllowAddresses: loopback})
@@ -238,7 +238,7 @@ func TestDoesNotCallTheMachine(t *testing.T) {
 	run(t, f)
 	refused := 0
 	for uri, st := range settled(t, f) {
-		if strings.Contains(st.Error, "is not called") {
+		if strings.Contains(st.Error, "refusing to connect to") {
 			refused++
 		} else if !strings.Contains(uri, "invalid") {
 			t.Errorf("%s: %q", uri, st.Error)
@@ -371,7 +371,7 @@ func TestRefreshes(t *testing.T) {
 		if s := f.Status()[0]; !strings.Contains(s.Error, "502") || s.Fetched.IsZero() {
 			t.Errorf("status %+v", s)
 		}
-		if m := f.Problems(o); len(m) != 1 || !strings.Contains(m[0].Message, "newer ones were not to be had") {
+		if m := f.Problems(o); len(m) != 1 || !strings.Contains(m[0].Message, "refreshing them failed") {
 			t.Errorf("problems %v", m)
 		}
 		<-failed
@@ -390,7 +390,7 @@ func TestRefreshes(t *testing.T) {
 		p.say("hang")
 		time.Sleep(70 * time.Minute)
 		synctest.Wait()
-		if s := f.Status()[0]; !strings.Contains(s.Error, "no answer within 2s") || keys() != written {
+		if s := f.Status()[0]; !strings.Contains(s.Error, "no response within 2s") || keys() != written {
 			t.Errorf("status %+v", s)
 		}
 		p.say(newer)
@@ -519,7 +519,7 @@ func TestBounds(t *testing.T) {
 		go func() { defer close(done); f.Run(ctx) }()
 		defer func() { cancel(); <-done }()
 		synctest.Wait()
-		if s := f.Status(); !strings.Contains(s[0].Error, "all key sets together") || f.Fill(o).Rules[0].JWKS != jwt.NoKeys {
+		if s := f.Status(); !strings.Contains(s[0].Error, "all key sets to more than") || f.Fill(o).Rules[0].JWKS != jwt.NoKeys {
 			t.Errorf("%+v", s)
 		}
 	})

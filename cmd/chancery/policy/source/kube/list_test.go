@@ -121,7 +121,7 @@ func refused(t *testing.T, s *apiserver.Server) {
 	if err := os.WriteFile(wrong, bytes.ReplaceAll(data, []byte("test-admin"), []byte("somebody-else")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := List(t.Context(), wrong); err == nil || !strings.Contains(err.Error(), "for /api/v1/pods; whoever the kubeconfig names needs the right to list pods") {
+	if _, err := List(t.Context(), wrong); err == nil || !strings.Contains(err.Error(), "for /api/v1/pods; the kubeconfig's user needs permission to list pods") {
 		t.Errorf("a wrong token: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())

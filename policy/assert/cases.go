@@ -12,22 +12,22 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// maxCases bounds what the assertions of one document stand for.
+// maxCases limits the cases that one document expands to.
 const maxCases = 50_000
 
-// Case is one request or connection, and what should become of it.
+// Case is one request or connection, with its expected decision.
 type Case struct {
-	// Index is that of the assertion.
+	// Index is the assertion's index.
 	Index     int
 	Assertion *Assertion
 	Workload  *workloads.Workload
 	Query     policy.Query
-	// Token is what the request is to carry, as it is not in Query: claims that are valid, or a JWT to verify.
+	// The request's token, which is not in Query yet: claims to treat as valid, or a JWT to verify.
 	Claims map[string]any
 	Token  string
 }
 
-// Cases returns what the assertions stand for.
+// Cases expands the assertions into cases.
 func (t *Test) Cases(own trust.Domain, all []*workloads.Workload) ([]Case, error) {
 	var out []Case
 	for i := range t.Assertions {
@@ -88,13 +88,13 @@ func or(s Strings, def string) []string {
 	return s
 }
 
-// Call is a request in the words of people.
+// Call is a request as a user describes it.
 type Call struct {
 	From, Protocol, Method, Path, Host, SourceIP, RemoteIP, DestinationIP, SNI, External string
 	Headers                                                                              map[string]Strings
 }
 
-// Query returns what is to be decided. Errors name the field.
+// Query converts the call to a query. Errors name the field.
 func (c *Call) Query(own trust.Domain, w *workloads.Workload, port uint16) (policy.Query, error) {
 	q := policy.Query{Capability: policy.Capability(c.Protocol)}
 	if q.Capability == "" {
@@ -128,7 +128,7 @@ func (c *Call) Query(own trust.Domain, w *workloads.Workload, port uint16) (poli
 	if q.Capability != policy.HTTP {
 		return q, nil
 	}
-	if !httpguts.ValidHeaderFieldName(c.Method) { // a token, as names of headers are (RFC 9110, section 5.6.2)
+	if !httpguts.ValidHeaderFieldName(c.Method) { // a token, as header names are (RFC 9110, section 5.6.2)
 		return q, fmt.Errorf("method: %q is not a valid HTTP method, such as GET", c.Method)
 	}
 	for name := range c.Headers {
@@ -149,10 +149,11 @@ func (c *Call) Query(own trust.Domain, w *workloads.Workload, port uint16) (poli
 	return q, nil
 }
 
-// Plaintext is how a peer without an identity is named.
+// Plaintext is the name of a peer without an identity.
 const Plaintext = "plaintext"
 
-// ParsePeer reads who is at the other end: a SPIFFE ID with or without its scheme, NAMESPACE/ACCOUNT of the own trust domain, or plaintext.
+// ParsePeer parses a caller: a SPIFFE ID with or without its scheme, NAMESPACE/ACCOUNT in the local trust domain, or
+// plaintext.
 func ParsePeer(own trust.Domain, s string) (trust.ID, error) {
 	if s == Plaintext {
 		return trust.ID{}, nil
@@ -172,7 +173,7 @@ func ParsePeer(own trust.Domain, s string) (trust.ID, error) {
 			"NAMESPACE/ACCOUNT such as shop/cart, or %s", s, Plaintext)
 }
 
-// Problem says how a decision differs from what was wanted; empty if it does not.
+// Problem describes how a decision differs from the expected one, or returns "".
 func (a *Assertion) Problem(d policy.Decision) string {
 	got := Word(d.Outcome)
 	if got != a.Want {

@@ -23,18 +23,18 @@ type Test struct {
 	APIVersion string   `json:"apiVersion"`
 	Kind       string   `json:"kind"`
 	Metadata   Metadata `json:"metadata"`
-	// Files and folders with the policies and workloads, counted from the folder of this file. None: the file itself.
+	// Files and directories with the policies and workloads, relative to this file. Default: this file.
 	Files []string `json:"files"`
 	// MeshConfig is a file with Istio's mesh config, for providers, path normalisation and aliases.
 	MeshConfig string `json:"meshConfig"`
-	// JWKS are files with the keys of issuers that a server fetches.
+	// JWKS maps issuers to files with the keys that a server would fetch.
 	JWKS map[string]string `json:"jwks"`
-	// TrustDomain is the own one, cluster.local by default; its aliases count as it.
+	// TrustDomain is the local trust domain, cluster.local by default. Its aliases are equivalent to it.
 	TrustDomain        string   `json:"trustDomain"`
 	TrustDomainAliases []string `json:"trustDomainAliases"`
 	// RootNamespace is istio-system by default.
 	RootNamespace string `json:"rootNamespace"`
-	// Defaults hold for each assertion that does not say otherwise.
+	// Defaults supply the fields that an assertion omits.
 	Defaults   *Assertion  `json:"defaults"`
 	Assertions []Assertion `json:"assertions"`
 
@@ -48,13 +48,14 @@ type Metadata struct {
 	Namespace string `json:"namespace"`
 }
 
-// Assertion says what should become of some requests, or connections: each combination of To, From, Methods and Paths is one.
+// Assertion gives the expected decision for every combination of To, From, Methods and Paths.
 type Assertion struct {
-	// Name says in words what is meant, for people.
+	// Name describes the assertion.
 	Name string `json:"name"`
 	// To is NAMESPACE/NAME:PORT.
 	To Strings `json:"to"`
-	// From is a SPIFFE ID, with or without spiffe://; NAMESPACE/ACCOUNT of the own trust domain; or plaintext, for a peer without an identity.
+	// From is a SPIFFE ID, with or without spiffe://; NAMESPACE/ACCOUNT in the local trust domain; or plaintext, for a
+	// peer without an identity.
 	From Strings `json:"from"`
 	// Protocol is http, tcp or ztunnel: what the enforcer sees. Default: what the port is, else http.
 	Protocol string `json:"protocol"`
@@ -64,33 +65,34 @@ type Assertion struct {
 	Host    string  `json:"host"`
 	// Headers by name, in any case.
 	Headers map[string]Strings `json:"headers"`
-	// Claims of a token that is valid, as far as the workload's RequestAuthentications take its issuer and audience.
+	// Claims simulate a valid token, provided that the workload's RequestAuthentications accept its issuer and
+	// audience.
 	Claims map[string]any `json:"claims"`
-	// Token is a JWT in full, which is verified by the keys of the RequestAuthentications, or those that JWKS names.
+	// Token is a complete JWT. It is verified with the RequestAuthentications' keys or those in JWKS.
 	Token string `json:"token"`
-	// Addresses: of the other end of the connection, of the client behind proxies, and of the workload.
+	// Addresses of the direct peer, of the client behind proxies, and of the workload.
 	SourceIP      string `json:"sourceIP"`
 	RemoteIP      string `json:"remoteIP"`
 	DestinationIP string `json:"destinationIP"`
-	// SNI is the server name that TLS asked for.
+	// SNI is the TLS server name.
 	SNI string `json:"sni"`
-	// External is what the provider of a CUSTOM policy says: allow or deny. Left out: it is not asked.
+	// External is the CUSTOM provider's answer: allow or deny. If omitted, the provider has not been called.
 	External string `json:"external"`
 
 	// Want is allow, deny, or ask (allowed if the provider says so).
 	Want string `json:"want"`
-	// By is the policy that should decide: NAMESPACE/NAME, with its kind before it if need be; or none, if no policy should.
+	// By is the policy expected to decide: NAMESPACE/NAME, optionally preceded by its kind, or none.
 	By string `json:"by"`
-	// Rule is the one of that policy, from 0.
+	// Rule is the rule's index in that policy.
 	Rule *int `json:"rule"`
 	// Why is text that the reason should contain.
 	Why string `json:"why"`
 }
 
-// Strings is a text or a list of them.
+// Strings is a string or a list of strings.
 type Strings []string
 
-// UnmarshalJSONFrom takes both.
+// UnmarshalJSONFrom accepts both forms.
 func (s *Strings) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
 	if dec.PeekKind() == '"' {
 		var one string
@@ -107,7 +109,7 @@ func (s *Strings) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
 	return err
 }
 
-// maxAssertions bounds those of one document.
+// maxAssertions limits the assertions in one document.
 const maxAssertions = 5000
 
 // Read reads a document for which Known holds.
@@ -139,7 +141,7 @@ func named(name string) string {
 	return fmt.Sprintf(" (%s)", name)
 }
 
-// inherit takes what a does not say from the defaults.
+// inherit fills the fields that a omits from the defaults.
 func (a *Assertion) inherit(d *Assertion) {
 	if d == nil {
 		return

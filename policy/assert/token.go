@@ -15,9 +15,9 @@ import (
 	"github.com/chancery-project/chancery/policy/witness"
 )
 
-// Present gives a query of a request its token, and verifies what tokens it has by the RequestAuthentications of the set (a KeylessError: the keys for that are
-// missing): claims stand for a token
-// that is signed and in time, token is one in full, put where the workload looks for those of its issuer.
+// Present adds a token to a query's request and verifies the request's tokens against the set's RequestAuthentications.
+// claims simulate a signed, unexpired token. token is a complete JWT, which is put where its issuer's rule expects it.
+// Missing keys are a KeylessError.
 func Present(set *policy.Set, q policy.Query, claims map[string]any, token string, now time.Time) (policy.Query, error) {
 	if q.Request == nil {
 		return q, nil
@@ -43,7 +43,7 @@ func Present(set *policy.Set, q policy.Query, claims map[string]any, token strin
 // rather than a denial, which would be a guess.
 type KeylessError struct{ Issuer string }
 
-// Error says so.
+// Error names the issuer.
 func (e *KeylessError) Error() string {
 	return fmt.Sprintf(
 		"cannot verify a token from %q: that issuer's keys are fetched by a server and are not available here",
@@ -90,7 +90,7 @@ func place(r *policy.Request, set *policy.Set, token string) error {
 // maxToken bounds a token, in bytes.
 const maxToken = 64 << 10
 
-// issuerOf reads who says to have issued a token, which is not verified by that. The error does not have the token.
+// issuerOf returns a token's unverified issuer. The error does not quote the token.
 func issuerOf(token string) (string, error) {
 	wrong := errors.New("the token is not a JWT; it should be three base64url parts separated by dots")
 	parts := strings.Split(token, ".")

@@ -15,12 +15,12 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Attacher keeps the sets. It is safe for concurrent use.
+// Attacher maintains the policy sets. It is safe for concurrent use.
 type Attacher struct {
 	mu         sync.Mutex
 	mesh       policy.Mesh
 	generation uint64
-	waiting    map[string]bool // sources that did not say yet what they have
+	waiting    map[string]bool // sources that have not synced yet
 	entries    map[policy.Ref]*entry
 	shelf      shelf // of entries
 	followed   map[string]*node
@@ -52,7 +52,7 @@ func withDefaults(m policy.Mesh) policy.Mesh {
 	return m
 }
 
-// Put takes one object as a source has it now.
+// Put adds or updates one of a source's objects.
 func (a *Attacher) Put(source string, o policy.Object) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -61,7 +61,7 @@ func (a *Attacher) Put(source string, o policy.Object) {
 	}
 }
 
-// Drop takes an object away that a source no longer has.
+// Drop removes one of a source's objects.
 func (a *Attacher) Drop(source string, ref policy.Ref) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -70,7 +70,7 @@ func (a *Attacher) Drop(source string, ref policy.Ref) {
 	}
 }
 
-// Change takes several objects of a source, and takes others away, all at one stroke: nobody sees a part of it.
+// Change adds and removes several of a source's objects atomically.
 func (a *Attacher) Change(source string, put []policy.Object, gone []policy.Ref) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -88,8 +88,8 @@ func (a *Attacher) Change(source string, put []policy.Object, gone []policy.Ref)
 	a.apply(changes)
 }
 
-// Replace takes all that a source has, and makes it ready. What it had else is dropped. Of two objects of one name the first
-// counts, and is warned of the other.
+// Replace replaces all of a source's objects and marks it ready. Of two objects with the same name, the first is used
+// and gets a warning.
 func (a *Attacher) Replace(source string, objects []policy.Object) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -111,7 +111,7 @@ func (a *Attacher) Replace(source string, objects []policy.Object) {
 	a.ready(source)
 }
 
-// once returns the objects, each name once, and where the names are.
+// once returns the objects without duplicate names, and an index by name.
 func once(objects []policy.Object) ([]policy.Object, map[policy.Ref]int) {
 	has := make(map[policy.Ref]int, len(objects))
 	out := make([]policy.Object, 0, len(objects))
@@ -129,7 +129,7 @@ func once(objects []policy.Object) ([]policy.Object, map[policy.Ref]int) {
 	return out, has
 }
 
-// Ready says that a source has given all that it has.
+// Ready marks a source as synced.
 func (a *Attacher) Ready(source string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -152,7 +152,7 @@ func (a *Attacher) Known() bool {
 	return len(a.waiting) == 0
 }
 
-// SetMesh takes what counts for all policies.
+// SetMesh sets the mesh-wide settings.
 func (a *Attacher) SetMesh(mesh policy.Mesh) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -161,7 +161,7 @@ func (a *Attacher) SetMesh(mesh policy.Mesh) {
 		return
 	}
 	a.mesh = mesh
-	a.shelf = make(shelf) // the root namespace may be another one
+	a.shelf = make(shelf) // the root namespace may have changed
 	for _, e := range a.entries {
 		a.shelf.add(e, filed(e.now.object, mesh.RootNamespace))
 	}
@@ -175,21 +175,21 @@ func (a *Attacher) Generation() uint64 {
 	return a.generation
 }
 
-// Touched returns how many sets were worked out anew, so far.
+// Touched returns how many sets have been recomputed.
 func (a *Attacher) Touched() uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.touched
 }
 
-// Subscription is a workload that is followed.
+// Subscription tracks one workload's policy set.
 type Subscription struct {
 	a    *Attacher
 	node *node
 	once sync.Once
 }
 
-// Follow keeps the set of a workload from now on, until Close.
+// Follow keeps a workload's set up to date until Close.
 func (a *Attacher) Follow(w policy.Workload) *Subscription {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -207,8 +207,8 @@ func (a *Attacher) Follow(w policy.Workload) *Subscription {
 	return &Subscription{a: a, node: n}
 }
 
-// Set returns the set that counts now, its generation, and a channel that is closed when another one does. The set is nil, and the generation 0, while
-// not all sources are ready.
+// Set returns the current set, its generation, and a channel that is closed when it changes. The set is nil and the
+// generation 0 until all sources are ready.
 func (s *Subscription) Set() (*policy.Set, uint64, <-chan struct{}) {
 	s.a.mu.Lock()
 	defer s.a.mu.Unlock()
@@ -218,7 +218,7 @@ func (s *Subscription) Set() (*policy.Set, uint64, <-chan struct{}) {
 	return s.node.set, s.node.set.Generation, s.node.changed
 }
 
-// Close ends it.
+// Close ends the subscription.
 func (s *Subscription) Close() {
 	s.once.Do(func() {
 		s.a.mu.Lock()
@@ -230,7 +230,7 @@ func (s *Subscription) Close() {
 	})
 }
 
-// Objects returns the objects that count: of each the last good state. Those that never had one come with their errors.
+// Objects returns the last valid version of each object. Those that never had one are returned with their errors.
 func (a *Attacher) Objects() []policy.Object {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -241,7 +241,7 @@ func (a *Attacher) Objects() []policy.Object {
 	return out
 }
 
-// Workloads returns those that are followed, in the order of their names.
+// Workloads returns the subscribed workloads, sorted by name.
 func (a *Attacher) Workloads() []policy.Workload {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -252,8 +252,8 @@ func (a *Attacher) Workloads() []policy.Workload {
 	return out
 }
 
-// Sets returns the sets of workloads by these objects, in the order of the workloads: for commands, which have all of it at hand. The statuses are those
-// of the objects, and attachment counts these workloads.
+// Sets computes each workload's set from the objects, for commands that have all input at once. It also returns the
+// objects' statuses with respect to these workloads.
 func Sets(mesh policy.Mesh, objects []policy.Object, workloads []policy.Workload) ([]*policy.Set, []policy.Status) {
 	a := New(mesh)
 	a.Replace("", objects)

@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// entry is one object: what each source says of it, and what counts.
+// entry is one object: its version in each source, and the one in effect.
 type entry struct {
 	ref policy.Ref
 	by  map[string]*version // by source
@@ -21,7 +21,7 @@ type entry struct {
 // version is an object as one source has it.
 type version struct {
 	newest *policy.Object
-	good   *policy.Object // the last state without errors; nil if there was none
+	good   *policy.Object // the last valid version, or nil
 }
 
 // part is what an object adds to the sets of its workloads: one of the three, or nothing.
@@ -32,10 +32,10 @@ type part struct {
 	peer    *policy.PeerAuthentication
 }
 
-// source returns the source that counts: the first by name.
+// source returns the source in effect: the first by name.
 func (e *entry) source() string { return slices.Min(slices.Collect(maps.Keys(e.by))) }
 
-// counts returns the state that counts: the last good one. If there never was one, the newest, which has errors.
+// counts returns the version in effect: the last valid one, or else the newest, which has errors.
 func (e *entry) counts() *policy.Object {
 	if len(e.by) == 0 {
 		return nil
@@ -60,7 +60,7 @@ func partOf(o *policy.Object) part {
 	return p
 }
 
-// same reports whether two states of an object add the same: most updates of a source are of its status alone.
+// same reports whether two versions of an object have the same effect. Most updates change only the status.
 func (p part) same(q part) bool {
 	if p.object == nil || q.object == nil {
 		return p.object == q.object
@@ -69,7 +69,7 @@ func (p part) same(q part) bool {
 		reflect.DeepEqual(p.peer, q.peer)
 }
 
-// broken is the denial that an object stands for which is not valid, and never was.
+// broken returns the denial that replaces an invalid object with no earlier valid version.
 func broken(o *policy.Object) *policy.Authorization {
 	const most = 3
 	why := make([]string, 0, most)
@@ -82,7 +82,7 @@ func broken(o *policy.Object) *policy.Authorization {
 func keyOf(w policy.Workload) string {
 	data, err := json.Marshal(w)
 	if err != nil {
-		return w.String() // strings and maps of strings are always JSON
+		return w.String() // strings and maps of strings always encode
 	}
 	return string(data)
 }
@@ -91,13 +91,13 @@ func compareRefs(x, y policy.Ref) int {
 	return cmp.Or(strings.Compare(x.Namespace, y.Namespace), strings.Compare(x.Name, y.Name), strings.Compare(x.Kind, y.Kind))
 }
 
-// change is that of one object.
+// change is a change to one object.
 type change struct {
 	entry       *entry
 	before, now part
 }
 
-// take notes what a source has of an object, and returns whether that changes what counts.
+// take records a source's version of an object, and reports whether the version in effect changed.
 func (a *Attacher) take(source string, o policy.Object) (change, bool) {
 	e := a.entries[o.Ref]
 	if e == nil {
@@ -115,7 +115,7 @@ func (a *Attacher) take(source string, o policy.Object) (change, bool) {
 	return a.settle(e)
 }
 
-// forget notes that a source has an object no longer.
+// forget records that a source no longer has an object.
 func (a *Attacher) forget(source string, ref policy.Ref) (change, bool) {
 	e := a.entries[ref]
 	if e == nil || e.by[source] == nil {
@@ -127,7 +127,7 @@ func (a *Attacher) forget(source string, ref policy.Ref) (change, bool) {
 	return a.settle(e)
 }
 
-// settle files an object anew after a source said something of it.
+// settle reindexes an object after a source changed it.
 func (a *Attacher) settle(e *entry) (change, bool) {
 	before, now := e.now, partOf(e.counts())
 	if before.same(now) {

@@ -13,15 +13,15 @@ type node struct {
 	workload policy.Workload
 	users    int
 	set      *policy.Set
-	// peers are those that attach, in the order of their names; set.Peer is what they come to.
+	// peers are the attached PeerAuthentications, sorted by name; set.Peer is their merged result.
 	peers   []*policy.PeerAuthentication
 	changed chan struct{}
 }
 
-// place is where workloads are that an object may be for: those of a namespace (empty: of all) with a label (empty: with any).
+// place is an index key: a namespace (empty: all) and a label (empty: any).
 type place struct{ namespace, label string }
 
-// places finds the workloads that an object may be for, without a look at the others.
+// places indexes workloads, to find those that an object may select without scanning all.
 type places struct {
 	at       map[place]map[*node]bool
 	gateways map[*node]bool
@@ -31,7 +31,7 @@ func newPlaces() *places {
 	return &places{at: make(map[place]map[*node]bool), gateways: make(map[*node]bool)}
 }
 
-// of returns where a workload is.
+// of returns a workload's index keys.
 func of(w *policy.Workload) []place {
 	out := []place{{}, {namespace: w.Namespace}}
 	for k, v := range w.Labels {
@@ -70,7 +70,7 @@ func (p *places) attached(o *policy.Object, root string) iter.Seq[*node] {
 	if len(o.Target.Refs) == 0 {
 		at := scope(o, root)
 		among = p.at[at]
-		// Of its labels the one counts that the fewest workloads have.
+		// Use the label that the fewest workloads have.
 		for k, v := range o.Target.Labels {
 			if with := p.at[place{at.namespace, label(k, v)}]; len(with) <= len(among) {
 				among = with
@@ -86,7 +86,7 @@ func (p *places) attached(o *policy.Object, root string) iter.Seq[*node] {
 	}
 }
 
-// scope returns the namespace that an object is for.
+// scope returns the namespace that an object applies to.
 func scope(o *policy.Object, root string) place {
 	if o.Ref.Namespace == root {
 		return place{}
@@ -94,13 +94,13 @@ func scope(o *policy.Object, root string) place {
 	return place{namespace: o.Ref.Namespace}
 }
 
-// shelf has the objects by the place where they are filed, so that a workload finds those that may be for it.
+// shelf indexes objects, so that a workload finds those that may select it.
 type shelf map[place]map[*entry]bool
 
-// refs is the label of those that are for gateways alone: no label of Kubernetes has such a name.
+// refs is the index label of objects that target only gateways. It is not a valid Kubernetes label.
 const refs = "\x00"
 
-// filed returns where an object is.
+// filed returns an object's index key.
 func filed(o *policy.Object, root string) place {
 	at := scope(o, root)
 	switch {
@@ -129,7 +129,7 @@ func (s shelf) remove(e *entry, at place) {
 	}
 }
 
-// candidates returns the objects that may be for a workload, in the order of their names.
+// candidates returns the objects that may select a workload, sorted by name.
 func (s shelf) candidates(w *policy.Workload) []*entry {
 	at := of(w)
 	if g := w.Gateway; g != nil {
@@ -147,5 +147,5 @@ func (s shelf) candidates(w *policy.Workload) []*entry {
 		}
 	}
 	slices.SortFunc(out, func(x, y *entry) int { return compareRefs(x.ref, y.ref) })
-	return slices.Compact(out) // a workload may say of itself what a place repeats
+	return slices.Compact(out) // a workload's own labels may repeat an index key
 }

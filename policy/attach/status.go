@@ -12,10 +12,10 @@ import (
 // maxExamples is how many workloads a status names.
 const maxExamples = 5
 
-// atOnce is how many objects are looked at before others may go on: of 10,000 the statuses take a quarter of a second.
+// atOnce is how many objects are processed before the lock is released. Statuses for 10,000 take a quarter of a second.
 const atOnce = 100
 
-// Statuses returns what became of each object, in the order of their names. Workloads are those that are followed, and the given ones.
+// Statuses returns each object's status, sorted by name, counting the subscribed workloads and the given ones.
 func (a *Attacher) Statuses(known []policy.Workload) []policy.Status {
 	a.mu.Lock()
 	all, entries := a.workloads(known), a.sorted()
@@ -33,7 +33,7 @@ func (a *Attacher) Statuses(known []policy.Workload) []policy.Status {
 	return out
 }
 
-// Status returns what became of one object; not ok if there is no such object.
+// Status returns one object's status, or false if it does not exist.
 func (a *Attacher) Status(ref policy.Ref, known []policy.Workload) (policy.Status, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -44,7 +44,7 @@ func (a *Attacher) Status(ref policy.Ref, known []policy.Workload) (policy.Statu
 	return a.status(e, a.workloads(known)), true
 }
 
-// workloads returns where all are that are followed or given. One that is both is followed.
+// workloads indexes the subscribed and the given workloads. One that is both counts as subscribed.
 func (a *Attacher) workloads(known []policy.Workload) *places {
 	if len(known) == 0 {
 		return a.places
@@ -84,7 +84,7 @@ func (a *Attacher) status(e *entry, all *places) policy.Status {
 	return s
 }
 
-// warnings says what people should know of an object that does not do all that it seems to.
+// warnings reports where an object does less than it appears to.
 func (a *Attacher) warnings(e *entry, attached int, all *places) (out []policy.Problem) {
 	warn := func(field, format string, args ...any) {
 		out = append(out, policy.Problem{Field: field, Message: fmt.Sprintf(format, args...)})
@@ -119,7 +119,7 @@ func (a *Attacher) warnings(e *entry, attached int, all *places) (out []policy.P
 	return out
 }
 
-// shadowed warns of a PeerAuthentication that does not count, as an older one is for the same workloads.
+// shadowed warns about a PeerAuthentication that an older one overrides.
 func (a *Attacher) shadowed(p *policy.PeerAuthentication, all *places, attached int, warn func(string, string, ...any)) {
 	if older := a.elder(p); older != nil {
 		warn("", "ignored: %s is older, and only the oldest policy of a namespace or of the mesh applies", older)
@@ -142,7 +142,7 @@ func (a *Attacher) shadowed(p *policy.PeerAuthentication, all *places, attached 
 	}
 }
 
-// elder returns the object in whose place one of the mesh or of a namespace does not count; nil if it does.
+// elder returns the older object that overrides a mesh-wide or namespace-wide PeerAuthentication, or nil.
 func (a *Attacher) elder(p *policy.PeerAuthentication) *policy.Ref {
 	if a.scopeOf(p) == ofWorkload {
 		return nil
@@ -164,7 +164,7 @@ func (a *Attacher) elder(p *policy.PeerAuthentication) *policy.Ref {
 	return nil
 }
 
-// peersOf returns the PeerAuthentications of a workload, also of one that is not followed.
+// peersOf returns a workload's PeerAuthentications, whether or not it is subscribed.
 func (a *Attacher) peersOf(n *node) (out []*policy.PeerAuthentication) {
 	if n.set != nil {
 		return n.peers

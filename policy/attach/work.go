@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// apply works the sets out anew that changes touch.
+// apply recomputes the sets that the changes affect.
 func (a *Attacher) apply(changes []change) {
 	if len(changes) == 0 {
 		return
@@ -38,7 +38,7 @@ func (a *Attacher) apply(changes []change) {
 	}
 }
 
-// all works all sets out anew.
+// all recomputes every set.
 func (a *Attacher) all() {
 	a.generation++
 	if len(a.waiting) > 0 {
@@ -50,7 +50,7 @@ func (a *Attacher) all() {
 	}
 }
 
-// gather makes the set of a workload from nothing.
+// gather builds a workload's set from scratch.
 func (a *Attacher) gather(n *node) {
 	s := &policy.Set{Workload: n.workload, Mesh: a.mesh}
 	n.peers = nil
@@ -71,7 +71,7 @@ func (a *Attacher) gather(n *node) {
 	a.publish(n, s)
 }
 
-// exchange makes the set of a workload from its last one, of which one object changed.
+// exchange derives a workload's set from its previous one, after one object changed.
 func (a *Attacher) exchange(n *node, c change) {
 	s := *n.set
 	attached := func(p part) part {
@@ -110,12 +110,12 @@ func replace[T any](list []*T, before, now *T, ref func(*T) policy.Ref) []*T {
 		out = slices.Insert(out, i, now)
 	}
 	if len(out) == 0 {
-		return nil // as in a set that was made from nothing
+		return nil // as in a set built from scratch
 	}
 	return out
 }
 
-// publish gives a workload its set, and wakes who follows it, if the set is another one.
+// publish stores a workload's set and, if it changed, wakes the subscribers.
 func (a *Attacher) publish(n *node, s *policy.Set) {
 	if n.set != nil {
 		s.Generation = n.set.Generation
@@ -129,7 +129,7 @@ func (a *Attacher) publish(n *node, s *policy.Set) {
 	n.changed = make(chan struct{})
 }
 
-// sameSet compares objects by where they are: each state of an object is a value of its own, which nobody changes.
+// sameSet compares objects by pointer, because each version of an object is a separate immutable value.
 func sameSet(x, y *policy.Set) bool {
 	return slices.Equal(x.Authorizations, y.Authorizations) && slices.Equal(x.Requests, y.Requests) && reflect.DeepEqual(x.Peer, y.Peer) &&
 		reflect.DeepEqual(x.Mesh, y.Mesh)
@@ -137,7 +137,7 @@ func sameSet(x, y *policy.Set) bool {
 
 const peerKind = "PeerAuthentication"
 
-// attaches reports whether an object is for a workload.
+// attaches reports whether an object applies to a workload.
 func attaches(o *policy.Object, w *policy.Workload, rootNamespace string) bool {
 	t := &o.Target
 	root := o.Ref.Namespace == rootNamespace
@@ -154,19 +154,20 @@ func attaches(o *policy.Object, w *policy.Workload, rootNamespace string) bool {
 	return t.Selects(w.Labels)
 }
 
-// ignored reports whether an object is for nobody: Istio has no PeerAuthentication that selects workloads of all namespaces.
+// ignored reports whether an object applies to nothing. Istio has no PeerAuthentication that selects workloads across
+// namespaces.
 func ignored(o *policy.Object, root bool) bool {
 	return o.Ref.Kind == peerKind && root && len(o.Target.Labels) > 0
 }
 
-// refers reports whether a reference of an object means the gateway that a workload is.
+// refers reports whether an object's target reference names the workload's gateway.
 func refers(r policy.TargetRef, namespace string, root bool, w *policy.Workload) bool {
 	if r.Namespace != "" && r.Namespace != namespace {
-		return false // nobody may say what others' gateways do
+		return false // a policy cannot target another namespace's gateways
 	}
 	g := w.Gateway
 	if r.Name == "" {
-		r.Kind = "" // not valid: it may be any
+		r.Kind = "" // invalid: it could mean any
 	}
 	switch r.Kind {
 	case "Gateway":
@@ -178,11 +179,12 @@ func refers(r policy.TargetRef, namespace string, root bool, w *policy.Workload)
 			return s.Kind == r.Kind && s.Name == r.Name && cmp.Or(s.Namespace, w.Namespace) == namespace
 		})
 	}
-	// Only an object that is not valid has another kind, or no name. It is not known what that is for, so it is for all that it could be.
+	// Only an invalid object has another kind or no name. Its target is unknown, so it applies to everything that it
+	// could mean.
 	return root || namespace == w.Namespace || slices.ContainsFunc(g.Services, func(s policy.TargetRef) bool { return s.Namespace == namespace })
 }
 
-// Scopes of PeerAuthentications, the wider before the narrower.
+// PeerAuthentication scopes, from widest to narrowest.
 const (
 	ofMesh = iota
 	ofNamespace
@@ -200,7 +202,7 @@ func (a *Attacher) scopeOf(p *policy.PeerAuthentication) int {
 	return ofNamespace
 }
 
-// oldest returns of each scope the object that counts. Of equal age the first by name counts.
+// oldest returns the object in effect for each scope: the oldest, with ties broken by name.
 func (a *Attacher) oldest(peers []*policy.PeerAuthentication) (out [scopes]*policy.PeerAuthentication) {
 	for _, p := range peers {
 		if q := &out[a.scopeOf(p)]; *q == nil || p.Created.Before((*q).Created) {
@@ -210,7 +212,7 @@ func (a *Attacher) oldest(peers []*policy.PeerAuthentication) (out [scopes]*poli
 	return out
 }
 
-// join returns how connections are taken: as the narrowest scope says that says anything. Ports count in that of the workload alone.
+// join merges the mTLS modes: the narrowest scope that sets one wins. Ports apply only in the workload scope.
 func (a *Attacher) join(peers []*policy.PeerAuthentication) policy.PeerModes {
 	out := policy.PeerModes{Mode: policy.Permissive}
 	oldest := a.oldest(peers)
@@ -226,7 +228,7 @@ func (a *Attacher) join(peers []*policy.PeerAuthentication) policy.PeerModes {
 	out.Ports, out.PortsFrom = maps.Clone(p.Ports), &p.Ref
 	for port, m := range out.Ports {
 		if m == policy.Unset {
-			delete(out.Ports, port) // takes what the workload has
+			delete(out.Ports, port) // inherits the workload's mode
 		}
 	}
 	return out

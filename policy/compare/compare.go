@@ -23,13 +23,14 @@ type Pair struct {
 type Options struct {
 	Own   trust.Domain
 	Peers []trust.ID
-	// Capability of all ports; empty: as each port is.
+	// Capability overrides every port's own capability, if set.
 	Capability policy.Capability
-	// Max bounds the changes that are kept; 0: 10,000. MaxPair bounds those of one pair of a port and a peer, so that one does not hide all others; 0: 100.
+	// Max limits the changes kept (default 10,000). MaxPair limits them per port and peer (default 100), so that one
+	// pair does not hide the others.
 	Max, MaxPair int
 }
 
-// Change is a request, or connection, that is decided otherwise.
+// Change is a request or connection whose decision differs.
 type Change struct {
 	Workload   *workloads.Workload
 	Port       uint16
@@ -42,16 +43,18 @@ type Change struct {
 // Result is what was found.
 type Result struct {
 	Changes []Change
-	// Tried are the requests, over Pairs of a workload's port and a peer. Same are workloads for which the very same policies count: none is tried there.
+	// Tried counts the requests, over Pairs of a port and a peer. Same counts workloads with identical policies, for
+	// which none are tried.
 	Tried, Pairs, Same int
-	// Changed has, by what a change is to (denied, allowed, up to a provider), how many there are, those that are omitted among them.
+	// Changed counts the changes by new outcome, including omitted ones.
 	Changed map[policy.Outcome]Count
-	// Omitted are changes beyond Max or MaxPair. Incomplete: a workload's rules give rise to more requests than are tried.
+	// Omitted counts changes beyond Max or MaxPair. Incomplete lists workloads whose rules generate more requests than
+	// were tried.
 	Omitted    int
 	Incomplete []string
 }
 
-// Count is how many requests, and over how many pairs of a port and a peer.
+// Count is a number of requests and of the port and peer pairs that they belong to.
 type Count struct{ Requests, Pairs int }
 
 const (
@@ -59,7 +62,7 @@ const (
 	defaultMaxPair = 100
 )
 
-// Run compares.
+// Run compares the old and new policies of each workload.
 func Run(ctx context.Context, pairs []Pair, o Options) (*Result, error) {
 	if o.Max == 0 {
 		o.Max = defaultMax
@@ -137,8 +140,8 @@ func (p *Pair) peer(c Change, probes []witness.Probe, o Options, r *Result) {
 	}
 }
 
-// same reports whether two sets cannot differ in any decision: they are the same but for their generation and the ages of their objects, by which
-// all that has to be chosen was chosen.
+// same reports whether two sets must decide alike: they differ only in generation and creation times, whose effect is
+// already resolved.
 func same(a, b *policy.Set) bool {
 	x, errX := ageless(a)
 	y, errY := ageless(b)

@@ -8,7 +8,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// maxRules is of an AuthorizationPolicy's rules, and of the sources of one.
+// maxRules limits an AuthorizationPolicy's rules, and the sources of one rule.
 const maxRules = 512
 
 func authorization(spec node, h head) *policy.Authorization {
@@ -62,7 +62,7 @@ func dryRun(r *reader, h head, action policy.Action) bool {
 	return dry
 }
 
-// rule reads one rule. An entry without anything in it is refused, as Istio does: it would match everything, which {} as the whole rule says.
+// rule parses one rule. As in Istio, an empty entry is rejected: to match everything, the whole rule must be {}.
 func rule(n node, a *policy.Authorization, h head) policy.Rule {
 	n.known("from", "to", "when")
 	var out policy.Rule
@@ -118,7 +118,7 @@ type field struct {
 	values    func(node, string, head) []policy.Value
 }
 
-// The order is that in which Istio puts them into the configuration of Envoy.
+// The order is that of Istio's generated Envoy configuration.
 var sourceFields = []field{
 	{"principals", "notPrincipals", policy.FieldPrincipal, patterns},
 	{"requestPrincipals", "notRequestPrincipals", policy.FieldRequestPrincipal, patterns},
@@ -175,8 +175,8 @@ func source(n node, h head) policy.Clause {
 	return out
 }
 
-// onlyConnection refuses of a CUSTOM policy what is not known yet when the provider is asked: in Istio's order the token is verified later, and it
-// takes no field of the peer's identity there.
+// onlyConnection rejects the fields that Istio does not allow in a CUSTOM policy: token fields, which are verified
+// after the provider is called, and peer identity fields.
 func onlyConnection(r *reader, c policy.Clause) {
 	for _, m := range c {
 		switch m.Field {
@@ -187,7 +187,7 @@ func onlyConnection(r *reader, c policy.Clause) {
 	}
 }
 
-// warnTCP tells what becomes of a rule of a DENY policy on ports where its fields of HTTP cannot be seen: they are dropped, so it denies more.
+// warnTCP warns that a DENY rule's HTTP fields are dropped on TCP ports, so that it denies more.
 func warnTCP(n node, r policy.Rule) {
 	when := []policy.Clause{r.When}
 	switch {
@@ -199,14 +199,14 @@ func warnTCP(n node, r policy.Rule) {
 	}
 }
 
-// blind says whether clauses match everything where HTTP cannot be seen: there are none, or one of them has no other field.
+// blind reports whether clauses match everything when HTTP is not visible: there are none, or one has only HTTP fields.
 func blind(clauses []policy.Clause) bool {
 	return len(clauses) == 0 || slices.ContainsFunc(clauses, func(c policy.Clause) bool {
 		return !slices.ContainsFunc(c, func(m policy.Match) bool { return !onHTTPOnly(m) })
 	})
 }
 
-// onHTTPOnly says whether only an enforcer of HTTP sees the field.
+// onHTTPOnly reports whether only an HTTP enforcer sees the field.
 func onHTTPOnly(m policy.Match) bool {
 	switch m.Field {
 	case policy.FieldHost, policy.FieldMethod, policy.FieldPath, policy.FieldHeader, policy.FieldRequestPrincipal, policy.FieldAudience,

@@ -7,7 +7,8 @@ import (
 	jose "github.com/go-jose/go-jose/v4"
 )
 
-// keySet checks a set of keys, or a single key, and returns it as a set. Private halves are left out: agents and proxies have no use for them.
+// keySet validates a key set or a single key, and returns it as a set. Private parts are removed, because agents and
+// proxies do not need them.
 func keySet(n node, text string) string {
 	at := n.place("jwks")
 	if len(text) > maxJWKS {

@@ -22,20 +22,21 @@ const (
 
 // Bounds of what is read.
 const (
-	// MaxObject is of one object, in bytes of JSON; an API server takes no larger ones.
+	// MaxObject limits one object, in bytes of JSON. An API server accepts no larger ones.
 	MaxObject = 3 << 20 / 2
 	maxText   = 8 << 10
-	maxList   = 4096 // entries of a list of which Istio does not say how long it may be
+	maxList   = 4096 // entries of a list that Istio does not limit
 )
 
 // DefaultRootNamespace is Istio's.
 const DefaultRootNamespace = "istio-system"
 
-// Options of reading. The zero value is good.
+// Options configures parsing. The zero value is usable.
 type Options struct {
 	// DefaultNamespace is that of objects that name none. Default "default".
 	DefaultNamespace string
-	// RootNamespace has the objects that are for all namespaces: their Target has none. Default istio-system.
+	// RootNamespace holds the objects that apply to all namespaces; their Target has no namespace. Default
+	// istio-system.
 	RootNamespace string
 }
 
@@ -49,9 +50,9 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// ParseYAML reads the policies of a file with any number of documents, also those of lists. What is wrong with an object is in its Errors. Others
-// says which objects are no policies, which are passed over. The error is of a file that cannot be taken apart: nothing is known of what is in it, so
-// who has read it before should keep what it held then.
+// ParseYAML parses the policies in a multi-document file, including those in lists. Each object's errors are in its
+// Errors, and others lists the skipped objects that are not policies. An error means that the file could not be split
+// into documents; a caller that read it before should keep that content.
 func (o Options) ParseYAML(data []byte, source string) (objects []policy.Object, others []string, err error) {
 	o = o.withDefaults()
 	docs, err := yamldoc.Read(data)
@@ -78,15 +79,15 @@ func (o Options) ParseYAML(data []byte, source string) (objects []policy.Object,
 	return objects, others, nil
 }
 
-// Known reports whether a document is meant as one of Istio's policies. Its group or its kind is enough, so that a slip in the other is an error
-// and no DENY is passed over for it.
+// Known reports whether a document is meant as an Istio policy. Either its group or its kind is enough, so that a typo
+// in the other is an error rather than a silently skipped DENY.
 func Known(d yamldoc.Document) bool { return d.Group() == Group || isKind(d.Kind) }
 
 func isKind(kind string) bool {
 	return kind == KindAuthorization || kind == KindPeer || kind == KindRequest
 }
 
-// ParseJSON reads one object, as an API server or a file has it. What is wrong with it is in its Errors.
+// ParseJSON parses one object from an API server or a file. Its errors are in its Errors.
 func (o Options) ParseJSON(data []byte, source string) policy.Object {
 	o = o.withDefaults()
 	out := policy.Object{Source: source}
@@ -198,7 +199,8 @@ func (o Options) metadata(n node, h *head, out *policy.Object) {
 
 const dryRunAnnotation = "istio.io/dry-run"
 
-// noDryRun refuses the annotation on kinds and actions where Istio does, rather than to do what should only be tried.
+// noDryRun rejects the dry-run annotation on the kinds and actions where Istio does, rather than enforcing what was
+// meant as a trial.
 func (h head) noDryRun(r *reader, what string) {
 	if _, ok := h.annotations[dryRunAnnotation]; ok {
 		r.fail(fmt.Sprintf("metadata.annotations[%s]", dryRunAnnotation), "is not supported with %s; it should be on an %s with action ALLOW or DENY", what, KindAuthorization)

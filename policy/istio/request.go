@@ -50,7 +50,7 @@ func jwtRule(n node) policy.JWTRule {
 		prefix, _ := h.text("prefix")
 		if strings.ContainsAny(prefix, "\x00\r\n") {
 			n.r.fail(h.place("prefix"), "%q contains a line break, which is not allowed in a header",
-				clip(prefix)) // Envoy refuses all of a filter with it
+				clip(prefix)) // Envoy would reject the whole filter
 		}
 		out.FromHeaders = append(out.FromHeaders, policy.JWTHeader{Name: name, Prefix: prefix})
 	}
@@ -71,7 +71,7 @@ func jwtRule(n node) policy.JWTRule {
 	return out
 }
 
-// checkIssuer looks at what tokens are taken by: Istio takes a rule without an issuer if it has jwksUri.
+// checkIssuer validates a rule's issuer. Istio accepts a rule without one if it has jwksUri.
 func checkIssuer(n node, rule *policy.JWTRule) {
 	switch {
 	case rule.Issuer == "" && rule.JWKSURI == "":
@@ -89,7 +89,7 @@ func checkIssuer(n node, rule *policy.JWTRule) {
 
 var headerName = regexp.MustCompile(`^[-_A-Za-z0-9]+$`)
 
-// filled is a text that, if the field is there, is not empty; required one that must be there.
+// filled reads a string that must not be empty if present; required reads one that must be present.
 func (n node) filled(field string) string {
 	s, ok := n.text(field)
 	if ok && s == "" {

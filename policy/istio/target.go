@@ -72,7 +72,7 @@ func selector(spec node) map[string]string {
 		default:
 			continue
 		}
-		delete(labels, k) // what is denied for an object with this error is the more
+		delete(labels, k) // with this error, the object denies a wider target
 	}
 	return labels
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// maxProblems bounds what is said of one object: who wrote it corrects the first ones first.
+// maxProblems limits the problems reported for one object.
 const maxProblems = 100
 
-// reader walks through the fields of one object and collects what is wrong. It goes on after an error, so that all are told at once.
+// reader walks one object's fields and collects problems. It continues after an error, to report them all at once.
 type reader struct {
 	errors, warnings []policy.Problem
 }
@@ -39,7 +39,7 @@ type node struct {
 	fields map[string]any
 }
 
-// tree reads JSON. A name that occurs twice in one object is an error, as two readers could take different ones.
+// tree parses JSON. A duplicate key is an error, because two parsers could pick different values.
 func (r *reader) tree(data []byte) node {
 	var v any
 	if err := json.Unmarshal(data, &v); err != nil {
@@ -72,7 +72,8 @@ func (n node) empty(field string) bool {
 	return !ok || isList && len(l) == 0
 }
 
-// known refuses all fields but these. One that is null counts as left out, as an API server and Istio have it, which is told: templates write such.
+// known rejects all fields but these. A null field is treated as unset, as by the API server and Istio, with a warning;
+// templates produce such fields.
 func (n node) known(fields ...string) {
 	for _, f := range slices.Sorted(maps.Keys(n.fields)) {
 		if slices.Contains(fields, f) {
@@ -233,7 +234,7 @@ func (n node) labels(field string) map[string]string {
 	return all
 }
 
-// choice is a text in a field that is one of a few; the first of them if it is left out.
+// choice reads a string that must be one of the given values. The first is the default.
 func (n node) choice(field string, of ...string) string {
 	s, ok := n.text(field)
 	if !ok {

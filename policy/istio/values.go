@@ -27,7 +27,7 @@ func pattern(s string) policy.Value {
 	return policy.Value{Type: policy.Exact, Text: s}
 }
 
-// patterns takes a * in the middle literally, as Istio does, which is seldom meant.
+// patterns matches an inner * literally, as Istio does, and warns because that is rarely intended.
 func patterns(n node, field string, _ head) []policy.Value {
 	var all []policy.Value
 	for i, s := range n.eachText(field, maxList) {
@@ -41,10 +41,12 @@ func patterns(n node, field string, _ head) []policy.Value {
 	return all
 }
 
-// maxWild bounds a namespace or trust domain with a wildcard, which is a regular expression in Envoy, where those are short.
+// maxWild limits a namespace or trust domain with a wildcard. It becomes a regular expression, which Envoy limits in
+// size.
 const maxWild = 70
 
-// namePatterns refuses what patterns warns of, where Istio takes each * for a wildcard, or refuses it, too. Neither a namespace nor a trust domain has a /.
+// namePatterns rejects what patterns only warns about, for fields where Istio treats every * as a wildcard or rejects
+// it too. Namespaces and trust domains cannot contain a /.
 func namePatterns(n node, field string, _ head) []policy.Value {
 	var all []policy.Value
 	for i, s := range n.eachText(field, maxList) {
@@ -162,7 +164,7 @@ func paths(n node, field string, _ head) []policy.Value {
 	return all
 }
 
-// maxOperators of a template is Envoy's, and maxTemplate, where an operator has no braces.
+// maxOperators and maxTemplate are Envoy's template limits. The length excludes braces.
 const (
 	maxOperators = 5
 	maxTemplate  = 256

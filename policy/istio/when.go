@@ -29,7 +29,7 @@ const (
 	keyMetadata = "experimental.envoy.filters."
 )
 
-// gone are keys of Istio's former API, and what took their place.
+// gone maps the keys of Istio's removed API to their replacements.
 var gone = map[string]string{
 	"destination.namespace": "use the policy's own namespace instead",
 	"destination.labels":    "use the policy's selector instead",
@@ -91,7 +91,7 @@ func keyOf(n node, key string) (f field, names []string, ok bool) {
 	return field{}, nil, false
 }
 
-// headerKey refuses what Envoy takes for no name. Names are the same in any case.
+// headerKey rejects header names that Envoy does not accept. Names are case-insensitive.
 func headerKey(n node, name string) (field, []string, bool) {
 	if !isHeader(strings.TrimPrefix(name, ":")) {
 		n.r.fail(n.place("key"), "invalid header name %q", clip(name))
@@ -110,7 +110,7 @@ func isHeader(name string) bool {
 	return name != "" && len(name) <= 256
 }
 
-// claimPath reads a][b. Brackets that do not fit so are part of one name, as Istio has it.
+// claimPath parses a][b. As in Istio, other brackets are part of a name.
 func claimPath(s string) ([]string, bool) {
 	names := strings.Split(s, "][")
 	for _, name := range names {
@@ -124,7 +124,7 @@ func claimPath(s string) ([]string, bool) {
 	return names, true
 }
 
-// metadata refuses [VALUE], which in Istio means a list that has the value: here metadata are texts.
+// metadata rejects [VALUE], which in Istio matches a list entry. Metadata values are strings here.
 func metadata(n node, field string, h head) []policy.Value {
 	list, _ := n.fields[field].([]any)
 	for i, v := range list {

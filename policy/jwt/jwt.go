@@ -13,12 +13,12 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Verifier verifies tokens by the rules of one workload. It may be used by several at a time.
+// Verifier verifies tokens against one workload's rules. It is safe for concurrent use.
 type Verifier struct {
 	rules []*rule // by issuer; those of the same issuer as they came
 }
 
-// New makes the rules ready. A rule without keys, or whose keys cannot be read, verifies nothing: its tokens are bad.
+// New compiles the rules. A rule with missing or unparsable keys rejects all its tokens.
 func New(requests []*policy.RequestAuthentication) *Verifier {
 	v := &Verifier{}
 	for _, r := range requests {
@@ -35,21 +35,21 @@ type Header struct {
 	Name, Value string
 }
 
-// Outcome is what becomes of a request because of its tokens.
+// Outcome is the result of verifying a request's tokens.
 type Outcome struct {
-	// Status is the HTTP status of the refusal: 401, or 403 for a token that is for somebody else; 0: not refused.
+	// Status is the HTTP status of a rejection: 401, or 403 for the wrong audience. It is 0 if the request is accepted.
 	Status int
-	// RemoveHeaders are headers that the workload does not get as they came; AddHeaders those that it gets, after that.
+	// RemoveHeaders are removed before the request reaches the workload, and then AddHeaders are added.
 	RemoveHeaders []string
 	AddHeaders    []Header
 	// RemoveParams are parameters of the query that the workload does not get.
 	RemoveParams []string
-	// Keyless is the issuer of a token that was not judged, as its keys are not known (JWKS is empty), where the request is refused: with them it may
-	// not be. Empty: the outcome does not hang on that.
+	// Keyless is the issuer of a token that could not be verified for lack of keys, if the request is rejected and
+	// those keys might change that.
 	Keyless string
 }
 
-// bad says why a token is not taken.
+// bad is why a token is rejected.
 type bad struct {
 	status int
 	why    string
@@ -57,13 +57,14 @@ type bad struct {
 
 func unauthorized(why string) *bad { return &bad{http.StatusUnauthorized, why} }
 
-// Verify reads the tokens of r, sets its Claims or BadToken, and changes its Headers as the proxy does before it looks at the other
-// policies: headers that are made of a verified token are there, the token itself is not unless its rule forwards it. The map of headers
-// is replaced, not changed; the former one is Before.
+// Verify reads the tokens of r, sets its Claims or BadToken, and changes its Headers as the proxy does before
+// authorization: headers derived from a verified token are added, and the token is removed unless its rule forwards it.
+// The header map is replaced rather than modified; the original is in Before.
 //
-// As in the filter, the rules are asked by issuer, and the first one for which there are tokens, all of them good, ends it. If there is no such
-// rule, each must have no tokens, or good ones alone. What a rule took is not there any more when the next is asked: so a token of one
-// issuer beside one of another is taken, although each rule for itself refuses the other's.
+// As in Envoy's filter, rules are tried in issuer order, and the first one that has tokens, all valid, ends the search.
+// If there is none, every rule must have no tokens or only valid ones. A token that one rule accepted is removed before
+// the next is tried, so tokens from two issuers are accepted together even though each rule alone would reject the
+// other's.
 func (v *Verifier) Verify(r *policy.Request, now time.Time) Outcome {
 	r.Claims, r.BadToken, r.Before = nil, "", nil
 	p := &pass{request: r, now: now}
@@ -92,7 +93,7 @@ func (v *Verifier) Verify(r *policy.Request, now time.Time) Outcome {
 	return p.done(nil)
 }
 
-// worse returns which of two refusals is told: that an issuer is not one of a rule is said if there is nothing else to say.
+// worse picks which of two rejections to report. An unknown issuer is reported only if there is no other reason.
 func worse(a, b *bad) *bad {
 	if a == nil || b != nil && b.why != otherIssuer {
 		return b
@@ -131,8 +132,8 @@ func (p *pass) done(b *bad) Outcome {
 	return p.outcome
 }
 
-// rule reports whether there are tokens where the rule looks for them, and what is wrong with them. The last one is looked at first; all must
-// be good, as the workload may look at another one than we did.
+// rule reports whether the rule's locations have tokens, and why they are rejected. The last is checked first. All must
+// be valid, because the workload may read a different one.
 func (p *pass) rule(r *rule) (tokens bool, b *bad) {
 	p.sanitize(r)
 	found := r.extract(p.request, p.outcome.RemoveParams)
@@ -151,7 +152,7 @@ func (p *pass) sanitize(r *rule) {
 	}
 }
 
-// take verifies one token, and does what its rule says of good ones.
+// take verifies one token and applies its rule's header changes.
 func (p *pass) take(r *rule, f found) *bad {
 	t, b := parse(f.token)
 	if b == nil {
@@ -183,7 +184,7 @@ func (p *pass) take(r *rule, f found) *bad {
 	return nil
 }
 
-// own makes the headers our own to change.
+// own copies the headers before the first change.
 func (p *pass) own() {
 	if p.copied {
 		return

@@ -36,7 +36,7 @@ type KeySet struct {
 // Len returns how many keys there are.
 func (s *KeySet) Len() int { return len(s.keys) }
 
-// Public returns the set as it verifies tokens, in one way to write it, without secrets; empty if there are only such.
+// Public returns the set's verification keys in canonical form, without symmetric keys; empty if there are no others.
 func (s *KeySet) Public() string {
 	type written struct {
 		Kind  string `json:"kty"`
@@ -84,8 +84,8 @@ type key struct {
 	public        any // *rsa.PublicKey, *ecdsa.PublicKey, ed25519.PublicKey, or []byte: a secret
 }
 
-// ParseKeys reads a JSON Web Key Set, or an object of certificates in PEM by key ID. Keys that a proxy does not know are left out, as long
-// as one is left.
+// ParseKeys parses a JSON Web Key Set, or an object that maps key IDs to PEM certificates. Keys that proxies do not
+// support are skipped, provided that one remains.
 func ParseKeys(text string) (*KeySet, error) {
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal([]byte(text), &object); err != nil {
@@ -143,7 +143,7 @@ func certificates(object map[string]json.RawMessage) (*KeySet, error) {
 	return s, nil
 }
 
-// fields of a key. What is not a string where one belongs is an error; of kid and alg it is as if they were not there.
+// fields of a key. A non-string value is an error, except for kid and alg, which are then treated as absent.
 type fields map[string]json.RawMessage
 
 func (f fields) text(name string) (string, error) {
@@ -316,7 +316,7 @@ func (f fields) secret(algorithm string) ([]byte, error) {
 	return k, err
 }
 
-// verify says why no key verifies the token; empty: one does. A token that names no key is tried with each.
+// verify returns why no key verifies the token, or "" if one does. A token without a kid is tried with each key.
 func (s *KeySet) verify(t *token) string {
 	tried := false
 	for _, k := range s.keys {

@@ -17,7 +17,7 @@ const otherIssuer = "no rule accepts tokens from its issuer in that location"
 
 const noKeys = "its issuer's keys are not available"
 
-// rule is one issuer, made ready.
+// rule is one issuer's compiled rule.
 type rule struct {
 	*policy.JWTRule
 	headers   []policy.JWTHeader // in lower case, in the order in which they are looked at
@@ -40,7 +40,7 @@ func newRule(j *policy.JWTRule) *rule {
 		r.headers = []policy.JWTHeader{{Name: "authorization", Prefix: "Bearer "}}
 		r.params = []string{"access_token"}
 	}
-	// The filter keeps its places in a map by name and prefix as one string.
+	// Envoy keys its locations by the concatenated name and prefix.
 	slices.SortStableFunc(r.headers, func(a, b policy.JWTHeader) int { return strings.Compare(a.Name+a.Prefix, b.Name+b.Prefix) })
 	r.headers = slices.CompactFunc(r.headers, func(a, b policy.JWTHeader) bool { return a.Name+a.Prefix == b.Name+b.Prefix })
 	for _, a := range j.Audiences {
@@ -74,7 +74,7 @@ func audience(a string) string {
 	return strings.TrimSuffix(a, "/")
 }
 
-// verify judges a token by the rule.
+// verify checks a token against the rule.
 func (r *rule) verify(t *token, now time.Time) *bad {
 	if t.issuer != r.Issuer {
 		return unauthorized(otherIssuer)
@@ -98,7 +98,7 @@ func (r *rule) verify(t *token, now time.Time) *bad {
 	return nil
 }
 
-// normalised returns claims with those as lists that are one in a string.
+// normalised returns the claims with space-delimited ones split into lists.
 func (r *rule) normalised(claims map[string]any) map[string]any {
 	out, own := claims, false
 	for _, name := range r.spaced {
@@ -126,7 +126,7 @@ type found struct {
 	header, param string // one of the two, or none: a cookie
 }
 
-// extract finds the tokens for the rule: in headers, then parameters but those that are gone, then cookies.
+// extract finds the rule's tokens: in headers, then in parameters not yet removed, then in cookies.
 func (r *rule) extract(q *policy.Request, gone []string) []found {
 	var all []found
 	for _, h := range r.headers {
@@ -155,7 +155,7 @@ func (r *rule) extract(q *policy.Request, gone []string) []found {
 	return all
 }
 
-// values of a header, one for each line; of Authorization a proxy makes one.
+// values returns a header's values, one per line. Proxies merge Authorization into one.
 func values(q *policy.Request, name string) []string {
 	v := q.Headers[name]
 	if name == "authorization" && len(v) > 1 {
@@ -200,7 +200,7 @@ func query(path string) map[string]string {
 	return params
 }
 
-// unescape decodes escapes, and leaves alone what is none. A plus sign is one.
+// unescape decodes valid escapes and leaves the rest alone.
 func unescape(s string) string {
 	if !strings.ContainsRune(s, '%') {
 		return s

@@ -34,7 +34,7 @@ var algorithms = map[string]bool{
 	"PS256": true, "PS384": true, "PS512": true, "EdDSA": true,
 }
 
-// parse reads a token, and believes nothing of it yet. Empty sections do not count, as they do not in the filter.
+// parse parses a token without verifying it. Empty sections are ignored, as in Envoy.
 func parse(text string) (*token, *bad) {
 	if len(text) > maxToken {
 		return nil, unauthorized("it is longer than " + strconv.Itoa(maxToken) + " bytes")
@@ -70,7 +70,7 @@ func parse(text string) (*token, *bad) {
 	return t, nil
 }
 
-// standard reads the claims that have a meaning for everybody.
+// standard reads the registered claims.
 func (t *token) standard() (err error) {
 	if t.issuer, err = stringOf(t.claims, "iss"); err != nil {
 		return err
@@ -154,7 +154,7 @@ func seconds(object map[string]any, name string) (uint64, error) {
 	return uint64(n), nil
 }
 
-// decode reads base64url as the filter does: white space does not count, and padding may be there, if it is right.
+// decode decodes base64url as Envoy does: white space is ignored, and correct padding is allowed.
 func decode(s string) ([]byte, error) {
 	const space = " \t\n\v\f\r"
 	if strings.ContainsAny(s, space) {
@@ -176,7 +176,7 @@ func decode(s string) ([]byte, error) {
 	return data, nil
 }
 
-// claimText is a claim, named by the way to it with dots between, as a header has it; empty: it has none.
+// claimText returns the claim at a dotted path as a header value, or "" if there is none.
 func claimText(claims map[string]any, name string) string {
 	var v any = claims
 	for _, step := range strings.Split(name, ".") {

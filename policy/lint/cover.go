@@ -9,22 +9,22 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// maxCombos bounds the ways in which a rule can match; beyond that it is not compared.
+// maxCombos limits the ways in which a rule can match. A rule with more is not compared.
 const maxCombos = 256
 
 // ready is a rule that is compared.
 type ready struct {
 	policy *policy.Authorization
 	index  int
-	// seen has for each kind of enforcer the ways in which the rule matches there; nil: it never does.
+	// seen holds, per enforcer, the ways in which the rule matches; nil if it never does.
 	seen [len(enforcers)][]policy.Clause
 }
 
-// enforcers are all kinds: a policy does not say by which it will be enforced. What one kind cannot see makes a rule wider there, or drops it, so that
-// a rule that is covered on one may count on another.
+// enforcers lists all kinds, because a policy does not say which will enforce it. An invisible field widens or drops a
+// rule, so a rule that is covered on one enforcer may matter on another.
 var enforcers = [...]policy.Capability{policy.HTTP, policy.TCP, policy.Ztunnel}
 
-// covered looks for rules that decide nothing, as others match all that they match.
+// covered finds rules that have no effect because others match everything that they match.
 func (l *linter) covered(all []*policy.Authorization) {
 	byNamespace := map[string][]ready{}
 	for _, a := range all {
@@ -44,13 +44,13 @@ func (l *linter) covered(all []*policy.Authorization) {
 	}
 }
 
-// ready returns the rules of a policy as enforcers have them: what they cannot see left out, and aliases of trust domains expanded. Without the latter
-// "*.td" would seem to be wider than "old.td", which also means the domains that it is an alias of.
+// ready returns a policy's rules as enforcers see them, without invisible fields and with aliases expanded. Without the
+// expansion, "*.td" would seem wider than "old.td", which also matches the domains that it is an alias of.
 func (l *linter) ready(a *policy.Authorization) []ready {
 	e, err := policy.NewEffective(&policy.Set{Workload: policy.Workload{Namespace: a.Ref.Namespace}, Mesh: l.Mesh, Peer: policy.PeerModes{Mode: policy.Permissive},
 		Authorizations: []*policy.Authorization{a}})
 	if err != nil {
-		return nil // whoever makes the workload's set says why
+		return nil // building the workload's set reports the error
 	}
 	tooMany := func(index int) bool { return len(a.Rules[index].From)*len(a.Rules[index].To) > maxCombos }
 	all := make([]ready, len(a.Rules))
@@ -70,7 +70,7 @@ func (l *linter) ready(a *policy.Authorization) []ready {
 	return slices.DeleteFunc(all, func(r ready) bool { return tooMany(r.index) })
 }
 
-// over reports whether o matches all that r matches, whoever enforces them.
+// over reports whether o matches everything that r matches, on every enforcer.
 func (o *ready) over(r *ready) bool {
 	for c := range enforcers {
 		if r.seen[c] != nil && !covers(o.seen[c], r.seen[c]) {
@@ -97,14 +97,14 @@ func (l *linter) coveredBy(r *ready, at int, others []ready) {
 			return
 		}
 		if wider(r.policy.Target, o.policy.Target) && r.over(o) && at < j {
-			continue // they are the same, and the other one is told
+			continue // they are equal, and the other one is reported
 		}
 		l.add(Shadowed, r.policy.Ref, field, "it has no effect: "+by+" matches everything that it matches")
 		return
 	}
 }
 
-// wider reports whether a is for all workloads that b is for.
+// wider reports whether a applies to every workload that b applies to.
 func wider(a, b policy.Target) bool {
 	if a.Namespace != "" && a.Namespace != b.Namespace || !slices.Equal(a.Refs, b.Refs) {
 		return false
@@ -117,7 +117,7 @@ func wider(a, b policy.Target) bool {
 	return len(a.Refs) == 0 || maps.Equal(a.Labels, b.Labels)
 }
 
-// covers reports whether each way of b is one that a way of a matches. It may say no where it is so.
+// covers reports whether every way of b is matched by a way of a. It may return a false negative.
 func covers(a, b []policy.Clause) bool {
 	for _, way := range b {
 		if !slices.ContainsFunc(a, func(c policy.Clause) bool { return implied(c, way) }) {

@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/policy/istio"
 )
 
-// capabilities looks for rules that an enforcer of one of its workloads cannot express.
+// capabilities finds rules that an enforcer of one of the policy's workloads cannot express.
 func (l *linter) capabilities(a *policy.Authorization) {
 	if on := l.tcp(a.Ref); on != "" {
 		l.inexpressible(a, policy.TCP, "on "+on+", where Envoy sees only connections")
@@ -29,7 +29,7 @@ func (l *linter) inexpressible(a *policy.Authorization, c policy.Capability, whe
 	}
 }
 
-// tcp names a port of TCP of a workload that an object is for; empty if there is none.
+// tcp names a TCP port of a workload that the object applies to, or returns "".
 func (l *linter) tcp(ref policy.Ref) string {
 	for _, i := range l.on[ref] {
 		for _, p := range l.Workloads[i].Ports {
@@ -41,7 +41,7 @@ func (l *linter) tcp(ref policy.Ref) string {
 	return ""
 }
 
-// evasions looks for denials by path or host that a request written otherwise may get around.
+// evasions finds denials by path or host that another spelling of the request may bypass.
 func (l *linter) evasions(a *policy.Authorization) {
 	eachMatch(a, func(_ int, m *policy.Match) {
 		values := m.Not
@@ -66,7 +66,7 @@ func (l *linter) evasions(a *policy.Authorization) {
 	})
 }
 
-// provider looks for CUSTOM policies that nobody answers.
+// provider finds CUSTOM policies without a usable provider.
 func (l *linter) provider(a *policy.Authorization) {
 	if a.Action != policy.Custom {
 		return
@@ -127,7 +127,7 @@ func issues(requests []*policy.RequestAuthentication, issuer string, begins bool
 	return false
 }
 
-// request looks for tokens that nobody has to have, and for places with tokens of two issuers.
+// request finds tokens that no policy requires, and locations that two issuers share.
 func (l *linter) request(r *policy.RequestAuthentication) {
 	for _, i := range l.on[r.Ref] {
 		asked := false
@@ -211,7 +211,7 @@ func (l *linter) peerPorts(p *policy.PeerAuthentication) {
 	}
 }
 
-// listens returns the ports of workloads; known: each of them says which it has.
+// listens returns the workloads' ports, and whether every workload declares its ports.
 func (l *linter) listens(on []int) (known bool, ports map[uint16]bool) {
 	ports = map[uint16]bool{}
 	for _, i := range on {
@@ -225,7 +225,7 @@ func (l *linter) listens(on []int) (known bool, ports map[uint16]bool) {
 	return len(on) > 0, ports
 }
 
-// statuses takes over what reading and attaching the objects found.
+// statuses reports the warnings from parsing and attaching the objects.
 func (l *linter) statuses() {
 	read := map[policy.Ref][]policy.Problem{}
 	for _, o := range l.Objects {
@@ -236,7 +236,7 @@ func (l *linter) statuses() {
 	}
 	for _, s := range l.Statuses {
 		for _, w := range s.Warnings {
-			// That nothing is selected, and what an enforcer cannot express, is said by lints of their own, where it matters.
+			// Unattached objects and inexpressible fields have their own lints.
 			own := s.Ref.Kind != istio.KindPeer && w.Field != "metadata.name" || s.Attached == 0 && w.Field == "" && strings.HasPrefix(w.Message, "attached to nothing")
 			if !own && !slices.Contains(read[s.Ref], w) {
 				l.add(Ignored, s.Ref, w.Field, w.Message)

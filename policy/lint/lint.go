@@ -8,10 +8,10 @@ import (
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
-// Lint is one thing that is looked for.
+// Lint is one check.
 type Lint struct {
 	ID string `json:"id"`
-	// What is looked for, in short.
+	// What is a short description.
 	What string `json:"what"`
 }
 
@@ -69,7 +69,7 @@ type Input struct {
 	Ztunnel bool
 }
 
-// Finding is one thing that is probably not meant.
+// Finding is one likely mistake.
 type Finding struct {
 	ID      string     `json:"id"`
 	Ref     policy.Ref `json:"object"`

@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// values looks for values that nobody and no request can have.
+// values finds values that no peer or request can have.
 func (l *linter) values(a *policy.Authorization) {
 	eachMatch(a, func(_ int, m *policy.Match) {
 		for _, list := range []struct {
@@ -29,7 +29,7 @@ func (l *linter) values(a *policy.Authorization) {
 	})
 }
 
-// never says why a value never fits; empty if it may.
+// never returns why a value cannot match, or "" if it can.
 func (l *linter) never(field policy.Field, v policy.Value) string {
 	text := v.Text
 	switch field {
@@ -70,7 +70,7 @@ func (l *linter) never(field policy.Field, v policy.Value) string {
 	return ""
 }
 
-// neverPrincipal says why nobody has such a principal.
+// neverPrincipal returns why no peer can have the principal.
 func (l *linter) neverPrincipal(v policy.Value) string {
 	text := v.Text
 	switch {
@@ -95,7 +95,7 @@ func (l *linter) neverPrincipal(v policy.Value) string {
 	return ""
 }
 
-// strange says that a trust domain is one whose identities nobody verifies here, where that is known.
+// strange reports a trust domain that is known to be neither local nor federated.
 func (l *linter) strange(domain string) string {
 	if l.ours(domain) || slices.Contains(l.Mesh.Foreign, domain) || len(l.Mesh.TrustDomains) == 0 {
 		return ""
@@ -113,7 +113,7 @@ func identity(f policy.Field) bool {
 	return f == policy.FieldPrincipal || f == policy.FieldNamespace || f == policy.FieldServiceAccount || f == policy.FieldTrustDomain
 }
 
-// plaintext looks for rules that mean identities and forget who has none.
+// plaintext finds identity rules that overlook peers without an identity.
 func (l *linter) plaintext(a *policy.Authorization) {
 	if a.DryRun || a.Action != policy.Allow && a.Action != policy.Deny {
 		return
@@ -147,7 +147,8 @@ func (l *linter) plaintext(a *policy.Authorization) {
 	}
 }
 
-// takesPlaintext reports whether a workload that an object is for takes plain text, and names one. Without workloads that is not known.
+// takesPlaintext reports whether a workload that the object applies to accepts plaintext, and names one. Without
+// workloads it reports false.
 func (l *linter) takesPlaintext(ref policy.Ref) (string, bool) {
 	for _, i := range l.on[ref] {
 		w := l.Workloads[i]

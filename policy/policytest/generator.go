@@ -20,7 +20,7 @@ var Ports = [3]uint16{19311, 19312, 19313}
 // Namespace is that of the workload.
 const Namespace = "foo"
 
-// Cell is what is to be seen to count: a field, with one kind of value, among values or among those that may not be.
+// Cell is one combination that tests must cover: a field, a value type, and whether it is negated.
 type Cell struct {
 	Field policy.Field
 	Type  string
@@ -58,7 +58,7 @@ type Query struct {
 	PlainTLS bool
 }
 
-// Case is one set with what is asked of it.
+// Case is one set with the queries to decide.
 type Case struct {
 	Name string
 	// Cell that this case is of, if it is about just one match.

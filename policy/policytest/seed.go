@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Seed of a test's cases is the same in each run, so that what passes goes on to pass: AGREEMENT_SEED=N tries others.
+// Seed returns a fixed seed, so that test runs are reproducible. Set AGREEMENT_SEED=N to try others.
 func Seed(t testing.TB) uint64 {
 	t.Helper()
 	text := os.Getenv("AGREEMENT_SEED")

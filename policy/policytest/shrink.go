@@ -6,7 +6,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Shrink returns a set that is as small as it gets by leaving out parts, as long as differs says that it still shows the difference.
+// Shrink removes parts of a set for as long as differs reports that it still shows the difference.
 func Shrink(s *policy.Set, differs func(*policy.Set) bool) *policy.Set {
 	for {
 		smaller := slices.IndexFunc(candidates(s), differs)

@@ -18,35 +18,35 @@ import (
 // MaxLine bounds a line of a log, in bytes.
 const MaxLine = 1 << 20
 
-// Then is what became of a request when it was logged.
+// Then is a request's outcome at the time it was logged.
 type Then string
 
-// What became of it. Unclear: the line says 401 or 403 and not whose word that was.
+// Logged outcomes. Unclear is a 401 or 403 whose origin the line does not show.
 const (
 	LetIn   Then = "allow"
 	Refused Then = "deny"
 	Unclear Then = "unclear"
 )
 
-// Record is what a line says.
+// Record is a parsed log line.
 type Record struct {
 	// Workload is NAMESPACE/NAME, and Labels and Account what is said of it; empty if the line does not say.
 	Workload string
 	Port     uint16 // of the workload; 0: not said
 	TCP      bool
-	// Peer is who called. PeerKnown: the line says so, be it that there was no identity.
+	// Peer is the caller. PeerKnown is set if the line has that field, even with no identity.
 	Peer      trust.ID
 	PeerKnown bool
-	// Source is the other end of the connection, Remote the client's address. Zero: not said.
+	// Source is the direct peer's address and Remote the client's; zero if not logged.
 	Source, Remote netip.Addr
 	Destination    netip.Addr
 	ServerName     string
 	ServerKnown    bool
 	Method         string
 	Path, Host     string
-	// Headers that the line says something of; nil values were not there.
+	// Headers are the logged headers. A nil value means that the header was absent.
 	Headers map[string][]string
-	// Claims of the verified token; ClaimsKnown: the line says so, be it that there was none.
+	// Claims are those of the verified token. ClaimsKnown is set if the line has that field, even with no token.
 	Claims      map[string]any
 	ClaimsKnown bool
 	Then        Then
@@ -107,7 +107,7 @@ func parseJSON(line []byte) (*Record, error) {
 			fields[k] = ""
 		}
 	}
-	text, err := json.Marshal(fields, json.Deterministic(true)) // so that of several things wrong the same is said each time
+	text, err := json.Marshal(fields, json.Deterministic(true)) // so that the same error is reported each time
 	if err != nil {
 		return nil, err
 	}
@@ -155,10 +155,10 @@ func (e *entry) record() (*Record, error) {
 	r.Remote, _ = address(e.Remote)
 	r.Source, _ = address(e.Direct)
 	if e.Direct == "" && e.ForwardedFor != nil && *e.ForwardedFor == "" {
-		r.Source = r.Remote // nobody was between
+		r.Source = r.Remote // no proxy in between
 	}
 	r.Destination, r.Port = address(e.Local)
-	if _, p := address(e.Upstream); p != 0 { // what it went to beats what it came to, where iptables sent it on
+	if _, p := address(e.Upstream); p != 0 { // prefer the upstream port, because iptables may have redirected the connection
 		r.Port = p
 	}
 	if p, ok := inboundPort(e.Cluster); ok {
@@ -196,7 +196,7 @@ func (r *Record) header(name, v string) {
 	}
 }
 
-// then says what became of it, by the words that Envoy has for its filters' refusals.
+// then derives the outcome from the details that Envoy's filters log when they deny.
 func (r *Record) then(code int, details, termination, flags string) {
 	r.Then = LetIn
 	for _, d := range []string{details, termination} {
@@ -278,7 +278,7 @@ func parseText(line string) (*Record, error) {
 	return e.record()
 }
 
-// split cuts a line at its blanks, but for those within [] at its begin, and within "".
+// split splits a line at spaces, except within a leading [] and within "".
 func split(line string) ([]string, error) {
 	var out []string
 	for line = strings.TrimSpace(line); line != ""; line = strings.TrimLeft(line, " ") {

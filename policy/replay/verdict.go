@@ -11,13 +11,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// maxTries bounds the requests that one line may stand for, where it does not say all that policies look at.
+// maxTries limits the requests tried for one line that lacks fields which the policies check.
 const maxTries = 4096
 
-// Judge decides the lines about one workload.
+// Judge evaluates the log lines of one workload.
 type Judge struct {
 	effective *policy.Effective
-	// What the policies look at, by what a line may leave out.
+	// Values that the policies check, for the fields that a line may omit.
 	headers        map[string][]string // values that tell them apart
 	claims         []map[string]any    // nil among them
 	peers          []trust.ID
@@ -29,7 +29,7 @@ type Judge struct {
 	other          []string // what no log has, such as dynamic metadata
 }
 
-// NewJudge makes one for the policies of a workload. Peers are those who may have called where a line does not say who did.
+// NewJudge returns a Judge for a workload's policies. peers are the possible callers for lines that name none.
 func NewJudge(e *policy.Effective, own trust.Domain, peers []trust.ID) *Judge {
 	set := e.Set()
 	j := &Judge{effective: e, headers: map[string][]string{}, claims: []map[string]any{nil}, peers: witness.Peers(own, peers, set), tokens: len(set.Requests) > 0}
@@ -77,11 +77,12 @@ func (j *Judge) see(p *witness.Probe) {
 // Verdict is what the policies say of a line.
 type Verdict struct {
 	Decision policy.Decision
-	// Lacks is what the line does not say and the decision hangs on; then Decision is only one that is possible.
+	// Lacks lists the missing fields that the decision depends on. If there are any, Decision is only one possibility.
 	Lacks []string
 }
 
-// Decide decides a line. port is the workload's, where neither the line nor who asks says it the result hangs on it.
+// Decide evaluates a line. port is the workload's port; if neither it nor the line gives one, the result may depend on
+// it.
 func (j *Judge) Decide(r *Record, port uint16) Verdict {
 	if port == 0 {
 		port = r.Port
@@ -116,7 +117,7 @@ func (j *Judge) Decide(r *Record, port uint16) Verdict {
 
 const portLacks = "the workload's port"
 
-// vary returns the queries that a line may stand for, nil if they are too many, and what it does not say.
+// vary returns the queries that a line could stand for (nil if too many), and the fields that it lacks.
 func (j *Judge) vary(base policy.Query, r *Record) (all []policy.Query, lacks []string) {
 	all = []policy.Query{base}
 	by := func(what string, n int, change func(q *policy.Query, i int)) {

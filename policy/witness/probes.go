@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Bounds on what is made up for one workload.
+// Limits on what is generated for one workload.
 const (
 	maxProbes = 2000
 	maxPeers  = 2000
@@ -96,7 +96,7 @@ func sortedKeys[V any](m map[string]V) []string {
 	return keys
 }
 
-// What a probe is like where no rule speaks of it: a method, path, host and address that policies rarely name.
+// Defaults for a probe: a method, path, host and address that policies rarely name.
 const (
 	defaultMethod = "GET"
 	defaultPath   = "/"
@@ -109,8 +109,9 @@ func plain() Probe {
 	return Probe{Source: defaultSource, Method: defaultMethod, Path: defaultPath, Host: defaultHost}
 }
 
-// Probes returns requests that the rules of the sets tell apart: a plain one first; for each rule one that all its fields match, and one more for
-// each other value of each field, and for each value that a field excludes. more says that there would have been too many.
+// Probes returns requests that distinguish the sets' rules: a default one first, then for each rule one that matches
+// all its fields, one for each further value of each field, and one for each excluded value. more reports that the
+// limit was reached.
 func Probes(sets ...*policy.Set) (all []Probe, more bool) {
 	seen := map[string]bool{}
 	add := func(p Probe) {
@@ -179,7 +180,7 @@ func probesOf(rule policy.Rule, set *policy.Set) []Probe {
 					p.put(&clause[i], clause[i].Not[v], set)
 					out = append(out, p)
 				}
-				if len(clause[i].Values) > 0 { // and one that this field alone keeps out
+				if len(clause[i].Values) > 0 { // and one that fails only on this field
 					p := base.clone()
 					p.unfit(&clause[i])
 					out = append(out, p)
@@ -271,7 +272,7 @@ func (p *Probe) put(m *policy.Match, v policy.Value, set *policy.Set) {
 	p.audience(set)
 }
 
-// audience gives a token that has none one that its issuer's rule takes.
+// audience gives a token without an audience one that its issuer's rule accepts.
 func (p *Probe) audience(set *policy.Set) {
 	if p.Claims == nil || p.Claims["aud"] != nil {
 		return
@@ -460,8 +461,8 @@ func matches(set *policy.Set) func(func(*policy.Match) bool) {
 	}
 }
 
-// Peers returns who may be at the other end: plain text, the known ones, those that the sets name, a stranger of the own trust domain, and one of
-// another.
+// Peers returns the possible callers: plaintext, the known ones, those that the sets name, an unknown one in the local
+// trust domain, and one in another.
 func Peers(own trust.Domain, known []trust.ID, sets ...*policy.Set) []trust.ID {
 	out := []trust.ID{{}}
 	seen := map[trust.ID]bool{{}: true}

@@ -9,8 +9,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Authenticate returns what a workload makes of a token with these claims that is signed and in time, found where it is looked for: its claims, or
-// why it is not taken; neither where there is no token, or nobody verifies any.
+// Authenticate returns how a workload treats a signed, unexpired token with these claims: the accepted claims, or why
+// it is rejected. It returns neither if there is no token or the workload verifies none.
 func Authenticate(requests []*policy.RequestAuthentication, claims map[string]any) (map[string]any, string) {
 	if claims == nil {
 		return nil, ""
@@ -39,7 +39,8 @@ func Authenticate(requests []*policy.RequestAuthentication, claims map[string]an
 		claims["aud"], issuer)
 }
 
-// listed returns the claims with those taken apart that are lists with blanks between, as the proxy does: scope, permission, and what the rule names.
+// listed returns the claims with space-delimited ones split, as the proxy does: scope, permission, and those that the
+// rule names.
 func listed(claims map[string]any, more []string) map[string]any {
 	out := maps.Clone(claims)
 	for _, name := range append([]string{"scope", "permission"}, more...) {

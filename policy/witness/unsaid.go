@@ -7,8 +7,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Unsaid says what the policies of a set look at and a query says nothing of, though a real request has it: such as the address that it comes from. Each
-// is once.
+// Unsaid lists, once each, the attributes that a set's policies check and a real request has, but the query omits, such
+// as the source address.
 func Unsaid(set *policy.Set, q *policy.Query) []string {
 	var out []string
 	seen := map[policy.Field]bool{}

@@ -25,8 +25,8 @@ func ParsePort(s string) (name string, port uint16, err error) {
 			"listens on", s)
 }
 
-// Find returns the workload that NAMESPACE/NAME means: by its name, or else by its account, or by its label app, if just one has that, or all that have it
-// are alike.
+// Find returns the workload for NAMESPACE/NAME. It matches by name, or else by service account or app label if that is
+// unique or all matches are equivalent.
 func Find(all []*Workload, name string) (*Workload, error) {
 	namespace, short, ok := strings.Cut(name, "/")
 	if !ok || namespace == "" || short == "" || strings.Contains(short, "/") {
@@ -45,7 +45,7 @@ func Find(all []*Workload, name string) (*Workload, error) {
 		}
 		switch {
 		case len(found) > 0 && !slices.ContainsFunc(found, func(w *Workload) bool { return !w.same(found[0]) }):
-			return found[0], nil // which policies cannot tell from the others
+			return found[0], nil // policies cannot distinguish it from the others
 		case len(found) > 1:
 			return nil, fmt.Errorf("workload %s is ambiguous: it matches %s; give its full name, or use --labels",
 				name, describe(found))

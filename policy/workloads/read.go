@@ -11,13 +11,13 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// APIVersion and Kind of our own form of a workload.
+// APIVersion and Kind of a Workload document.
 const (
 	APIVersion = "chancery.dev/v1"
 	Kind       = "Workload"
 )
 
-// Workload is one that policies are for, and where it was read.
+// Workload is a workload and where it was read.
 type Workload struct {
 	policy.Workload
 	Ports  []Port `json:"ports,omitempty"`
@@ -39,7 +39,7 @@ func (w *Workload) String() string {
 	return w.Namespace + "/" + w.Name
 }
 
-// Capability is what an Envoy beside the workload sees on a port; HTTP if nothing says that it is not.
+// Capability returns what the workload's Envoy sees on a port. The default is HTTP.
 func (w *Workload) Capability(port uint16) policy.Capability {
 	for _, p := range w.Ports {
 		if p.Number == port && p.Protocol == "tcp" {
@@ -49,12 +49,12 @@ func (w *Workload) Capability(port uint16) policy.Capability {
 	return policy.HTTP
 }
 
-// Listens reports whether the workload says that it listens on the port.
+// Listens reports whether the workload declares the port.
 func (w *Workload) Listens(port uint16) bool {
 	return slices.ContainsFunc(w.Ports, func(p Port) bool { return p.Number == port })
 }
 
-// Known returns the ports in words.
+// Known describes the declared ports.
 func (w *Workload) Known() string {
 	all := make([]string, len(w.Ports))
 	for i, p := range w.Ports {
@@ -63,7 +63,7 @@ func (w *Workload) Known() string {
 	return strings.Join(all, ", ")
 }
 
-// object is our own form.
+// object is a Workload document.
 type object struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
@@ -77,7 +77,7 @@ type object struct {
 	Gateway        *policy.Gateway `json:"gateway"`
 }
 
-// meta and pod are what counts of Kubernetes' objects.
+// meta and pod are the relevant parts of Kubernetes objects.
 type meta struct {
 	Name      string            `json:"name"`
 	Namespace string            `json:"namespace"`
@@ -113,7 +113,7 @@ func Known(d yamldoc.Document) bool {
 	return d.APIVersion == APIVersion && d.Kind == Kind
 }
 
-// Read reads one, of a document for which Known holds. namespace counts where the object has none.
+// Read parses a document for which Known is true. namespace is the default namespace.
 func Read(d yamldoc.Document, source, namespace string) (*Workload, error) {
 	w, err := read(d)
 	if err != nil {
@@ -173,7 +173,8 @@ func read(d yamldoc.Document) (*Workload, error) {
 	return o.Spec.Template.Spec.workload(o.Metadata.Name, o.Metadata.Namespace, o.Spec.Template.Metadata.Labels), nil
 }
 
-// ownerName is the name under which people know a pod: that of its Deployment where a ReplicaSet made it, or of its owner.
+// ownerName returns the name that users know a pod by: its Deployment's if a ReplicaSet created it, or else its
+// owner's.
 func ownerName(m *meta) string {
 	if len(m.Owners) == 0 {
 		return m.Name
@@ -185,11 +186,12 @@ func ownerName(m *meta) string {
 	return o.Name
 }
 
-// volatile labels differ from pod to pod of one workload, and no policy should go by them.
+// volatile labels differ between the pods of one workload, so policies should not select on them.
 var volatile = []string{"pod-template-hash", "controller-revision-hash", "statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index",
 	"batch.kubernetes.io/controller-uid", "controller-uid", "batch.kubernetes.io/job-name", "job-name", "pod-template-generation"}
 
-// OfPod returns the workload that a pod is one of, as far as its name and labels tell: pods of one Deployment, StatefulSet or DaemonSet have one name.
+// OfPod returns the workload that a pod belongs to, judging by its name and labels. Pods of one Deployment, StatefulSet
+// or DaemonSet get the same name.
 func OfPod(p policy.Workload, source string) *Workload {
 	w := &Workload{Workload: p, Source: source}
 	w.Labels = maps.Clone(p.Labels)

@@ -9,18 +9,18 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Config is what ztunnel is told for one workload.
+// Config is ztunnel's configuration for one workload.
 type Config struct {
 	// Authorizations in the order of their keys, NAMESPACE/NAME.
 	Authorizations []*istiosecurity.Authorization
-	// References are the keys of those that the Workload resource must name, as their scope is WORKLOAD_SELECTOR. A ztunnel that is told the
-	// workload before the policy enforces nothing of it, so policies go first.
+	// References are the keys of the WORKLOAD_SELECTOR authorizations, which the Workload resource must name. Send
+	// policies first: ztunnel does not enforce a referenced policy that it has not received.
 	References []string
 	// Problems are what ztunnel cannot express, and what that does.
 	Problems []policy.Problem
 }
 
-// Compile returns what ztunnel is told of a workload's policies. It is the same for the same set.
+// Compile returns ztunnel's configuration for a workload's policies. It is deterministic.
 func Compile(e *policy.Effective) *Config {
 	set := e.Set()
 	policies, problems := e.For(policy.Ztunnel)
@@ -48,8 +48,8 @@ func Compile(e *policy.Effective) *Config {
 // key is how ztunnel and Workload resources name a policy.
 func key(a *istiosecurity.Authorization) string { return a.Namespace + "/" + a.Name }
 
-// name is that of the object. One of another kind, which denies as it is not valid, must not take the place of an AuthorizationPolicy of its name; no
-// object's name has an underscore.
+// name returns the object's name. The denial for an invalid object of another kind must not replace an
+// AuthorizationPolicy with the same name, so its name has an underscore, which object names cannot.
 func name(ref policy.Ref) string {
 	if ref.Kind == "" || ref.Kind == "AuthorizationPolicy" {
 		return ref.Name

@@ -14,8 +14,8 @@ const staticStrict = "istio_converted_static_strict"
 // convertedPrefix begins the names of policies that were made of a PeerAuthentication with ports of their own.
 const convertedPrefix = "converted_peer_authentication_"
 
-// peer returns what the modes of a workload's ports are for ztunnel, which takes mTLS and plain text on each: a policy that denies peers
-// without an identity where mTLS is a must; nil where it nowhere is.
+// peer converts a workload's mTLS modes for ztunnel, which accepts both mTLS and plaintext on every port. It returns a
+// policy that denies peers without an identity on STRICT ports, or nil if there are none.
 func peer(modes policy.PeerModes, root string) *istiosecurity.Authorization {
 	strict := modes.Mode == policy.Strict
 	var other []uint32 // ports that are not as the rest

@@ -16,8 +16,8 @@ type renderer struct {
 	problems []policy.Problem
 }
 
-// groups returns a rule as groups of which one must match. A clause of From or To that takes more than one message cannot be one of several in
-// a list of alternatives: then each alternative has a group of its own.
+// groups returns a rule as groups, one of which must match. A From or To clause that needs more than one message cannot
+// be in a list of alternatives; then each alternative gets its own group.
 func (r *renderer) groups(rule policy.Rule) []*istiosecurity.Group {
 	from, splitFrom := r.alternatives(rule.From)
 	to, splitTo := r.alternatives(rule.To)
@@ -135,8 +135,8 @@ func presence() *istiosecurity.StringMatch {
 // never is a principal that nobody has: a SPIFFE ID does not begin with a slash.
 func never() *istiosecurity.StringMatch { return prefix("/") }
 
-// ofDomains says trust domains by the beginnings of principals. An end of a trust domain is in the middle of a principal, so that it is said by
-// the domains that end so of those that peers can be of at all.
+// ofDomains expresses trust domains as principal prefixes. A trust domain suffix falls in the middle of a principal, so
+// it expands to the known domains that have that suffix.
 func (r *renderer) ofDomains(m policy.Match, values []policy.Value) []*istiosecurity.StringMatch {
 	var out []*istiosecurity.StringMatch
 	for _, v := range values {

@@ -24,14 +24,14 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Options of an evaluation. The zero value believes what the query says of tokens and of the client's address.
+// Options configures an evaluation. The zero value trusts the query's token result and client address.
 type Options struct {
-	// Wire finds tokens and the client's address in the request's headers, cookies and parameters, as Envoy does. Claims, BadToken and, with HTTP,
-	// Remote of the query do not count then.
+	// Wire extracts tokens and the client address from the request's headers, cookies and parameters, as Envoy does.
+	// The query's Claims, BadToken and, for HTTP, Remote are then ignored.
 	Wire bool
 	// Now is the time at which tokens are verified.
 	Now time.Time
-	// ALPN that the client offers. None: what a client of the mesh does, if the query's peer has an identity.
+	// ALPN is what the client offers. Default: a mesh client's, if the peer has an identity.
 	ALPN []string
 	// TLS says that the client speaks TLS though it has no identity.
 	TLS bool
@@ -40,11 +40,11 @@ type Options struct {
 // Result is what Envoy does.
 type Result struct {
 	Outcome policy.Outcome
-	// By is the filter that denied, and which of its policies did, or "handshake", "no chain", "path". Empty: nothing denied.
+	// By is the filter and policy that denied, or "handshake", "no chain" or "path". It is empty if nothing denied.
 	By string
 	// Provider is the cluster that ext_authz asks.
 	Provider string
-	// Status of the answer if HTTP was denied: 400, 401, 403; 0 if there was none.
+	// Status is the HTTP status of a denial (400, 401 or 403), or 0.
 	Status int
 	// Logged names a policy of each RBAC filter with action LOG that matched.
 	Logged []string
@@ -63,7 +63,7 @@ type traffic struct {
 	http    bool
 	path    string // after normalisation, with its query
 	headers map[string][]string
-	remote  netip.Addr // of the client, as Envoy has come to believe
+	remote  netip.Addr // the client's address, as Envoy determined it
 	result  *Result
 }
 
@@ -122,7 +122,7 @@ func Listener(l *listenerv3.Listener, q policy.Query, o Options) (Result, error)
 	return network(c.GetFilters(), q, o, plain)
 }
 
-// client says what its first bytes show of a client.
+// client returns what the inspectors learn from a client's first bytes.
 func client(q policy.Query, o Options) (transport string, alpn []string) {
 	switch {
 	case len(o.ALPN) > 0:
@@ -139,8 +139,8 @@ func client(q policy.Query, o Options) (transport string, alpn []string) {
 	return "raw_buffer", nil
 }
 
-// choose returns the chain that a connection gets; nil: none, and Envoy closes it. Envoy goes by one criterion after the other, and takes the chains that name
-// the value of the connection, or else those that name none, without a way back.
+// choose returns the chain for a connection, or nil if Envoy closes it. Envoy applies each criterion in turn, keeping
+// the chains that name the connection's value or else those that name none, and never backtracks.
 func choose(chains []*listenerv3.FilterChain, q policy.Query, o Options) (*listenerv3.FilterChain, error) {
 	for _, c := range chains {
 		m := proto.CloneOf(c.GetFilterChainMatch())
@@ -181,7 +181,8 @@ func choose(chains []*listenerv3.FilterChain, q policy.Query, o Options) (*liste
 	return nil, fmt.Errorf("%d chains have the same match; Envoy rejects such a listener", len(chains))
 }
 
-// handshake says what the chain's transport socket leaves of the peer. Plain: the filters see the bytes as they come, TLS or not.
+// handshake returns what the chain's transport socket learns about the peer. Without TLS termination, the filters see
+// the raw bytes.
 func handshake(c *listenerv3.FilterChain, q *policy.Query, o Options) (plain, ok bool, err error) {
 	transport, _ := client(*q, o)
 	s := c.GetTransportSocket()

@@ -22,7 +22,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// The names under which filters put what they found, whatever they are called in a configuration.
+// Metadata namespaces of the filters, whatever the filters are named.
 const (
 	jwtFilter     = "envoy.filters.http.jwt_authn"
 	httpRBAC      = "envoy.filters.http.rbac"
@@ -146,7 +146,7 @@ func (t *traffic) rbac(name, as string, rules, shadow *rbacv3.RBAC, prefix strin
 	return nil
 }
 
-// engine says what rules say, and by which policy: the first that matches, by name.
+// engine evaluates RBAC rules and returns the first matching policy by name.
 func (t *traffic) engine(r *rbacv3.RBAC) (allowed bool, id string, err error) {
 	for _, name := range slices.Sorted(maps.Keys(r.GetPolicies())) {
 		ok, err := t.policy(r.GetPolicies()[name])
@@ -283,7 +283,7 @@ func (t *traffic) sourced(s *rbacv3.SourcedMetadata) (bool, error) {
 	return t.metadata(s.GetMetadataMatcher())
 }
 
-// metadata: what is not there has no value, which only a match of absence takes.
+// metadata matches dynamic metadata. A missing value matches only an absence match.
 func (t *traffic) metadata(m *matcherv3.MetadataMatcher) (bool, error) {
 	var v any
 	in, ok := t.result.Metadata[m.GetFilter()]

@@ -15,7 +15,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 )
 
-// jwt is the filter jwt_authn. Without Wire it believes the query, and refuses what that calls a bad token if there is any provider.
+// jwt evaluates jwt_authn. Without Wire it trusts the query, and rejects its BadToken if there is any provider.
 func (t *traffic) jwt(m *jwtv3.JwtAuthentication) error {
 	if m.GetFilterStateRules() != nil || len(m.GetRequirementMap()) > 0 {
 		return errors.New("requirements by name or filter state are not supported")
@@ -58,7 +58,7 @@ func (t *traffic) preflight() bool {
 	return t.Request.Method == "OPTIONS" && strings.Join(t.headers["origin"], "") != "" && strings.Join(t.headers["access-control-request-method"], "") != ""
 }
 
-// verification of one request's tokens. A status is why not; empty: verified.
+// verification checks one request's tokens. A status is the failure reason, or empty on success.
 type verification struct {
 	t         *traffic
 	providers map[string]*jwtv3.JwtProvider
@@ -88,7 +88,7 @@ func (v *verification) requirement(r *jwtv3.JwtRequirement, siblings []string) (
 	return "", fmt.Errorf("requirement type %T is not supported", r.GetRequiresType())
 }
 
-// any: the first that is met is enough. That a token may be missing is asked last, of the providers named beside it.
+// any passes if one requirement does. allow_missing is tried last, with the providers listed beside it.
 func (v *verification) any(r *jwtv3.JwtRequirementOrList) (string, error) {
 	var siblings []string
 	var last *jwtv3.JwtRequirement
@@ -112,7 +112,7 @@ func (v *verification) any(r *jwtv3.JwtRequirementOrList) (string, error) {
 	return status, nil
 }
 
-// provider wants all tokens at a provider's places to be good, and one of them at least.
+// provider requires at least one token at the provider's locations, and all of them valid.
 func (v *verification) provider(name string) (string, error) {
 	p := v.providers[name]
 	if p == nil {
@@ -130,7 +130,8 @@ func (v *verification) provider(name string) (string, error) {
 	return "", nil
 }
 
-// missing wants no token, or a good one, at the places of some providers: of several the one that is looked at last decides, the first that was found.
+// missing requires no token, or a valid one, at the providers' locations. Of several, the one checked last decides,
+// which is the first found.
 func (v *verification) missing(of []string) (string, error) {
 	type found struct {
 		token string
@@ -279,10 +280,10 @@ func audience(aud any, want []string) bool {
 	})
 }
 
-// signed are payloads of tokens whose signatures were verified, by token and key set: proofs ask for the same ones again and again.
+// signed caches verified payloads by token and key set, because tests repeat the same ones.
 var signed sync.Map
 
-// signedPayload returns what a token says, or the status why its signature is not taken.
+// signedPayload returns a token's payload, or the status that explains why its signature is rejected.
 func signedPayload(token, jwks string) (payload []byte, status string, err error) {
 	key := [2]string{token, jwks}
 	if p, ok := signed.Load(key); ok {

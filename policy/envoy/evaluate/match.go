@@ -24,7 +24,7 @@ func lower(s string) string {
 	}, s)
 }
 
-// expressions that were compiled, by their text: proofs ask the same ones again and again.
+// expressions caches compiled regular expressions, because tests repeat the same ones.
 var expressions sync.Map
 
 // expression returns a regular expression that has to match the whole of a text.
@@ -40,7 +40,7 @@ func expression(text string) (*regexp.Regexp, error) {
 	return r, nil
 }
 
-// checkString fails for what Envoy would not take, where there is nothing to match.
+// checkString rejects matchers that Envoy would reject, for when there is no value to match.
 func checkString(m *matcherv3.StringMatcher) error {
 	_, err := matchString(m, "")
 	return err
@@ -83,8 +83,8 @@ func matchString(m *matcherv3.StringMatcher, s string) (bool, error) {
 	return false, fmt.Errorf("string match type %T is not supported", m.GetMatchPattern())
 }
 
-// header: of several of one name each is matched for itself, and one is enough, as Envoy does since it has rbac_match_headers_individually; a match of
-// an absent one is false, but for that of absence.
+// header matches each value of a repeated header separately, and one is enough, as Envoy does with
+// rbac_match_headers_individually. An absent header matches only an absence match.
 func (t *traffic) header(m *routev3.HeaderMatcher) (bool, error) {
 	values := t.headerValues(m.GetName())
 	switch p := m.GetHeaderMatchSpecifier().(type) {

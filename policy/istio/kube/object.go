@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/policy/istio"
 )
 
-// versions are asked for in this order. Istio has served the first since 1.22, the other, which has the same fields, for long.
+// versions are tried in this order. Istio has served the first since 1.22; the second is older and has the same fields.
 var versions = []schema.GroupVersion{{Group: istio.Group, Version: "v1"}, {Group: istio.Group, Version: "v1beta1"}}
 
 // resources are the kinds, by their names in URLs.
@@ -57,7 +57,8 @@ type meta struct {
 	Annotations       map[string]string `json:"annotations,omitempty"`
 }
 
-// UnmarshalJSON keeps the text for policy/istio. A status that cannot be read is nobody's concern but the writer's: it is taken for empty.
+// UnmarshalJSON keeps the JSON for policy/istio. An unparsable status matters only to its writer, and is treated as
+// empty.
 func (o *object) UnmarshalJSON(data []byte) error {
 	var w wire
 	if err := json.Unmarshal(data, &w); err != nil {

@@ -19,32 +19,32 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Types of our conditions. Others on the same object are those of others, and left alone.
+// The condition types that Chancery writes. Other conditions on the object are left alone.
 const (
 	Accepted   = "Accepted"   // it is valid
-	Attached   = "Attached"   // it counts for some workload
-	Programmed = "Programmed" // agents and their proxies took it
+	Attached   = "Attached"   // it applies to some workload
+	Programmed = "Programmed" // agents and their proxies applied it
 )
 
 const (
 	defaultRate = 10
-	// countsEvery bounds how often a status is written of which only numbers in messages changed, as pods come and go all the time.
+	// countsEvery limits how often a status is written when only its counts changed, since pods come and go constantly.
 	countsEvery = time.Minute
 	maxMessage  = 1024
-	// code of our validation messages, of which the schema has no text: that is in the conditions.
+	// codePrefix marks Chancery's validation messages. Their schema has no text, so that goes in the conditions.
 	codePrefix = "CHANCERY-"
 )
 
-// Outcome is what became of an object.
+// Outcome is an object's status, with its rollout to agents.
 type Outcome struct {
 	policy.Status
-	// Agents have, or should have, the sets with this object: those that took them, of how many. Of 0: none is known to need it.
+	// Took is how many agents applied the object, and Of how many need it.
 	Took, Of int
-	// Rejections are what proxies and agents did not take, in words, at most a few.
+	// Rejections are a few of the errors from proxies and agents that rejected it.
 	Rejections []string
 }
 
-// status is what an object's status has. Other fields than these are kept as they are, as they are not in what is written.
+// status holds the status fields that Chancery writes. Others are not in the patch, and so are preserved.
 type status struct {
 	Conditions []json.RawMessage `json:"conditions,omitempty"`
 	Messages   []json.RawMessage `json:"validationMessages,omitempty"`
@@ -144,7 +144,7 @@ func (r *Reader) patch(ctx context.Context, client *rest.RESTClient, ref policy.
 	return nil
 }
 
-// mark notes something of an object, if it is still the same, also in another version.
+// mark updates an object's entry if it still has the same UID, in any version.
 func (r *Reader) mark(ref policy.Ref, e *entry, note func(now *entry)) {
 	for _, f := range r.feeds {
 		f.mu.Lock()
@@ -164,7 +164,8 @@ const (
 	more
 )
 
-// with returns a status with our part as it should be, and what changes. What is not ours stays, in its order, before ours.
+// with returns the status with Chancery's part updated, and the kind of change. Other entries keep their order and come
+// first.
 func (s status) with(o Outcome, generation int64, now time.Time) (next status, c change) {
 	ours := map[string]condition{}
 	for _, raw := range s.Conditions {

@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// maxReview bounds a question: it holds the object, and its former state.
+	// maxReview limits an admission review, which holds the object and its previous version.
 	maxReview = 2*istio.MaxObject + 1<<20
-	// maxWarning and maxWarnings are what an API server passes on to people.
+	// maxWarning and maxWarnings are the limits of what an API server passes on to users.
 	maxWarning  = 250
 	maxWarnings = 12
 	maxCauses   = 20
@@ -30,7 +30,7 @@ const (
 // a policy.
 type Webhook struct {
 	Options istio.Options
-	// Check, if there is one, says more of an object that is valid: what is an error here, and what people should know of it.
+	// Check, if set, returns additional errors and warnings for a valid object.
 	Check  func(policy.Object) (errors, warnings []policy.Problem)
 	Logger *slog.Logger
 }
@@ -84,7 +84,7 @@ func (h *Webhook) answer(q *admissionv1.AdmissionRequest) *admissionv1.Admission
 	}
 	object := o.ParseJSON(q.Object.Raw, "admission")
 	errors, warnings := object.Errors, object.Warnings
-	if q.Name == "" && generated(q.Object.Raw) { // the API server makes up a name after it has asked
+	if q.Name == "" && generated(q.Object.Raw) { // the API server generates the name after admission
 		errors = nil
 		for _, p := range object.Errors {
 			if p.Field != "metadata.name" {
@@ -130,7 +130,7 @@ func generated(raw []byte) bool {
 	return json.Unmarshal(raw, &m) == nil && m.Metadata.GenerateName != ""
 }
 
-// lines says problems in the length that API servers pass on.
+// lines formats problems within the length that API servers pass on.
 func lines(ref policy.Ref, problems []policy.Problem) (all []string) {
 	for i, p := range problems {
 		if i == maxWarnings {

@@ -25,7 +25,7 @@ const (
 	DefaultRootNamespace = "istio-system"
 )
 
-// Config is what a mesh configuration says of what counts for policies.
+// Config holds the mesh config settings that affect policies.
 type Config struct {
 	RootNamespace string // default istio-system
 	TrustDomain   string // default cluster.local
@@ -35,14 +35,14 @@ type Config struct {
 	Warnings      []policy.Problem
 }
 
-// Mesh returns what counts for policies where nobody else says which trust domains are ours.
+// Mesh returns the mesh settings, for when no other source defines the trust domains.
 func (c *Config) Mesh() policy.Mesh {
 	return policy.Mesh{
 		RootNamespace: c.RootNamespace, TrustDomains: append([]string{c.TrustDomain}, c.Aliases...), Paths: c.Paths, Providers: maps.Clone(c.Providers),
 	}
 }
 
-// known are the fields that count here.
+// known are the fields that are read.
 type known struct {
 	RootNamespace      string   `json:"rootNamespace"`
 	TrustDomain        string   `json:"trustDomain"`

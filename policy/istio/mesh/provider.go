@@ -21,7 +21,7 @@ const (
 	maxHeaders   = 100
 )
 
-// authorizer is envoyExtAuthzHttp or envoyExtAuthzGrpc; the latter has the fields of the first part alone.
+// authorizer is envoyExtAuthzHttp or envoyExtAuthzGrpc. The latter has only the first group of fields.
 type authorizer struct {
 	Service       string `json:"service"`
 	Port          int64  `json:"port"`
@@ -33,7 +33,7 @@ type authorizer struct {
 		AllowPartialMessage bool   `json:"allowPartialMessage"`
 		PackAsBytes         bool   `json:"packAsBytes"`
 	} `json:"includeRequestBodyInCheck"`
-	ClearRouteCache bool `json:"clearRouteCache"` // of routing: passed over
+	ClearRouteCache bool `json:"clearRouteCache"` // affects routing; ignored
 }
 
 type httpAuthorizer struct {
@@ -47,7 +47,7 @@ type httpAuthorizer struct {
 	HeadersToDownstreamOnDeny  []string          `json:"headersToDownstreamOnDeny"`
 }
 
-// read returns the authorizer that a provider is, if it is one. The error is for its Invalid.
+// read returns the provider's authorizer, if it has one. The error becomes its Invalid.
 func read(kinds map[string]jsontext.Value) (p policy.Provider, kind string, err error) {
 	overHTTP, overGRPC := kinds["envoyExtAuthzHttp"], kinds["envoyExtAuthzGrpc"]
 	switch {
@@ -158,7 +158,7 @@ func checkService(s string) error {
 	return nil
 }
 
-// checkName refuses what could be taken for a part of something else where it is in a proxy's metadata and the names of rules.
+// checkName rejects names that would be ambiguous inside proxy metadata and rule names.
 func checkName(name string) error {
 	if !providerName.MatchString(name) {
 		return errors.New("the name should have at most 63 lower-case letters, digits and -")
@@ -166,7 +166,7 @@ func checkName(name string) error {
 	return nil
 }
 
-// isStatus says whether Envoy can answer with a status: it has a closed list of them.
+// isStatus reports whether a status is in Envoy's fixed list of HTTP statuses.
 func isStatus(code int) bool {
 	switch {
 	case code == 100, code >= 200 && code <= 208, code == 226, code >= 300 && code <= 308 && code != 306, code >= 400 && code <= 417,

@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/policy/jwt"
 )
 
-// kept is what State gives.
+// kept is the stored format of State.
 type kept struct {
 	Version int       `json:"version"`
 	Sources []keptSet `json:"sources"`
@@ -38,8 +38,8 @@ func (f *Fetcher) State() ([]byte, error) {
 	return json.Marshal(k)
 }
 
-// Restore takes over what State gave: key sets that count until newer ones come. Those that were fetched meanwhile stay. Nothing of a state
-// that has an error is taken.
+// Restore loads the output of State. Its key sets are used until newer ones are fetched, and do not replace any fetched
+// meanwhile. If the state is invalid, none of it is loaded.
 func (f *Fetcher) Restore(state []byte) error {
 	if len(state) > 2*MaxTotal {
 		return fmt.Errorf("cached JWT issuer keys: %d bytes exceed the limit of %d", len(state), 2*MaxTotal)
@@ -84,7 +84,7 @@ func (f *Fetcher) take(sets []keptSet) {
 			if !f.room() {
 				continue
 			}
-			st = &state{next: now, gone: now} // until somebody wants it
+			st = &state{next: now, gone: now} // until a rule needs it
 			f.sources[s] = st
 		}
 		if st.keys != "" || f.total+len(k.Keys) > MaxTotal {

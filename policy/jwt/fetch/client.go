@@ -56,10 +56,10 @@ func newClient(c Config) *client {
 	return cl
 }
 
-// forbidden are addresses behind which there is no public service, besides those that netip knows by kind.
+// forbidden are addresses that host no public service, besides those that netip classifies.
 var forbidden = []netip.Prefix{
 	netip.MustParsePrefix("0.0.0.0/8"),          // this host
-	netip.MustParsePrefix("255.255.255.255/32"), // everybody
+	netip.MustParsePrefix("255.255.255.255/32"), // broadcast
 	netip.MustParsePrefix("100.100.100.200/32"), // metadata of Alibaba
 	netip.MustParsePrefix("168.63.129.16/32"),   // of Azure
 	netip.MustParsePrefix("192.0.0.0/24"),       // of Oracle, and other protocols
@@ -67,7 +67,7 @@ var forbidden = []netip.Prefix{
 	netip.MustParsePrefix("fd20:ce::254/128"),   // of Google
 }
 
-// checkAddress refuses addresses that a rule may not have us call.
+// checkAddress rejects addresses that a rule must not make the server connect to.
 func checkAddress(address string, allowed []netip.Prefix) error {
 	ap, err := netip.ParseAddrPort(address)
 	if err != nil {
@@ -130,7 +130,7 @@ func shown(u *url.URL) string {
 	return fmt.Sprintf("%.200q", c.String())
 }
 
-// keys fetches a key set, and returns it as we write it.
+// keys fetches a key set and returns it in canonical form.
 func (c *client) keys(ctx context.Context, s source, timeout time.Duration) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -160,7 +160,8 @@ func (c *client) find(ctx context.Context, s source) (string, error) {
 	return keys, nil
 }
 
-// Public returns the keys that are taken from a key set of an issuer, as text for policy.JWTRule.JWKS. Its errors say what the text is or has.
+// Public returns the usable public keys of an issuer's key set, for policy.JWTRule.JWKS. Its errors start with a verb,
+// to follow the name of the source.
 func Public(body []byte) (string, error) {
 	set, err := jwt.ParseKeys(string(body))
 	if err != nil {
@@ -205,7 +206,7 @@ func (c *client) discover(ctx context.Context, issuer string) (string, error) {
 func (c *client) get(ctx context.Context, uri string) ([]byte, error) {
 	u, err := url.Parse(uri)
 	if err != nil {
-		return nil, errors.New("invalid URI") // what it says could have a password in it
+		return nil, errors.New("invalid URI") // the error could quote a password
 	}
 	if err := c.checkURL(u); err != nil {
 		return nil, err

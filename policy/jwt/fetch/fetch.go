@@ -27,21 +27,21 @@ import (
 const (
 	// Every is how often a key set is fetched, give or take a tenth.
 	Every = 20 * time.Minute
-	// Retry is how long after a failure it is tried again; each failure doubles that, up to RetryMost.
+	// Retry is the delay after a failure. Each further failure doubles it, up to RetryMost.
 	Retry     = time.Minute
 	RetryMost = time.Hour
-	// Timeout is how long a fetch may take where the rule does not say; TimeoutMost where it does.
+	// Timeout is the default fetch timeout, and TimeoutMost the limit for a rule's own.
 	Timeout     = 5 * time.Second
 	TimeoutMost = 30 * time.Second
 
-	// MaxBody is how large an answer may be, MaxKeys how many keys it may have: a token that names no key is tried with each.
+	// MaxBody limits a response's size, and MaxKeys its keys: a token without a kid is tried with each key.
 	MaxBody = 1 << 20
 	MaxKeys = 256
 	// MaxSources is how many key sets there may be, MaxTotal how large all of them may be.
 	MaxSources = 1000
 	MaxTotal   = 32 << 20
 
-	forgetAfter = time.Hour // that a key set is kept for an object that may come back
+	forgetAfter = time.Hour // how long an unused key set is kept, in case its object returns
 	atATime     = 8
 )
 
@@ -56,8 +56,8 @@ type Config struct {
 	Roots *x509.CertPool
 	// AllowHTTP also fetches from http:// URLs.
 	AllowHTTP bool
-	// AllowAddresses are networks that may be called though they are none of public services, such as 127.0.0.0/8. Private networks
-	// (10.0.0.0/8 and the like) are called without that.
+	// AllowAddresses are otherwise forbidden networks that may be contacted, such as 127.0.0.0/8. Private networks
+	// (10.0.0.0/8 and the like) are always allowed.
 	AllowAddresses []netip.Prefix
 	Logger         *slog.Logger          // nil: nothing is logged
 	Metrics        prometheus.Registerer // nil: shown nowhere
@@ -98,7 +98,7 @@ func (s source) String() string {
 	return "the issuer " + s.issuer
 }
 
-// state is how it goes with a source.
+// state is the fetch state of a source.
 type state struct {
 	keys     string // empty: never fetched
 	fetched  time.Time
@@ -107,7 +107,7 @@ type state struct {
 	timeout  time.Duration
 	err      string
 	running  bool
-	gone     time.Time // since when no object wants it; zero: one does
+	gone     time.Time // since when no object needs it; zero: in use
 }
 
 // New returns a fetcher that fetches nothing before Run.
@@ -122,7 +122,7 @@ func New(c Config) *Fetcher {
 	return f
 }
 
-// Want says which objects there are now: the keys that their rules need are fetched, all others are forgotten an hour later.
+// Want sets the current objects. The keys that their rules need are fetched, and all others are dropped an hour later.
 func (f *Fetcher) Want(requests []*policy.RequestAuthentication) {
 	wanted := map[source]time.Duration{}
 	for _, r := range requests {
@@ -145,7 +145,7 @@ func (f *Fetcher) Want(requests []*policy.RequestAuthentication) {
 		}
 	}
 	f.forget(now)
-	for _, s := range slices.SortedFunc(keysOf(wanted), compareSources) { // who gets the last place shall not be chance
+	for _, s := range slices.SortedFunc(keysOf(wanted), compareSources) { // sorted, so that it is deterministic which source gets the last slot
 		st := f.sources[s]
 		if st == nil {
 			if !f.room() {
@@ -195,8 +195,8 @@ func (f *Fetcher) wakeUp() {
 	}
 }
 
-// Fill returns the object with the keys that were fetched last in each rule that has none of its own. Rules whose keys never came get ones
-// that verify nothing. What needs nothing is returned as it is.
+// Fill returns the object with the last fetched keys in each rule that has no inline keys. Rules whose keys were never
+// fetched get keys that verify nothing. An object that needs no keys is returned unchanged.
 func (f *Fetcher) Fill(r *policy.RequestAuthentication) *policy.RequestAuthentication {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -254,18 +254,18 @@ func (f *Fetcher) Problems(r *policy.RequestAuthentication) []policy.Problem {
 	return all
 }
 
-// Changed returns a channel that is closed once Fill or Problems would give something else than now.
+// Changed returns a channel that is closed when the result of Fill or Problems may change.
 func (f *Fetcher) Changed() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.changed
 }
 
-// Status is how a key set goes.
+// Status is the fetch status of a key set.
 type Status struct {
 	Issuer string `json:"issuer,omitempty"` // of one that is discovered
 	URI    string `json:"uri,omitempty"`
-	// Fetched is when the keys came that count; zero: never.
+	// Fetched is when the current keys were fetched; zero if never.
 	Fetched time.Time `json:"fetched,omitzero"`
 	// Next is when it is asked for again.
 	Next  time.Time `json:"next,omitzero"`
@@ -292,7 +292,7 @@ func compareSources(a, b source) int {
 	return strings.Compare(a.uri, b.uri)
 }
 
-// Run fetches until ctx ends.
+// Run fetches until ctx is canceled.
 func (f *Fetcher) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -310,7 +310,7 @@ func (f *Fetcher) Run(ctx context.Context) error {
 			select {
 			case slots <- struct{}{}:
 			default:
-				return false // who ends wakes us
+				return false // a finishing fetch wakes the loop
 			}
 			wg.Go(func() {
 				defer f.wakeUp()
@@ -323,7 +323,7 @@ func (f *Fetcher) Run(ctx context.Context) error {
 	}
 }
 
-// start begins what is due, as long as begin says that there is room, and returns how long to wait for the next.
+// start starts the due fetches for as long as begin has a free slot, and returns the time until the next is due.
 func (f *Fetcher) start(now time.Time, begin func(source, time.Duration) bool) time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -343,14 +343,14 @@ func (f *Fetcher) start(now time.Time, begin func(source, time.Duration) bool) t
 	return wait
 }
 
-// fetch asks for one key set, and notes what came of it.
+// fetch fetches one key set and records the result.
 func (f *Fetcher) fetch(ctx context.Context, s source, timeout time.Duration) {
 	keys, err := f.client.keys(ctx, s, timeout)
 	now := time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	st := f.sources[s]
-	if st == nil || ctx.Err() != nil { // forgotten meanwhile, or we stop: then it is nobody's failure
+	if st == nil || ctx.Err() != nil { // dropped meanwhile, or shutting down: not a failure
 		return
 	}
 	st.running = false

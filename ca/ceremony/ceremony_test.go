@@ -276,7 +276,7 @@ var refusals = []struct{ old, new, want string }{
 	{"notAfter: 2020-01-01", "notAfter: 2040-01-01", "lint validity (invariant 3)"},
 	{"notAfter: 2001-01-01", "notAfter: 2020-01-02", "after its issuer's chain at 2020-01-01"},
 	{"notBefore: 1999-12-31T23:00:00Z", "notBefore: 2000-01-01T01:00:00Z", "lint validity (invariant 3): begins at"},
-	{"notAfter: 2001-01-01T00:00:00Z", "notAfter: 2001-01-01", "in UTC, to the second"},
+	{"notAfter: 2001-01-01T00:00:00Z", "notAfter: 2001-01-01T00:00:00+01:00", "a date or a UTC time"},
 	{"kind: root\n", "kind: root\n  pathLen: 0\n", "lint path_length (RFC 5280 4.2.1.9): the issuer's path length is 0"},
 	{"key: {generate: mldsa65}", "key: {generate: dsa}", `key type "dsa" is not known`},
 	{"key: {generate: mldsa65}", "key: {file: old/old-root-key.pem}", "has the same"},

@@ -168,13 +168,13 @@ elapsed 1 min 0 s; the finish time is unknown
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 	for want, change := range map[string]func(x *chanceryv1.Rotation){
-		"given to 50 of 100 identities\n":                       func(x *chanceryv1.Rotation) { x.Namespaces = nil },
-		"issued to namespaces web, shop\n":                       func(x *chanceryv1.Rotation) { x.Share = 0 },
-		"issued to all identities\n":                                        func(x *chanceryv1.Rotation) { x.Phase = "reissue" },
-		"not issued until":                                func(x *chanceryv1.Rotation) { x.Phase = "distribute" },
-		"gate passes until `chancery trust migrate resume`":     func(x *chanceryv1.Rotation) { x.Paused = at(0) },
-		"from new.example to old.example, started by":           func(x *chanceryv1.Rotation) { x.Back = true },
-		"ROLLED BACK: the successor is being removed\n": func(x *chanceryv1.Rotation) { x.Back, x.Phase = true, "activate" },
+		"given to 50 of 100 identities\n":                   func(x *chanceryv1.Rotation) { x.Namespaces = nil },
+		"issued to namespaces web, shop\n":                  func(x *chanceryv1.Rotation) { x.Share = 0 },
+		"issued to all identities\n":                        func(x *chanceryv1.Rotation) { x.Phase = "reissue" },
+		"not issued until":                                  func(x *chanceryv1.Rotation) { x.Phase = "distribute" },
+		"gate passes until `chancery trust migrate resume`": func(x *chanceryv1.Rotation) { x.Paused = at(0) },
+		"from new.example to old.example, started by":       func(x *chanceryv1.Rotation) { x.Back = true },
+		"ROLLED BACK: the successor is being removed\n":     func(x *chanceryv1.Rotation) { x.Back, x.Phase = true, "activate" },
 	} {
 		r := moving()
 		change(r.Rotation)

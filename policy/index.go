@@ -94,7 +94,8 @@ func (x *index) seal() {
 }
 
 // indexedFields are the fields that rules can be indexed by.
-var indexedFields = []Field{FieldPrincipal, FieldServiceAccount, FieldNamespace, FieldPath, FieldHost, FieldHeader, FieldSNI, FieldSourceIP, FieldRemoteIP, FieldPort}
+var indexedFields = []Field{FieldPrincipal, FieldServiceAccount, FieldNamespace, FieldPath, FieldHost,
+	FieldHeader, FieldSNI, FieldSourceIP, FieldRemoteIP, FieldPort}
 
 // key is a value that a field must have for a rule to match.
 type key struct {

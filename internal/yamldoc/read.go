@@ -94,7 +94,8 @@ func One(data []byte) ([]byte, error) {
 
 // plain returns a file as UTF-8 without a byte order mark, with line feeds alone between its lines (YAML 1.2, sections 5.2 and 5.4).
 func plain(data []byte) []byte {
-	if text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data); err == nil { // otherwise the parser reports the error
+	// If decoding fails, the parser reports the error.
+	if text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data); err == nil {
 		data = text
 	}
 	return bytes.ReplaceAll(bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))

@@ -159,7 +159,9 @@ func (c *compileFlags) ztunnel(e *model.Effective) ([]byte, []model.Problem, err
 }
 
 // envoy returns Envoy's configuration as JSON.
-func (c *compileFlags) envoy(e *model.Effective, one *workloads.Workload, port uint16) ([]byte, []model.Problem, error) {
+func (c *compileFlags) envoy(
+	e *model.Effective, one *workloads.Workload, port uint16,
+) ([]byte, []model.Problem, error) {
 	_, problems := e.For(one.Capability(port))
 	out := map[string]any{}
 	switch {

@@ -209,7 +209,9 @@ func (q *explainFlags) check(given func(string) bool) error {
 }
 
 // query makes the query, with its token verified.
-func (q *explainFlags) query(w *World, stdin io.Reader) (e *model.Effective, query model.Query, one *workloads.Workload, err error) {
+func (q *explainFlags) query(
+	w *World, stdin io.Reader,
+) (e *model.Effective, query model.Query, one *workloads.Workload, err error) {
 	own, err := w.Own()
 	if err != nil {
 		return

@@ -174,7 +174,8 @@ func (s *simulateFlags) run(ctx context.Context, stdin io.Reader) (*simulation, 
 	if err != nil {
 		return nil, err
 	}
-	r := &replayer{simulateFlags: s, world: w, own: own, peers: w.Peers(own), judges: map[string]*judged{}, groups: map[string]*replayGroup{}, problems: map[string]*problem{}, out: &simulation{Notes: w.Notes}}
+	r := &replayer{simulateFlags: s, world: w, own: own, peers: w.Peers(own), judges: map[string]*judged{},
+		groups: map[string]*replayGroup{}, problems: map[string]*problem{}, out: &simulation{Notes: w.Notes}}
 	if s.to != "" {
 		if j := r.judge(s.to); j.err != nil {
 			return nil, fmt.Errorf("--for: %w", j.err)

@@ -50,7 +50,9 @@ func StatusCommand() *cobra.Command {
 	return cmd
 }
 
-func runStatus(ctx context.Context, server *admin.Flags, q *chanceryv1.ListPoliciesRequest, format string, out io.Writer) error {
+func runStatus(
+	ctx context.Context, server *admin.Flags, q *chanceryv1.ListPoliciesRequest, format string, out io.Writer,
+) error {
 	var resp *chanceryv1.ListPoliciesResponse
 	err := server.Call(ctx, serverTimeout, func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
 		resp, err = a.ListPolicies(ctx, q)

@@ -164,11 +164,11 @@ func TestD16TokenThatACertificateStoodInForIsLogged(t *testing.T) {
 	w := newWorld(t)
 	good := w.svid(webURI, fresh("Kubernetes"))
 	w.expect(t, shows(good), webURI, "")
-	if log := w.output.String(); strings.Contains(log, "token refused") {
+	if log := w.output.String(); strings.Contains(log, "token rejected") {
 		t.Errorf("without a token the log says\n%s", log)
 	}
 	w.expect(t, call{bearer(token(claims{expires: -time.Hour})).headers, good}, webURI, "")
-	if log := w.output.String(); !strings.Contains(log, "token refused") || !strings.Contains(log, csr.ReasonTokenExpired) || !strings.Contains(log, webURI) {
+	if log := w.output.String(); !strings.Contains(log, "token rejected") || !strings.Contains(log, csr.ReasonTokenExpired) || !strings.Contains(log, webURI) {
 		t.Errorf("the log does not say which token was refused, and why:\n%s", log)
 	}
 }
@@ -358,7 +358,7 @@ func TestD17NamesInTheCSRMustBeTheImpersonatedIdentity(t *testing.T) {
 		r := ask(webURI)
 		r.Csr = toPEM(newCSR(newKey(), uri))
 		_, err := w.istio(bearer(ztunnel()), r)
-		wantStatus(t, err, codes.PermissionDenied, csr.ReasonCSRNames, "CSR signing error (the CSR asks for the URI")
+		wantStatus(t, err, codes.PermissionDenied, csr.ReasonCSRNames, "CSR signing error (the CSR requests the URI")
 	}
 }
 

@@ -95,7 +95,7 @@ func TestD6GetBundleIsForAnybody(t *testing.T) {
 	}
 	s.signer.Store(nil)
 	_, err = get()
-	wantStatus(t, err, codes.Unavailable, csr.ReasonNotReady, "the server's log says why")
+	wantStatus(t, err, codes.Unavailable, csr.ReasonNotReady, "see the server's log")
 	if strings.Contains(status.Convert(err).Message(), "secret.db") {
 		t.Errorf("a stranger is told of our files: %v", err)
 	}

@@ -111,7 +111,7 @@ func TestD3EveryAnswerCounts(t *testing.T) {
 		}
 	}
 	say(&chanceryv1.ConsumersState{Agent: agent[1:]})
-	if _, err := s.Recv(); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "consumers: the agent's ID has 15 bytes") {
+	if _, err := s.Recv(); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "consumers: agent ID is 15 bytes") {
 		t.Errorf("a short ID in a stream: %v", err)
 	}
 }

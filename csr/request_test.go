@@ -268,9 +268,9 @@ func TestRequestPEM(t *testing.T) {
 		{"cut off", good[:len(good)-10], "not PEM"},
 		{"a certificate", block("CERTIFICATE"), `"CERTIFICATE"`},
 		{"a key", block("PRIVATE KEY"), `"PRIVATE KEY"`},
-		{"two", good + good, "more behind"},
-		{"a key behind", good + block("PRIVATE KEY"), "more behind"},
-		{"text behind", good + "x", "more behind"},
+		{"two", good + good, "trailing data"},
+		{"a key behind", good + block("PRIVATE KEY"), "trailing data"},
+		{"text behind", good + "x", "trailing data"},
 		{"a long type", block(strings.Repeat("A", 5000)), "AAAA"},
 		{"too large", good + strings.Repeat("\n", 2*maxCSR), "at most 32768"},
 	} {

@@ -188,18 +188,18 @@ func TestNamingHasBounds(t *testing.T) {
 		return out
 	}
 	for want, m := range map[string]*chanceryv1.SyncRequest{
-		"2001 services are asked for":         {Services: many(maxServices+1, "foo/%05d")},
-		"expected in order":                   {Services: []string{"foo/b", "foo/a"}},
-		"each once":                           {Services: []string{"foo/b", "foo/b"}},
-		"a name is NAMESPACE/NAME":            {Services: []string{"foo"}},
-		`service "/a" is asked`:               {Services: []string{"/a"}},
-		`service "a/b/c" is asked`:            {Services: []string{"a/b/c"}},
-		`service "a/b c" is asked`:            {Services: []string{"a/b c"}},
+		"2001 services requested":             {Services: many(maxServices+1, "foo/%05d")},
+		`"foo/a" follows "foo/b"`:             {Services: []string{"foo/b", "foo/a"}},
+		"sorted and unique":                   {Services: []string{"foo/b", "foo/b"}},
+		"expected NAMESPACE/NAME":             {Services: []string{"foo"}},
+		`invalid service name "/a"`:           {Services: []string{"/a"}},
+		`invalid service name "a/b/c"`:        {Services: []string{"a/b/c"}},
+		`invalid service name "a/b c"`:        {Services: []string{"a/b c"}},
 		"of at most 320 bytes":                {Services: []string{"a/" + strings.Repeat("x", maxServiceName)}},
 		"21 trust domains":                    {UnknownAuthorities: many(maxUnknown+1, "td%d")},
 		`trust domain "TD" has the character`: {UnknownAuthorities: []string{"TD"}},
 		"21 names of former trust domains":    {FormerNames: many(maxFormer+1, "spiffe://td/%d")},
-		"has 301 bytes; at most 300":          {FormerNames: []string{strings.Repeat("x", maxFormerBytes+1)}},
+		"is 301 bytes long; the limit is 300": {FormerNames: []string{strings.Repeat("x", maxFormerBytes+1)}},
 	} {
 		s := connect("a")
 		recv(t, s)

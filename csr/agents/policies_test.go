@@ -163,7 +163,7 @@ func TestOwnWorkloadsAlone(t *testing.T) {
 		a.Ask(append(others[1:], others[0]))
 		eq(t, "told", a.told(), "1=")
 		eq(t, "followed", len(w.attacher.Workloads()), 1)
-		if !strings.Contains(w.log.String(), "expected those of its own identity") {
+		if !strings.Contains(w.log.String(), "which is not the agent's identity") {
 			t.Errorf("the log has %s", &w.log)
 		}
 		for _, id := range []string{"spiffe://td/other", "no id"} {
@@ -309,7 +309,7 @@ func TestPoliciesBounds(t *testing.T) {
 			}
 		}
 		eq(t, "in trouble", trouble, 1)
-		if !strings.Contains(w.log.String(), "an agent is not told the policies") {
+		if !strings.Contains(w.log.String(), "cannot send a workload's policies") {
 			t.Errorf("the log has %s", &w.log)
 		}
 		// One place cannot take the room of all.
@@ -334,7 +334,7 @@ func TestPoliciesBounds(t *testing.T) {
 		if n := w.registry.bytes.byPlace["crowded"]; n > maxPlacePolicyBytes || n < maxPlacePolicyBytes/2 {
 			t.Errorf("one place has %d bytes", n)
 		}
-		if !strings.Contains(w.log.String(), "there is room for") {
+		if !strings.Contains(w.log.String(), "subscription limit reached") {
 			t.Errorf("the log has %s", &w.log)
 		}
 		b.Close()
@@ -391,7 +391,7 @@ func TestCheck(t *testing.T) {
 			t.Errorf("got %v; want it to name %s", err, c.want)
 		}
 	}
-	if err := CheckWorkloads([]*chanceryv1.PolicyWorkload{good(), good()}); err == nil || !strings.Contains(err.Error(), "once") {
+	if err := CheckWorkloads([]*chanceryv1.PolicyWorkload{good(), good()}); err == nil || !strings.Contains(err.Error(), "unique") {
 		t.Errorf("a key twice gives %v", err)
 	}
 	if err := CheckWorkloads(make([]*chanceryv1.PolicyWorkload, maxWorkloads+1)); err == nil {

@@ -149,7 +149,7 @@ func TestD6RotationSleptThrough(t *testing.T) {
 	if tokens, asked := now.shown(); tokens != 1 || len(asked) != 1 || asked[0] != "" {
 		t.Errorf("the server was shown %d tokens, and for the bundle %q", tokens, asked)
 	}
-	if !strings.Contains(log.String(), "roots that the pinned bundle key has signed came from a server that could not be verified before") {
+	if !strings.Contains(log.String(), "accepted roots signed by the pinned bundle key from a previously unverifiable server") {
 		t.Errorf("it said %s", &log)
 	}
 	// serverRoots have the old root alone still. It has left.
@@ -166,7 +166,7 @@ func TestD6RotationSleptThrough(t *testing.T) {
 		server *signing
 		want   string
 	}{
-		"nothing was kept":    {filepath.Join(t.TempDir(), "none"), after.newSigning(key, 3, after.made.Root), "put what it prints into serverRoots, roots.pem"},
+		"nothing was kept":    {filepath.Join(t.TempDir(), "none"), after.newSigning(key, 3, after.made.Root), "put its output into serverRoots, roots.pem"},
 		"another bundle key":  {pinned(t, before, key), after.newSigning(bundleKey(), 3, after.made.Root), "chancery authority show -o pem"},
 		"an older bundle":     {pinned(t, before, key), after.newSigning(key, 0, after.made.Root), "chancery authority show -o pem"},
 		"another's own roots": {pinned(t, before, key), after.newSigning(key, 3, before.made.Root), "chancery authority show -o pem"},
@@ -229,7 +229,7 @@ func TestD6SyncGoesByThePinnedKey(t *testing.T) {
 		want string
 	}{
 		{update(10, 3, nil, w.made.Root), "is not signed"},
-		{update(11, 3, bundleKey(), w.made.Root, other.Root), "pinned is"},
+		{update(11, 3, bundleKey(), w.made.Root, other.Root), "the pinned key is"},
 		{update(12, 1, key, w.made.Root), "generation 2 was there before"},
 		{update(13, 2, key, w.made.Root, other.Root), "two bundles of generation 2"},
 	} {
@@ -347,7 +347,7 @@ func TestD4AnswersOfAServerThatIsBehind(t *testing.T) {
 	wantIssued(t, agent(behind)) // under the new root
 	w.issuer.Store(signs)
 	before := len(behind.agents) + len(other.agents)
-	if _, err := issue(t, agent(behind, other)); err == nil || !strings.Contains(err.Error(), "those do not vouch for the answer") {
+	if _, err := issue(t, agent(behind, other)); err == nil || !strings.Contains(err.Error(), "does not verify against the newer roots") {
 		t.Errorf("an SVID under the root that left: %v", err)
 	}
 	if n := len(behind.agents) + len(other.agents) - before; n != 2 {
@@ -419,7 +419,7 @@ func TestD6AStreamUnderARootThatLeft(t *testing.T) {
 			t.Fatalf("it says %v", r)
 		}
 	}
-	if strings.Contains(agent.log.String(), "nothing vouches any more") {
+	if strings.Contains(agent.log.String(), "no longer trusted") {
 		t.Errorf("it says %s", agent.log)
 	}
 	w.issuer.Store(w.newIssuer(next, 3, next.Root))
@@ -429,7 +429,7 @@ func TestD6AStreamUnderARootThatLeft(t *testing.T) {
 		t.Fatalf("it says %v", r)
 	}
 	s.next(t).request()
-	if log := agent.log.String(); !strings.Contains(log, "nothing vouches any more for the certificate") || strings.Contains(log, "level=WARN") {
+	if log := agent.log.String(); !strings.Contains(log, "on this stream is no longer trusted") || strings.Contains(log, "level=WARN") {
 		t.Errorf("it says %s", log)
 	}
 }

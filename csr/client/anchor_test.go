@@ -91,13 +91,13 @@ func TestD6OncePinned(t *testing.T) {
 			want   string
 		}{
 			"unsigned":                {bundle(4, one), nil, "the bundle is not signed"},
-			"another key":             {bundle(4, two), sign(other, bundle(4, two)), "pinned is " + trust.KeyFingerprint(key.Public().(ed25519.PublicKey))},
+			"another key":             {bundle(4, two), sign(other, bundle(4, two)), "the pinned key is " + trust.KeyFingerprint(key.Public().(ed25519.PublicKey))},
 			"changed":                 {nil, forged, "does not verify"},
 			"two of one generation":   {nil, sign(key, bundle(3, two)), "two bundles of generation 3"},
 			"no roots":                {nil, sign(key, bundle(4)), "0 certificates"},
 			"another domain":          {nil, sign(key, &chanceryv1.Bundle{TrustDomain: "other", Generation: 4, Roots: [][]byte{two.Raw}}), `bundle of "other"`},
 			"something else, signed":  {nil, &chanceryv1.SignedBundle{Bundle: []byte("x"), Key: key.Public().(ed25519.PublicKey), Signature: ed25519.Sign(key, []byte("x"))}, "does not verify"},
-			"an empty signed message": {bundle(4, one), &chanceryv1.SignedBundle{}, "it is empty"},
+			"an empty signed message": {bundle(4, one), &chanceryv1.SignedBundle{}, "payload is empty"},
 		} {
 			if b, err := a.Take(tc.plain, tc.signed); err == nil || !strings.Contains(err.Error(), tc.want) || b != nil {
 				t.Errorf("%s, restart %d: %v", name, restarts, err)
@@ -166,7 +166,7 @@ func TestAFileOfNoUse(t *testing.T) {
 			t.Fatal(err)
 		}
 		a, log := open(t, dir)
-		if !strings.Contains(log.String(), "pinned anew") || a.Pinned() {
+		if !strings.Contains(log.String(), "pinned again") || a.Pinned() {
 			t.Errorf("%s: it said %q", name, log)
 		}
 		must(a.Take(nil, sign(key, bundle(1, newRoot("one")))))
@@ -191,7 +191,7 @@ func TestFaultsOfTheFile(t *testing.T) {
 		left, after := open(t, d.Copy())
 		if g := left.Bundle().Generation(); g != 1 && g != 2 || after.Len() > 0 {
 			t.Errorf("%s: the file has %d: %s", d.Failed(), g, after)
-		} else if g == 1 && !strings.Contains(log.String(), "cannot be kept") {
+		} else if g == 1 && !strings.Contains(log.String(), "cannot save the pinned trust state") {
 			t.Errorf("%s: it is not said", d.Failed())
 		}
 		if !d.Dead() {
@@ -225,7 +225,7 @@ func TestD10TheLine(t *testing.T) {
 	a := open()
 	first := bundle(1, r1)
 	first.TrustDomain = "old"
-	if _, err := a.Take(with(bundle(1, r2), domain("old", r1)), nil); err == nil || !strings.Contains(err.Error(), "nothing signs that it has taken its place") {
+	if _, err := a.Take(with(bundle(1, r2), domain("old", r1)), nil); err == nil || !strings.Contains(err.Error(), "no signed bundle shows a trust domain migration") {
 		t.Errorf("a server's word that the domain is another one: %v", err)
 	}
 	if b, err := a.Take(with(first, domain("new", r2)), nil); err != nil || len(b.Kin()) != 1 {

@@ -253,7 +253,7 @@ func TestTokenFiles(t *testing.T) {
 	}{
 		{"empty", " \n", "is empty"},
 		{"too large", strings.Repeat("x", 17<<10), "larger than expected"},
-		{"expired", token("old", -time.Minute), "the token ended at"},
+		{"expired", token("old", -time.Minute), "token expired at"},
 		{"two lines", secret + "\n" + secret, "non-printable"},
 		{"not ASCII", secret + "ü", "non-printable"},
 		{"not a token", secret, csr.ReasonTokenMalformed},
@@ -300,7 +300,7 @@ func TestD16RenewalWithoutAGoodToken(t *testing.T) {
 			var log strings.Builder
 			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			wantIssued(t, client.New(cfg))
-			if warned := strings.Contains(log.String(), "no token to send"); warned != (tc.name == "expired" || tc.name == "missing") {
+			if warned := strings.Contains(log.String(), "no token available"); warned != (tc.name == "expired" || tc.name == "missing") {
 				t.Errorf("it logged %q", log.String())
 			}
 			if got := w.askers(); len(got) != 1 || !strings.HasPrefix(got[0], tc.want) {
@@ -320,7 +320,7 @@ func TestAnSVIDThatHasEndedIsNotShown(t *testing.T) {
 	cfg := w.config()
 	cfg.Current = func() *trust.Identity { return &own }
 	w.write(w.tokenFile, []byte(token("old", -time.Minute)))
-	if _, err := issue(t, client.New(cfg)); err == nil || !strings.Contains(err.Error(), "the token ended at") {
+	if _, err := issue(t, client.New(cfg)); err == nil || !strings.Contains(err.Error(), "token expired at") {
 		t.Errorf("got %v", err)
 	}
 	w.write(w.tokenFile, []byte(token("new", time.Hour)))

@@ -128,7 +128,7 @@ func TestTheErrorNamesEachServer(t *testing.T) {
 	})
 	dead, paused := process.FreeAddr(t), hanging(t)
 	err := w.issueWithin(15*time.Second, 1, dead, paused, notReady, "nobody.invalid:443")[0]
-	for _, want := range []string{"no server could be asked", dead + ": ", "connection refused", paused + ": ", notReady + ": ", csr.ReasonNotReady, "nobody.invalid:443: ", "no such host"} {
+	for _, want := range []string{"all servers failed", dead + ": ", "connection refused", paused + ": ", notReady + ": ", csr.ReasonNotReady, "nobody.invalid:443: ", "no such host"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error does not say %q: %v", want, err)
 		}
@@ -383,7 +383,7 @@ func TestSyncMovesOnDrainAndComesBack(t *testing.T) {
 	stopB()
 	until(t, "each finds all servers away", func() bool {
 		for _, x := range all {
-			if log := x.log.String(); !strings.Contains(log, "not in touch with the server") || !strings.Contains(log, a) || !strings.Contains(log, b) {
+			if log := x.log.String(); !strings.Contains(log, "not connected to the server") || !strings.Contains(log, a) || !strings.Contains(log, b) {
 				return false
 			}
 		}

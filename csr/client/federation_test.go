@@ -93,23 +93,23 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 	take(signFederation(key, "new.test", 5, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0")
 	take(signFederation(key, "new.test", 3, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // another server has looked earlier
 	take(signFederation(key, "old.test", 4, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // and before the migration ended
-	if !refused(signFederation(key, "new.test", 4, foreignBundle("a.test", 1, a)), "version 5 was there before") {
+	if !refused(signFederation(key, "new.test", 4, foreignBundle("a.test", 1, a)), "version 5 was already seen") {
 		t.Error("a server that is behind is a liar")
 	}
-	if refused(signFederation(key, "new.test", 5, foreignBundle("a.test", 1, a)), "two words on foreign trust domains of version 5") {
+	if refused(signFederation(key, "new.test", 5, foreignBundle("a.test", 1, a)), "two different sets of federated bundles of version 5") {
 		t.Error("two words of one version are nothing")
 	}
 	for want, m := range map[string]*chanceryv1.SignedFederation{
-		"pinned is":                      signFederation(newKey(), "new.test", 9, foreignBundle("a.test", 2, b)),
-		"none of the own trust domains":  signFederation(key, "other.test", 9),
-		"trust domain is empty":          signFederation(key, "", 9),
-		"expected the order":             signFederation(key, "new.test", 9, foreignBundle("b.test", 1, b), foreignBundle("a.test", 1, a)),
-		"each once":                      signFederation(key, "new.test", 9, foreignBundle("b.test", 1, b), foreignBundle("b.test", 1, a)),
-		"occurs twice":                   signFederation(key, "new.test", 9, foreignBundle("a.test", 1, a, a)),
-		"has the character 'A'":          signFederation(key, "new.test", 9, foreignBundle("A.test", 1, a)),
-		"roots of a.test: x509":          signFederation(key, "new.test", 9, &chanceryv1.ForeignBundle{TrustDomain: "a.test", Roots: [][]byte{{1}}}),
-		"101 trust domains; at most 100": signFederation(key, "new.test", 9, make([]*chanceryv1.ForeignBundle, 101)...),
-		"it is empty":                    {},
+		"the pinned key is":                     signFederation(newKey(), "new.test", 9, foreignBundle("a.test", 2, b)),
+		"not one of this agent's trust domains": signFederation(key, "other.test", 9),
+		"trust domain is empty":                 signFederation(key, "", 9),
+		"a.test follows b.test":                 signFederation(key, "new.test", 9, foreignBundle("b.test", 1, b), foreignBundle("a.test", 1, a)),
+		"b.test follows b.test":                 signFederation(key, "new.test", 9, foreignBundle("b.test", 1, b), foreignBundle("b.test", 1, a)),
+		"occurs twice":                          signFederation(key, "new.test", 9, foreignBundle("a.test", 1, a, a)),
+		"has the character 'A'":                 signFederation(key, "new.test", 9, foreignBundle("A.test", 1, a)),
+		"roots of a.test: x509":                 signFederation(key, "new.test", 9, &chanceryv1.ForeignBundle{TrustDomain: "a.test", Roots: [][]byte{{1}}}),
+		"101 trust domains; the limit is 100":   signFederation(key, "new.test", 9, make([]*chanceryv1.ForeignBundle, 101)...),
+		"payload is empty":                      {},
 	} {
 		refused(m, want)
 	}
@@ -126,7 +126,7 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 
 	var log strings.Builder
 	c.Anchor, c.Logger = pinned(newKey()), slog.New(slog.NewTextHandler(&log, nil))
-	if d = OpenFederation(c); d.current != nil || !strings.Contains(log.String(), "is of no use") {
+	if d = OpenFederation(c); d.current != nil || !strings.Contains(log.String(), "cannot load the cached") {
 		t.Errorf("what another key has signed counts; the log has %s", &log)
 	}
 	c.Anchor = must(OpenAnchor(AnchorConfig{Domain: must(trust.ParseDomain("old.test"))}))

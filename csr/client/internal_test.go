@@ -90,7 +90,7 @@ func TestD21OvertakenCheckpointIsNoAlarm(t *testing.T) {
 	}
 	log.Reset()
 	c.seeCheckpoints(checkpoint(11, "b"), c.seen())
-	if !strings.Contains(log.String(), "it has 11 entries; 12 were there before") {
+	if !strings.Contains(log.String(), "the log has 11 entries; it had 12 before") {
 		t.Errorf("a call that began after 12 was seen: %s", &log)
 	}
 }
@@ -128,7 +128,7 @@ func TestD21CheckpointOfAnotherServersLog(t *testing.T) {
 		texts []string
 		want  string
 	}{
-		{[]string{checkpoint("a", 10, "w"), checkpoint("b", 9, "z")}, "it has 10 entries; 11 were there before"},
+		{[]string{checkpoint("a", 10, "w"), checkpoint("b", 9, "z")}, "the log has 10 entries; it had 11 before"},
 		{[]string{checkpoint("b", 9, "z"), checkpoint("a", 11, "other")}, "root hash at size 11"},
 	} {
 		log.Reset()

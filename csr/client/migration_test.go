@@ -183,7 +183,7 @@ func TestD6ForeignDomainsAndNamingOverSync(t *testing.T) {
 			}
 		}
 	}
-	if text := a.log.String(); strings.Count(text, "of foreign trust domains is refused") != 1 || strings.Count(text, "knows less of foreign trust domains") != 1 {
+	if text := a.log.String(); strings.Count(text, "rejected federated bundles") != 1 || strings.Count(text, "has older federated bundles") != 1 {
 		t.Errorf("the log has %s", text)
 	}
 

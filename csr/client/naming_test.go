@@ -87,7 +87,7 @@ func TestD26TheLastWordStands(t *testing.T) {
 	for range 2 {
 		n.take(t, "foo/api= foo/web=spiffe://td/a,spiffe://td/b", said("foo/web", "spiffe://td/c", "nonsense"))
 	}
-	if got := strings.Count(log.String(), "is refused; what was said before stands"); got != 1 {
+	if got := strings.Count(log.String(), "rejected a service's identities"); got != 1 {
 		t.Errorf("it is said %d times that something is refused: %s", got, &log)
 	}
 	both := unknown("foo/web")
@@ -181,7 +181,7 @@ func TestThereIsRoomForSoMany(t *testing.T) {
 			hold(t, n, fmt.Sprintf("foo/%04d", i))
 			time.Sleep(time.Millisecond)
 		}
-		if err := n.Hold("foo/more"); err == nil || !strings.Contains(err.Error(), "2000 services are asked for already") {
+		if err := n.Hold("foo/more"); err == nil || !strings.Contains(err.Error(), "limit of 2000 subscribed services") {
 			t.Errorf("one too many: %v", err)
 		}
 		n.Drop("foo/0007")
@@ -226,7 +226,7 @@ func TestD26TheLastWordIsKept(t *testing.T) {
 		}
 		var log strings.Builder
 		n := OpenNaming(NamingConfig{File: file, Logger: slog.New(slog.NewTextHandler(&log, nil))})
-		if n.text() != "" || n.askedFor() != "" || !strings.Contains(log.String(), "is of no use") {
+		if n.text() != "" || n.askedFor() != "" || !strings.Contains(log.String(), "cannot load the cached") {
 			t.Errorf("%.40q is taken: %q, %s", bad, n.text(), &log)
 		}
 	}

@@ -104,8 +104,8 @@ func TestParentContract(t *testing.T) {
 func TestParentNeedsAToken(t *testing.T) {
 	w := newWorld(t)
 	for want, source := range map[string]func(context.Context) (string, error){
-		"no token to come with": nil,
-		"the token ended at":    func(context.Context) (string, error) { return token("old", -time.Hour), nil },
+		"no token to authenticate with": nil,
+		"token expired at":              func(context.Context) (string, error) { return token("old", -time.Hour), nil },
 	} {
 		c := w.config()
 		c.Token, c.Current = source, w.own.Load

@@ -34,7 +34,7 @@ func failing(cluster string, revision uint64) *chanceryv1.PolicyReading {
 }
 
 // hear has a server say a set that was read so far.
-func (t *PolicyTable) handleUpdate(x *testing.T, s *policy.Set, read ...*chanceryv1.PolicyReading) {
+func (t *PolicyTable) hear(x *testing.T, s *policy.Set, read ...*chanceryv1.PolicyReading) {
 	x.Helper()
 	data, err := s.Encode()
 	if err != nil {
@@ -62,34 +62,34 @@ func TestOlderSetsAreRefused(t *testing.T) {
 	var log strings.Builder
 	p := newProxies()
 	n := p.open("", web, &log)
-	n.handleUpdate(t, setFor(web, 5, "a"), at("east", 100))
-	n.handleUpdate(t, setFor(web, 6, "a", "deny"), at("east", 105))
+	n.hear(t, setFor(web, 5, "a"), at("east", 100))
+	n.hear(t, setFor(web, 6, "a", "deny"), at("east", 105))
 	n.Leave()
 	for range 2 {
-		n.handleUpdate(t, setFor(web, 90, "a"), failing("east", 104))
+		n.hear(t, setFor(web, 90, "a"), failing("east", 104))
 		eq(t, "after an older word", p.enforced(), "[a deny]")
 	}
-	if told := n.told(); !strings.HasPrefix(told, "east/AuthorizationPolicy/105; ") || !strings.Contains(told, `of cluster "east" up to revision 104, and another one had up to 105`) || !strings.HasSuffix(told, "it cannot read them now") {
+	if told := n.told(); !strings.HasPrefix(told, "east/AuthorizationPolicy/105; ") || !strings.Contains(told, `of cluster "east" up to revision 104, but another server had reached 105`) || !strings.HasSuffix(told, "the server's watch is failing") {
 		t.Errorf("the server is told %q", told)
 	}
 	if s := n.Status(); !s.Older || !n.Older() || s.Said || s.Refused.Generation != 90 || n.asked().GetAcknowledged() != 0 {
 		t.Errorf("it is %+v", s)
 	}
-	eq(t, "times that it is logged", strings.Count(log.String(), "are refused"), 1)
+	eq(t, "times that it is logged", strings.Count(log.String(), "rejected policies"), 1)
 
-	n.handleUpdate(t, setFor(web, 91, "a", "deny"), at("east", 104))
+	n.hear(t, setFor(web, 91, "a", "deny"), at("east", 104))
 	eq(t, "told once it says the same, though of less", n.told(), "")
 	eq(t, "said", n.Status().Said, true)
-	n.handleUpdate(t, setFor(web, 92, "a"), at("east", 104)) // what is known never goes down
+	n.hear(t, setFor(web, 92, "a"), at("east", 104)) // what is known never goes down
 	eq(t, "after an older word once more", p.enforced(), "[a deny]")
 	n.Take([]*chanceryv1.PolicySet{{Key: n.asked().GetKey(), Generation: 93, Set: []byte("{")}})
 	eq(t, "after what cannot be read the older word is no matter", n.Older(), false)
-	n.handleUpdate(t, setFor(web, 93, "a"), at("east", 105))
+	n.hear(t, setFor(web, 93, "a"), at("east", 105))
 	eq(t, "what is as new is taken", p.enforced(), "[a]")
-	n.handleUpdate(t, setFor(web, 94, "a"), at("east", 200))
-	n.handleUpdate(t, setFor(web, 95, "b"), at("east", 199))
+	n.hear(t, setFor(web, 94, "a"), at("east", 200))
+	n.hear(t, setFor(web, 95, "b"), at("east", 199))
 	eq(t, "how far it was read is known of what says the same", p.enforced(), "[a]")
-	n.handleUpdate(t, setFor(web, 96, "c"), at("east", 201))
+	n.hear(t, setFor(web, 96, "c"), at("east", 201))
 	eq(t, "what is newer is taken", p.enforced(), "[c]")
 }
 
@@ -98,42 +98,42 @@ func TestOlderSetsAreRefused(t *testing.T) {
 func TestOlderIsByClusterAndKind(t *testing.T) {
 	p := newProxies()
 	n := p.open("", web, nil)
-	n.handleUpdate(t, setFor(web, 1, "a"), at("east", 100), at("west", 50))
-	n.handleUpdate(t, setFor(web, 2, "b"), at("east", 101), at("west", 49))
+	n.hear(t, setFor(web, 1, "a"), at("east", 100), at("west", 50))
+	n.hear(t, setFor(web, 2, "b"), at("east", 101), at("west", 49))
 	eq(t, "one cluster is older", p.enforced(), "[a]")
 	eq(t, "the server is told of that one", strings.SplitN(n.told(), ";", 2)[0], "west/AuthorizationPolicy/50")
-	n.handleUpdate(t, setFor(web, 3, "b"), at("east", 100), at("north", 1))
+	n.hear(t, setFor(web, 3, "b"), at("east", 100), at("north", 1))
 	eq(t, "what both know is as new", p.enforced(), "[b]")
-	n.handleUpdate(t, setFor(web, 4, "c"), at("west", 49))
+	n.hear(t, setFor(web, 4, "c"), at("west", 49))
 	eq(t, "what was said of others stays known", p.enforced(), "[b]")
-	n.handleUpdate(t, setFor(web, 5, "c")) // an older server, or one that reads files alone
+	n.hear(t, setFor(web, 5, "c")) // an older server, or one that reads files alone
 	eq(t, "without a revision it is taken", p.enforced(), "[c]")
-	n.handleUpdate(t, setFor(web, 6, "d"), at("east", 99))
+	n.hear(t, setFor(web, 6, "d"), at("east", 99))
 	eq(t, "and what was known stays known", p.enforced(), "[c]")
 
-	n.handleUpdate(t, setFor(web, 7, "c"), at("east", 200), of(istio.KindPeer, 200), of(istio.KindRequest, 200))
-	n.handleUpdate(t, setFor(web, 8, "d"), at("east", 201), of(istio.KindPeer, 60), of(istio.KindRequest, 60))
+	n.hear(t, setFor(web, 7, "c"), at("east", 200), of(istio.KindPeer, 200), of(istio.KindRequest, 200))
+	n.hear(t, setFor(web, 8, "d"), at("east", 201), of(istio.KindPeer, 60), of(istio.KindRequest, 60))
 	eq(t, "kinds that say the same do not hold up others", p.enforced(), "[d]")
 	peer := setFor(web, 9, "d")
 	peer.Peer.Mode = policy.Strict
-	n.handleUpdate(t, peer, at("east", 1), of(istio.KindPeer, 199))
+	n.hear(t, peer, at("east", 1), of(istio.KindPeer, 199))
 	eq(t, "an older PeerAuthentication", p.set.Peer.Mode, policy.Permissive)
-	n.handleUpdate(t, peer, at("east", 1), of(istio.KindPeer, 201))
+	n.hear(t, peer, at("east", 1), of(istio.KindPeer, 201))
 	eq(t, "a newer one, though other kinds were read less far", p.set.Peer.Mode, policy.Strict)
 	wrong := setFor(web, 10, "d")
 	wrong.Peer.Mode = policy.Strict
 	wrong.Authorizations = append(wrong.Authorizations, &policy.Authorization{Ref: policy.Ref{Kind: istio.KindRequest, Namespace: "foo", Name: "r"}, Action: policy.Deny, Target: policy.Target{Namespace: "foo"}, Broken: "it is wrong"})
-	n.handleUpdate(t, wrong, at("east", 201), of(istio.KindRequest, 199))
+	n.hear(t, wrong, at("east", 201), of(istio.KindRequest, 199))
 	eq(t, "one that is not valid is of its own kind", p.enforced(), "[d]")
 
 	mesh := setFor(web, 11, "d")
 	mesh.Peer.Mode, mesh.Mesh.TrustDomains = policy.Strict, []string{"td", "alias"}
-	n.handleUpdate(t, mesh, at("east", 1), of(istio.KindPeer, 1), of(istio.KindRequest, 1))
+	n.hear(t, mesh, at("east", 1), of(istio.KindPeer, 1), of(istio.KindRequest, 1))
 	eq(t, "the mesh is not read there", len(p.set.Mesh.TrustDomains), 2)
-	n.handleUpdate(t, setFor(web, 12, "e"), of("Other", 300), at("east", 300))
+	n.hear(t, setFor(web, 12, "e"), of("Other", 300), at("east", 300))
 	other := setFor(web, 13, "e")
 	other.Peer.Mode = policy.Strict
-	n.handleUpdate(t, other, of("Other", 299))
+	n.hear(t, other, of("Other", 299))
 	eq(t, "a kind that is not known may be anything", p.set.Peer.Mode, policy.Permissive)
 }
 
@@ -198,49 +198,49 @@ func TestOlderGrace(t *testing.T) {
 			synctest.Wait()
 			eq(t, "enforced", p.enforced(), want)
 		}
-		n.handleUpdate(t, setFor(web, 1, "deny"), at("east", 300))
-		n.handleUpdate(t, setFor(web, 2), failing("east", 100))
+		n.hear(t, setFor(web, 1, "deny"), at("east", 300))
+		n.hear(t, setFor(web, 2), failing("east", 100))
 		after(3*olderGrace, "[deny]") // that server has lost its API server
-		n.handleUpdate(t, setFor(web, 2), at("east", 100))
+		n.hear(t, setFor(web, 2), at("east", 100))
 		after(olderGrace-time.Second, "[deny]")
 		eq(t, "errors so far", strings.Count(log.String(), "level=ERROR"), 0)
 		after(2*time.Second, "[]")
-		if text := log.String(); strings.Count(text, "level=ERROR") != 1 || !strings.Contains(text, "older policies are taken") || !strings.Contains(text, "up to revision 100, and another one had up to 300") {
+		if text := log.String(); strings.Count(text, "level=ERROR") != 1 || !strings.Contains(text, "accepting older policies") || !strings.Contains(text, "up to revision 100, but another server had reached 300") {
 			t.Errorf("the log is %s", text)
 		}
 		eq(t, "told", n.told(), "")
-		n.handleUpdate(t, setFor(web, 3, "b"), at("east", 101))
+		n.hear(t, setFor(web, 3, "b"), at("east", 101))
 		eq(t, "its revisions count from then on", p.enforced(), "[b]")
 
 		// A server that fails meanwhile stops the clock; one that has something newer sets it back.
-		n.handleUpdate(t, setFor(web, 4, "c"), at("east", 50))
+		n.hear(t, setFor(web, 4, "c"), at("east", 50))
 		after(olderGrace/2, "[b]")
-		n.handleUpdate(t, setFor(web, 4, "c"), failing("east", 50))
+		n.hear(t, setFor(web, 4, "c"), failing("east", 50))
 		after(olderGrace, "[b]")
-		n.handleUpdate(t, setFor(web, 4, "c"), at("east", 50))
+		n.hear(t, setFor(web, 4, "c"), at("east", 50))
 		after(olderGrace/2-time.Second, "[b]")
-		n.handleUpdate(t, setFor(web, 5, "d"), at("east", 102))
-		n.handleUpdate(t, setFor(web, 6, "e"), at("east", 50))
+		n.hear(t, setFor(web, 5, "d"), at("east", 102))
+		n.hear(t, setFor(web, 6, "e"), at("east", 50))
 		after(olderGrace-time.Second, "[d]")
 
 		// Another server has until it has settled, and one that says nothing has nothing older.
 		n.Leave()
 		after(olderGrace, "[d]")
-		n.handleUpdate(t, setFor(web, 7, "f"), at("east", 101))
+		n.hear(t, setFor(web, 7, "f"), at("east", 101))
 		after(olderSettles-time.Second, "[d]")
 		after(2*time.Second, "[f]")
 
 		// The time with servers that read is added up; that without any, or with one that cannot read, is not, whatever that one has.
 		for _, stale := range []string{"g", "f", "g", "f"} {
-			n.handleUpdate(t, setFor(web, 8, "g"), at("east", 20))
+			n.hear(t, setFor(web, 8, "g"), at("east", 20))
 			after(olderGrace/5, "[f]")
 			n.Leave()
 			after(olderGrace, "[f]")
-			n.handleUpdate(t, setFor(web, 9, stale), failing("east", 100))
+			n.hear(t, setFor(web, 9, stale), failing("east", 100))
 			after(olderGrace, "[f]")
 			n.Leave()
 		}
-		n.handleUpdate(t, setFor(web, 8, "g"), at("east", 20))
+		n.hear(t, setFor(web, 8, "g"), at("east", 20))
 		after(olderGrace/5-time.Second, "[f]")
 		after(2*time.Second, "[g]")
 	})
@@ -275,9 +275,9 @@ func TestOlderWithOtherLabels(t *testing.T) {
 	} {
 		p := newProxies()
 		n := p.open("", web, nil)
-		n.handleUpdate(t, set(web, policy.Strict, open, "app", "namespace"), at("east", 100), of(istio.KindPeer, 100), of(istio.KindRequest, 100))
+		n.hear(t, set(web, policy.Strict, open, "app", "namespace"), at("east", 100), of(istio.KindPeer, 100), of(istio.KindRequest, 100))
 		n.SetWorkload(isolated)
-		n.handleUpdate(t, c.said, at("east", 99), of(istio.KindPeer, 99), of(istio.KindRequest, 99))
+		n.hear(t, c.said, at("east", 99), of(istio.KindPeer, 99), of(istio.KindRequest, 99))
 		eq(t, name, p.enforced(), c.want)
 		eq(t, name+", as older", n.Older(), c.want == refused)
 	}
@@ -288,17 +288,17 @@ func TestOlderOverRestarts(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "policies")
 	p := newProxies()
 	n := p.open(file, web, nil)
-	n.handleUpdate(t, setFor(web, 1, "deny"), at("east", 300), at("west", 7))
+	n.hear(t, setFor(web, 1, "deny"), at("east", 300), at("west", 7))
 	n.save()
-	n.handleUpdate(t, setFor(web, 2, "deny"), at("east", 400))
+	n.hear(t, setFor(web, 2, "deny"), at("east", 400))
 	n.save() // that changed alone
 	p = newProxies()
 	n = p.open(file, web, nil)
-	n.handleUpdate(t, setFor(web, 1), at("east", 399))
+	n.hear(t, setFor(web, 1), at("east", 399))
 	eq(t, "after a restart", p.enforced(), "[deny]")
-	n.handleUpdate(t, setFor(web, 1), at("west", 6))
+	n.hear(t, setFor(web, 1), at("west", 6))
 	eq(t, "of another cluster", p.enforced(), "[deny]")
-	n.handleUpdate(t, setFor(web, 1), at("east", 400), at("west", 7))
+	n.hear(t, setFor(web, 1), at("east", 400), at("west", 7))
 	eq(t, "what is as new", p.enforced(), "[]")
 
 	data, err := setFor(web, 1, "old").Encode()
@@ -331,7 +331,7 @@ func TestReadingsAreBounded(t *testing.T) {
 		}
 		return all
 	}
-	n.handleUpdate(t, setFor(web, 1, "a"), many(0, maxReadings)...)
+	n.hear(t, setFor(web, 1, "a"), many(0, maxReadings)...)
 	for name, wrong := range map[string][]*chanceryv1.PolicyReading{
 		"too many":   many(0, maxReadings+1),
 		"twice":      {at("east", 1), at("east", 2)},
@@ -340,10 +340,10 @@ func TestReadingsAreBounded(t *testing.T) {
 		"no kind":    {of("", 1)},
 		"a long one": {of(strings.Repeat("x", maxKind+1), 1)},
 	} {
-		n.handleUpdate(t, setFor(web, 2, "b"), wrong...)
+		n.hear(t, setFor(web, 2, "b"), wrong...)
 		eq(t, name, p.enforced(), "[a]")
 	}
-	n.handleUpdate(t, setFor(web, 3, "b"), many(maxReadings, maxReadings)...)
+	n.hear(t, setFor(web, 3, "b"), many(maxReadings, maxReadings)...)
 	eq(t, "others", p.enforced(), "[b]")
 	eq(t, "how much is known", len(n.known), maxReadings)
 }

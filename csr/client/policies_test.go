@@ -264,7 +264,7 @@ func TestRun(t *testing.T) {
 		n.say(t, setFor(web, 1, "a"))
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
-		eq(t, "failures that are logged", strings.Count(log.String(), "cannot be kept"), 1)
+		eq(t, "failures that are logged", strings.Count(log.String(), "cannot save the policies"), 1)
 		if err := os.Mkdir(filepath.Dir(file), 0o700); err != nil {
 			t.Fatal(err)
 		}

@@ -296,7 +296,7 @@ func TestSyncRefusesAsAWhole(t *testing.T) {
 		{"an issuer that is none", func(u *chanceryv1.SyncUpdate) { u.Issuers = [][]byte{[]byte("x")} }, nil, "reading issuer 0: x509: "},
 		{"too many issuers", func(u *chanceryv1.SyncUpdate) { u.Issuers = make([][]byte, 101) }, nil, "at most 100"},
 		{"a CRL that is none", func(u *chanceryv1.SyncUpdate) { u.Crls = append(u.Crls, []byte("x")) }, nil, "CRL 1: x509: "},
-		{"no issuers", func(u *chanceryv1.SyncUpdate) { u.Issuers = nil }, nil, "is not among the certificates"},
+		{"no issuers", func(u *chanceryv1.SyncUpdate) { u.Issuers = nil }, nil, "is not among the accompanying certificates"},
 		{"another authority's CRL", func(u *chanceryv1.SyncUpdate) {
 			l := &x509.RevocationList{Number: big.NewInt(1), ThisUpdate: time.Now(), NextUpdate: time.Now().Add(time.Hour)}
 			u.Crls = append(u.Crls, must(x509.CreateRevocationList(rand.Reader, l, other.Issuer, other.IssuerKey)))
@@ -430,7 +430,7 @@ func TestServerWithoutSync(t *testing.T) {
 	c := w.config()
 	c.Servers = []string{l.Addr().String()}
 	a := w.startSync(c)
-	for start := time.Now(); !strings.Contains(a.log.String(), "does not know Sync"); time.Sleep(5 * time.Millisecond) {
+	for start := time.Now(); !strings.Contains(a.log.String(), "does not support Sync"); time.Sleep(5 * time.Millisecond) {
 		if time.Since(start) > 20*time.Second {
 			t.Fatalf("the log says %s", a.log)
 		}

@@ -35,7 +35,7 @@ func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
 		r.acknowledge(5, trusts)
 		sleep(2 * time.Second)
 		e := r.expect("at first", 4, 0)
-		for who, why := range map[string]string{nameOf(1): "it was given a certificate", nameOf(2): "generation 1", nameOf(3): "silent since", nameOf(4): "does not say who uses"} {
+		for who, why := range map[string]string{nameOf(1): "it was issued a certificate", nameOf(2): "generation 1", nameOf(3): "disconnected since", nameOf(4): "does not report consumers"} {
 			if !named(e, who, why) {
 				t.Errorf("nobody says of %s that %s: %+v", who, why, e.Sample)
 			}
@@ -61,7 +61,7 @@ func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
 		r.expect("two have it", 2, 0)
 		sleep(time.Hour)
 		e = r.expect("the one that is gone has no certificate any more", 1, 0)
-		if !named(e, nameOf(4), "does not say") || r.words.count("does not wait for it any more") != 1 || r.words.count(nameOf(3)) != 1 {
+		if !named(e, nameOf(4), "does not report") || r.words.count("no longer waiting for an agent") != 1 || r.words.count(nameOf(3)) != 1 {
 			t.Errorf("left is %+v; logged was %q", e.Sample, r.words.all)
 		}
 		blind.Close()
@@ -88,7 +88,7 @@ func TestD1WhoCannotReadKin(t *testing.T) {
 		kin.Store(true)
 		r.acknowledge(6, document.Goal{Generation: 2, Leave: []string{i1}})
 		sleep(2 * time.Second)
-		if e := r.expect("with kin", 1, 0); !named(e, nameOf(2), "knows no second trust domain") || named(e, nameOf(1), "") {
+		if e := r.expect("with kin", 1, 0); !named(e, nameOf(2), "does not support trust domain migration") || named(e, nameOf(1), "") {
 			t.Errorf("behind is %+v", e.Sample)
 		}
 		old.Close()
@@ -99,7 +99,7 @@ func TestD1WhoCannotReadKin(t *testing.T) {
 		r.expect("once it can", 0, 0)
 		r.say(r.open(3), nil)
 		sleep(12 * time.Second)
-		if e := r.expect("one without a table", 1, 0); !named(e, nameOf(3), "does not say who uses") {
+		if e := r.expect("one without a table", 1, 0); !named(e, nameOf(3), "does not report consumers") {
 			t.Errorf("behind is %+v", e.Sample)
 		}
 		r.acknowledge(7, document.Goal{})
@@ -123,7 +123,7 @@ func TestD3ClientsCountByTheirNextCall(t *testing.T) {
 		r.acknowledge(5, trusts)
 		sleep(2 * time.Second)
 		e := r.expect("at first", 5, 0)
-		if !named(e, nameOf(8)+" for "+nameOf(0)+" on east/n1", "has not called again since 2000-01-01T00:00:02Z; its certificate ends at 2000-01-01T01:00:02Z") {
+		if !named(e, nameOf(8)+" for "+nameOf(0)+" on east/n1", "has not called again since 2000-01-01T00:00:02Z; its certificate expires at 2000-01-01T01:00:02Z") {
 			t.Errorf("it says %+v", e.Sample)
 		}
 		r.ToClient(pod(9), leaf(i1, 2, time.Hour)) // a new one has what it is given, or nothing
@@ -177,7 +177,7 @@ func TestD3LeavesAreReplacedByTheirSuccessor(t *testing.T) {
 		sleep(12 * time.Second)
 		e := r.expect("and one has come again", 1, 0)
 		if !e.Behind[0].Until.Equal(second.NotAfter.UTC()) {
-			t.Errorf("the other machine counts until %s, and its certificate ends at %s", e.Behind[0].Until, second.NotAfter)
+			t.Errorf("the other machine counts until %s, and its certificate expires at %s", e.Behind[0].Until, second.NotAfter)
 		}
 	})
 }
@@ -242,7 +242,7 @@ func TestTwoWithOneTable(t *testing.T) {
 		r.say(after, state(1, 2))
 		sleep(12 * time.Second)
 		r.expect("the copy is gone, and what it served is not", 1, 0)
-		if r.words.count("two agents use one table") != 1 {
+		if r.words.count("two agents share one consumer table") != 1 {
 			t.Errorf("logged was %q", r.words.all)
 		}
 		sleep(time.Hour)
@@ -256,7 +256,7 @@ func TestTwoWithOneTable(t *testing.T) {
 			}
 			many = append(many, s)
 		}
-		if err == nil || len(many) > 10 || !strings.Contains(err.Error(), "table of its own") {
+		if err == nil || len(many) > 10 || !strings.Contains(err.Error(), "its own consumer table") {
 			t.Errorf("%d streams are one agent: %v", len(many), err)
 		}
 		stranger := r.Open(nameOf(2), "", "") // knows the ID, and is somebody else
@@ -305,10 +305,10 @@ func TestBoundsOfWhatAgentsSay(t *testing.T) {
 		change func(*chanceryv1.ConsumersState)
 		want   string
 	}{
-		"no ID":        {func(m *chanceryv1.ConsumersState) { m.Agent = nil }, "ID has 0 bytes"},
-		"long ID":      {func(m *chanceryv1.ConsumersState) { m.Agent = make([]byte, 17) }, "ID has 17 bytes"},
-		"for ever":     {func(m *chanceryv1.ConsumersState) { m.Until = timestamppb.New(now.AddDate(1, 0, 0)) }, "no SVID of this server ends"},
-		"no time":      {func(m *chanceryv1.ConsumersState) { m.Until = &timestamppb.Timestamp{Nanos: -1} }, "no SVID of this server ends"},
+		"no ID":        {func(m *chanceryv1.ConsumersState) { m.Agent = nil }, "ID is 0 bytes"},
+		"long ID":      {func(m *chanceryv1.ConsumersState) { m.Agent = make([]byte, 17) }, "ID is 17 bytes"},
+		"for ever":     {func(m *chanceryv1.ConsumersState) { m.Until = timestamppb.New(now.AddDate(1, 0, 0)) }, "no SVID from this server expires"},
+		"no time":      {func(m *chanceryv1.ConsumersState) { m.Until = &timestamppb.Timestamp{Nanos: -1} }, "no SVID from this server expires"},
 		"many issuers": {func(m *chanceryv1.ConsumersState) { m.Held = many(33) }, "33 issuers"},
 		"no issuer":    {func(m *chanceryv1.ConsumersState) { m.Held = many(1); m.Held[0].Issuer = nil }, "0 bytes"},
 		"long issuer":  {func(m *chanceryv1.ConsumersState) { m.Held = many(1); m.Held[0].Issuer = make([]byte, 65) }, "65 bytes"},
@@ -395,7 +395,7 @@ func TestAnswersUnderWayByAnOlderBundleCount(t *testing.T) {
 		r.ToClient(pod(1), leaf(i1, 1, time.Hour))
 		before.Leave()
 		sleep(12 * time.Second)
-		if e := r.expect("it was given", 1, 0); !named(e, nameOf(1), "has not called") {
+		if e := r.expect("it was issued", 1, 0); !named(e, nameOf(1), "has not called") {
 			t.Errorf("it says %+v", e.Sample)
 		}
 		now.Leave()

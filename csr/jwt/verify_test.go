@@ -56,8 +56,8 @@ func TestNewRefuses(t *testing.T) {
 		"audiences":        {func(c *Config) { c.Audiences = nil }, "audiences is empty"},
 		"empty audience":   {func(c *Config) { c.Audiences = []string{"a", ""} }, "empty entry"},
 		"default audience": {func(c *Config) { c.Audiences = []string{jwttest.Issuer} }, "API server's own audience"},
-		"nobody to vouch":  {func(c *Config) { c.Keys = nil }, "neither keys nor an issuer"},
-		"poll":             {func(c *Config) { c.Poll = 0 }, "poll should be"},
+		"nobody to vouch":  {func(c *Config) { c.Keys = nil }, "neither keys nor TokenReview"},
+		"poll":             {func(c *Config) { c.Poll = 0 }, "poll must be"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := Config{Issuer: jwttest.Issuer, Audiences: []string{jwttest.Audience}, Keys: opener("/nonexistent"), Poll: time.Second}

@@ -55,7 +55,7 @@ func TestNewClientRefuses(t *testing.T) {
 		"missing":       {"/nonexistent/kubeconfig", "/nonexistent/kubeconfig"},
 		"insecure":      {kubeconfig(t, "https://api.example", ", insecure-skip-tls-verify: true"), "insecure-skip-tls-verify"},
 		"without TLS":   {kubeconfig(t, "http://api.example", ""), "https"},
-		"outside a pod": {"", "no kubeconfig is given"},
+		"outside a pod": {"", "no kubeconfig is set"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := NewClient(tc.file)

@@ -1,22 +1,22 @@
-// Package admission owns when a request is worked on: how many at a time, who comes first when there are more, and how soon
-// those that there was no room for should come again (decision D19).
+// Package admission controls overload: it limits concurrent requests and TLS handshakes, orders the requests that
+// wait, and tells rejected callers when to retry.
 //
-// Under contention nodes take turns, and on each node its identities do; within a round the request that is due first comes
-// first (package turns). What is due when:
-//   - a request whose sender shows an SVID, when that ends: he has no identity from then on;
-//   - any other, a while after it came: a new pod cannot work before it has its first SVID, and one whose SVID has ended has
-//     an outage already. They come before all who have more left than that while, and after those who have less.
+// Under contention, nodes take turns, and so do the identities on each node (see Queue). Within a round, the request
+// that is due first goes first:
+//   - A request from a caller with an SVID is due when that expires.
+//   - Any other is due shortly after it arrives, because a new pod cannot work without its first SVID, and a caller
+//     whose SVID has expired already has an outage.
 //
-// So after an outage the SVIDs that are about to end are renewed first, then those are served that have none, then the rest
-// by the life that they have left.
+// After an outage, SVIDs that are about to expire are thus renewed first, then callers without one are served, then
+// the rest in order of expiry.
 //
-// The end of the SVID is what the request says, else taken from the certificate that the connection shows without verifying its
-// signature, which would cost a fifth of an issuance just when there is no time. Nothing is gained by lying: whoever may ask at all can have a true
-// SVID that ends in five seconds whenever he likes, and either way he has the one turn of his node in each round.
+// The expiry comes from the request or from the unverified client certificate: verifying that would add a fifth to
+// the cost of an issuance just when the server is overloaded. Lying gains nothing, since any caller can get a real
+// SVID that expires in five seconds, and its node still has one turn per round.
 //
-// It refuses what waits longer than it may, and what would be more than may wait: then who is due last, of a node that has many
-// there, gives way to who is due sooner. Whoever is refused is told to come when there should be room: those that wait, and those
-// that were told to come before him, take so long at the pace of the moment.
+// A request is rejected if it waits too long or the queue is full. In a full queue, a request that is due late, or is
+// from a crowded node, yields to the new one. The retry hint is computed from the current throughput, the queue's
+// length and the hints already given.
 package admission
 
 import (
@@ -51,7 +51,7 @@ type Config struct {
 type Request struct {
 	Node     string // empty if not known
 	Identity string
-	Ends     time.Time // expiry of the caller's SVID, or zero. It is unverified: lying gains no more than a real short-lived SVID
+	Ends     time.Time // unverified expiry of the caller's SVID, or zero
 }
 
 // Busy is the error of an overloaded server.

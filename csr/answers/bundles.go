@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Roots returns the roots of a bundle, and those of its kin, as they are sent.
+// Roots returns the wire form of a bundle and its migration bundles.
 func Roots(b *trust.Bundle) *chanceryv1.Bundle {
 	m := &chanceryv1.Bundle{TrustDomain: b.Domain().String(), Generation: b.Generation(), Roots: raw(b)}
 	for _, k := range b.Kin() {
@@ -27,15 +27,16 @@ func raw(b *trust.Bundle) (out [][]byte) {
 	return out
 }
 
-// Config says what there is to sign, and with what. Both functions are asked each time.
+// Config supplies the bundle and its signer. Both functions are called on each use.
 type Config struct {
 	// Bundle returns the roots of this moment.
 	Bundle func() (*trust.Bundle, error)
-	// Signer returns what signs bundles, or why nothing does; the same pointer as long as it is the same key.
+	// Signer returns the bundle signer, or why there is none. It returns the same pointer as long as the key is the
+	// same.
 	Signer func() (*trust.BundleSigner, error)
 }
 
-// Bundles are bundles signed by the bundle key. Its methods are safe for concurrent use, and work on nil: then nothing is signed.
+// Bundles signs bundles with the bundle key. Its methods are safe for concurrent use. A nil *Bundles signs nothing.
 type Bundles struct {
 	config Config
 	last   atomic.Pointer[signed]
@@ -53,7 +54,7 @@ func NewBundles(c Config) *Bundles { return &Bundles{config: c} }
 
 var errNone = errors.New("this server does not sign bundles")
 
-// Signed returns a bundle with its signature, or why there is none: whoever has pinned the key takes no other.
+// Signed returns a signed bundle, or why it cannot. Agents that have pinned the key accept no unsigned one.
 func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
 	if s == nil {
 		return nil, errNone
@@ -69,7 +70,7 @@ func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encoding a bundle: %w", err)
 	}
-	if len(encoded) > trust.MaxSignedBundle { // nobody would take it
+	if len(encoded) > trust.MaxSignedBundle { // agents would reject it
 		return nil, fmt.Errorf("the bundle of %s is %d bytes long; the limit is %d",
 			b.Domain(), len(encoded), trust.MaxSignedBundle)
 	}

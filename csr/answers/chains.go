@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Chains is what all answers of one issuer share, in the forms that the two APIs send.
+// Chains holds what all responses of one issuer share, in the formats of both APIs.
 type Chains struct {
 	issuer *ca.Issuer
 	ski    string
@@ -34,7 +34,7 @@ func (c *Cache) Of(i *ca.Issuer, l *evidence.Ledger) *Chains {
 		r.pem = append(r.pem, string(trust.EncodeCertificates(x)))
 		r.der = append(r.der, x.Raw)
 	}
-	r.pem = append(r.pem, string(trust.EncodeCertificates(i.Bundle().All()...))) // of the own authority's trust domains, and no others (decision D24)
+	r.pem = append(r.pem, string(trust.EncodeCertificates(i.Bundle().All()...))) // of this CA's trust domains only, never federated ones
 	c.p.Store(r)
 	return r
 }
@@ -52,7 +52,7 @@ func (r *Chains) Leave() {
 	}
 }
 
-// Leaf says of a certificate what the ledger keeps.
+// Leaf returns the ledger's record of a certificate.
 func (r *Chains) Leaf(c *ca.Certificate) evidence.Leaf {
 	return evidence.Leaf{Issuer: r.ski, Serial: c.Serial, Generation: r.bundle.GetGeneration(), NotAfter: c.NotAfter}
 }

@@ -12,11 +12,11 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// MaxFederated bounds the foreign trust domains that agents are told of.
+// MaxFederated limits the federated trust domains that are sent to agents.
 const MaxFederated = 100
 
-// Federation is what agents are told of foreign trust domains, signed once for each change. Its zero value is ready, and safe for concurrent
-// use.
+// Federation signs the federated bundles for agents, once per change. The zero value is ready to use, and it is safe
+// for concurrent use.
 type Federation struct {
 	mu      sync.Mutex // guards all below
 	own     trust.Domain
@@ -26,10 +26,10 @@ type Federation struct {
 	message *chanceryv1.SignedFederation
 }
 
-// Signed returns the bundles of all foreign trust domains, whose generations are their sequences, as the bundle key signs them for agents of
-// a domain. It is the same message as long as they, the domain and the key are the same. A new one has the version of the document, which
-// is as new as what it says. Where versions of the document were missed there may have been another word in between, which agents have from
-// another server: they would take the old message for a step back, so there is a new one.
+// Signed returns all federated bundles, whose generations are their sequence numbers, signed by the bundle key for the
+// agents of a trust domain. It returns the same message while the bundles, the domain and the key are unchanged. A new
+// message carries the document's version. After skipped document versions it is always new: agents may have received
+// other content from another server in between, and would reject the old message as a rollback.
 func (f *Federation) Signed(own trust.Domain, version uint64, bundles []*trust.Bundle, by *trust.BundleSigner) (*chanceryv1.SignedFederation, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -50,7 +50,7 @@ func (f *Federation) Signed(own trust.Domain, version uint64, bundles []*trust.B
 	if err != nil {
 		return nil, fmt.Errorf("encoding federated bundles: %w", err)
 	}
-	if n := len(encoded); n > trust.MaxSignedFederation { // nobody would take it
+	if n := len(encoded); n > trust.MaxSignedFederation { // agents would reject it
 		return nil, fmt.Errorf("the federated bundles total %d bytes; at most %d can be sent to agents",
 			n, trust.MaxSignedFederation)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// Bounds of what an agent says.
+// Limits on an agent's report.
 const (
 	AgentID    = 16 // bytes
 	maxHeld    = 32
@@ -22,7 +22,7 @@ const (
 	maxWhy     = 300
 )
 
-// Check reports what is wrong with what an agent says, in words for its owner; nil is fine.
+// Check validates an agent's report, which may be nil.
 func Check(m *chanceryv1.ConsumersState, now time.Time) error {
 	if m == nil {
 		return nil
@@ -61,7 +61,7 @@ func Check(m *chanceryv1.ConsumersState, now time.Time) error {
 	return nil
 }
 
-// statement is what an agent said by one stream.
+// statement is an agent's report on one stream.
 type statement struct {
 	stream *Stream // nil once it is gone
 	began  int64   // the stream; for the order of two
@@ -90,7 +90,7 @@ func (x *statement) until(now int64) uint32 {
 	return end
 }
 
-// Stream is an agent's way of saying how its consumers are. It is used by one goroutine at a time.
+// Stream receives an agent's reports about its consumers. It is not safe for concurrent use.
 type Stream struct {
 	ledger   *Ledger
 	identity string
@@ -105,7 +105,7 @@ type Stream struct {
 // ReadsKin is the bit of SyncRequest.reads that stands for Bundle.kin.
 const ReadsKin = 1
 
-// Reads notes what the agent can read of an update, with what it says next.
+// Reads records which parts of an update the agent supports. It takes effect with the next report.
 func (s *Stream) Reads(bits uint32) { s.reads = bits }
 
 // InPod records the agent's pod, given as in Client.Pod.
@@ -116,7 +116,8 @@ func (l *Ledger) Open(identity, place, remote string) *Stream {
 	return &Stream{ledger: l, identity: identity, place: place, name: "agent " + identity + " at " + remote, began: time.Now().UnixNano()}
 }
 
-// Say takes over what the agent says now, all of it; m is nil from one that keeps no table, of which nothing is known. It has passed Check.
+// Say replaces the agent's report. It must have passed Check. m is nil for an agent without a consumer table, whose
+// consumers are unknown.
 func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
 	l := s.ledger
 	consumer := hash("agent without a table", s.ledger.same(s.identity), s.place)
@@ -151,7 +152,7 @@ func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
 	return nil
 }
 
-// covers reports whether what an agent says includes what it was given, or that it has got it and replaced it since.
+// covers reports whether a report includes an issued certificate, or shows that it was received and replaced since.
 func (x *statement) covers(g leaf) bool {
 	if x.blind {
 		return false
@@ -191,8 +192,8 @@ func (s *Stream) statement(m *chanceryv1.ConsumersState, now time.Time) statemen
 	return x
 }
 
-// put takes a statement over. One agent has one stream; what an older one said does not count once another has come. But if the older one
-// goes on to say something, there are two processes with one table, and the worst of all that they said counts.
+// put records a report. An agent has one stream, so a newer stream supersedes an older one. If the older one keeps
+// reporting, two processes share one table, and the worst of their reports applies.
 func (l *Ledger) put(e *entry, x statement) error {
 	if !e.twice && !x.blind { // those without a table share a name, and any number of them may
 		for i := range e.said {
@@ -221,7 +222,8 @@ func (l *Ledger) put(e *entry, x statement) error {
 	return nil
 }
 
-// Close ends the stream. What it said stands until the last certificate of which it spoke has ended, or another stream of the agent came.
+// Close closes the stream. That alone releases no consumer: the last report stays in effect until its last certificate
+// expires, or the agent opens another stream.
 func (s *Stream) Close() {
 	if s.consumer == 0 {
 		return

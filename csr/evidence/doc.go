@@ -1,12 +1,12 @@
-// Package evidence owns what this server knows of its consumers: which bundle each trusts, and of which issuers it may hold certificates.
-// From that it makes the sets that go into this replica's note (decision D2): who is behind what the document asks for, and who of those
-// that others have as behind is not.
+// Package evidence tracks this server's consumers: which bundle each trusts, and from which issuers it may hold
+// certificates. From that it derives two sets for the replica's status record: the consumers that are behind the
+// document's goal, and those that other replicas list as behind but are known here to have caught up.
 //
-// Agents count by what they say, and each certificate that they were given since. Clients without our agent count by what they were
-// answered: a call shows that the answer before it has arrived (decision D3). Nobody is forgotten before the last certificate ends that
-// it may hold, unless its pod has terminated, and who did not fit is waited for without a name. In a root rotation, a client that is
-// alive but does not renew counts for longer.
+// An agent counts by its reports, plus each certificate issued to it since. A client without an agent counts by the
+// responses it was sent: a later call shows that the previous response arrived. A consumer is tracked until the last
+// certificate it may hold expires, unless its pod has terminated. Consumers beyond the limit are waited for
+// anonymously. During a root rotation, a client that is alive but does not renew counts for longer.
 //
-// It refuses to take silence for an acknowledgement (decision D1), and to let a certificate end later than others were told, as long
-// as they can be told. Nothing in it waits for the store on the way of a request, but for a certificate of an unusual life.
+// Silence is never an acknowledgement. No certificate expires later than announced to the other replicas, as long as
+// they can be reached. Issuance waits for the store only for a certificate with an unusually long lifetime.
 package evidence

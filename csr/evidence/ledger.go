@@ -30,19 +30,21 @@ const (
 	delivery = 10 * time.Second
 )
 
-// Config is what a Ledger is made of.
+// Config configures a Ledger.
 type Config struct {
 	Board *board.Board // where the sets go; nil for nowhere
-	// Life is how long certificates live unless somebody asks for more, and MaxLife how long they live at most.
+	// Life is the default certificate lifetime, and MaxLife the maximum.
 	Life, MaxLife time.Duration
-	// Served: a process of this replica before this one may have signed certificates, though it left no note.
+	// Served is set if an earlier process of this replica may have signed certificates without leaving a status record.
 	Served bool
-	// Line is the name of the authority's line of trust domains: an identity is the same consumer in each of them. Zero: there is one.
+	// Line names the CA's trust domain lineage. An identity is the same consumer in each of its domains. It is zero for
+	// a single domain.
 	Line trust.Domain
-	// Own returns the issuer (as in Leaf) and the end of the server's own certificate; an empty issuer if there is none. May be nil.
+	// Own returns the issuer (as in Leaf) and the expiry of the server's own certificate; the issuer is empty if there
+	// is none. Optional.
 	Own func() (issuer string, notAfter time.Time)
-	// Kin reports whether the bundle has other trust domains of the same authority: who cannot read that is behind. It does not block. May
-	// be nil.
+	// Kin reports whether there are migration bundles. An agent that does not support them is then behind. It must not
+	// block. Optional.
 	Kin func() bool
 	// File keeps the consumers across a clean restart, sealed by Sealer. Optional.
 	File   string
@@ -142,14 +144,14 @@ type Leaf struct {
 	NotAfter   time.Time
 }
 
-// Client is who calls without our agent's table. Each identity that a node agent asks for is one of its own.
+// Client is a caller without an agent's consumer table. Each identity that a node agent requests is a separate client.
 type Client struct {
 	Cluster  string
 	Pod      []byte // hash of its UID, as in certificates; empty if it is none, or not known
 	Identity string // that was asked for
 	Shown    string // serial of the certificate that the call came with, hex; empty for none
-	// Exact: the identity was asked for by this very name. Who does may have another in another trust domain of the line, and a new
-	// certificate of one does not replace what it has of the other.
+	// Exact is set if the identity was requested by name. Such a client may also hold the same path in another of the
+	// CA's trust domains, and a new certificate for one does not replace the other.
 	Exact bool
 	// Renews is set for a client that calls from Remote, and is expected to renew for as long as it runs.
 	Renews bool
@@ -209,7 +211,8 @@ func (l *Ledger) same(identity string) string {
 	return identity
 }
 
-// Agent names an agent with a table: by its ID, and by who it authenticates as, so that nobody can speak for another.
+// Agent returns the consumer ID of an agent with a table. It includes the authenticated identity, so that no agent can
+// report for another.
 func Agent(identity string, id []byte) uint64 { return hash("agent", identity, string(id)) }
 
 func (c *Client) consumer(identity string) uint64 {
@@ -257,7 +260,7 @@ func (l *Ledger) ends(at *atomic.Int64, notAfter time.Time) {
 	}
 }
 
-// ToAgent notes what an agent with a table was given.
+// ToAgent records a certificate issued to an agent with a table.
 func (l *Ledger) ToAgent(identity string, id []byte, x Leaf) { l.ToAgentInPod(identity, id, nil, x) }
 
 // ToAgentInPod is ToAgent for an agent that runs in a pod, given as in Client.Pod.
@@ -294,7 +297,7 @@ func (e *entry) give(x leaf) {
 	e.given = append(e.given, x)
 }
 
-// ToClient notes what a client without a table was answered, and that it called.
+// ToClient records a call from a client without a table, and its response.
 func (l *Ledger) ToClient(c Client, x Leaf) {
 	l.ends(&l.issued, x.NotAfter)
 	now := time.Now().UnixMilli()
@@ -341,7 +344,7 @@ func (e *entry) answer(shown string, x Leaf, now int64) {
 		e.low = x.Generation
 	}
 	e.last, e.answered, e.serial = x.Generation, now, serialOf(x.Serial)
-	e.proof = now + max(x.NotAfter.UnixMilli()-now, 0)/4 // who comes again sooner may do so since it got nothing (decision D20)
+	e.proof = now + max(x.NotAfter.UnixMilli()-now, 0)/4 // an earlier call may be a retry after a lost response
 	e.give(leaf{x.key(), uint32(x.NotAfter.Unix()), now})
 }
 

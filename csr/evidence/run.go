@@ -27,8 +27,8 @@ const (
 	cutOff = 10 * time.Second
 )
 
-// leeway is how far beyond the life of a certificate that begins now ends are announced. A rotation waits as much longer for a process
-// that was killed, so where lives are short it is, and notes are written more often.
+// leeway is how far beyond a new certificate's expiry the announced maximum NotAfter lies. After a crash a rotation
+// waits that much longer, so it is small for short lifetimes, at the cost of more status writes.
 func (l *Ledger) leeway() time.Duration { return min(mostLeeway, max(leastLeeway, l.config.MaxLife)) }
 
 // Calls counts the calls that may sign with one issuer, and answer with one generation of the bundle, at this moment.
@@ -40,8 +40,8 @@ func (c *Calls) Enter() { c.n.Add(1) }
 // Leave ends what Enter began, once all that was given is noted.
 func (c *Calls) Leave() { c.n.Add(-1) }
 
-// Enter begins a call: of finds out which issuer it goes by, and returns its Calls; nil if there is none. Of two that come after
-// one another, a change of the issuer and a look at the counters, the second misses no call that began by the issuer before.
+// Enter begins a call: of selects the issuer and returns its Calls, or nil if there is none. A scan of the counters
+// that follows a change of issuer misses no call that began with the previous issuer.
 func Enter[T any](l *Ledger, of func() (T, *Calls)) T {
 	l.entering.Add(1)
 	defer l.entering.Add(-1)
@@ -78,13 +78,13 @@ func (l *Ledger) Calls(issuer string, generation uint64) *Calls {
 	return c.(*Calls)
 }
 
-// ErrClosed: the server has said in its last note what it signed.
+// ErrClosed means that the server has written its final status record and signs nothing more.
 var ErrClosed = errors.New("the server is stopping")
 
-// Reserve comes before a certificate is signed. It returns at once, unless it ends later than others were told, as one with an unusual life:
-// then it waits until they are, for a moment. While they cannot be told nobody is held up, since the store is not on the way of a request; but
-// then the certificate must end by the time that is returned: others wait for a server that is cut off, and is declared dead, for as long as
-// it said that certificates of it live. Zero: it is as good as it is.
+// Reserve must precede signing. It returns at once unless the certificate would expire after the maximum NotAfter
+// announced to other replicas; then it waits briefly for a new announcement. If the store is unreachable, issuance does
+// not block, but the certificate must expire by the returned time, because that is how long the others wait for a
+// replica that is declared dead. A zero time means no limit.
 func (l *Ledger) Reserve(ctx context.Context, notAfter time.Time) (until time.Time, err error) {
 	if l.closed.Load() {
 		return until, ErrClosed
@@ -151,15 +151,15 @@ func (l *Ledger) extend(notAfter time.Time) bool {
 	return true
 }
 
-// Ask sets what has connected agents say again how they are.
+// Ask sets the function that requests fresh reports from the connected agents.
 func (l *Ledger) Ask(f func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.ask = f
 }
 
-// Acknowledge says in the own note that this replica works by a version of the document, and what it knows of its consumers for the goal
-// that stands in it since a version.
+// Acknowledge writes to the replica's status record that it has applied a document version, along with its evidence for
+// the goal that the document has had since an earlier version.
 func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal document.Goal) error {
 	b := l.config.Board
 	if _, known := b.Former(); !known { // its first read has failed so far
@@ -284,7 +284,7 @@ func (l *Ledger) post(now time.Time) {
 	}
 }
 
-// Run keeps the own note up to date until ctx ends.
+// Run keeps the replica's status record up to date until ctx is canceled.
 func (l *Ledger) Run(ctx context.Context) error {
 	if l.config.Board == nil {
 		<-ctx.Done()
@@ -308,7 +308,7 @@ func (l *Ledger) Run(ctx context.Context) error {
 	}
 }
 
-// close makes the last note: from here on nothing is signed, so what was announced for what might come is taken back.
+// close writes the final status record. Nothing is signed afterwards, so it withdraws the announced leeway.
 func (l *Ledger) close() {
 	l.closed.Store(true)
 	l.mu.Lock()

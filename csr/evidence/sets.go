@@ -254,7 +254,8 @@ func (l *Ledger) drop(s *shard, consumer uint64, e *entry, a *aim) {
 	}
 }
 
-// others adds what is no consumer with an entry: answers under way, and the server's own certificate. Caller holds mu.
+// others adds the consumers without an entry: calls in progress, and the server's own certificate. Their names are
+// hashed into consumer IDs and must not change. The caller holds mu.
 func (l *Ledger) others(out *sets, sample *[]board.Laggard, now time.Time) {
 	if l.goal.IsZero() || l.goal.PinnedOnly {
 		return
@@ -313,7 +314,8 @@ func (l *Ledger) bound(e *board.Evidence, sample []board.Laggard, now time.Time)
 	e.Sample = slices.CompactFunc(sample, func(a, b board.Laggard) bool { return a.Consumer == b.Consumer })
 }
 
-// plain ranks reasons: first those that need action, then what an agent or a proxy reported, then the rest.
+// plain ranks reasons: first those that need action, then what an agent or a proxy reported, then the rest. Its
+// prefixes must match the messages of this file.
 func plain(why string) int {
 	if strings.HasPrefix(why, board.NeedsAction) {
 		return -1

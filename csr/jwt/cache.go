@@ -10,14 +10,14 @@ import (
 
 const (
 	maxVerdicts = 10_000
-	maxCached   = 60 * time.Second // decision D18
+	maxCached   = 60 * time.Second // maximum age of a cached result
 )
 
-// digest is the SHA-256 of a token. The cache holds digests, not tokens, so that a dump of our memory is no treasure.
+// digest is the SHA-256 of a token. The cache holds digests, so that a memory dump reveals no tokens.
 type digest = [sha256.Size]byte
 
-// verdicts remembers whose signatures verified (decision D18). Only good verdicts are kept. When it is full, the one
-// of a few at random that ends first makes room: an attacker needs valid tokens to push others out, and gains nothing.
+// verdicts caches successful signature verifications. When it is full, it evicts the entry of a small random sample
+// that expires first. An attacker needs valid tokens to evict others, and gains nothing by it.
 type verdicts struct {
 	limit int
 	mu    sync.Mutex // guards m

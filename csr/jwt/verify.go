@@ -24,7 +24,7 @@ const (
 	leeway = 30 * time.Second
 )
 
-// Config says whose tokens are verified, and who vouches for them. Keys, Ask or both are needed.
+// Config says which tokens are accepted and how they are verified. It needs Keys, Ask or both.
 type Config struct {
 	// Issuer is the exact "iss" of the tokens, such as https://kubernetes.default.svc.
 	Issuer string
@@ -164,8 +164,8 @@ func (v *Verifier) Stats() Stats {
 	return s
 }
 
-// Verify returns whom a token is for, as of now. What it leaves for its caller to fill in are ID, Method, Cluster and
-// AttestedAt. Errors are of type *csr.Denial, if Ask's are; none quotes the token.
+// Verify returns the caller that a token identifies now, without ID, Method, Cluster and AttestedAt. Errors are of type
+// *csr.Denial, if Ask's are, and never quote the token.
 func (v *Verifier) Verify(ctx context.Context, token string, now time.Time) (csr.Caller, error) {
 	t, err := v.verdict(ctx, token, now)
 	if err != nil {

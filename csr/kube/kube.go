@@ -80,8 +80,8 @@ type Config struct {
 	Client *Client
 	// TokenReview says when the API server is asked about a token. Fallback and Always need Client.
 	TokenReview Mode
-	// NodeAgents lists the service accounts, as "namespace/name", that may ask for other pods of their node. Without
-	// Client it has no effect, for nobody knows then what runs on a node (decision D18).
+	// NodeAgents lists the service accounts, as "namespace/name", that may request the identities of other pods on
+	// their node. It has no effect without Client, because the pods of a node are then unknown.
 	NodeAgents []string
 	// AllowUnboundTokens accepts tokens that are bound to no pod, though pods are watched. Such a token outlives
 	// whatever it was made for. Without Client they are accepted anyway.
@@ -92,8 +92,8 @@ type Config struct {
 	Metrics prometheus.Registerer
 }
 
-// Cluster vouches for the tokens of one Kubernetes cluster. It implements [csr.Cluster] and is safe for concurrent
-// use. Until Run runs, keys from the API server and pods are fetched one by one, as calls need them.
+// Cluster verifies the tokens of one Kubernetes cluster. It implements [csr.Cluster] and is safe for concurrent use.
+// Until Run is called, keys and pods are fetched from the API server on demand.
 type Cluster struct {
 	name      string
 	audiences []string

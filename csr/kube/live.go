@@ -163,7 +163,7 @@ func (c *Cluster) Alive(ctx context.Context, namespace, account, node string, ha
 }
 
 // OnNode checks that the caller is a node agent whose node runs a live pod of the namespace and account. The caller
-// must come from Authenticate with a pod-bound token, never from a certificate alone (decision D16).
+// must come from Authenticate with a pod-bound token, never from a certificate alone.
 func (c *Cluster) OnNode(ctx context.Context, caller csr.Caller, namespace, account string) error {
 	if err := c.checkNodeAgent(caller, namespace+"/"+account); err != nil {
 		return err

@@ -1,10 +1,10 @@
-// Package pkcs10 owns reading certificate requests (PKCS #10, RFC 2986): the public key, the proof that the sender has its
-// private key, and the names asked for, as they stand in the request.
+// Package pkcs10 parses certificate requests (PKCS #10, RFC 2986): the public key, the proof of possession, and the
+// requested names.
 //
-// It reads what crypto/x509 reads, and gives the same key, at a fifth of the price: every issuance reads one. Names are
-// left as they stand, since crypto/x509 drops some and changes others.
-// It refuses requests that are not DER, have an extension twice, or are signed by way of SHA-1 and older, and to judge
-// keys and names.
+// It accepts what crypto/x509 accepts and returns the same key, at a fifth of the cost, which matters because every
+// issuance parses one. Names are returned verbatim, whereas crypto/x509 drops some and normalizes others. It rejects
+// requests that are not DER, repeat an extension, or are signed with SHA-1 or weaker. Checking keys and names is left
+// to the caller.
 package pkcs10
 
 import (

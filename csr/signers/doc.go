@@ -1,10 +1,10 @@
-// Package signers owns what Kubernetes' own requests for certificates get: PodCertificateRequests, whose pod the API server vouches for,
-// and approved CertificateSigningRequests of requesters that the config lists, such as istiod as a registration authority. Which objects
-// there are, and what is written into them, is csr/signers/kube's.
+// Package signers decides on and signs Kubernetes certificate requests: PodCertificateRequests, whose pod the API
+// server has verified, and approved CertificateSigningRequests from requesters listed in the config, such as istiod as
+// a registration authority. Package csr/signers/kube watches the objects and writes their status.
 //
-// Each certificate takes the way of all others: Prepare, audit log, token, Issue; with what is revoked or tainted respected, and counted by
-// the ledger until it ends (decision D3), since who gets it this way acknowledges nothing.
+// These certificates take the same path as all others (Prepare, audit log, token, Issue), subject to revocations and
+// taints. The ledger counts each until it expires, because its holder acknowledges nothing.
 //
-// It refuses to call anything but a request that can never be met a final refusal: our own trouble is never told to Kubernetes, which would
-// give up on the pod for good.
+// A refusal is final only if the request can never succeed. Transient errors are not written to the request, because
+// Denied and Failed are terminal conditions.
 package signers

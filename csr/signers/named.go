@@ -33,8 +33,8 @@ type Named struct {
 // usages are those that a certificate of a workload has; of an RSA key key encipherment if the profile says so.
 var usages = []string{"digital signature", "key encipherment", "server auth", "client auth"}
 
-// Named decides on an approved CertificateSigningRequest and has it signed. The name is the request's: the one exception from invariant 2,
-// bounded by what the config allows its requester (decision D17).
+// Named decides on an approved CertificateSigningRequest and signs it. This is the only case in which the identity
+// comes from the CSR, limited to what the config allows the requester.
 func (s *Signer) Named(ctx context.Context, n Named) (*Signed, *Refusal) {
 	who := audit.Requester{Method: "CertificateSigningRequest", User: n.User, Cluster: s.config.Cluster, CredentialID: "CertificateSigningRequest " + n.Object}
 	signed, asked, r := s.named(ctx, n, who)

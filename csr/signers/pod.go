@@ -71,7 +71,8 @@ func (s *Signer) pod(ctx context.Context, p Pod, who audit.Requester) (*Signed, 
 	})
 }
 
-// keyOf returns the key of a request that proves possession of it and names nobody: the kubelet's are empty (invariant 2).
+// keyOf returns the key of a request that proves possession and has no names. The identity comes from the pod, and the
+// kubelet's requests are empty.
 func keyOf(der []byte) (crypto.PublicKey, *Refusal) {
 	req, r := parse(der)
 	if r != nil {

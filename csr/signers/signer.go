@@ -22,13 +22,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// The API's bounds on certificates of pods (decision D20), and on when they begin to be refreshed.
+// The API's limits on the lifetime of pod certificates, and on their refresh time.
 const (
 	leastLife    = time.Hour
 	refreshClear = 10 * time.Minute // of either end
 )
 
-// Config is what a Signer is made of.
+// Config configures a Signer.
 type Config struct {
 	Domain trust.Domain
 	// IssuerFor returns the issuer of an identity and the name that it has there; an error means not ready.
@@ -172,7 +172,8 @@ func (s *Signer) revoked(id trust.ID) bool {
 	return s.config.Revocations != nil && s.config.Revocations().Identity(id.String())
 }
 
-// count tells all who count certificates. Each of these counts until it ends: nobody knows whether a pod uses the next one (decision D3).
+// count records an issued certificate. It counts until it expires, because there is no evidence of when a pod starts to
+// use the next one.
 func (s *Signer) count(o order, id trust.ID, cert *ca.Certificate, shared *answers.Chains) {
 	s.config.Sampler.Offer(cert)
 	if s.config.Issued != nil {

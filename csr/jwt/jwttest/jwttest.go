@@ -1,5 +1,4 @@
-// Package jwttest owns the tokens that tests of csr/jwt and csr/kube present: keys, key sets, claims and signatures, as
-// an API server would make them, and as an attacker would. It refuses to be more: nothing but tests imports it.
+// Package jwttest creates keys, key sets and tokens, valid and forged, for the tests of csr/jwt and csr/kube.
 package jwttest
 
 import (

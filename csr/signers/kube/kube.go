@@ -1,13 +1,13 @@
-// Package kube owns the signers of Kubernetes' own certificate APIs, as the API server sees them: it follows PodCertificateRequests and
-// CertificateSigningRequests of the configured signer names, has them decided by csr/signers, and writes what came out into their status,
-// in one write each.
+// Package kube is the controller for Kubernetes certificate requests. It watches the PodCertificateRequests and
+// CertificateSigningRequests of the configured signer names, passes them to csr/signers, and writes each result in one
+// status update.
 //
-// What can be met later stays untouched and is tried again, for ever and with backoff: a status that says Failed makes the kubelet give up
-// on the pod. A certificate that was signed and whose status could not be written is written again, not signed again; only a server that
-// ended in between leaves it to the next one, which signs another: the first is in the logs, was given to nobody and counts until it ends.
+// A request that may succeed later is left untouched and retried indefinitely with backoff, because a Failed condition
+// makes the kubelet give up on the pod. If a status update fails, it is repeated with the same certificate. Only after
+// a server exits in between is a second one signed; the first is logged, was never delivered, and counts until it
+// expires.
 //
-// It refuses to work where another replica drives, and to hold more than it can sign in time: nodes take turns, a few requests are worked
-// on at once.
+// Only the leader signs. Nodes are queued fairly, and only a few requests are processed at a time.
 package kube
 
 import (
@@ -39,7 +39,7 @@ type Config struct {
 	Kubeconfig string
 	// PodSigner and NamedSigner are the signer names of PodCertificateRequests and CertificateSigningRequests; empty: none are signed.
 	PodSigner, NamedSigner string
-	// Drives reports whether this replica does the work; it is asked each second.
+	// Drives reports whether this replica is the leader. It is polled every second.
 	Drives  func() bool
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
@@ -78,7 +78,7 @@ func New(c Config, signer *signers.Signer) (*Controller, error) {
 	return ctl, nil
 }
 
-// Run signs, as long as this replica drives, until ctx ends.
+// Run signs while this replica is the leader, until ctx is canceled.
 func (c *Controller) Run(ctx context.Context) error {
 	defer c.http.CloseIdleConnections()
 	for {
@@ -120,7 +120,7 @@ func (c *Controller) drive(ctx context.Context) {
 	_ = g.Wait() // none fails
 }
 
-// Trouble returns what keeps requests from being signed, by signer name; nil where this replica does not drive.
+// Trouble returns the errors that block signing, by signer name. It is nil if this replica is not the leader.
 func (c *Controller) Trouble() map[string]error {
 	if !c.config.Drives() {
 		return nil
@@ -134,7 +134,7 @@ func (c *Controller) Trouble() map[string]error {
 	return out
 }
 
-// hint names the rights that lack.
+// hint adds the missing permissions to an error.
 func hint(err error, resource, signer string) error {
 	switch {
 	case apierrors.IsForbidden(err), apierrors.IsInvalid(err) && strings.Contains(err.Error(), `not permitted to "sign"`):

@@ -63,7 +63,7 @@ type request struct {
 
 func (r *request) key() string { return r.namespace + "/" + r.name }
 
-// line is what waits to be signed by one signer.
+// line is the queue of one signer.
 type line struct {
 	c      *Controller
 	kind   kind

@@ -13,14 +13,17 @@ import (
 
 // admit waits for an admission slot. Unless it returns a denial, the caller must call s.admission.Release.
 func (s *Service) admit(ctx context.Context, c caller) *Denial {
-	err := s.admission.Acquire(ctx, admission.Request{Node: c.nodeKey(), Identity: s.canonical(c.ID).String(), Ends: c.svidEnds})
+	err := s.admission.Acquire(ctx, admission.Request{Node: c.nodeKey(), Identity: s.canonical(c.ID).String(),
+		Ends: c.svidEnds})
 	if err == nil {
 		return nil
 	}
 	if b, ok := errors.AsType[*admission.Busy](err); ok {
 		return busy(b.RetryAfter, b.Detail)
 	}
-	d := &Denial{Code: codes.Canceled, Reason: ReasonBusy, Detail: "the caller canceled the request while it was queued"}
+	d := &Denial{
+		Code: codes.Canceled, Reason: ReasonBusy, Detail: "the caller canceled the request while it was queued",
+	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		d.Code = codes.DeadlineExceeded
 	}

@@ -76,7 +76,8 @@ type caller struct {
 	remote      string
 	shown       *x509.Certificate     // the certificate that the caller authenticated with; nil for a token
 	paths       [][]*x509.Certificate // its verified chains; nil for a token
-	svidEnds    time.Time             // from the request or the client certificate; unverified, and used only for admission
+	// from the request or the client certificate; unverified, and used only for admission
+	svidEnds time.Time
 }
 
 // authenticate identifies the caller. A token takes precedence, because it renews the attestation. If the token is
@@ -87,7 +88,8 @@ func (s *Service) authenticate(ctx context.Context) (caller, *Denial) {
 		return caller{remote: cred.remote}, denial
 	}
 	if cred.token == "" && len(cred.certs) == 0 {
-		return caller{remote: cred.remote}, unauthenticated(ReasonNoCredential, "send a token as authorization: Bearer TOKEN, or a client certificate")
+		return caller{remote: cred.remote},
+			unauthenticated(ReasonNoCredential, "send a token as authorization: Bearer TOKEN, or a client certificate")
 	}
 	var c caller
 	if cred.token != "" {
@@ -105,8 +107,12 @@ func (s *Service) authenticate(ctx context.Context) (caller, *Denial) {
 		}
 		return c, nil
 	}
-	if denial != nil && certDenial.Code == codes.Unauthenticated { // of two permanent denials, the token's is more informative
-		denial = &Denial{Code: denial.Code, Reason: denial.Reason, Detail: denial.Detail + "; and the client certificate: " + certDenial.Error()}
+	if denial != nil && certDenial.Code == codes.Unauthenticated {
+		// of two permanent denials, the token's is more informative
+		denial = &Denial{
+			Code: denial.Code, Reason: denial.Reason,
+			Detail: denial.Detail + "; and the client certificate: " + certDenial.Error(),
+		}
 		return caller{remote: cred.remote}, denial
 	}
 	return caller{remote: cred.remote}, certDenial
@@ -197,7 +203,8 @@ func (s *Service) byCertificate(ctx context.Context, cred credentialsOf) (caller
 	if err != nil {
 		return caller{}, notReady(err)
 	}
-	id, paths, err := trust.Verify(cred.certs, trust.Only(pair.First.Bundle()), time.Now()) // each trust domain verifies against its own roots
+	// each trust domain verifies against its own roots
+	id, paths, err := trust.Verify(cred.certs, trust.Only(pair.First.Bundle()), time.Now())
 	if err != nil {
 		return caller{}, unauthenticated(ReasonSVID, "%v", err)
 	}
@@ -215,7 +222,8 @@ func (s *Service) byCertificate(ctx context.Context, cred credentialsOf) (caller
 	}
 	cluster, ok := s.clusters[att.Cluster]
 	if !ok || cred.cluster != "" && cred.cluster != att.Cluster {
-		return caller{}, unauthenticated(ReasonCluster, "the certificate of %s was issued for cluster %.80q", id, att.Cluster)
+		return caller{}, unauthenticated(ReasonCluster, "the certificate of %s was issued for cluster %.80q", id,
+			att.Cluster)
 	}
 	limit := cluster.MaxRenewalAge
 	if limit == 0 {
@@ -228,10 +236,14 @@ func (s *Service) byCertificate(ctx context.Context, cred credentialsOf) (caller
 	if err := checkAlive(ctx, cluster.Cluster, namespace, account, att); err != nil {
 		return caller{}, asDenial(err)
 	}
-	return caller{remote: cred.remote, attestation: *att, shown: cred.certs[0], paths: paths, svidEnds: cred.certs[0].NotAfter, Caller: Caller{
-		ID: id, Method: MethodMTLS, Cluster: att.Cluster, Namespace: namespace, ServiceAccount: account, Node: att.Node,
-		CredentialID: fmt.Sprintf("serial=%x", cred.certs[0].SerialNumber.Bytes()), AttestedAt: att.Time, Ends: cred.certs[0].NotAfter,
-	}}, nil
+	return caller{
+		remote: cred.remote, attestation: *att, shown: cred.certs[0], paths: paths, svidEnds: cred.certs[0].NotAfter,
+		Caller: Caller{
+			ID: id, Method: MethodMTLS, Cluster: att.Cluster, Namespace: namespace, ServiceAccount: account,
+			Node: att.Node, CredentialID: fmt.Sprintf("serial=%x", cred.certs[0].SerialNumber.Bytes()),
+			AttestedAt: att.Time, Ends: cred.certs[0].NotAfter,
+		},
+	}, nil
 }
 
 // notRevoked rejects a revoked certificate, whatever the reason, because its key may be compromised. The caller can use

@@ -90,14 +90,15 @@ const (
 	ReasonSVID           = "SVID_INVALID"         // the client certificate does not verify
 	ReasonAttestationAge = "ATTESTATION_TOO_OLD"  // renewal by certificate needs a fresh token first
 	ReasonIdentity       = "IDENTITY_NOT_ALLOWED" // requested ID is not the caller's, reserved, or malformed
-	ReasonDomain         = "TRUST_DOMAIN_NOT_NOW" // requested ID is of a trust domain that is not issued in this phase of a migration
-	ReasonRevoked        = "IDENTITY_REVOKED"     // revoked until an admin restores it
-	ReasonSVIDRevoked    = "SVID_REVOKED"         // the client certificate is revoked; use a token
-	ReasonSVIDTainted    = "SVID_ISSUER_TAINTED"  // the client certificate chains through a tainted key; use a token
-	ReasonCSR            = "CSR_INVALID"          // does not parse, bad signature, key refused, too large
-	ReasonCSRNames       = "CSR_NAMES"            // names in the CSR differ from the identity
-	ReasonLifetime       = "LIFETIME_INVALID"     // requested lifetime overflows
-	ReasonBusy           = "BUSY"                 // admission control
-	ReasonNotReady       = "NOT_READY"            // no issuer, audit log not writable, or a dependency is down
-	ReasonInternal       = "INTERNAL"             // a bug; see the log
+	// requested ID is of a trust domain that is not issued in this phase of a migration
+	ReasonDomain      = "TRUST_DOMAIN_NOT_NOW"
+	ReasonRevoked     = "IDENTITY_REVOKED"    // revoked until an admin restores it
+	ReasonSVIDRevoked = "SVID_REVOKED"        // the client certificate is revoked; use a token
+	ReasonSVIDTainted = "SVID_ISSUER_TAINTED" // the client certificate chains through a tainted key; use a token
+	ReasonCSR         = "CSR_INVALID"         // does not parse, bad signature, key refused, too large
+	ReasonCSRNames    = "CSR_NAMES"           // names in the CSR differ from the identity
+	ReasonLifetime    = "LIFETIME_INVALID"    // requested lifetime overflows
+	ReasonBusy        = "BUSY"                // admission control
+	ReasonNotReady    = "NOT_READY"           // no issuer, audit log not writable, or a dependency is down
+	ReasonInternal    = "INTERNAL"            // a bug; see the log
 )

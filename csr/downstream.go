@@ -78,7 +78,9 @@ func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *
 	case errors.Is(err, ca.ErrKey):
 		return nil, denied(codes.InvalidArgument, ReasonCSR, "%v", err)
 	case errors.Is(err, ca.ErrNotReady):
-		return nil, &Denial{Code: codes.Unavailable, Reason: ReasonNotReady, Detail: err.Error(), RetryAfter: time.Second}
+		return nil, &Denial{
+			Code: codes.Unavailable, Reason: ReasonNotReady, Detail: err.Error(), RetryAfter: time.Second,
+		}
 	case err != nil:
 		return nil, denied(codes.Internal, ReasonInternal, "%v", err)
 	}
@@ -128,7 +130,8 @@ func parseIssuerCSR(der []byte, td trust.Domain) (crypto.PublicKey, error) {
 	if err := req.CheckSignature(); err != nil {
 		return nil, fmt.Errorf("the CSR's signature does not prove possession of its key: %w", err)
 	}
-	if len(req.DNSNames)+len(req.EmailAddresses)+len(req.IPAddresses) > 0 || len(req.URIs) > 1 || len(req.URIs) == 1 && req.URIs[0].String() != td.URI() {
+	if len(req.DNSNames)+len(req.EmailAddresses)+len(req.IPAddresses) > 0 || len(req.URIs) > 1 ||
+		len(req.URIs) == 1 && req.URIs[0].String() != td.URI() {
 		return nil, fmt.Errorf("the CSR requests other names; an issuer of this trust domain may have only the URI %s",
 			td.URI())
 	}

@@ -28,8 +28,9 @@ import (
 
 // Config configures a Service.
 type Config struct {
-	Domain  trust.Domain
-	Present func() trust.Domain // the current trust domain of token callers, which a migration changes; nil means Domain
+	Domain trust.Domain
+	// the current trust domain of token callers, which a migration changes; nil means Domain
+	Present func() trust.Domain
 	// Issuers returns the active issuers; an error means not ready. Issuer is the alternative for a single trust
 	// domain. Set exactly one of them.
 	Issuers   func() (*authority.Pair, error)
@@ -119,10 +120,13 @@ func NewService(c Config) (*Service, error) {
 	}
 	s := &Service{
 		maxAge: c.MaxConnectionAge, drainDelay: c.DrainDelay, outgoing: c.Outgoing, minTLS: c.MinTLSVersion,
-		revocations: c.Revocations, agents: c.Agents, ledger: c.Agents.Ledger(), checkpoints: c.Checkpoints, bundles: c.Bundles, tainted: c.Tainted,
-		present: c.Present, issuers: c.Issuers, aliases: c.Aliases, profile: c.Profile, clusters: c.Clusters, admission: admission.New(c.Admission),
-		log: c.Log, sampler: c.Sampler, logger: c.Logger, metrics: c.Metrics,
-		denials: rate.NewLimiter(1, 1000), faults: rate.NewLimiter(1, 1000), anonymous: rate.NewLimiter(rate.Every(time.Minute), 100),
+		revocations: c.Revocations, agents: c.Agents, ledger: c.Agents.Ledger(), checkpoints: c.Checkpoints,
+		bundles: c.Bundles, tainted: c.Tainted,
+		present: c.Present, issuers: c.Issuers, aliases: c.Aliases, profile: c.Profile, clusters: c.Clusters,
+		admission: admission.New(c.Admission),
+		log:       c.Log, sampler: c.Sampler, logger: c.Logger, metrics: c.Metrics,
+		denials: rate.NewLimiter(1, 1000), faults: rate.NewLimiter(1, 1000),
+		anonymous: rate.NewLimiter(rate.Every(time.Minute), 100),
 	}
 	s.ledger.WatchPods(s.running)
 	return s, nil
@@ -173,7 +177,9 @@ type certRequest struct {
 }
 
 // issue authorizes one request of an authenticated caller and signs it with the call's issuer.
-func (s *Service) issue(ctx context.Context, call *IssuerCall, c caller, a certRequest) (*answers.Chains, *ca.Certificate, trust.ID, *Denial) {
+func (s *Service) issue(
+	ctx context.Context, call *IssuerCall, c caller, a certRequest,
+) (*answers.Chains, *ca.Certificate, trust.ID, *Denial) {
 	if d := s.admit(ctx, c); d != nil {
 		return nil, nil, trust.ID{}, d
 	}
@@ -281,7 +287,8 @@ func (s *Service) denied(c caller, asked string, d *Denial) {
 	if err != nil {
 		s.logger.Error("refusal not written to the audit log", "reason", err.Error())
 	}
-	s.logger.Log(context.Background(), level, "certificate request refused", "reason", d.Reason, "detail", shorten(d.Detail),
+	s.logger.Log(context.Background(), level, "certificate request refused", "reason", d.Reason, "detail",
+		shorten(d.Detail),
 		"remote", who.Remote, "spiffe_id", who.SPIFFEID, "asked", shorten(asked))
 }
 

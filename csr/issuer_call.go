@@ -109,5 +109,6 @@ func (c *IssuerCall) Says(name string, id trust.ID, aliases []trust.Domain) bool
 		return false
 	}
 	other, err := trust.ParseID(name)
-	return err == nil && other.Path() == id.Path() && (c.pair.Has(other.Domain()) || slices.Contains(aliases, other.Domain()))
+	return err == nil && other.Path() == id.Path() &&
+		(c.pair.Has(other.Domain()) || slices.Contains(aliases, other.Domain()))
 }

@@ -19,7 +19,8 @@ const apiIstio = agents.Istio
 // istioService describes istio.v1.auth.IstioCertificateService, which Istio's agents and ztunnel call.
 func (s *Service) istioService() *grpc.ServiceDesc {
 	return &grpc.ServiceDesc{
-		ServiceName: istio.IstioCertificateService_ServiceDesc.ServiceName, Metadata: istio.IstioCertificateService_ServiceDesc.Metadata,
+		ServiceName: istio.IstioCertificateService_ServiceDesc.ServiceName,
+		Metadata:    istio.IstioCertificateService_ServiceDesc.Metadata,
 		HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{method("CreateCertificate", s.createCertificate)},
 	}
 }
@@ -57,7 +58,9 @@ func (s *Service) createCertificate(ctx context.Context, read func(proto.Message
 	return nil, istioError(c, asked, d)
 }
 
-func (s *Service) istioChain(ctx context.Context, call *IssuerCall, c caller, r *istio.IstioCertificateRequest) ([]string, *Denial) {
+func (s *Service) istioChain(
+	ctx context.Context, call *IssuerCall, c caller, r *istio.IstioCertificateRequest,
+) ([]string, *Denial) {
 	ttl, err := ca.Seconds(r.GetValidityDuration())
 	if err != nil {
 		return nil, &Denial{Code: codes.InvalidArgument, Reason: ReasonLifetime, Detail: err.Error()}
@@ -66,7 +69,8 @@ func (s *Service) istioChain(ctx context.Context, call *IssuerCall, c caller, r 
 	if d != nil {
 		return nil, d
 	}
-	shared, cert, _, d := s.issue(ctx, call, c, certRequest{csr: der, identity: impersonated(r), lifetime: ttl, api: apiIstio})
+	shared, cert, _, d := s.issue(ctx, call, c,
+		certRequest{csr: der, identity: impersonated(r), lifetime: ttl, api: apiIstio})
 	if d != nil {
 		return nil, d
 	}
@@ -90,7 +94,9 @@ func istioError(c caller, asked string, d *Denial) error {
 	switch {
 	case d.Code == codes.Unauthenticated && c.ID.IsZero():
 		return d.status("request authenticate failure")
-	case asked != "" && (d.Code == codes.Unauthenticated || d.Code == codes.PermissionDenied) && d.Reason != ReasonCSRNames && d.Reason != ReasonDomain: // these name the identity to request
+	case asked != "" && (d.Code == codes.Unauthenticated || d.Code == codes.PermissionDenied) &&
+		d.Reason != ReasonCSRNames && d.Reason != ReasonDomain:
+		// these name the identity to request
 		as := *d
 		as.Code = codes.Unauthenticated
 		return as.status("request impersonation authentication failure")

@@ -15,7 +15,9 @@ import (
 // method describes a unary call whose handler decides when to read the request. gRPC reads the request before it calls
 // its own unary handlers, so anyone could make the server buffer 2 MiB per call. This handler authenticates the caller
 // first and reads nothing from an unauthenticated one. The wire protocol is the same.
-func method(name string, handle func(ctx context.Context, read func(proto.Message) error) (proto.Message, error)) grpc.StreamDesc {
+func method(
+	name string, handle func(ctx context.Context, read func(proto.Message) error) (proto.Message, error),
+) grpc.StreamDesc {
 	return grpc.StreamDesc{
 		StreamName:    name,
 		ServerStreams: true, // so that gRPC checks that exactly one request comes
@@ -65,7 +67,9 @@ type Call struct {
 
 // Method describes a unary call of an additional API. Its callers are authenticated, admitted, counted and logged like
 // those that request certificates.
-func (s *Service) Method(api, name string, handle func(context.Context, Call) (proto.Message, *Denial)) grpc.StreamDesc {
+func (s *Service) Method(
+	api, name string, handle func(context.Context, Call) (proto.Message, *Denial),
+) grpc.StreamDesc {
 	return method(name, func(ctx context.Context, read func(proto.Message) error) (proto.Message, error) {
 		start := time.Now()
 		r, c, d := s.begin(ctx)

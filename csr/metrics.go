@@ -21,17 +21,20 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 	m := &Metrics{
 		recent: NewTally(),
 		requests: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "chancery_csr_request_seconds", Help: "Time to answer a certificate request, by API, authenticator and outcome.",
+			Name:    "chancery_csr_request_seconds",
+			Help:    "Time to answer a certificate request, by API, authenticator and outcome.",
 			Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, 1, 5},
 		}, []string{"api", "authenticator", "outcome"}),
 		deniedUnlogged: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "chancery_csr_denials_not_logged_total", Help: "Refusals omitted from the audit log by its rate limit.",
+			Name: "chancery_csr_denials_not_logged_total",
+			Help: "Refusals omitted from the audit log by its rate limit.",
 		}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "chancery_csr_panics_total", Help: "Requests that panicked. Each is a bug.",
 		}),
 		handshakes: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "chancery_csr_handshakes_refused_total", Help: "Connections closed because the TLS handshake queue was overloaded; agents retry.",
+			Name: "chancery_csr_handshakes_refused_total",
+			Help: "Connections closed because the TLS handshake queue was overloaded; agents retry.",
 		}),
 	}
 	r.MustRegister(m.requests, m.deniedUnlogged, m.panics, m.handshakes)

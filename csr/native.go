@@ -31,8 +31,13 @@ func (s *Service) nativeService() *grpc.ServiceDesc {
 		ServiceName: chanceryv1.Issuance_ServiceDesc.ServiceName, Metadata: chanceryv1.Issuance_ServiceDesc.Metadata,
 		HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{
 			method("Issue", s.issueBatch),
-			{StreamName: "Sync", ServerStreams: true, ClientStreams: true, Handler: func(_ any, g grpc.ServerStream) error { return s.sync(g) }},
-			{StreamName: "GetBundle", ServerStreams: true, Handler: func(_ any, g grpc.ServerStream) error { return s.getBundle(g) }},
+			{StreamName: "Sync", ServerStreams: true, ClientStreams: true,
+				Handler: func(_ any, g grpc.ServerStream) error {
+					return s.sync(g)
+				}},
+			{StreamName: "GetBundle", ServerStreams: true, Handler: func(_ any, g grpc.ServerStream) error {
+				return s.getBundle(g)
+			}},
 		},
 	}
 }
@@ -51,8 +56,9 @@ func (s *Service) sync(g grpc.ServerStream) error {
 			place += host
 		}
 		err := s.agents.Serve(agents.Caller{
-			ID: c.ID.String(), Remote: c.remote, Place: place, Pod: string(c.attestation.PodHash), Ends: c.Ends, MaxAge: s.maxAge,
-			Node: &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
+			ID: c.ID.String(), Remote: c.remote, Place: place, Pod: string(c.attestation.PodHash), Ends: c.Ends,
+			MaxAge: s.maxAge,
+			Node:   &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
 		}, g)
 		if !errors.Is(err, agents.ErrBusy) {
 			return err
@@ -113,7 +119,9 @@ func (s *Service) refuse(c caller, d *Denial, start time.Time) error {
 	return d.status(d.message(c))
 }
 
-func (s *Service) result(ctx context.Context, call *IssuerCall, c caller, agent []byte, r *chanceryv1.CertificateRequest) (*chanceryv1.Result, *Denial) {
+func (s *Service) result(
+	ctx context.Context, call *IssuerCall, c caller, agent []byte, r *chanceryv1.CertificateRequest,
+) (*chanceryv1.Result, *Denial) {
 	if t := r.GetReplacesUntil(); t != nil { // the connection may present an older SVID, or none
 		c.svidEnds = t.AsTime()
 	}
@@ -122,7 +130,8 @@ func (s *Service) result(ctx context.Context, call *IssuerCall, c caller, agent 
 	var cert *ca.Certificate
 	var id fmt.Stringer
 	if d == nil {
-		shared, cert, id, d = s.issue(ctx, call, c, certRequest{r.GetCsr(), r.GetSpiffeId(), ttl, apiNative, agent, r.GetPodUid()})
+		shared, cert, id, d = s.issue(ctx, call, c,
+			certRequest{r.GetCsr(), r.GetSpiffeId(), ttl, apiNative, agent, r.GetPodUid()})
 	}
 	if d != nil {
 		refusal := &chanceryv1.Refusal{Code: uint32(d.Code), Reason: d.Reason, Message: d.message(c)}

@@ -26,7 +26,9 @@ const noNodeAgents = "the cluster does not support node agents"
 
 // podIdentity authorizes a node agent's request for one pod. The certificate is bound to that pod and follows a
 // migration's plan, as if the pod had requested it.
-func (s *Service) podIdentity(ctx context.Context, call *IssuerCall, c caller, id trust.ID, uid string) (grant, *Denial) {
+func (s *Service) podIdentity(
+	ctx context.Context, call *IssuerCall, c caller, id trust.ID, uid string,
+) (grant, *Denial) {
 	namespace, account, ok := id.Workload()
 	if !ok || id.Reserved() {
 		return grant{}, notAllowed("%s is not a workload identity", id)

@@ -28,6 +28,7 @@ func (r *refusalCounts) add(log *audit.Log, reason, remote string) {
 		defer r.mu.Unlock()
 		detail := fmt.Sprintf("%d more refusals in the last minute, the first from %s", r.byReason[reason], remote)
 		delete(r.byReason, reason)
-		log.Note(audit.Record{Event: audit.Denied, Reason: reason, Detail: detail}) // if this fails, the metrics still have them
+		// if this fails, the metrics still have them
+		log.Note(audit.Record{Event: audit.Denied, Reason: reason, Detail: detail})
 	})
 }

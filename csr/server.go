@@ -57,19 +57,24 @@ type Server struct {
 // Service.Method). Health is NOT_SERVING until SetReady.
 func NewServer(s *Service, own func() *trust.Identity, more ...*grpc.ServiceDesc) *Server {
 	g := grpc.NewServer(
-		grpc.Creds(admission.LimitHandshakes(s.credentials(own), admission.HandshakeConfig{Refused: s.metrics.handshakes.Inc})),
+		grpc.Creds(admission.LimitHandshakes(s.credentials(own),
+			admission.HandshakeConfig{Refused: s.metrics.handshakes.Inc})),
 		grpc.MaxRecvMsgSize(maxMessage),
 		grpc.MaxHeaderListSize(maxHeaders),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.ConnectionTimeout(10*time.Second),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
-			MaxConnectionIdle: 30 * time.Minute, Time: time.Minute, Timeout: 20 * time.Second, MaxConnectionAge: s.maxAge, MaxConnectionAgeGrace: ageGrace,
+			MaxConnectionIdle: 30 * time.Minute, Time: time.Minute, Timeout: 20 * time.Second,
+			MaxConnectionAge: s.maxAge, MaxConnectionAgeGrace: ageGrace,
 		}),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 20 * time.Second, PermitWithoutStream: true}),
-		grpc.ReadBufferSize(readBuffer), grpc.WriteBufferSize(writeBuffer), grpc.StaticStreamWindowSize(window), grpc.StaticConnWindowSize(window),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 20 * time.Second,
+			PermitWithoutStream: true}),
+		grpc.ReadBufferSize(readBuffer), grpc.WriteBufferSize(writeBuffer), grpc.StaticStreamWindowSize(window),
+		grpc.StaticConnWindowSize(window),
 		grpc.NumStreamWorkers(streamWorkers), grpc.ForceServerCodecV2(agents.NewCodec()),
 		grpc.StreamInterceptor(s.recoverPanic),
-		grpc.InTapHandle(LimitPublicCalls([]string{chanceryv1.Issuance_GetBundle_FullMethodName}, s.istioService().ServiceName, s.nativeService().ServiceName)),
+		grpc.InTapHandle(LimitPublicCalls([]string{chanceryv1.Issuance_GetBundle_FullMethodName},
+			s.istioService().ServiceName, s.nativeService().ServiceName)),
 	)
 	h := health.NewServer()
 	h.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
@@ -116,7 +121,9 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 }
 
 // recoverPanic turns a panic into an error of the request that caused it.
-func (s *Service) recoverPanic(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) (err error) {
+func (s *Service) recoverPanic(
+	srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler,
+) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			s.metrics.panics.Inc()

@@ -88,7 +88,10 @@ func New(c Config) *Admission {
 	if c.MaxWait <= 0 {
 		c.MaxWait = DefaultMaxWait
 	}
-	a := &Admission{config: c, identity: limiters{rate: c.PerIdentity}, node: limiters{rate: c.PerNode}, waiting: NewQueue[chan bool]()}
+	a := &Admission{
+		config: c, identity: limiters{rate: c.PerIdentity}, node: limiters{rate: c.PerNode},
+		waiting: NewQueue[chan bool](),
+	}
 	if c.Global.PerSecond > 0 {
 		a.global = c.Global.limiter()
 	}

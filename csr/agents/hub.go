@@ -294,10 +294,11 @@ func (h *Hub) register(r prometheus.Registerer) {
 		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, read))
 	}
 	gauge("chancery_csr_agents", "Agents with a Sync stream.", func() float64 { n, _ := h.Counts(); return float64(n) })
-	gauge("chancery_csr_agents_behind", "Agents with a Sync stream that have not acknowledged the last bundle and CRLs.", func() float64 {
-		n, acknowledged := h.Counts()
-		return float64(n - acknowledged)
-	})
+	gauge("chancery_csr_agents_behind",
+		"Agents with a Sync stream that have not acknowledged the last bundle and CRLs.", func() float64 {
+			n, acknowledged := h.Counts()
+			return float64(n - acknowledged)
+		})
 	gauge("chancery_csr_sync_version", "Version of the last update for agents; 0 before the first.", func() float64 {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -306,6 +307,7 @@ func (h *Hub) register(r prometheus.Registerer) {
 		}
 		return float64(h.current.version)
 	})
-	h.rejected = prometheus.NewCounter(prometheus.CounterOpts{Name: "chancery_csr_sync_refused_total", Help: "Updates that an agent rejected."})
+	h.rejected = prometheus.NewCounter(prometheus.CounterOpts{Name: "chancery_csr_sync_refused_total",
+		Help: "Updates that an agent rejected."})
 	r.MustRegister(h.rejected)
 }

@@ -46,7 +46,8 @@ func (h *Hub) Publish(m *chanceryv1.SyncUpdate) error {
 	}
 	h.news = time.Now()
 	v := h.nextVersion()
-	if h.current != nil && sameIssuers(h.current.reissue, r) { // agents that were not notified yet keep the original window
+	if h.current != nil && sameIssuers(h.current.reissue, r) {
+		// agents that were not notified yet keep the original window
 		r = h.current.reissue
 	}
 	h.set(&update{v, v, shared, r})
@@ -105,7 +106,10 @@ func (h *Hub) next(s *stream, now time.Time) (n news, changed <-chan struct{}, a
 	if s.schedule.reissue != nil && (s.schedule.told || !now.Before(s.schedule.due)) {
 		s.schedule.told, n.reissue = true, s.schedule.reissue
 		if !s.schedule.first {
-			n.reissue = &chanceryv1.Reissue{Issuers: n.reissue.GetIssuers(), Within: durationpb.New(min(n.reissue.GetWithin().AsDuration(), reissueWithin))}
+			n.reissue = &chanceryv1.Reissue{
+				Issuers: n.reissue.GetIssuers(),
+				Within:  durationpb.New(min(n.reissue.GetWithin().AsDuration(), reissueWithin)),
+			}
 		}
 	}
 	return n, nil, time.Time{}
@@ -122,7 +126,8 @@ func (h *Hub) isDue(s *stream, u *update, now time.Time) (due bool, again time.T
 	if s.sent >= u.content && s.sent != u.version && s.schedule.checkpointsAt.IsZero() {
 		s.schedule.checkpointsAt = now.Add(mrand.N(time.Duration(len(h.streams))*time.Second/checkpointRate + 1))
 	}
-	if s.sent < u.content || s.sent != u.version && !now.Before(s.schedule.checkpointsAt) || s.schedule.pending() && !now.Before(s.schedule.due) {
+	if s.sent < u.content || s.sent != u.version && !now.Before(s.schedule.checkpointsAt) ||
+		s.schedule.pending() && !now.Before(s.schedule.due) {
 		return true, time.Time{}
 	}
 	if again = s.schedule.checkpointsAt; s.schedule.pending() && (again.IsZero() || s.schedule.due.Before(again)) {

@@ -133,7 +133,8 @@ func NewPolicyRegistry(c PolicyConfig) *PolicyRegistry {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	return &PolicyRegistry{
-		config: c, warnings: rate.Sometimes{Interval: time.Minute}, bytes: newQuota(maxPolicyBytes, maxPlacePolicyBytes),
+		config: c, warnings: rate.Sometimes{Interval: time.Minute},
+		bytes:   newQuota(maxPolicyBytes, maxPlacePolicyBytes),
 		entries: map[string]*workloadEntry{}, streams: map[*PolicyStream]struct{}{},
 		cache: map[uint64]weak.Pointer[encodedSet]{},
 	}
@@ -220,7 +221,8 @@ func (s *PolicyStream) Ask(workloads []*chanceryv1.PolicyWorkload) {
 // is reports whether a request describes this workload.
 func (e *workloadEntry) is(w *chanceryv1.PolicyWorkload) bool {
 	is := &e.workload
-	return is.Namespace == w.GetNamespace() && is.ServiceAccount == w.GetServiceAccount() && is.Name == w.GetName() && e.gateway == w.GetGateway() &&
+	return is.Namespace == w.GetNamespace() && is.ServiceAccount == w.GetServiceAccount() && is.Name == w.GetName() &&
+		e.gateway == w.GetGateway() &&
 		maps.Equal(is.Labels, w.GetLabels())
 }
 
@@ -263,7 +265,9 @@ func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*po
 	}
 	e := d.entries[string(name)]
 	if e == nil {
-		e = &workloadEntry{name: string(name), gateway: strings.Clone(w.GetGateway()), workload: workload, gone: make(chan struct{})}
+		e = &workloadEntry{
+			name: string(name), gateway: strings.Clone(w.GetGateway()), workload: workload, gone: make(chan struct{}),
+		}
 		d.entries[e.name] = e
 		go d.watch(e)
 	}
@@ -388,10 +392,12 @@ const (
 // encodeHeader returns the bytes that precede a set in an update.
 func encodeHeader(key string, set *encodedSet, readings []byte) []byte {
 	inner := protowire.AppendString(protowire.AppendTag(nil, fieldKey, protowire.BytesType), key)
-	inner = protowire.AppendVarint(protowire.AppendTag(inner, fieldGeneration, protowire.VarintType), set.set.Generation)
+	inner = protowire.AppendVarint(protowire.AppendTag(inner, fieldGeneration, protowire.VarintType),
+		set.set.Generation)
 	inner = append(inner, readings...)
 	inner = protowire.AppendVarint(protowire.AppendTag(inner, fieldSet, protowire.BytesType), uint64(len(set.data)))
-	out := protowire.AppendVarint(protowire.AppendTag(nil, fieldPolicies, protowire.BytesType), uint64(len(inner)+len(set.data)))
+	out := protowire.AppendVarint(protowire.AppendTag(nil, fieldPolicies, protowire.BytesType),
+		uint64(len(inner)+len(set.data)))
 	return append(out, inner...)
 }
 
@@ -403,8 +409,9 @@ func (d *PolicyRegistry) Reports() []PolicyReport {
 	for s := range d.streams {
 		for _, it := range s.items {
 			out = append(out, PolicyReport{
-				Agent: s.agent, Remote: s.remote, Workload: it.entry.workload, Set: it.sent, Trouble: it.failure, Acknowledged: it.acknowledged,
-				Consumers: int(it.consumers), Rejections: it.rejections, Newer: it.newer, Read: it.read,
+				Agent: s.agent, Remote: s.remote, Workload: it.entry.workload, Set: it.sent, Trouble: it.failure,
+				Acknowledged: it.acknowledged,
+				Consumers:    int(it.consumers), Rejections: it.rejections, Newer: it.newer, Read: it.read,
 			})
 		}
 	}

@@ -56,7 +56,8 @@ func check(w *chanceryv1.PolicyWorkload) error {
 		return wrong("invalid namespace %.80q; expected 1 to %d printable characters without /",
 			w.GetNamespace(), maxName)
 	}
-	for _, word := range []struct{ field, value string }{{"service account", w.GetServiceAccount()}, {"name", w.GetName()}} {
+	for _, word := range []struct{ field, value string }{{"service account", w.GetServiceAccount()},
+		{"name", w.GetName()}} {
 		if word.value != "" && !isName(word.value) {
 			return wrong("invalid %s %.80q; expected at most %d printable characters without /",
 				word.field, word.value, maxName)
@@ -91,12 +92,16 @@ func check(w *chanceryv1.PolicyWorkload) error {
 }
 
 func isName(s string) bool {
-	return s != "" && len(s) <= maxName && strings.IndexFunc(s, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '/' }) < 0
+	return s != "" && len(s) <= maxName && strings.IndexFunc(s, func(r rune) bool {
+		return r <= ' ' || r >= 0x7f || r == '/'
+	}) < 0
 }
 
 // read converts a requested workload to the policy model.
 func read(w *chanceryv1.PolicyWorkload) (policy.Workload, error) {
-	out := policy.Workload{Namespace: w.GetNamespace(), ServiceAccount: w.GetServiceAccount(), Name: w.GetName(), Labels: w.GetLabels()}
+	out := policy.Workload{
+		Namespace: w.GetNamespace(), ServiceAccount: w.GetServiceAccount(), Name: w.GetName(), Labels: w.GetLabels(),
+	}
 	if w.GetGateway() == "" {
 		return out, nil
 	}

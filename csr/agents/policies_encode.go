@@ -61,6 +61,7 @@ func hashOf(set *policy.Set) uint64 {
 func sameButName(a, b *policy.Set) bool {
 	v, w := a.Workload, b.Workload
 	v.Name, w.Name = "", ""
-	return a.Generation == b.Generation && slices.Equal(a.Authorizations, b.Authorizations) && slices.Equal(a.Requests, b.Requests) &&
+	return a.Generation == b.Generation && slices.Equal(a.Authorizations, b.Authorizations) &&
+		slices.Equal(a.Requests, b.Requests) &&
 		reflect.DeepEqual(a.Peer, b.Peer) && reflect.DeepEqual(v, w) && reflect.DeepEqual(a.Mesh, b.Mesh)
 }

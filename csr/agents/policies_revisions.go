@@ -42,7 +42,8 @@ func encodeReadings(all []Reading) []byte {
 	}
 	s := &chanceryv1.PolicySet{}
 	for _, r := range all[:min(len(all), MaxReadings)] {
-		s.Readings = append(s.Readings, &chanceryv1.PolicyReading{Cluster: r.Cluster, Kind: r.Kind, Revision: r.Revision, Failing: r.Failing})
+		s.Readings = append(s.Readings, &chanceryv1.PolicyReading{Cluster: r.Cluster, Kind: r.Kind,
+			Revision: r.Revision, Failing: r.Failing})
 	}
 	data, err := proto.Marshal(s)
 	if err != nil {
@@ -117,7 +118,10 @@ func (d *PolicyRegistry) resendIfAdvanced() bool {
 				continue
 			}
 			d.waiting = true
-			if !it.pending && it.sent != nil && !slices.Equal(it.read, read) && slices.ContainsFunc(it.newer, func(n *chanceryv1.PolicyReading) bool { return compareRevision(it.read, n) != compareRevision(read, n) }) {
+			if !it.pending && it.sent != nil && !slices.Equal(it.read, read) &&
+				slices.ContainsFunc(it.newer, func(n *chanceryv1.PolicyReading) bool {
+					return compareRevision(it.read, n) != compareRevision(read, n)
+				}) {
 				it.pending = true
 				s.wake()
 			}

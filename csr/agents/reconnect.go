@@ -38,7 +38,8 @@ func (m *moved) Error() string { return m.message }
 // GRPCStatus adds the reason and a retry hint.
 func (m *moved) GRPCStatus() *status.Status {
 	st, err := status.New(codes.Unavailable, m.message).WithDetails(
-		&errdetails.ErrorInfo{Reason: ReasonMove, Domain: "chancery"}, &errdetails.RetryInfo{RetryDelay: durationpb.New(mrand.N(m.spread))})
+		&errdetails.ErrorInfo{Reason: ReasonMove, Domain: "chancery"},
+		&errdetails.RetryInfo{RetryDelay: durationpb.New(mrand.N(m.spread))})
 	if err != nil { // only for code OK
 		return status.New(codes.Unavailable, m.message)
 	}

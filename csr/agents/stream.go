@@ -96,7 +96,8 @@ func (h *Hub) encode(s *stream, n news) (*encoded, error) {
 	m := new(encoded)
 	if n.update != nil {
 		own, err := proto.Marshal(&chanceryv1.SyncUpdate{
-			Version: n.update.version, Checkpoints: h.config.Checkpoints(), DocumentMark: h.config.Mark(), Reissue: n.reissue,
+			Version: n.update.version, Checkpoints: h.config.Checkpoints(), DocumentMark: h.config.Mark(),
+			Reissue: n.reissue,
 		})
 		if err != nil {
 			return nil, fmt.Errorf("encoding an update: %w", err)
@@ -179,7 +180,8 @@ func (h *Hub) receive(s *stream, consumers *evidence.Stream, g grpc.ServerStream
 		if err := consumers.Say(m.GetConsumers()); err != nil {
 			return status.Error(codes.InvalidArgument, err.Error())
 		}
-		if mark := m.GetDocumentMark(); h.config.Seen != nil && mark.GetVersion() > told && mark.GetVersion() > h.config.Mark().GetVersion() {
+		if mark := m.GetDocumentMark(); h.config.Seen != nil && mark.GetVersion() > told &&
+			mark.GetVersion() > h.config.Mark().GetVersion() {
 			told = mark.GetVersion()
 			h.config.Seen(g.Context(), mark)
 		}

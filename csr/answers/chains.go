@@ -34,7 +34,8 @@ func (c *Cache) Of(i *ca.Issuer, l *evidence.Ledger) *Chains {
 		r.pem = append(r.pem, string(trust.EncodeCertificates(x)))
 		r.der = append(r.der, x.Raw)
 	}
-	r.pem = append(r.pem, string(trust.EncodeCertificates(i.Bundle().All()...))) // of this CA's trust domains only, never federated ones
+	// of this CA's trust domains only, never federated ones
+	r.pem = append(r.pem, string(trust.EncodeCertificates(i.Bundle().All()...)))
 	c.p.Store(r)
 	return r
 }

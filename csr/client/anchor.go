@@ -233,7 +233,9 @@ func (a *Anchor) Take(plain *chanceryv1.Bundle, signed *chanceryv1.SignedBundle)
 // TakeAnswer is Take for the bundle that came with an SVID. If that bundle is older than the newest one, the SVID is
 // verified against the newest, so that a server that is slightly behind fails no renewal. If verification fails, the
 // server missed a change of roots, and the error is a *trust.Older.
-func (a *Anchor) TakeAnswer(chain []*x509.Certificate, plain *chanceryv1.Bundle, signed *chanceryv1.SignedBundle) (*trust.Bundle, error) {
+func (a *Anchor) TakeAnswer(
+	chain []*x509.Certificate, plain *chanceryv1.Bundle, signed *chanceryv1.SignedBundle,
+) (*trust.Bundle, error) {
 	bundle, err := a.Take(plain, signed)
 	older, is := errors.AsType[*trust.Older](err)
 	newest := a.Bundle()
@@ -260,7 +262,8 @@ func (a *Anchor) Offer(signed *chanceryv1.SignedBundle) (news bool, err error) {
 
 // take verifies a signed bundle and keeps it if it is newer. The caller holds mu.
 func (a *Anchor) take(s trust.SignedBundle) (b *trust.Bundle, news bool, err error) {
-	if a.bundle != nil && bytes.Equal(s.Bundle, a.signed.Bundle) && bytes.Equal(s.Key, a.key) && bytes.Equal(s.Signature, a.signed.Signature) {
+	if a.bundle != nil && bytes.Equal(s.Bundle, a.signed.Bundle) && bytes.Equal(s.Key, a.key) &&
+		bytes.Equal(s.Signature, a.signed.Signature) {
 		a.save()
 		return a.bundle, false, nil
 	}
@@ -346,7 +349,8 @@ func (a *Anchor) remedy() string {
 	if a.config.File == "" {
 		return ""
 	}
-	return fmt.Sprintf("; if the authority was replaced on purpose, stop the agent, remove %s, and start it again", a.config.File)
+	return fmt.Sprintf("; if the authority was replaced on purpose, stop the agent, remove %s, and start it again",
+		a.config.File)
 }
 
 // Pinned reports whether a bundle key is pinned.

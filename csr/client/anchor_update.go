@@ -39,7 +39,8 @@ func (a *Anchor) Update(u *chanceryv1.SyncUpdate, last *trust.Bundle, now time.T
 		if err := crls.Follows(last.CRLs()); err != nil {
 			return nil, err
 		}
-		if bundle.SameRoots(last) && crls.Says(last.CRLs()) { // equivalent CRLs from another server; spare the consumers an update
+		if bundle.SameRoots(last) && crls.Says(last.CRLs()) {
+			// equivalent CRLs from another server; spare the consumers an update
 			crls = last.CRLs()
 		}
 	}

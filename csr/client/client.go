@@ -205,7 +205,8 @@ func (c *Client) call(
 	ctx, cancel := t.answer(ctx)
 	defer cancel()
 	known := c.seen()
-	resp, err := chanceryv1.NewIssuanceClient(conn).Issue(ctx, &chanceryv1.IssueRequest{Requests: requests, Agent: c.config.Agent})
+	resp, err := chanceryv1.NewIssuanceClient(conn).Issue(ctx,
+		&chanceryv1.IssueRequest{Requests: requests, Agent: c.config.Agent})
 	if err != nil {
 		return nil, refusedBy(err)
 	}
@@ -220,7 +221,8 @@ func (c *Client) call(
 func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificate, *trust.Bundle, error) {
 	result := resp.GetResults()[i]
 	if r := result.GetRefusal(); r != nil {
-		return nil, nil, &Refused{codes.Code(r.GetCode()), r.GetReason(), r.GetMessage(), r.GetRetryAfter().AsDuration()}
+		return nil, nil, &Refused{codes.Code(r.GetCode()), r.GetReason(), r.GetMessage(),
+			r.GetRetryAfter().AsDuration()}
 	}
 	chain, err := ParseCertificates(result.GetCertificate().GetChain())
 	if err != nil {

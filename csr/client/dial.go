@@ -33,7 +33,9 @@ func (c *Client) dial(a Address, own *trust.Identity, untrusted *atomic.Pointer[
 	if err != nil {
 		return nil, err
 	}
-	config := trust.ClientTLS(trust.SystemID(c.config.Domain, "server"), bundle.Of, func() *trust.Identity { return own })
+	config := trust.ClientTLS(trust.SystemID(c.config.Domain, "server"), bundle.Of, func() *trust.Identity {
+		return own
+	})
 	if c.config.Anchor.Pinned() {
 		config.NextProtos = []string{"h2", chanceryv1.ALPNFollowsBundle}
 	}
@@ -56,8 +58,10 @@ func (c *Client) open(a Address, config *tls.Config) (*grpc.ClientConn, error) {
 	if ViaProxy(a.Name) {
 		target, options = a.Name, nil
 	}
-	conn, err := grpc.NewClient(target, append(options, grpc.WithReadBufferSize(bufferSize), grpc.WithWriteBufferSize(bufferSize),
-		grpc.WithStaticStreamWindowSize(window), grpc.WithStaticConnWindowSize(window), grpc.WithTransportCredentials(credentials.NewTLS(config)),
+	conn, err := grpc.NewClient(target, append(options, grpc.WithReadBufferSize(bufferSize),
+		grpc.WithWriteBufferSize(bufferSize),
+		grpc.WithStaticStreamWindowSize(window), grpc.WithStaticConnWindowSize(window),
+		grpc.WithTransportCredentials(credentials.NewTLS(config)),
 		// The stream is nearly always idle, so only keepalives detect a dead server.
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}))...)
 	if err != nil {
@@ -101,7 +105,8 @@ func (c *Client) serverBundle() (*trust.Bundle, error) {
 // token nor a certificate is sent.
 func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 	pinned := c.config.Anchor.Pinned()
-	if _, unknown := errors.AsType[x509.UnknownAuthorityError](cause); unknown && !pinned { // it claims the configured trust domain
+	if _, unknown := errors.AsType[x509.UnknownAuthorityError](cause); unknown && !pinned {
+		// it claims the configured trust domain
 		return false
 	}
 	c.mu.Lock()
@@ -141,15 +146,19 @@ func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 }
 
 // fetchBundle calls GetBundle without credentials.
-func (c *Client) fetchBundle(ctx context.Context, a Address, verify func(tls.ConnectionState) error) (*chanceryv1.SignedBundle, error) {
+func (c *Client) fetchBundle(
+	ctx context.Context, a Address, verify func(tls.ConnectionState) error,
+) (*chanceryv1.SignedBundle, error) {
 	ctx, cancel := context.WithTimeout(metadata.NewOutgoingContext(ctx, metadata.MD{}), fetchTime)
 	defer cancel()
-	conn, err := c.open(a, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true, VerifyConnection: verify})
+	conn, err := c.open(a, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true,
+		VerifyConnection: verify})
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
-	return chanceryv1.NewIssuanceClient(conn).GetBundle(ctx, &chanceryv1.GetBundleRequest{}, grpc.MaxCallRecvMsgSize(trust.MaxSignedBundle+4<<10))
+	return chanceryv1.NewIssuanceClient(conn).GetBundle(ctx, &chanceryv1.GetBundleRequest{},
+		grpc.MaxCallRecvMsgSize(trust.MaxSignedBundle+4<<10))
 }
 
 // introduce pins the bundle key of a server in another trust domain than the configured one. During a migration, a new
@@ -171,5 +180,7 @@ func (c *Client) introduce(ctx context.Context, a Address) error {
 	if err != nil {
 		return err
 	}
-	return c.config.Anchor.Introduce(signed, func(b *trust.Bundle) error { return VerifyServer(shown.Load().PeerCertificates, b) })
+	return c.config.Anchor.Introduce(signed, func(b *trust.Bundle) error {
+		return VerifyServer(shown.Load().PeerCertificates, b)
+	})
 }

@@ -70,7 +70,9 @@ func (c *Client) withCredentials(ctx context.Context) (context.Context, callCred
 }
 
 // askAll is ask with credentials that were already read.
-func (c *Client) askAll(ctx context.Context, own *trust.Identity, do func(context.Context, *grpc.ClientConn, attempt) error) error {
+func (c *Client) askAll(
+	ctx context.Context, own *trust.Identity, do func(context.Context, *grpc.ClientConn, attempt) error,
+) error {
 	all, failed := c.servers.Find(ctx)
 	if len(all) == 0 {
 		return failed
@@ -114,7 +116,10 @@ func (t attempt) answer(ctx context.Context) (context.Context, context.CancelFun
 }
 
 // try runs a call on one server. If the server's root is unknown, it fetches the signed bundle and tries again.
-func (c *Client) try(ctx context.Context, a Address, own *trust.Identity, t attempt, do func(context.Context, *grpc.ClientConn, attempt) error) error {
+func (c *Client) try(
+	ctx context.Context, a Address, own *trust.Identity, t attempt,
+	do func(context.Context, *grpc.ClientConn, attempt) error,
+) error {
 	err := c.tryOnce(ctx, a, own, t, do)
 	if u, is := errors.AsType[*Untrusted](err); is && c.recover(ctx, a, u.Cause) {
 		err = c.tryOnce(ctx, a, own, t, do)
@@ -122,7 +127,10 @@ func (c *Client) try(ctx context.Context, a Address, own *trust.Identity, t atte
 	return err
 }
 
-func (c *Client) tryOnce(ctx context.Context, a Address, own *trust.Identity, t attempt, do func(context.Context, *grpc.ClientConn, attempt) error) error {
+func (c *Client) tryOnce(
+	ctx context.Context, a Address, own *trust.Identity, t attempt,
+	do func(context.Context, *grpc.ClientConn, attempt) error,
+) error {
 	var untrusted atomic.Pointer[Untrusted]
 	conn := c.takeIdle(a, own)
 	if conn == nil {
@@ -189,7 +197,8 @@ func retryable(err error) bool {
 		return true
 	}
 	code := status.Code(err)
-	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, errUnconnected) || errors.Is(err, errSilent) || errors.Is(err, errBehind)
+	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, errUnconnected) ||
+		errors.Is(err, errSilent) || errors.Is(err, errBehind)
 }
 
 // avoids reports whether the server should be tried last for a while.

@@ -149,7 +149,8 @@ func (d *Federation) Take(m *chanceryv1.SignedFederation) error {
 	s := trust.SignedFederation{Federation: m.GetFederation(), Signature: m.GetSignature(), Key: m.GetKey()}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.current != nil && bytes.Equal(s.Federation, d.signed.Federation) && bytes.Equal(s.Key, d.signed.Key) && bytes.Equal(s.Signature, d.signed.Signature) {
+	if d.current != nil && bytes.Equal(s.Federation, d.signed.Federation) && bytes.Equal(s.Key, d.signed.Key) &&
+		bytes.Equal(s.Signature, d.signed.Signature) {
 		d.save()
 		return nil
 	}

@@ -18,16 +18,21 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	f := promauto.With(reg)
 	return &Metrics{
 		connected: f.NewGauge(prometheus.GaugeOpts{
-			Name: "chancery_agent_sync_connected", Help: "Open streams over which the server keeps roots and CRLs up to date.",
+			Name: "chancery_agent_sync_connected",
+			Help: "Open streams over which the server keeps roots and CRLs up to date.",
 		}),
 		lastUpdate: f.NewGauge(prometheus.GaugeOpts{
-			Name: "chancery_agent_sync_last_update_timestamp_seconds", Help: "Unix time at which roots and CRLs were last applied.",
+			Name: "chancery_agent_sync_last_update_timestamp_seconds",
+			Help: "Unix time at which roots and CRLs were last applied.",
 		}),
 		updates: f.NewCounterVec(prometheus.CounterOpts{
-			Name: "chancery_agent_sync_updates_total", Help: "Roots and CRLs from the server, by result (applied, refused, older).",
+			Name: "chancery_agent_sync_updates_total",
+			Help: "Roots and CRLs from the server, by result (applied, refused, older).",
 		}, []string{"result"}),
 		inconsistencies: f.NewCounterVec(prometheus.CounterOpts{
-			Name: "chancery_agent_log_inconsistencies_total", Help: "Checkpoints of issuance logs that contradict one seen before, by kind (shrunk, changed, key, malformed).",
+			Name: "chancery_agent_log_inconsistencies_total",
+			Help: "Checkpoints of issuance logs that contradict one seen before, " +
+				"by kind (shrunk, changed, key, malformed).",
 		}, []string{"kind"}),
 	}
 }

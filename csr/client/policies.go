@@ -140,7 +140,8 @@ func (t *PolicyTable) read(data []byte) (*policy.Set, error) {
 		return nil, fmt.Errorf(
 			"the policies are for another workload (namespace %.100q, service account %.100q, %d labels); the "+
 				"config has namespace %q, service account %q, %d labels",
-			set.Workload.Namespace, set.Workload.ServiceAccount, len(set.Workload.Labels), t.workload.Namespace, t.workload.ServiceAccount, len(t.workload.Labels))
+			set.Workload.Namespace, set.Workload.ServiceAccount, len(set.Workload.Labels), t.workload.Namespace,
+			t.workload.ServiceAccount, len(t.workload.Labels))
 	}
 	set.Workload.Name = t.workload.Name
 	return set, nil
@@ -193,7 +194,8 @@ func (t *PolicyTable) Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	w := &chanceryv1.PolicyWorkload{
-		Key: t.key, Namespace: t.workload.Namespace, ServiceAccount: t.workload.ServiceAccount, Name: t.workload.Name, Labels: t.workload.Labels,
+		Key: t.key, Namespace: t.workload.Namespace, ServiceAccount: t.workload.ServiceAccount, Name: t.workload.Name,
+		Labels:       t.workload.Labels,
 		Acknowledged: t.settle(&state), Consumers: uint32(max(state.Consumers, 0)),
 	}
 	if g := t.workload.Gateway; g != nil {
@@ -331,7 +333,9 @@ func (t *PolicyTable) Status() PolicyStatus {
 	state, _ := t.config.State()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return PolicyStatus{Workload: t.workload, Set: t.set, Said: t.ours, Refused: t.refused, Older: t.older != nil, State: state}
+	return PolicyStatus{
+		Workload: t.workload, Set: t.set, Said: t.ours, Refused: t.refused, Older: t.older != nil, State: state,
+	}
 }
 
 // Run saves the file and reports the state of enforcement to servers, until ctx is canceled.

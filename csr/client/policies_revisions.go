@@ -152,8 +152,10 @@ func (t *PolicyTable) compare(set *policy.Set, said []*chanceryv1.PolicyReading)
 	}
 	o := &older{}
 	for _, s := range said {
-		if n := t.known[revisionKey{s.GetCluster(), s.GetKind()}]; s.GetRevision() < n && !alike(t.set, set, s.GetKind()) {
-			o.lower = append(o.lower, &chanceryv1.PolicyReading{Cluster: s.GetCluster(), Kind: s.GetKind(), Revision: n})
+		if n := t.known[revisionKey{s.GetCluster(), s.GetKind()}]; s.GetRevision() < n &&
+			!alike(t.set, set, s.GetKind()) {
+			o.lower = append(o.lower, &chanceryv1.PolicyReading{Cluster: s.GetCluster(), Kind: s.GetKind(),
+				Revision: n})
 			o.said = append(o.said, s.GetRevision())
 			o.failing = o.failing || s.GetFailing()
 		}
@@ -292,8 +294,12 @@ func objectsOf(s *policy.Set, kind string, other map[string]string) (o objects) 
 	if all || kind == istio.KindPeer {
 		o.peer = s.Peer
 	}
-	slices.SortFunc(o.authorizations, func(x, y *policy.Authorization) int { return strings.Compare(x.Ref.String(), y.Ref.String()) })
-	slices.SortFunc(o.requests, func(x, y policy.RequestAuthentication) int { return strings.Compare(x.Ref.String(), y.Ref.String()) })
+	slices.SortFunc(o.authorizations, func(x, y *policy.Authorization) int {
+		return strings.Compare(x.Ref.String(), y.Ref.String())
+	})
+	slices.SortFunc(o.requests, func(x, y policy.RequestAuthentication) int {
+		return strings.Compare(x.Ref.String(), y.Ref.String())
+	})
 	return o
 }
 

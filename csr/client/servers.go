@@ -140,7 +140,8 @@ func (s *Servers) order(all []Address) []Address {
 		}
 		seen[a.Addr] = true
 	}
-	slices.SortStableFunc(bad, func(a, b Address) int { return s.avoid[a.Addr].Compare(s.avoid[b.Addr]) }) // oldest failure first
+	// oldest failure first
+	slices.SortStableFunc(bad, func(a, b Address) int { return s.avoid[a.Addr].Compare(s.avoid[b.Addr]) })
 	out := append(good, bad...)
 	return out[:min(len(out), maxTries)]
 }

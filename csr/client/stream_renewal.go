@@ -31,7 +31,9 @@ func (c *Client) streamConnection(who callCredentials) *Connection {
 
 // callOverStream runs a call on the stream's connection. The result is settled if another connection would not change
 // it. Otherwise the caller proceeds as usual, and a server that failed is tried last.
-func (c *Client) callOverStream(ctx context.Context, s *Connection, do func(context.Context, *grpc.ClientConn, attempt) error) (settled bool, err error) {
+func (c *Client) callOverStream(
+	ctx context.Context, s *Connection, do func(context.Context, *grpc.ClientConn, attempt) error,
+) (settled bool, err error) {
 	// With several servers, one that hangs delays the call no longer than one that is unreachable.
 	most := connectTime
 	if s.Only {
@@ -44,7 +46,8 @@ func (c *Client) callOverStream(ctx context.Context, s *Connection, do func(cont
 	switch {
 	case err == nil:
 		return true, nil
-	case refused && !retryable(err) && r.Code != codes.Unauthenticated: // the newest SVID may work where the token does not
+	case refused && !retryable(err) && r.Code != codes.Unauthenticated:
+		// the newest SVID may work where the token does not
 		c.servers.Note(s.To, avoids(err))
 		return true, err
 	case retryable(err):

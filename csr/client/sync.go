@@ -132,9 +132,11 @@ func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 		}
 		wait, say := p.after(err, time.Since(began))
 		if say != "" && warnings.Allow() {
-			c.config.Logger.Warn(say, "server", strings.Join(c.config.Servers, ","), "reason", err.Error(), "retry_in", wait.Round(time.Millisecond).String())
+			c.config.Logger.Warn(say, "server", strings.Join(c.config.Servers, ","), "reason", err.Error(), "retry_in",
+				wait.Round(time.Millisecond).String())
 		} else {
-			c.config.Logger.Debug("Sync stream closed; reconnecting", "reason", err.Error(), "retry_in", wait.Round(time.Millisecond).String())
+			c.config.Logger.Debug("Sync stream closed; reconnecting", "reason", err.Error(), "retry_in",
+				wait.Round(time.Millisecond).String())
 		}
 		select {
 		case <-ctx.Done():
@@ -319,7 +321,8 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	next.subscriptions, w.unwatch = subscribe(w.types, w.state)
 	if w.config.Names != nil {
 		unknown, former := w.config.Names()
-		w.state.UnknownAuthorities, w.state.FormerNames = unknown[:min(len(unknown), maxNames)], former[:min(len(former), maxNames)]
+		w.state.UnknownAuthorities, w.state.FormerNames = unknown[:min(len(unknown), maxNames)],
+			former[:min(len(former), maxNames)]
 	}
 	if w.sent != nil && proto.Equal(w.sent, w.state) {
 		return next, nil
@@ -342,7 +345,8 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 
 // reached returns the newest generation, if all consumers have it and the server does not know yet; else 0.
 func (w *syncStream) reached() uint64 {
-	if g := w.state.GetConsumers().GetGeneration(); w.newest > 0 && g >= w.newest && w.sent.GetConsumers().GetGeneration() < w.newest {
+	if g := w.state.GetConsumers().GetGeneration(); w.newest > 0 && g >= w.newest &&
+		w.sent.GetConsumers().GetGeneration() < w.newest {
 		return w.newest
 	}
 	return 0
@@ -380,7 +384,9 @@ func drain(updates <-chan *chanceryv1.SyncUpdate, ended <-chan error) error {
 }
 
 // receive reads a stream until it closes or ctx is canceled.
-func receive(ctx context.Context, stream grpc.BidiStreamingClient[chanceryv1.SyncRequest, chanceryv1.SyncUpdate]) (<-chan *chanceryv1.SyncUpdate, <-chan error) {
+func receive(
+	ctx context.Context, stream grpc.BidiStreamingClient[chanceryv1.SyncRequest, chanceryv1.SyncUpdate],
+) (<-chan *chanceryv1.SyncUpdate, <-chan error) {
 	updates, ended := make(chan *chanceryv1.SyncUpdate), make(chan error, 1)
 	go func() {
 		for {
@@ -470,7 +476,8 @@ func (w *syncStream) take(u *chanceryv1.SyncUpdate) {
 func (w *syncStream) reverifyServer() {
 	p, _ := peer.FromContext(w.stream.Context())
 	bundle, err := w.serverBundle()
-	if p == nil || err != nil || w.distrusted != nil || w.verified != nil && w.verified.SameRoots(bundle) && w.verified.CRLs().Equal(bundle.CRLs()) {
+	if p == nil || err != nil || w.distrusted != nil ||
+		w.verified != nil && w.verified.SameRoots(bundle) && w.verified.CRLs().Equal(bundle.CRLs()) {
 		return
 	}
 	w.verified = bundle
@@ -512,10 +519,13 @@ func servedOf(ids []*trust.Identity) []*chanceryv1.ServedSvid {
 	for _, id := range ids[:min(len(ids), maxServed)] {
 		hash := sha256.Sum256(id.Leaf().Raw)
 		out = append(out, &chanceryv1.ServedSvid{
-			SpiffeId: id.ID.String(), Serial: id.Leaf().SerialNumber.Bytes(), CertificateHash: hash[:], NotAfter: timestamppb.New(id.NotAfter()),
+			SpiffeId: id.ID.String(), Serial: id.Leaf().SerialNumber.Bytes(), CertificateHash: hash[:],
+			NotAfter: timestamppb.New(id.NotAfter()),
 		})
 	}
-	slices.SortStableFunc(out, func(a, b *chanceryv1.ServedSvid) int { return cmp.Compare(a.GetSpiffeId(), b.GetSpiffeId()) })
+	slices.SortStableFunc(out, func(a, b *chanceryv1.ServedSvid) int {
+		return cmp.Compare(a.GetSpiffeId(), b.GetSpiffeId())
+	})
 	return out
 }
 

@@ -200,7 +200,8 @@ func (l *Ledger) put(e *entry, x statement) error {
 			if o := &e.said[i]; o.stream != nil && o.stream != x.stream && o.began > x.began {
 				e.twice = true
 				l.config.Logger.Warn(
-					"two agents share one consumer table, as happens with a copied disk; each needs its own", "agent", e.name)
+					"two agents share one consumer table, as happens with a copied disk; each needs its own", "agent",
+					e.name)
 				break
 			}
 		}

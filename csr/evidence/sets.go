@@ -213,8 +213,9 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 				b.Here = false
 				out.Behind = append(out.Behind, b)
 				if len(sample) < 10*board.MaxSample {
-					sample = append(sample, board.Laggard{Consumer: b.Consumer, Name: "a consumer from before this server's last start",
-						Why: "has not reported to this server since"})
+					sample = append(sample,
+						board.Laggard{Consumer: b.Consumer, Name: "a consumer from before this server's last start",
+							Why: "has not reported to this server since"})
 				}
 			}
 		}
@@ -272,7 +273,8 @@ func (l *Ledger) others(out *sets, sample *[]board.Laggard, now time.Time) {
 	l.calls.Range(func(k, c any) bool {
 		if k := k.(by); c.(*Calls).n.Load() > 0 && (slices.Contains(l.goal.Leave, k.issuer) || k.generation < l.goal.Generation) {
 			add(what, fmt.Sprintf("%s %d", k.issuer, k.generation), fmt.Sprintf(
-				"by issuer %s, with bundle generation %d, a moment ago", k.issuer, k.generation), now.Add(l.config.MaxLife))
+				"by issuer %s, with bundle generation %d, a moment ago", k.issuer, k.generation),
+				now.Add(l.config.MaxLife))
 		}
 		return true
 	})

@@ -12,10 +12,12 @@ type metrics struct {
 func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
 		decided: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "chancery_kubernetes_requests_total", Help: "Decisions on Kubernetes certificate requests, by resource and outcome: ok, or the reason.",
+			Name: "chancery_kubernetes_requests_total",
+			Help: "Decisions on Kubernetes certificate requests, by resource and outcome: ok, or the reason.",
 		}, []string{"resource", "outcome"}),
 		failed: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "chancery_kubernetes_status_failures_total", Help: "Failed status updates of Kubernetes certificate requests; each is retried.",
+			Name: "chancery_kubernetes_status_failures_total",
+			Help: "Failed status updates of Kubernetes certificate requests; each is retried.",
 		}, []string{"resource"}),
 		reg: reg,
 	}

@@ -45,7 +45,7 @@ func TestIstioRefusals(t *testing.T) {
 		{"no credential", call{}, request(pem, 0), codes.Unauthenticated, csr.ReasonNoCredential, "request authenticate failure"},
 		{"no CSR", good, request("", 0), codes.InvalidArgument, csr.ReasonCSR, "CSR signing error (the CSR is not PEM"},
 		{"CSR without content", good, request("-----BEGIN CERTIFICATE REQUEST-----\n-----END CERTIFICATE REQUEST-----\n", 0), codes.InvalidArgument, csr.ReasonCSR, "CSR signing error (the CSR has 0 bytes"},
-		{"CSR of 1 MB", good, request(strings.Repeat("x", 1<<20), 0), codes.InvalidArgument, csr.ReasonCSR, "at most 32768 are read"},
+		{"CSR of 1 MB", good, request(strings.Repeat("x", 1<<20), 0), codes.InvalidArgument, csr.ReasonCSR, "the limit is 32768"},
 		{"names of somebody else", good, request(toPEM(newCSR(newKey(), dbURI)), 0), codes.PermissionDenied, csr.ReasonCSRNames, "the identity is " + webURI},
 		{"a key type that the profile has not", good, request(toPEM(newCSR(ed, "")), 0), codes.InvalidArgument, csr.ReasonCSR, "does not accept ed25519 keys"},
 		{"an identity that the profile has not", bearer(token(claims{namespace: "bar"})), request(pem, 0), codes.PermissionDenied, csr.ReasonIdentity, "/ns/bar/sa/web"},

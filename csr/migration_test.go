@@ -180,7 +180,7 @@ func TestD17MigrationIssuesByThePlanOrExactly(t *testing.T) {
 	// Everybody is to trust the new trust domain; nobody gets it.
 	m.istioHas(web, "", webURI)
 	old := m.has(web, webURI, askNative(newWeb))
-	m.refused(zt, newDB, csr.ReasonDomain, "ask for "+dbURI)
+	m.refused(zt, newDB, csr.ReasonDomain, "request "+dbURI)
 	m.istioHas(zt, dbURI, dbURI)
 	_, err := m.istio(web, ask(in(must(trust.ParseDomain("stranger.example")), webURI)))
 	wantStatus(t, err, codes.Unauthenticated, csr.ReasonIdentity, "impersonation")
@@ -203,8 +203,8 @@ func TestD17MigrationIssuesByThePlanOrExactly(t *testing.T) {
 	m.istioHas(web, "", newWeb)
 	m.has(shows(old), newWeb, askNative(""))
 	m.has(shows(next), newWeb, askNative(webURI))
-	m.refused(web, webURI, csr.ReasonDomain, "ask for "+newWeb)
-	m.refused(zt, dbURI, csr.ReasonDomain, "ask for "+newDB)
+	m.refused(web, webURI, csr.ReasonDomain, "request "+newWeb)
+	m.refused(zt, dbURI, csr.ReasonDomain, "request "+newDB)
 
 	m.change(func(_ *document.Document, s *document.DomainState) {
 		s.Become(td, newDomain)
@@ -213,7 +213,7 @@ func TestD17MigrationIssuesByThePlanOrExactly(t *testing.T) {
 	})
 	m.istioHas(web, "", newWeb)
 	m.has(shows(next), newWeb, askNative(webURI)) // an agent that does not know yet what it is now
-	m.refused(zt, dbURI, csr.ReasonDomain, "ask for "+newDB)
+	m.refused(zt, dbURI, csr.ReasonDomain, "request "+newDB)
 	if _, err := m.native(shows(old), askNative("")); err == nil {
 		t.Error("a certificate whose root is gone renews itself")
 	}

@@ -168,8 +168,8 @@ func csrCases(t testing.TB) []csrCase {
 	return []csrCase{
 		{"empty", nil, bad, ReasonCSR, "0 bytes"},
 		{"too large", make([]byte, maxCSR+1), bad, ReasonCSR, "16385 bytes"},
-		{"no ASN.1", []byte("hello"), bad, ReasonCSR, "does not parse"},
-		{"cut off", plain[:len(plain)-1], bad, ReasonCSR, "does not parse"},
+		{"no ASN.1", []byte("hello"), bad, ReasonCSR, "cannot parse"},
+		{"cut off", plain[:len(plain)-1], bad, ReasonCSR, "cannot parse"},
 		{"trailing data", append(bytes.Clone(plain), 0), bad, ReasonCSR, "trailing data"},
 		{"bad signature", badSignature, bad, ReasonCSR, "does not prove possession"},
 		{"another's key", withKey(t, plain, csrKeys()["p384"].Public()), bad, ReasonCSR, "does not prove possession"},
@@ -272,7 +272,7 @@ func TestRequestPEM(t *testing.T) {
 		{"a key behind", good + block("PRIVATE KEY"), "trailing data"},
 		{"text behind", good + "x", "trailing data"},
 		{"a long type", block(strings.Repeat("A", 5000)), "AAAA"},
-		{"too large", good + strings.Repeat("\n", 2*maxCSR), "at most 32768"},
+		{"too large", good + strings.Repeat("\n", 2*maxCSR), "the limit is 32768"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			got, d := decodePEM(tc.in)

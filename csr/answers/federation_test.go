@@ -77,7 +77,7 @@ func TestD6FederationIsSignedOnce(t *testing.T) {
 	for i := range MaxFederated + 1 {
 		many = append(many, must(trust.NewBundle(domain(fmt.Sprintf("td%d", i)), 1, nil)))
 	}
-	if _, err := f.Signed(td, 1, many, by); err == nil || !strings.Contains(err.Error(), "101 foreign trust domains") {
+	if _, err := f.Signed(td, 1, many, by); err == nil || !strings.Contains(err.Error(), "101 federated trust domains") {
 		t.Errorf("too many: %v", err)
 	}
 	large := must(trust.NewBundle(domain("large.test"), 1, []*x509.Certificate{root(600 << 10), root(500 << 10)}))

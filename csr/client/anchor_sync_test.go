@@ -230,7 +230,7 @@ func TestD6SyncGoesByThePinnedKey(t *testing.T) {
 	}{
 		{update(10, 3, nil, w.made.Root), "is not signed"},
 		{update(11, 3, bundleKey(), w.made.Root, other.Root), "the pinned key is"},
-		{update(12, 1, key, w.made.Root), "generation 2 was there before"},
+		{update(12, 1, key, w.made.Root), "generation 2 was already seen"},
 		{update(13, 2, key, w.made.Root, other.Root), "two bundles of generation 2"},
 	} {
 		if r := st.push(tc.u); !strings.Contains(r.GetRefused(), tc.want) || r.GetAcknowledged() != 1 {

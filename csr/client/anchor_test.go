@@ -92,11 +92,11 @@ func TestD6OncePinned(t *testing.T) {
 		}{
 			"unsigned":                {bundle(4, one), nil, "the bundle is not signed"},
 			"another key":             {bundle(4, two), sign(other, bundle(4, two)), "the pinned key is " + trust.KeyFingerprint(key.Public().(ed25519.PublicKey))},
-			"changed":                 {nil, forged, "does not verify"},
+			"changed":                 {nil, forged, "invalid signature"},
 			"two of one generation":   {nil, sign(key, bundle(3, two)), "two bundles of generation 3"},
 			"no roots":                {nil, sign(key, bundle(4)), "0 certificates"},
 			"another domain":          {nil, sign(key, &chanceryv1.Bundle{TrustDomain: "other", Generation: 4, Roots: [][]byte{two.Raw}}), `bundle of "other"`},
-			"something else, signed":  {nil, &chanceryv1.SignedBundle{Bundle: []byte("x"), Key: key.Public().(ed25519.PublicKey), Signature: ed25519.Sign(key, []byte("x"))}, "does not verify"},
+			"something else, signed":  {nil, &chanceryv1.SignedBundle{Bundle: []byte("x"), Key: key.Public().(ed25519.PublicKey), Signature: ed25519.Sign(key, []byte("x"))}, "invalid signature"},
 			"an empty signed message": {bundle(4, one), &chanceryv1.SignedBundle{}, "payload is empty"},
 		} {
 			if b, err := a.Take(tc.plain, tc.signed); err == nil || !strings.Contains(err.Error(), tc.want) || b != nil {

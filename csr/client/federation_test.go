@@ -118,7 +118,7 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 	if d.text() != "a.test/2/2" {
 		t.Errorf("after a restart known is %q", d.text())
 	}
-	refused(signFederation(key, "new.test", 5, foreignBundle("a.test", 1, a)), "version 6 was there before")
+	refused(signFederation(key, "new.test", 5, foreignBundle("a.test", 1, a)), "version 6 was already seen")
 	take(signFederation(key, "new.test", 7), "") // federation has ended
 	if d = OpenFederation(c); d.text() != "" {
 		t.Errorf("after a restart known is %q", d.text())
@@ -130,7 +130,7 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 		t.Errorf("what another key has signed counts; the log has %s", &log)
 	}
 	c.Anchor = must(OpenAnchor(AnchorConfig{Domain: must(trust.ParseDomain("old.test"))}))
-	if err := OpenFederation(FederationConfig{Anchor: c.Anchor}).Take(signFederation(key, "new.test", 8)); err == nil || !strings.Contains(err.Error(), "no bundle key is pinned") {
+	if err := OpenFederation(FederationConfig{Anchor: c.Anchor}).Take(signFederation(key, "new.test", 8)); err == nil || !strings.Contains(err.Error(), "no pinned bundle key") {
 		t.Errorf("without a pinned key: %v", err)
 	}
 }

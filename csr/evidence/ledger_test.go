@@ -317,7 +317,7 @@ func TestBoundsOfWhatAgentsSay(t *testing.T) {
 			m.Held = many(1)
 			m.Held[0].Until = timestamppb.New(now.AddDate(1, 0, 0))
 		}, "issuer 01"},
-		"many lag": {func(m *chanceryv1.ConsumersState) { m.Lagging = make([]*chanceryv1.LaggingConsumer, 6) }, "6 are named"},
+		"many lag": {func(m *chanceryv1.ConsumersState) { m.Lagging = make([]*chanceryv1.LaggingConsumer, 6) }, "6 lagging consumers"},
 		"long name": {func(m *chanceryv1.ConsumersState) {
 			m.Lagging = []*chanceryv1.LaggingConsumer{{Name: strings.Repeat("x", 201)}}
 		}, "201 and 0"},

@@ -91,7 +91,7 @@ func TestRevokedLeafIsRefused(t *testing.T) {
 		bundle *Bundle
 		want   string
 	}{
-		"revoked":                    {leaf, ca.issuer, b, "certificate of spiffe://td/ns/a/sa/b: certificate with serial 02 was revoked at 2026-11-30T09:00:00Z (keyCompromise), says CRL 5"},
+		"revoked":                    {leaf, ca.issuer, b, "certificate of spiffe://td/ns/a/sa/b: certificate with serial 02 was revoked at 2026-11-30T09:00:00Z (keyCompromise) by CRL 5"},
 		"revoked, no CRLs known":     {leaf, ca.issuer, plain, ""},
 		"not revoked":                {good, ca.issuer, b, ""},
 		"another issuer's":           {fromOther, other, b, ""},
@@ -121,7 +121,7 @@ func TestRevokedLeafIsRefused(t *testing.T) {
 		t.Errorf("WithBundle: %v, %v", next, err)
 	}
 	if _, err := own.WithBundle(newTestCA(t, "x").bundle(t, "td"), time.Now()); err == nil {
-		t.Error("invariant 7: a bundle that the SVID does not verify against was taken")
+		t.Error("a bundle that the SVID does not verify against was taken")
 	}
 	// What was never verified, as when a bundle had to be taken nevertheless, is not taken for granted the next time.
 	forced := *own
@@ -159,18 +159,18 @@ func TestD22NewCRLsRefuses(t *testing.T) {
 	}{
 		{"not a CRL", [][]byte{[]byte("x")}, "CRL 0: x509: "},
 		{"a certificate", [][]byte{ca.issuer.cert.Raw}, "CRL 0: x509: "},
-		{"rest behind it", [][]byte{append(bytes.Clone(good), 0)}, "1 bytes behind its end"},
+		{"rest behind it", [][]byte{append(bytes.Clone(good), 0)}, "1 bytes of trailing data"},
 		{"damaged", [][]byte{damaged}, "verification"},
 		{"another root's issuer", [][]byte{good, stranger.issuer.crl(t, nil)}, `CRL 1, of "CN=stranger": x509: certificate signed by unknown authority`},
-		{"unknown issuer", [][]byte{ca.root.issuer(t, "new", signsBoth).crl(t, nil)}, "is not among the certificates that came with it"},
+		{"unknown issuer", [][]byte{ca.root.issuer(t, "new", signsBoth).crl(t, nil)}, "is not among the accompanying certificates"},
 		{"signed by a namesake", [][]byte{(&testCA{newKey(t), ca.issuer.cert}).signed(t)}, "verification"},
-		{"two of one issuer", [][]byte{good, ca.issuer.crl(t, numbered(6))}, "two CRLs of the issuer"},
-		{"distribution point", [][]byte{extended(pkix.Extension{Id: oidIDP, Critical: true, Value: []byte{0x30, 0x0a, 0xa0, 0x08, 0xa0, 0x06, 0x86, 0x04, 'a', ':', '/', '/'}})}, "limits its scope"},
+		{"two of one issuer", [][]byte{good, ca.issuer.crl(t, numbered(6))}, "duplicate CRLs for the issuer"},
+		{"distribution point", [][]byte{extended(pkix.Extension{Id: oidIDP, Critical: true, Value: []byte{0x30, 0x0a, 0xa0, 0x08, 0xa0, 0x06, 0x86, 0x04, 'a', ':', '/', '/'}})}, "limits the scope"},
 		{"delta CRL", [][]byte{extended(pkix.Extension{Id: asn1.ObjectIdentifier{2, 5, 29, 27}, Critical: true, Value: []byte{2, 1, 1}})}, "critical extension 2.5.29.27"},
 		{"indirect entry", [][]byte{ca.issuer.crl(t, func(l *x509.RevocationList) {
 			l.RevokedCertificateEntries = []x509.RevocationListEntry{{SerialNumber: big.NewInt(255), RevocationTime: time.Now(),
 				ExtraExtensions: []pkix.Extension{{Id: asn1.ObjectIdentifier{2, 5, 29, 29}, Critical: true, Value: []byte{0x30, 0}}}}}
-		})}, "entry for serial ff has the critical extension 2.5.29.29"},
+		})}, "entry for serial ff has the unsupported critical extension 2.5.29.29"},
 		{"too many", make([][]byte, MaxCRLs+1), "at most 100"},
 		{"too large", [][]byte{make([]byte, MaxCRLBytes+1)}, "at most 4194304"},
 	} {
@@ -269,10 +269,10 @@ func TestD22Covers(t *testing.T) {
 		{"too near its end", both(own), 59*time.Minute + time.Second, "ends at"},
 		{"past its end", both(own), 2 * time.Hour, "ends at"},
 		{"another's has ended", both(own, old.crl(t, func(l *x509.RevocationList) { l.NextUpdate = time.Now().Add(time.Minute) })), 30 * time.Minute, ""},
-		{"another's is from the future", both(own, future), 0, "valid only from"},
+		{"another's is from the future", both(own, future), 0, "not valid before"},
 		{"its time has come", both(own, future), 11 * time.Minute, ""},
-		{"lacks its issuer", both(old.crl(t, nil)), 0, "no CRL of the issuer"},
-		{"none", nil, 0, "no CRL of the issuer"},
+		{"lacks its issuer", both(old.crl(t, nil)), 0, "no CRL for the SVID's issuer"},
+		{"none", nil, 0, "no CRL for the SVID's issuer"},
 	} {
 		err := tc.crls.Covers(leaf, time.Now().Add(tc.in))
 		if (tc.want == "") != (err == nil) || err != nil && !strings.Contains(err.Error(), tc.want) {
@@ -293,7 +293,7 @@ func TestCRLNumbersDoNotGoBack(t *testing.T) {
 			t.Errorf("got %v, want ok %v", err, tc.ok)
 		}
 	}
-	if older, is := errors.AsType[*Older](five.Follows(six)); !is || !strings.Contains(older.Error(), "has number 5; number 6 was there before") {
+	if older, is := errors.AsType[*Older](five.Follows(six)); !is || !strings.Contains(older.Error(), "has number 5, lower than the previous number 6") {
 		t.Error("older CRLs are not told apart")
 	}
 	if six.Says(five) || five.Says(nil) || (*CRLs)(nil).Says(five) || !(*CRLs)(nil).Says(nil) || !five.Says(five) {

@@ -191,14 +191,14 @@ func TestVerify(t *testing.T) {
 		"CA certificate":      {"spiffe://td/a", c, func(x *x509.Certificate) { x.IsCA = true }, "CA certificate"},
 		"keyCertSign":         {"spiffe://td/a", c, func(x *x509.Certificate) { x.KeyUsage |= x509.KeyUsageCertSign; x.IsCA = false }, "sign certificates"},
 		"cRLSign":             {"spiffe://td/a", c, func(x *x509.Certificate) { x.KeyUsage |= x509.KeyUsageCRLSign }, "sign certificates"},
-		"no digitalSignature": {"spiffe://td/a", c, func(x *x509.Certificate) { x.KeyUsage = x509.KeyUsageKeyAgreement }, "no digitalSignature"},
+		"no digitalSignature": {"spiffe://td/a", c, func(x *x509.Certificate) { x.KeyUsage = x509.KeyUsageKeyAgreement }, "lacks the digitalSignature"},
 		"no key usage":        {"spiffe://td/a", c, func(x *x509.Certificate) { x.KeyUsage = 0 }, ""},
 		"for code only": {"spiffe://td/a", c, func(x *x509.Certificate) {
 			x.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning}
-		}, "other purposes than TLS"},
+		}, "invalid for TLS"},
 		"for an unknown purpose": {"spiffe://td/a", c, func(x *x509.Certificate) {
 			x.ExtKeyUsage, x.UnknownExtKeyUsage = nil, []asn1.ObjectIdentifier{{1, 2, 3}}
-		}, "other purposes than TLS"},
+		}, "invalid for TLS"},
 		"for all purposes":     {"spiffe://td/a", c, func(x *x509.Certificate) { x.ExtKeyUsage = nil }, ""},
 		"for clients":          {"spiffe://td/a", c, func(x *x509.Certificate) { x.ExtKeyUsage = x.ExtKeyUsage[:1] }, ""},
 		"no basic constraints": {"spiffe://td/a", c, func(x *x509.Certificate) { x.BasicConstraintsValid = false }, ""},
@@ -215,7 +215,7 @@ func TestVerify(t *testing.T) {
 		"expired":                 {"spiffe://td/a", c, func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Second) }, "expired"},
 		"not yet valid":           {"spiffe://td/a", c, func(x *x509.Certificate) { x.NotBefore = time.Now().Add(time.Minute) }, "not yet valid"},
 		"unknown root":            {"spiffe://td/a", foreign, nil, "unknown authority"},
-		"unknown trust domain":    {"spiffe://other/a", c, nil, "not trusted here"},
+		"unknown trust domain":    {"spiffe://other/a", c, nil, "is not trusted"},
 		"foreign root, own ID":    {"spiffe://td/a", foreign, nil, "unknown authority"},
 		"own root, foreign ID":    {"spiffe://foreign/a", c, nil, "unknown authority"},
 		"foreign root and its ID": {"spiffe://foreign/a", foreign, nil, ""},
@@ -296,7 +296,7 @@ func TestVerifyPaths(t *testing.T) {
 		"an issuer with what is critical":    {[]*x509.Certificate{leaf(critical, "spiffe://td/a"), critical.cert}, "unhandled critical extension"},
 		"an issuer for this domain":          {[]*x509.Certificate{leaf(own, "spiffe://td.example/a"), own.cert}, ""},
 		"an issuer for another domain":       {[]*x509.Certificate{leaf(foreign, "spiffe://td.example/a"), foreign.cert}, "not permitted"},
-		"too many certificates":              {slices.Repeat([]*x509.Certificate{leaf(good, "spiffe://td/a")}, MaxCertificates+1), "at most 100"},
+		"too many certificates":              {slices.Repeat([]*x509.Certificate{leaf(good, "spiffe://td/a")}, MaxCertificates+1), "(limit 100)"},
 	} {
 		bundleOf := func(d Domain) *Bundle { return root.bundle(t, d.String()) }
 		id, _, err := Verify(tc.chain, bundleOf, time.Now())

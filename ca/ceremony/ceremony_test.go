@@ -264,41 +264,41 @@ func TestRefused(t *testing.T) {
 }
 
 var refusals = []struct{ old, new, want string }{
-	{"trustDomain: example.org", "trustDomain: other.org", "all of a ceremony is for one trust domain, here other.org (D10)"},
-	{"trustDomain: example.org", "trustDomain: \"example.org,other.org\"", "exactly one (D10)"},
-	{"old/old-root.pem, key: old/old-root-key.pem", "foreign/old-root.pem", "is of spiffe://other.org"},
-	{"old/old-root.pem, key: old/old-root-key.pem", "old/old-root.pem", `"old-root" cannot sign; give its key`},
+	{"trustDomain: example.org", "trustDomain: other.org", "a ceremony covers only one trust domain, here other.org"},
+	{"trustDomain: example.org", "trustDomain: \"example.org,other.org\"", "exactly one trust domain"},
+	{"old/old-root.pem, key: old/old-root-key.pem", "foreign/old-root.pem", "belongs to spiffe://other.org"},
+	{"old/old-root.pem, key: old/old-root-key.pem", "old/old-root.pem", `"old-root" cannot sign; set its key`},
 	{"old/old-root-key.pem", "foreign/old-root-key.pem", "does not belong to the issuing certificate"},
-	{"output: made", "output: old", "nothing is ever overwritten"},
-	{"output: made", "output: none/made", "none is no folder, so made cannot be made in it"},
+	{"output: made", "output: old", "never overwrites files"},
+	{"output: made", "output: none/made", "none is not a directory, so made cannot be created in it"},
 	{"output: made", "output: open-key.pem/made", "output: "},
 	{"auditLog: audit.jsonl\n", "", "auditLog is missing"},
-	{"notAfter: 2020-01-01", "notAfter: 2040-01-01", "lint validity (invariant 3)"},
-	{"notAfter: 2001-01-01", "notAfter: 2020-01-02", "after its issuer's chain at 2020-01-01"},
-	{"notBefore: 1999-12-31T23:00:00Z", "notBefore: 2000-01-01T01:00:00Z", "lint validity (invariant 3): begins at"},
+	{"notAfter: 2020-01-01", "notAfter: 2040-01-01", "lint validity (within the profile's and the issuer's validity)"},
+	{"notAfter: 2001-01-01", "notAfter: 2020-01-02", "after its chain expires at 2020-01-01"},
+	{"notBefore: 1999-12-31T23:00:00Z", "notBefore: 2000-01-01T01:00:00Z", "lint validity (within the profile's and the issuer's validity): starts at"},
 	{"notAfter: 2001-01-01T00:00:00Z", "notAfter: 2001-01-01T00:00:00+01:00", "a date or a UTC time"},
 	{"kind: root\n", "kind: root\n  pathLen: 0\n", "lint path_length (RFC 5280 4.2.1.9): the issuer's path length is 0"},
-	{"key: {generate: mldsa65}", "key: {generate: dsa}", `key type "dsa" is not known`},
+	{"key: {generate: mldsa65}", "key: {generate: dsa}", `unknown key type "dsa"`},
 	{"key: {generate: mldsa65}", "key: {file: old/old-root-key.pem}", "has the same"},
-	{"key: {generate: mldsa65}", "key: {file: open-key.pem}", "has mode 0644; a private key should have 0600"},
-	{"key: {generate: mldsa65}", "key: {}", "set one of generate and file"},
-	{"kind: root\n", "kind: roots\n", `"roots" is not known; use root, issuer, cross or crl`},
-	{"kind: root\n", "kind: root\n  by: old-root\n", "by is not for a root"},
-	{"of: issuer\n", "of: nobody\n", `there is no authority "nobody"`},
+	{"key: {generate: mldsa65}", "key: {file: open-key.pem}", "has mode 0644; a private key must have mode 0600"},
+	{"key: {generate: mldsa65}", "key: {}", "set exactly one of generate and file"},
+	{"kind: root\n", "kind: roots\n", `unknown kind "roots"; use root, issuer, cross or crl`},
+	{"kind: root\n", "kind: root\n  by: old-root\n", "by is not allowed for kind root"},
+	{"of: issuer\n", "of: nobody\n", `authority "nobody" not found`},
 	{"of: issuer\n", "of: old-root\n", "lint cross_certificate"},
-	{"of: issuer\n", "of: issuer\n  pathLen: 1\n", "should not widen"},
-	{"name: issuer\n", "name: root\n", "is taken already"},
+	{"of: issuer\n", "of: issuer\n  pathLen: 1\n", "must not increase"},
+	{"name: issuer\n", "name: root\n", "is already in use"},
 	{"name: issuer\n", "name: Issuer\n", "lower-case letters"},
-	{"name: issuer-under-old\n", "name: issuer-key\n", "is taken already"},
-	{"  number: 4\n", "", "number is missing; a crl needs by, number, nextUpdate"},
-	{"nextUpdate: 2000-03-01", "nextUpdate: 2011-03-01", "lint crl_validity (invariant 3)"},
+	{"name: issuer-under-old\n", "name: issuer-key\n", "is already in use"},
+	{"  number: 4\n", "", "number is missing; kind crl requires by, number, nextUpdate"},
+	{"nextUpdate: 2000-03-01", "nextUpdate: 2011-03-01", "lint crl_validity (within the issuer's validity)"},
 	{"thisUpdate: 1999-12-31T23:59:00Z", "thisUpdate: 2000-01-02T00:00:00Z", "lint crl_validity"},
 	{"serial: 0a0b", "serial: xyz", "revoked[0].serial"},
 	{"serial: 0a0b", "serial: 7f00000000000000000000000000000000000001", "listed twice"},
 	{"reason: superseded", "reason: certificateHold", "revoked[0].reason"},
 }
 
-// A ceremony whose log cannot be written signs nothing and leaves nothing (invariant 10).
+// A ceremony whose log cannot be written signs nothing and leaves nothing.
 func TestInvariant10NoLogNoSignature(t *testing.T) {
 	dir := t.TempDir()
 	text := soon(`trustDomain: example.org
@@ -344,7 +344,7 @@ func TestFailureLeavesNothing(t *testing.T) {
 	if _, err := p.steps[1].made.draft.Prepare(); err != nil { // as if somebody had used it already
 		t.Fatal(err)
 	}
-	if err := p.Sign(t.Context()); err == nil || !strings.Contains(err.Error(), "the draft was used before") {
+	if err := p.Sign(t.Context()); err == nil || !strings.Contains(err.Error(), "the draft was already used") {
 		t.Errorf("got %v", err)
 	}
 	names, err := filepath.Glob(filepath.Join(dir, "*"))
@@ -379,7 +379,7 @@ func TestNothingIsOverwritten(t *testing.T) {
 	if err := os.Mkdir(left, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := plan().Sign(t.Context()); err == nil || !strings.Contains(err.Error(), "nothing in it counts: remove it first") {
+	if err := plan().Sign(t.Context()); err == nil || !strings.Contains(err.Error(), "its contents are incomplete, so remove it first") {
 		t.Errorf("got %v", err)
 	}
 	if err := os.Remove(left); err != nil {
@@ -390,7 +390,7 @@ func TestNothingIsOverwritten(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(dir, "made"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.Sign(t.Context()); err == nil || !strings.Contains(err.Error(), "naming output folder") {
+	if err := p.Sign(t.Context()); err == nil || !strings.Contains(err.Error(), "renaming output directory") {
 		t.Errorf("got %v", err)
 	}
 	if entries, err := os.ReadDir(filepath.Join(dir, "made")); err != nil || len(entries) > 0 {

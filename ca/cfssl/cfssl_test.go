@@ -22,8 +22,8 @@ func TestImport(t *testing.T) {
 	}
 	want := []Profile{
 		{"mesh", ca.ProfileConfig{DefaultTTL: "24h0m0s", MaxTTL: "24h0m0s", Backdate: "1m0s", KeyEncipherment: true}, []string{
-			"CSRWhitelist is left out: nothing but the public key is ever taken from a CSR",
-			"auth_key is left out: who asks proves itself with a token or a certificate",
+			"CSRWhitelist is ignored: only the public key is taken from a CSR",
+			"auth_key is ignored: callers authenticate with a token or a certificate",
 		}},
 		{"short", ca.ProfileConfig{DefaultTTL: "15m0s", MaxTTL: "15m0s"}, nil},
 	}
@@ -33,10 +33,10 @@ func TestImport(t *testing.T) {
 	if one, err := Import(data, "short"); err != nil || !reflect.DeepEqual(one, want[1:]) {
 		t.Errorf("one by name: %+v, %v", one, err)
 	}
-	if _, err := Import(data, "shrt"); err == nil || !strings.Contains(err.Error(), `no profile "shrt"; there are mesh, short`) {
+	if _, err := Import(data, "shrt"); err == nil || !strings.Contains(err.Error(), `profile "shrt" not found; available profiles: mesh, short`) {
 		t.Errorf("an unknown name: %v", err)
 	}
-	if _, err := Import(data, "default"); err == nil || !strings.Contains(err.Error(), "profile default: usages: it is missing") {
+	if _, err := Import(data, "default"); err == nil || !strings.Contains(err.Error(), "profile default: usages: required field is missing") {
 		t.Errorf("signing.default: %v", err)
 	}
 }
@@ -47,13 +47,13 @@ const usual = `"usages": ["signing", "server auth", "client auth"], "expiry": "1
 func TestUnsafeFieldsAreRefusedByName(t *testing.T) {
 	tried := map[string]bool{"usages": true, "expiry": true}
 	for _, tc := range []struct{ field, value, want string }{
-		{"ca_constraint", `{"is_ca": true}`, "ca_constraint.is_ca: it makes CAs"},
+		{"ca_constraint", `{"is_ca": true}`, "ca_constraint.is_ca: CA profiles are not supported"},
 		{"ca_constraint", `{"max_path_len_zero": true}`, "ca_constraint"},
-		{"ca_constraint", `{"isca": true}`, "there is no field /isca"},
-		{"copy_extensions", `true`, "it takes extensions over from the CSR"},
-		{"allowed_extensions", `["1.2.3"]`, "takes extensions over"},
-		{"not_before", `"2026-01-01T00:00:00Z"`, "fixed date"},
-		{"not_after", `"2027-01-01T00:00:00Z"`, "fixed date"},
+		{"ca_constraint", `{"isca": true}`, "unknown field /isca"},
+		{"copy_extensions", `true`, "copying extensions from the CSR"},
+		{"allowed_extensions", `["1.2.3"]`, "copying extensions from requests"},
+		{"not_before", `"2026-01-01T00:00:00Z"`, "fixed start date"},
+		{"not_after", `"2027-01-01T00:00:00Z"`, "fixed expiry date"},
 		{"name_whitelist", `"example"`, "idPaths"},
 		{"remote", `"r"`, "remote signer"},
 		{"auth_remote", `{"remote": "r", "auth_key": "k"}`, "remote signer"},
@@ -63,19 +63,19 @@ func TestUnsafeFieldsAreRefusedByName(t *testing.T) {
 		{"crl_url", `"http://a"`, "CRL"},
 		{"ct_log_servers", `["http://a"]`, "Transparency"},
 		{"cert_store", `"db"`, "database"},
-		{"ignored_lints", `["a"]`, "no lint can be switched off"},
-		{"ignored_lint_sources", `["a"]`, "no lint can be switched off"},
+		{"ignored_lints", `["a"]`, "lints cannot be disabled"},
+		{"ignored_lint_sources", `["a"]`, "lints cannot be disabled"},
 		{"ClientProvidesSerialNumbers", `true`, "serial numbers"},
 		{"Policies", `[{"ID": "1.2.3"}]`, "policies"},
 		{"policies", `[{"ID": "1.2.3"}]`, "policies"},
 		{"backdate", `"2h"`, "backdate 2h0m0s is not between"},
 		{"backdate", `"-1m"`, "not a duration"},
-		{"CSRWhitelist", `{"URIs": true}`, "CSR's public key"},
+		{"CSRWhitelist", `{"URIs": true}`, "must allow PublicKey"},
 		{"auth_key", `7`, "JSON type"},
 		{"prev_auth_key", `7`, "JSON type"},
 		{"lint_error_level", `3`, ""}, // only noted
-		{"expiries", `"1h"`, "misspelt"},
-		{"Expiry", `"1h"`, "misspelt"},
+		{"expiries", `"1h"`, "check the spelling"},
+		{"Expiry", `"1h"`, "check the spelling"},
 	} {
 		tried[tc.field] = true
 		_, err := Import(fmt.Appendf(nil, `{"signing": {"profiles": {"p": {%s, %q: %s}}}}`, usual, tc.field, tc.value), "")
@@ -100,13 +100,13 @@ func TestUsagesAndExpiry(t *testing.T) {
 	for _, tc := range []struct{ usages, expiry, want string }{
 		{`["signing", "server auth"]`, `"1h"`, `always have "client auth"`},
 		{`["server auth", "client auth"]`, `"1h"`, `always have "digital signature"`},
-		{`["signing", "server auth", "client auth", "cert sign"]`, `"1h"`, `"cert sign" makes a CA`},
-		{`["signing", "server auth", "client auth", "any"]`, `"1h"`, `"any" allows every use`},
-		{`["signing", "server auth", "client auth", "code signing"]`, `"1h"`, `"code signing" is not issued here`},
-		{`["singing", "server auth", "client auth"]`, `"1h"`, `"singing" is not issued here`},
+		{`["signing", "server auth", "client auth", "cert sign"]`, `"1h"`, `"cert sign" is a CA usage`},
+		{`["signing", "server auth", "client auth", "any"]`, `"1h"`, `"any" allows every usage`},
+		{`["signing", "server auth", "client auth", "code signing"]`, `"1h"`, `unsupported usage "code signing"`},
+		{`["singing", "server auth", "client auth"]`, `"1h"`, `unknown usage "singing"`},
 		{`"signing"`, `"1h"`, "JSON type"},
 		{`["signing", "server auth", "client auth"]`, `"8760h"`, "expiry: 8760h0m0s is above the limit of 2160h0m0s"},
-		{`["signing", "server auth", "client auth"]`, `"1s"`, "below 5s"},
+		{`["signing", "server auth", "client auth"]`, `"1s"`, "below the minimum of 5s"},
 		{`["signing", "server auth", "client auth"]`, `"1 hour"`, "not a duration"},
 		{`["signing", "server auth", "client auth"]`, `3600`, "JSON type"},
 	} {

@@ -120,12 +120,12 @@ func TestHealthOfAFailingKey(t *testing.T) {
 		}
 		healthy(t, reg, map[string]float64{"issuer a": 0})
 		time.Sleep(time.Minute) // the same again is no news
-		if n := strings.Count(log.String(), "key does not sign"); n != 1 {
+		if n := strings.Count(log.String(), "key health check failed"); n != 1 {
 			t.Errorf("logged %d times: %s", n, log)
 		}
 		key.err.Store(nil)
 		time.Sleep(6 * time.Second) // a failing key is tried more often
-		if err := h.Err("issuer a"); err != nil || !strings.Contains(log.String(), "key signs again") {
+		if err := h.Err("issuer a"); err != nil || !strings.Contains(log.String(), "key health check recovered") {
 			t.Errorf("after it came back: %v, %s", err, log)
 		}
 	})
@@ -157,7 +157,7 @@ func TestHealthOfSlowAndHangingKeys(t *testing.T) {
 		if err := errors.Join(h.Err("slow"), h.Err("quick")); err != nil {
 			t.Error(err)
 		}
-		if err := h.Err("hanging"); err == nil || !strings.Contains(err.Error(), "no signature within 30s") {
+		if err := h.Err("hanging"); err == nil || !strings.Contains(err.Error(), "signing timed out after 30s") {
 			t.Errorf("the key that hangs: %v", err)
 		}
 		if n := hanging.count.Load(); n != 1 {

@@ -104,11 +104,11 @@ func TestFilesThatDoNotOpen(t *testing.T) {
 		pass string
 		want string
 	}{
-		"a wrong passphrase":       {good, "another passphrase altogether", "does not open with the passphrase"},
-		"a changed byte":           {flipped, passphrase, "changed or cut off"},
+		"a wrong passphrase":       {good, "another passphrase altogether", "with the passphrase in"},
+		"a changed byte":           {flipped, passphrase, "corrupt or truncated"},
 		"cut off":                  {good[:len(good)-20], passphrase, path},
 		"empty":                    {nil, passphrase, path},
-		"another key's file":       {swapped, passphrase, "holds another key"},
+		"another key's file":       {swapped, passphrase, "contains a different key"},
 		"a costly scrypt":          {heavy, passphrase, path},
 		"a passphrase that is bad": {good, "short", "at least 16"},
 	} {
@@ -135,7 +135,7 @@ func TestPassphraseFile(t *testing.T) {
 		mode os.FileMode
 		want string
 	}{
-		"readable by others": {passphrase, 0o640, "should be 0600"},
+		"readable by others": {passphrase, 0o640, "expected 0600"},
 		"empty":              {"\n", 0o600, "should be one line"},
 		"two lines":          {passphrase + passphrase, 0o600, "should be one line"},
 		"huge":               {strings.Repeat("a", 70000), 0o600, "70000 bytes"},

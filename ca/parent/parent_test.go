@@ -211,10 +211,10 @@ func TestCheckRefuses(t *testing.T) {
 		want  string
 	}{
 		"nothing":         {issuer.key.Public(), nil, bundle(t, root.cert), "no issuing certificate"},
-		"another key":     {newKey(t).Public(), []*x509.Certificate{issuer.cert}, bundle(t, root.cert), "for another key"},
+		"another key":     {newKey(t).Public(), []*x509.Certificate{issuer.cert}, bundle(t, root.cert), "does not match the requested key"},
 		"another root":    {issuer.key.Public(), []*x509.Certificate{issuer.cert, root.cert}, bundle(t, other.cert), "does not lead to a root"},
 		"no root at all":  {issuer.key.Public(), []*x509.Certificate{issuer.cert, root.cert}, bundle(t), "does not lead to a root"},
-		"the wrong first": {issuer.key.Public(), []*x509.Certificate{root.cert, issuer.cert}, bundle(t, root.cert), "the first certificate should be"},
+		"the wrong first": {issuer.key.Public(), []*x509.Certificate{root.cert, issuer.cert}, bundle(t, root.cert), "the first certificate must be"},
 	} {
 		if _, err := Check(domain(t), tc.key, tc.chain, tc.roots, time.Now()); err == nil || !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s: %v", name, err)

@@ -180,7 +180,7 @@ func TestDocumentThatIsTooLarge(t *testing.T) {
 			t.Fatal(err)
 		}
 		data, _, err := s.Load(t.Context())
-		if tc.ok && (err != nil || len(data) != tc.size) || !tc.ok && (err == nil || !strings.Contains(err.Error(), "at most 16777216 are read")) {
+		if tc.ok && (err != nil || len(data) != tc.size) || !tc.ok && (err == nil || !strings.Contains(err.Error(), "(limit 16777216)")) {
 			t.Errorf("%d bytes: %d were loaded, %v", tc.size, len(data), err)
 		}
 	}

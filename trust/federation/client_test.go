@@ -24,17 +24,17 @@ func TestRelationshipIsWhole(t *testing.T) {
 		{Relationship{foreignDomain, "https://b.example:8443/bundle?x=y", Web, trust.ID{}}, ""},
 		{Relationship{foreignDomain, "https://[::1]/", SPIFFE, id}, ""},
 		{Relationship{trust.Domain{}, "https://b.example", Web, trust.ID{}}, "trustDomain is missing"},
-		{Relationship{foreignDomain, "", Web, trust.ID{}}, "url: it is missing"},
-		{Relationship{foreignDomain, "http://b.example", Web, trust.ID{}}, "url: \"http://b.example\" should begin with https://"},
-		{Relationship{foreignDomain, "b.example", Web, trust.ID{}}, "url: \"b.example\" should begin with https://"},
-		{Relationship{foreignDomain, "https://eve:secret@b.example", Web, trust.ID{}}, "url: it has user information"},
-		{Relationship{foreignDomain, "https:///bundle", Web, trust.ID{}}, "url: \"https:///bundle\" names no host"},
-		{Relationship{foreignDomain, "https://:443/", Web, trust.ID{}}, "names no host"},
+		{Relationship{foreignDomain, "", Web, trust.ID{}}, "url: missing"},
+		{Relationship{foreignDomain, "http://b.example", Web, trust.ID{}}, "url: \"http://b.example\" must start with https://"},
+		{Relationship{foreignDomain, "b.example", Web, trust.ID{}}, "url: \"b.example\" must start with https://"},
+		{Relationship{foreignDomain, "https://eve:secret@b.example", Web, trust.ID{}}, "url: an endpoint URL must not contain user information"},
+		{Relationship{foreignDomain, "https:///bundle", Web, trust.ID{}}, "url: \"https:///bundle\" has no host"},
+		{Relationship{foreignDomain, "https://:443/", Web, trust.ID{}}, "has no host"},
 		{Relationship{foreignDomain, "https://b.example/#a", Web, trust.ID{}}, "has a fragment"},
-		{Relationship{foreignDomain, "https://b.example/" + strings.Repeat("a", maxURL), Web, trust.ID{}}, "at most 2048 are allowed"},
-		{Relationship{foreignDomain, "https://b.example/%zz", Web, trust.ID{}}, "is no URL"},
+		{Relationship{foreignDomain, "https://b.example/" + strings.Repeat("a", maxURL), Web, trust.ID{}}, "(limit 2048)"},
+		{Relationship{foreignDomain, "https://b.example/%zz", Web, trust.ID{}}, "is invalid; expected a URL"},
 		{Relationship{foreignDomain, "https://b.example", "", trust.ID{}}, "profile is missing"},
-		{Relationship{foreignDomain, "https://b.example", "https", trust.ID{}}, "profile: \"https\" is not known"},
+		{Relationship{foreignDomain, "https://b.example", "https", trust.ID{}}, "profile: unknown profile \"https\""},
 		{Relationship{foreignDomain, "https://b.example", SPIFFE, trust.ID{}}, "endpointID is missing"},
 		{Relationship{foreignDomain, "https://b.example", Web, id}, "endpointID: with https_web"},
 	} {
@@ -86,10 +86,10 @@ func TestSPIFFE(t *testing.T) {
 		{"served by another domain", svid(t, serve(t, c.leaf("spiffe://c.example/gate"), write(data)), "spiffe://c.example/gate", of), ""},
 		{"another ID of the domain", svid(t, serve(t, b.leaf("spiffe://b.example/ns/x/sa/y"), write(data)), id, of), "expected spiffe://b.example/server"},
 		{"an ID of a domain whose root did not sign it", svid(t, serve(t, c.leaf(id), write(data)), id, of), "chancery trust import"},
-		{"an ID of another domain", svid(t, serve(t, c.leaf("spiffe://c.example/gate"), write(data)), id, of), "trust domain c.example is not trusted here"},
+		{"an ID of another domain", svid(t, serve(t, c.leaf("spiffe://c.example/gate"), write(data)), id, of), "trust domain c.example is not trusted"},
 		{"a host name", svid(t, serve(t, b.leaf("127.0.0.1"), write(data)), id, of), "URI"},
 		{"nothing to begin with", svid(t, serve(t, b.leaf(id), write(data)), id, none), "set bootstrap"},
-		{"nothing of the other domain", svid(t, serve(t, c.leaf("spiffe://c.example/gate"), write(data)), "spiffe://c.example/gate", none), "federate with that trust domain, too"},
+		{"nothing of the other domain", svid(t, serve(t, c.leaf("spiffe://c.example/gate"), write(data)), "spiffe://c.example/gate", none), "federate with that trust domain too"},
 	} {
 		_, err := x.client.Fetch(t.Context())
 		if (err == nil) != (x.want == "") || err != nil && !strings.Contains(err.Error(), x.want) {
@@ -112,11 +112,11 @@ func TestRedirects(t *testing.T) {
 		want string
 	}{
 		{"to another host", target + "/x", ""},
-		{"to plain HTTP", "http://" + strings.TrimPrefix(target, "https://"), "it redirects to a URL that is none of an endpoint: \"http://"},
-		{"with user information", strings.Replace(target, "https://", "https://eve:secret@", 1), "it has user information"},
-		{"to a file", "file:///etc/passwd", "none of an endpoint"},
+		{"to plain HTTP", "http://" + strings.TrimPrefix(target, "https://"), "redirect to an invalid endpoint URL: \"http://"},
+		{"with user information", strings.Replace(target, "https://", "https://eve:secret@", 1), "must not contain user information"},
+		{"to a file", "file:///etc/passwd", "invalid endpoint URL"},
 		{"to a host of another CA", serve(t, other.leaf("127.0.0.1"), write(data)), "unknown authority"},
-		{"to itself", "", "redirects more than 5 times"},
+		{"to itself", "", "more than 5 redirects"},
 	} {
 		for _, code := range []int{301, 302, 307, 308} {
 			first := atomic.Int32{}
@@ -174,16 +174,16 @@ func TestAnswers(t *testing.T) {
 			w.Write([]byte("<html>log in</html>"))
 		}, `Content-Type is "text/html"`},
 		{"half a bundle", write([]byte(`{"keys":[`)), "SPIFFE bundle of b.example"},
-		{"too much", write(append(bundle(7), bytes.Repeat([]byte(" "), MaxBody)...)), "more than 1048576 bytes"},
+		{"too much", write(append(bundle(7), bytes.Repeat([]byte(" "), MaxBody)...)), "limit of 1048576 bytes"},
 		{"less than it says", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Length", "10000")
 			w.Write(bundle(7))
-		}, "reading it"},
+		}, "reading the body"},
 		{"endless headers", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("X-Much", strings.Repeat("x", 2*maxHeader))
 			w.Write(bundle(7))
 		}, "header"},
-		{"no keys at all", write([]byte(`{}`)), "no array of keys"},
+		{"no keys at all", write([]byte(`{}`)), "missing keys array"},
 	} {
 		if _, err := web(t, serve(t, good.leaf("127.0.0.1"), x.h), good.pool).Fetch(t.Context()); err == nil || !strings.Contains(err.Error(), x.want) {
 			t.Errorf("%s: %v, want %q", x.name, err, x.want)
@@ -274,7 +274,7 @@ func TestSlow(t *testing.T) {
 			c.dial = n.dial
 			begun := time.Now()
 			_, err := c.Fetch(t.Context())
-			if took := time.Since(begun); err == nil || !strings.Contains(err.Error(), "did not answer within 10s") || took != Timeout {
+			if took := time.Since(begun); err == nil || !strings.Contains(err.Error(), "timed out after 10s") || took != Timeout {
 				t.Errorf("%s: after %s: %v", name, took, err)
 			}
 		})

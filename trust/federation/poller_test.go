@@ -197,7 +197,7 @@ func TestFailureOfOne(t *testing.T) {
 			if !strings.Contains(s.Error, "HTTP status 404") || s.Failures < 10 || s.LastSuccess.Sub(w.begun) > time.Second || time.Since(s.LastTry) > 2*time.Minute || !s.Next.After(s.LastTry) {
 				t.Errorf("%+v", s)
 			}
-			if s := w.status(c); !strings.Contains(s.Error, "did not answer within 10s") || s.Failures < 10 {
+			if s := w.status(c); !strings.Contains(s.Error, "timed out after 10s") || s.Failures < 10 {
 				t.Errorf("%+v", s)
 			}
 			if s := w.status(d); s.Error != "" || s.Failures != 0 || time.Since(s.LastSuccess) > 2*time.Minute {
@@ -352,7 +352,7 @@ func TestRefresh(t *testing.T) {
 			if err := w.poller.Refresh(t.Context(), w.domains[3]); err != nil || w.sequence(w.domains[3]) == 0 || w.count() != 1 {
 				t.Errorf("%d, %v", w.count(), err)
 			}
-			if err := w.poller.Refresh(t.Context(), must(trust.ParseDomain("x.example"))); err == nil || !strings.Contains(err.Error(), "no relationship with trust domain x.example") {
+			if err := w.poller.Refresh(t.Context(), must(trust.ParseDomain("x.example"))); err == nil || !strings.Contains(err.Error(), "trust domain x.example: it is not listed") {
 				t.Errorf("%v", err)
 			}
 			w.set(w.domains[5], http.NotFound)

@@ -254,16 +254,16 @@ func TestHandshakes(t *testing.T) {
 		"both welcome":                {web, db, own, IDs(db.ID), IDs(web.ID), ""},
 		"of a federated domain":       {far, db, both, Anyone(), Members(other.domain), ""},
 		"of a domain not trusted":     {far, db, own, Anyone(), Anyone(), "bad certificate"},
-		"another server":              {web, db, own, IDs(web.ID), Anyone(), "none of those"},
+		"another server":              {web, db, own, IDs(web.ID), Anyone(), "is not authorized"},
 		"another client":              {web, db, own, Anyone(), IDs(db.ID), "bad certificate"},
-		"nobody is named":             {web, db, own, IDs(), Anyone(), "none of those"},
-		"another trust domain":        {web, db, own, Members(other.domain), Anyone(), "none of the trust domains"},
+		"nobody is named":             {web, db, own, IDs(), Anyone(), "is not authorized"},
+		"another trust domain":        {web, db, own, Members(other.domain), Anyone(), "not in an authorized trust domain"},
 		"another root's word for td":  {web, forged, own, Anyone(), Anyone(), "unknown authority"},
-		"a server for clients alone":  {web, clients, own, Anyone(), Anyone(), "not for this role"},
+		"a server for clients alone":  {web, clients, own, Anyone(), Anyone(), "invalid for this role"},
 		"a client for clients alone":  {clients, db, own, Anyone(), Anyone(), ""},
-		"a client without an SVID":    {nil, db, own, Anyone(), Anyone(), "there is no SVID yet"},
+		"a client without an SVID":    {nil, db, own, Anyone(), Anyone(), "no SVID available yet"},
 		"a server without an SVID":    {web, nil, own, Anyone(), Anyone(), "internal error"},
-		"the client refuses, by list": {web, db, own, Allowed(func() []trust.ID { return []trust.ID{web.ID} }), Anyone(), "none of those"},
+		"the client refuses, by list": {web, db, own, Allowed(func() []trust.ID { return []trust.ID{web.ID} }), Anyone(), "is not authorized"},
 	} {
 		for kind, wrap := range map[string]func(*party) func(net.Listener) net.Listener{
 			"watched": func(p *party) func(net.Listener) net.Listener { return p.Listener }, "plain": func(*party) func(net.Listener) net.Listener { return unwatched },
@@ -548,7 +548,7 @@ func TestRecheckKeepsWhoIsWelcome(t *testing.T) {
 		d.Close()
 		list.Store(&[]trust.ID{})
 		server.Recheck()
-		if why := <-server.closed; !strings.Contains(why.Error(), "none of those") {
+		if why := <-server.closed; !strings.Contains(why.Error(), "is not authorized") {
 			t.Error(why)
 		}
 		if err := echo(c); err == nil {

@@ -177,8 +177,8 @@ func TestD25OnlyOwnAndRootNamespace(t *testing.T) {
 	east.Put(&Slice{Namespace: "infra", Name: "datastore", Service: "datastore", Pods: []PodRef{{Namespace: "test", Name: "forged"}}})
 	want(t, e, "infra/datastore", legitimate)
 	problems := strings.Join(e.Why("infra/datastore").Problems, "\n")
-	for _, say := range []string{"serviceentry test/forged: hosts[0]: infra/datastore is of namespace infra; an object of namespace test may not say who serves it (decision D25)",
-		"endpointslice infra/datastore: 1 endpoints name pods of other namespaces"} {
+	for _, say := range []string{"serviceentry test/forged: hosts[0]: infra/datastore belongs to namespace infra; an object in namespace test cannot assign identities",
+		"endpointslice infra/datastore: 1 endpoints refer to pods in other namespaces"} {
 		if !strings.Contains(problems, say) {
 			t.Errorf("not said: %s\n%s", say, problems)
 		}
@@ -334,7 +334,7 @@ func TestAliases(t *testing.T) {
 	e.Refresh()
 	want(t, e, "shop/web", "foreign/x new/ns/shop/sa/front td/ns/shop/sa/front")
 	why := e.Why("shop/web")
-	if len(why.Identities) != 3 || !slices.Equal(why.Identities[1].Because, []string{"it counts as spiffe://td/ns/shop/sa/front"}) {
+	if len(why.Identities) != 3 || !slices.Equal(why.Identities[1].Because, []string{"alias of spiffe://td/ns/shop/sa/front"}) {
 		t.Errorf("%+v", why)
 	}
 }
@@ -360,14 +360,14 @@ func TestWhy(t *testing.T) {
 	}
 	if !slices.Equal(got, []string{
 		"spiffe://td/ns/shop/sa/front: cluster east: service shop/web selects pod shop/a (app=web)",
-		"spiffe://td/ns/shop/sa/one: cluster east: service shop/web: by its own word",
+		"spiffe://td/ns/shop/sa/one: cluster east: service shop/web: listed explicitly",
 		"spiffe://td/ns/shop/sa/vm: cluster east: service shop/web selects workloadentry shop/vm2 (app=web)",
 		"spiffe://td/x: naming.rules[0] in the server's config",
 	}) {
 		t.Errorf("%q", got)
 	}
-	for i, say := range []string{`kubernetes-serviceaccounts[1]: it is empty`, `kubernetes-serviceaccounts[2]: it is empty`, `canonical-serviceaccounts[0]: "x" is not a SPIFFE ID`,
-		"workloadentry shop/vm: serviceAccount should be", "workloadentry shop/vm2: spec.serviceAccount should be a string"} {
+	for i, say := range []string{`kubernetes-serviceaccounts[1]: empty value`, `kubernetes-serviceaccounts[2]: empty value`, `canonical-serviceaccounts[0]: "x" is not a SPIFFE ID`,
+		"workloadentry shop/vm: serviceAccount must be", "workloadentry shop/vm2: spec.serviceAccount should be a string"} {
 		if i >= len(w.Problems) || !strings.Contains(w.Problems[i], say) {
 			t.Errorf("problem %d of %q should say %s", i, w.Problems, say)
 		}
@@ -421,8 +421,8 @@ func TestBounds(t *testing.T) {
 		t.Errorf("%d identities", n)
 	}
 	w := e.Why("shop/" + hosts[0])
-	if len(w.Problems) != 13 || !strings.Contains(w.Problems[0], "more than 1000 identities") || !strings.Contains(strings.Join(w.Problems, "\n"), "hosts: there are more than 256; the rest count for nothing") ||
-		!strings.Contains(strings.Join(w.Problems, "\n"), "subjectAltNames: there are more than 200 names") {
+	if len(w.Problems) != 13 || !strings.Contains(w.Problems[0], "more than 1000 identities") || !strings.Contains(strings.Join(w.Problems, "\n"), "hosts: more than 256 entries; the rest are ignored") ||
+		!strings.Contains(strings.Join(w.Problems, "\n"), "subjectAltNames: more than 200 names") {
 		t.Errorf("%q", w.Problems)
 	}
 }

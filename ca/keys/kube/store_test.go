@@ -51,13 +51,13 @@ func TestSecretsThatAreRefused(t *testing.T) {
 		change func(*corev1.Secret)
 		want   string
 	}{
-		"of another name":         {func(x *corev1.Secret) { x.Name = namePrefix + otherID }, "answered with"},
-		"of another namespace":    {func(x *corev1.Secret) { x.Namespace = "default" }, "answered with"},
+		"of another name":         {func(x *corev1.Secret) { x.Name = namePrefix + otherID }, "returned a different object"},
+		"of another namespace":    {func(x *corev1.Secret) { x.Namespace = "default" }, "returned a different object"},
 		"of another type":         {func(x *corev1.Secret) { x.Type = corev1.SecretTypeOpaque }, `type "Opaque"`},
 		"mutable":                 {func(x *corev1.Secret) { x.Immutable = &no }, "not immutable"},
 		"mutable by default":      {func(x *corev1.Secret) { x.Immutable = nil }, "not immutable"},
 		"empty":                   {func(x *corev1.Secret) { x.Data = nil }, "0 fields"},
-		"of other data":           {func(x *corev1.Secret) { x.Data = map[string][]byte{"tls.key": {1}} }, "1 fields; it should have one, sealed"},
+		"of other data":           {func(x *corev1.Secret) { x.Data = map[string][]byte{"tls.key": {1}} }, "1 fields; expected only sealed"},
 		"with more data":          {func(x *corev1.Secret) { x.Data["colour"] = []byte("red") }, "2 fields"},
 		"huge":                    {func(x *corev1.Secret) { x.Data[dataKey] = make([]byte, maxSealed+1) }, "16385 bytes"},
 		"changed":                 {func(x *corev1.Secret) { x.Data[dataKey][30] ^= 1 }, "unsealing key " + id},

@@ -228,13 +228,13 @@ func TestSoftHSMWrongPIN(t *testing.T) {
 	}
 	s.Close()
 	writePIN(t, hsm, "00000000")
-	if _, err := tryToken(hsm.URI); err == nil || !strings.Contains(err.Error(), "refuses the PIN in "+hsm.PINFile) {
+	if _, err := tryToken(hsm.URI); err == nil || !strings.Contains(err.Error(), "rejected the PIN in "+hsm.PINFile) {
 		t.Errorf("opening with a wrong PIN: %v", err)
 	}
 	if err := os.Chmod(hsm.PINFile, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tryToken(hsm.URI); err == nil || !strings.Contains(err.Error(), "should be 0600") {
+	if _, err := tryToken(hsm.URI); err == nil || !strings.Contains(err.Error(), "expected 0600") {
 		t.Errorf("with a PIN that all may read: %v", err)
 	}
 }

@@ -125,9 +125,9 @@ func TestRefusals(t *testing.T) {
 	other := strings.Repeat("ab", 32)
 	for want, change := range map[string]func(*Config){
 		"400 Bad Request: invalid token": func(c *Config) { write(t, c.KeyFile, other, 0o600) },
-		"it should be 0600":              func(c *Config) { write(t, c.KeyFile, key, 0o644) },
-		"should hold the key in hex":     func(c *Config) { write(t, c.KeyFile, "xyz"+key, 0o600) },
-		"holds 8 bytes":                  func(c *Config) { write(t, c.KeyFile, key[:16], 0o600) },
+		"expected 0600":                  func(c *Config) { write(t, c.KeyFile, key, 0o644) },
+		"must contain the key in hex":    func(c *Config) { write(t, c.KeyFile, "xyz"+key, 0o600) },
+		"too short: 8 bytes":             func(c *Config) { write(t, c.KeyFile, key[:16], 0o600) },
 		"no such file":                   func(c *Config) { c.KeyFile += "x" },
 		"does not lead to a root":        func(c *Config) { c.Chain = "" },
 		"reading chainFile":              func(c *Config) { c.Chain += "x" },
@@ -170,8 +170,8 @@ func TestKeyIndirectionIsRejected(t *testing.T) {
 func TestSuccessThatIsNone(t *testing.T) {
 	w := parenttest.NewWorld(t)
 	for body, want := range map[string]string{
-		`{"success": false, "errors": [{"code": 1, "message": "no"}]}`: "refused: no",
-		`{"success": true}`: "it does not say why",
+		`{"success": false, "errors": [{"code": 1, "message": "no"}]}`: "request rejected: no",
+		`{"success": true}`: "no reason given",
 		`{"success": true, "result": {"certificate": "abc"}}`: "no PEM block",
 	} {
 		c := serve(t, parenttest.NewPeer(w))

@@ -78,7 +78,7 @@ func TestContract(t *testing.T) {
 				{"ended", "expired", func() {
 					lay(t, dir, parenttest.NewCA(t, "ended", w.Root, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Second) }), w.Root.Cert)
 				}},
-				{"too short", "nothing would be gained", func() {
+				{"too short", "would not extend the lifetime", func() {
 					lay(t, dir, parenttest.NewCA(t, "short", w.Root, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(time.Minute) }), w.Root.Cert)
 				}},
 				{"key of another", "does not belong", func() {
@@ -128,7 +128,7 @@ func overwrite(t *testing.T, dir string, data []byte, names ...string) {
 	}
 }
 
-// Invariant 10: the parent's key signs nothing that the audit log does not have first.
+// The parent's key signs nothing that the audit log does not have first.
 func TestInvariant10ParentInFilesSignsNothingWithoutALog(t *testing.T) {
 	w := parenttest.NewWorld(t)
 	dir := filepath.Join(t.TempDir(), "parent")

@@ -20,7 +20,7 @@ func TestRedirectIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	err = e.Post(t.Context(), Call{Path: "v1/x", Header: map[string]string{"X-Vault-Token": "t"}, In: 1}, nil)
-	if err == nil || !strings.Contains(err.Error(), "it redirects to") || followed {
+	if err == nil || !strings.Contains(err.Error(), "not followed") || followed {
 		t.Errorf("got %v, followed %v", err, followed)
 	}
 }

@@ -164,8 +164,8 @@ func TestDeletedAndMadeAnew(t *testing.T) {
 		}
 	}
 	a.status = pending
-	try("not decided yet: it waits for an approval; it is left as it is")
-	try("it waits for an approval")
+	try("request is pending: waiting for approval; the request was left unchanged")
+	try("waiting for approval")
 	if a.made != 1 || a.deleted != 0 {
 		t.Errorf("one that waits: made %d times, deleted %d times", a.made, a.deleted)
 	}
@@ -183,7 +183,7 @@ func TestDeletedAndMadeAnew(t *testing.T) {
 		if a.made != 1+i || a.deleted != 1+i {
 			t.Errorf("%s: made %d times, deleted %d times", c.want, a.made, a.deleted)
 		}
-		try("it waits for an approval") // the next one
+		try("waiting for approval") // the next one
 	}
 	set(func() {
 		for _, o := range a.objects { // the admin has chosen another issuer since

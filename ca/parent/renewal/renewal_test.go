@@ -134,7 +134,7 @@ func TestOutage(t *testing.T) {
 			t.Error("the metrics say that all is well")
 		}
 		log := c.w.Logged.String()
-		if !strings.Contains(log, "the old one stays in use") || !strings.Contains(log, "the parent is down") || !strings.Contains(log, "level=ERROR") {
+		if !strings.Contains(log, "the current issuer remains active") || !strings.Contains(log, "the parent is down") || !strings.Contains(log, "level=ERROR") {
 			t.Errorf("it is not logged:\n%s", log)
 		}
 		c.set(func() { c.fails = nil })
@@ -180,7 +180,7 @@ func TestOutageBeyondTheIssuersLife(t *testing.T) {
 		if _, err := c.w.Keeper.Issuer(); err == nil {
 			t.Error("an issuer that has ended is given out")
 		}
-		if !strings.Contains(c.w.Logged.String(), "nothing can be issued") {
+		if !strings.Contains(c.w.Logged.String(), "cannot issue certificates") {
 			t.Error("it is not logged")
 		}
 		c.set(func() { c.fails = nil })
@@ -266,7 +266,7 @@ func TestParentNearItsEnd(t *testing.T) {
 		if n := len(c.times()); n > 200 {
 			t.Errorf("asked %d times", n)
 		}
-		if log := w.Logged.String(); !strings.Contains(log, `nothing would be gained`) || !strings.Contains(log, "CN=above") {
+		if log := w.Logged.String(); !strings.Contains(log, `would not extend the lifetime`) || !strings.Contains(log, "CN=above") {
 			t.Errorf("it is not logged:\n%s", log)
 		}
 		w.Issue(t)
@@ -281,7 +281,7 @@ func TestShorterThanAsked(t *testing.T) {
 		defer stop()
 		time.Sleep(2 * parenttest.Lifetime)
 		c.w.Issue(t)
-		if n := len(c.times()); n < 9 || n > 16 || !strings.Contains(c.w.Logged.String(), "the parent gives a shorter life than it was asked for") {
+		if n := len(c.times()); n < 9 || n > 16 || !strings.Contains(c.w.Logged.String(), "parent CA granted a shorter lifetime than requested") {
 			t.Errorf("asked %d times:\n%s", n, c.w.Logged.String())
 		}
 	})

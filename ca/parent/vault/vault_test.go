@@ -173,7 +173,7 @@ func TestTokenFiles(t *testing.T) {
 	c := Config{Address: "https://vault.invalid", Mount: "pki", Domain: w.Domain, TTL: parenttest.Lifetime, TokenFile: filepath.Join(dir, "token")}
 	for want, make := range map[string]func(){
 		"no such file":                    func() {},
-		"it should be 0600":               func() { write(t, c.TokenFile, token, 0o640) },
+		"expected 0600":                   func() { write(t, c.TokenFile, token, 0o640) },
 		"should be one line":              func() { write(t, c.TokenFile, token+"\n"+token, 0o600) },
 		"Vault token file " + c.TokenFile: func() { write(t, c.TokenFile, "", 0o600) },
 	} {
@@ -186,7 +186,7 @@ func TestTokenFiles(t *testing.T) {
 	c.TokenFile, c.Kubernetes = "", &Kubernetes{Role: "a", Mount: "k8s", TokenFile: filepath.Join(dir, "jwt")}
 	for _, text := range []string{"", "two words", strings.Repeat("a", maxJWT+1)} {
 		write(t, c.Kubernetes.TokenFile, text, 0o600)
-		if err := w.Renewer(newParent(t, c)).Renew(t.Context()); err == nil || !strings.Contains(err.Error(), "should hold one token") {
+		if err := w.Renewer(newParent(t, c)).Renew(t.Context()); err == nil || !strings.Contains(err.Error(), "must contain a single token") {
 			t.Errorf("a token of %d bytes: %v", len(text), err)
 		}
 	}
@@ -198,14 +198,14 @@ func TestConfigErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, change := range map[string]func(*Config){
-		"should begin with https":        func(c *Config) { c.Address = "http://vault.example:8200" },
-		"is not an address":              func(c *Config) { c.Address = "vault.example:8200" },
-		"roots would not be used":        func(c *Config) { c.Address, c.Roots = "http://127.0.0.1:8200", "roots.pem" },
+		"must start with https":          func(c *Config) { c.Address = "http://vault.example:8200" },
+		"invalid address":                func(c *Config) { c.Address = "vault.example:8200" },
+		"roots would be ignored":         func(c *Config) { c.Address, c.Roots = "http://127.0.0.1:8200", "roots.pem" },
 		"mount: \"../sys\"":              func(c *Config) { c.Mount = "../sys" },
 		"mount: \"pki?a\"":               func(c *Config) { c.Mount = "pki?a" },
 		"issuer: \"a//b\"":               func(c *Config) { c.Issuer = "a//b" },
 		"mount is missing":               func(c *Config) { c.Mount = "" },
-		"set one of tokenFile":           func(c *Config) { c.TokenFile = "" },
+		"set exactly one of tokenFile":   func(c *Config) { c.TokenFile = "" },
 		"set one of":                     func(c *Config) { c.Kubernetes = &Kubernetes{} },
 		"kubernetes: role and tokenFile": func(c *Config) { c.TokenFile, c.Kubernetes = "", &Kubernetes{Mount: "kubernetes"} },
 	} {

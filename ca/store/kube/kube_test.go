@@ -127,10 +127,10 @@ func TestSizes(t *testing.T) {
 	if data, _, err := s.Load(ctx); err != nil || !bytes.Equal(data, fits) {
 		t.Errorf("loaded %d bytes, %v", len(data), err)
 	}
-	if err := s.Replace(ctx, 2, 3, grows); err == nil || !strings.Contains(err.Error(), "holds at most 1048576") || !strings.Contains(err.Error(), "PostgreSQL") {
+	if err := s.Replace(ctx, 2, 3, grows); err == nil || !strings.Contains(err.Error(), "limit of 1048576") || !strings.Contains(err.Error(), "PostgreSQL") {
 		t.Errorf("just above the limit: %v", err)
 	}
-	if err := s.Replace(ctx, 2, 3, make([]byte, store.MaxDocument+1)); err == nil || !strings.Contains(err.Error(), "at most 16777216 are stored") {
+	if err := s.Replace(ctx, 2, 3, make([]byte, store.MaxDocument+1)); err == nil || !strings.Contains(err.Error(), "(limit 16777216)") {
 		t.Errorf("too large: %v", err)
 	}
 	for _, replica := range []string{"a", "b", "c", "d"} {

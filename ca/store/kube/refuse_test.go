@@ -48,26 +48,26 @@ func TestDocumentsThatAreRefused(t *testing.T) {
 	}{
 		"of another type":      {func(x *corev1.Secret) { x.Type = corev1.SecretTypeOpaque }, `type "Opaque"`},
 		"of a later layout":    {func(x *corev1.Secret) { x.Type = "chancery/state-v2" }, `type "chancery/state-v2"`},
-		"notes":                {func(x *corev1.Secret) { x.Type = notesType }, "one of ours has chancery/state-v1"},
+		"notes":                {func(x *corev1.Secret) { x.Type = notesType }, "expected chancery/state-v1"},
 		"immutable":            {func(x *corev1.Secret) { x.Immutable = &yes }, "immutable"},
-		"empty":                {func(x *corev1.Secret) { x.Data = nil }, "there is no document in it"},
+		"empty":                {func(x *corev1.Secret) { x.Data = nil }, "no document found in the Secret"},
 		"with more data":       {func(x *corev1.Secret) { x.Data["colour"] = []byte("red") }, "4 fields"},
 		"without version":      {func(x *corev1.Secret) { delete(x.Data, versionField) }, "2 fields"},
 		"of other fields":      {func(x *corev1.Secret) { delete(x.Data, changeField); x.Data["colour"] = nil }, "three, version"},
-		"version 0":            {func(x *corev1.Secret) { x.Data[versionField] = []byte("0") }, `"0"; it should be a number`},
-		"version -1":           {func(x *corev1.Secret) { x.Data[versionField] = []byte("-1") }, "it should be a number"},
-		"version +9":           {func(x *corev1.Secret) { x.Data[versionField] = []byte("+9") }, "it should be a number"},
-		"version 09":           {func(x *corev1.Secret) { x.Data[versionField] = []byte("09") }, "it should be a number"},
-		"version with newline": {func(x *corev1.Secret) { x.Data[versionField] = []byte("9\n") }, "it should be a number"},
-		"version too high":     {func(x *corev1.Secret) { x.Data[versionField] = []byte("4611686018427387905") }, "it should be a number"},
-		"version of megabytes": {func(x *corev1.Secret) { x.Data[versionField] = bytes.Repeat([]byte("9"), 1<<20) }, "it should be a number"},
+		"version 0":            {func(x *corev1.Secret) { x.Data[versionField] = []byte("0") }, `"0"; expected a number`},
+		"version -1":           {func(x *corev1.Secret) { x.Data[versionField] = []byte("-1") }, "expected a number"},
+		"version +9":           {func(x *corev1.Secret) { x.Data[versionField] = []byte("+9") }, "expected a number"},
+		"version 09":           {func(x *corev1.Secret) { x.Data[versionField] = []byte("09") }, "expected a number"},
+		"version with newline": {func(x *corev1.Secret) { x.Data[versionField] = []byte("9\n") }, "expected a number"},
+		"version too high":     {func(x *corev1.Secret) { x.Data[versionField] = []byte("4611686018427387905") }, "expected a number"},
+		"version of megabytes": {func(x *corev1.Secret) { x.Data[versionField] = bytes.Repeat([]byte("9"), 1<<20) }, "expected a number"},
 		"no gzip":              {func(x *corev1.Secret) { x.Data[documentField] = []byte("{}") }, "unpacking"},
 		"cut off":              {func(x *corev1.Secret) { x.Data[documentField] = x.Data[documentField][:15] }, "unpacking"},
 		"a bit changed":        {func(x *corev1.Secret) { x.Data[documentField][len(x.Data[documentField])-6] ^= 1 }, "unpacking"},
-		"more after it":        {func(x *corev1.Secret) { x.Data[documentField] = append(x.Data[documentField], 0) }, "1 bytes follow"},
-		"two of them":          {func(x *corev1.Secret) { x.Data[documentField] = append(x.Data[documentField], gz(t, []byte("x"))...) }, "bytes follow"},
-		"too large":            {func(x *corev1.Secret) { x.Data[documentField] = make([]byte, corev1.MaxSecretSize+1) }, "at most 1048576 are read"},
-		"a bomb":               {func(x *corev1.Secret) { x.Data[documentField] = gz(t, make([]byte, 500<<20)) }, "more than 16777216 bytes after unpacking"},
+		"more after it":        {func(x *corev1.Secret) { x.Data[documentField] = append(x.Data[documentField], 0) }, "1 bytes of trailing data"},
+		"two of them":          {func(x *corev1.Secret) { x.Data[documentField] = append(x.Data[documentField], gz(t, []byte("x"))...) }, "bytes of trailing data"},
+		"too large":            {func(x *corev1.Secret) { x.Data[documentField] = make([]byte, corev1.MaxSecretSize+1) }, "(limit 1048576)"},
+		"a bomb":               {func(x *corev1.Secret) { x.Data[documentField] = gz(t, make([]byte, 500<<20)) }, "decompressed document exceeds the limit of 16777216 bytes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			changed := good.DeepCopy()
@@ -106,9 +106,9 @@ func TestNotesThatAreRefused(t *testing.T) {
 		secret corev1.Secret
 		want   string
 	}{
-		"of another type": {corev1.Secret{Type: documentType}, "one of ours has chancery/notes-v1"},
+		"of another type": {corev1.Secret{Type: documentType}, "expected chancery/notes-v1"},
 		"of no replica":   {corev1.Secret{Type: notesType, Data: map[string][]byte{"README.md": nil}}, `field "README.md"`},
-		"too many":        {corev1.Secret{Type: notesType, Data: many}, "more than 256 notes"},
+		"too many":        {corev1.Secret{Type: notesType, Data: many}, "more than 256 replica status records"},
 		"too large":       {corev1.Secret{Type: notesType, Data: map[string][]byte{"a": make([]byte, store.MaxNote+1)}}, "1048577 bytes"},
 	} {
 		if all, err := readNotes(&tc.secret); err == nil || !strings.Contains(err.Error(), tc.want) || all != nil {

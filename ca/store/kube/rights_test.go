@@ -36,7 +36,7 @@ func TestRightsThatLack(t *testing.T) {
 	if err := k.WriteKubeconfig(limited.Kubeconfig, &clientcmdapi.AuthInfo{Token: token}); err != nil {
 		t.Fatal(err)
 	}
-	const hint = "rights to get, watch and patch secrets chancery-state and chancery-state-notes and lease chancery-state in namespace "
+	const hint = "permission to get, watch and patch secrets chancery-state and chancery-state-notes and lease chancery-state in namespace "
 	if _, err := Open(ctx, limited, nil); err == nil || !strings.Contains(err.Error(), hint+c.Namespace) {
 		t.Errorf("opening without any right: %v", err)
 	}

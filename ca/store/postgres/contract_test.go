@@ -50,7 +50,7 @@ func TestErrorsNameTheDatabase(t *testing.T) {
 	db := c.Database(t)
 	s := create(t, c.URL(db, pgtest.Admin))
 	_, _, err := s.Load(t.Context())
-	if want := "loading document from PostgreSQL " + c.SocketFile() + "/" + db + " (schema chancery): there is no document"; err == nil || !strings.HasPrefix(err.Error(), want) {
+	if want := "loading document from PostgreSQL " + c.SocketFile() + "/" + db + " (schema chancery): no document found"; err == nil || !strings.HasPrefix(err.Error(), want) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -102,7 +102,7 @@ func TestPausedDatabase(t *testing.T) {
 	for range 12 {
 		wg.Go(func() {
 			_, _, err := s.Load(t.Context())
-			if err == nil || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "has not answered within 300ms") || !strings.Contains(err.Error(), c.Socket) {
+			if err == nil || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "timed out after 300ms") || !strings.Contains(err.Error(), c.Socket) {
 				t.Errorf("got %v", err)
 			}
 		})
@@ -173,7 +173,7 @@ func TestWatchThatFailsSaysSo(t *testing.T) {
 	logged := new(lines)
 	s.LogTo(slog.New(slog.NewTextHandler(logged, nil)))
 	calls := watched(t, s)
-	within(t, "it says that it fails", func() bool { return strings.Contains(logged.String(), "watching the state fails") })
+	within(t, "it says that it fails", func() bool { return strings.Contains(logged.String(), "state watch failed") })
 	if text := logged.String(); !strings.Contains(text, "too many connections") || !strings.Contains(text, db+" (schema chancery)") {
 		t.Errorf("it says: %s", text)
 	}
@@ -181,7 +181,7 @@ func TestWatchThatFailsSaysSo(t *testing.T) {
 		t.Errorf("it told of %d changes", n)
 	}
 	c.Exec(t, db, "ALTER ROLE one CONNECTION LIMIT -1")
-	within(t, "it works again", func() bool { return strings.Contains(logged.String(), "works again") && calls() > 0 })
+	within(t, "it works again", func() bool { return strings.Contains(logged.String(), "state watch recovered") && calls() > 0 })
 	if text := logged.String(); strings.Count(text, "\n") != 2 {
 		t.Errorf("it says: %s", text)
 	}

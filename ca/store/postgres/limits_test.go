@@ -21,11 +21,11 @@ func TestWhatSomebodyElseWrote(t *testing.T) {
 	s := create(t, c.URL(db, pgtest.Admin))
 	for _, tc := range []struct{ row, want string }{
 		{fmt.Sprintf("(1, 1, convert_to(repeat('x', %d), 'UTF8'))", store.MaxDocument), ""},
-		{fmt.Sprintf("(1, 1, convert_to(repeat('x', %d), 'UTF8'))", store.MaxDocument+1), "at most 16777216 are read"},
-		{fmt.Sprintf("(1, 1, convert_to(repeat('x', %d), 'UTF8'))", 64<<20), "at most 16777216 are read"}, // less than one where it lies
-		{"(1, 0, 'x')", "its version is 0"},
-		{"(1, -1, 'x')", "its version is -1"},
-		{fmt.Sprintf("(1, %d, 'x')", uint64(store.MaxVersion+1)), "its version is"},
+		{fmt.Sprintf("(1, 1, convert_to(repeat('x', %d), 'UTF8'))", store.MaxDocument+1), "(limit 16777216)"},
+		{fmt.Sprintf("(1, 1, convert_to(repeat('x', %d), 'UTF8'))", 64<<20), "(limit 16777216)"}, // less than one where it lies
+		{"(1, 0, 'x')", "document version 0 is out of range"},
+		{"(1, -1, 'x')", "document version -1 is out of range"},
+		{fmt.Sprintf("(1, %d, 'x')", uint64(store.MaxVersion+1)), "is out of range"},
 	} {
 		c.Exec(t, db, "ALTER TABLE chancery.document DROP CONSTRAINT IF EXISTS document_version_check", "DELETE FROM chancery.document", "INSERT INTO chancery.document VALUES "+tc.row)
 		_, _, err := s.Load(t.Context())
@@ -35,9 +35,9 @@ func TestWhatSomebodyElseWrote(t *testing.T) {
 	}
 	for _, tc := range []struct{ rows, want string }{
 		{fmt.Sprintf("SELECT 'a', convert_to(repeat('x', %d), 'UTF8')", store.MaxNote), ""},
-		{fmt.Sprintf("SELECT 'a', convert_to(repeat('x', %d), 'UTF8')", store.MaxNote+1), `"a" has 1048577 bytes; at most 1048576 are read`},
+		{fmt.Sprintf("SELECT 'a', convert_to(repeat('x', %d), 'UTF8')", store.MaxNote+1), `"a" is too large: 1048577 bytes (limit 1048576)`},
 		{fmt.Sprintf("SELECT 'r' || n, 'x' FROM generate_series(1, %d) n", store.MaxNotes), ""},
-		{fmt.Sprintf("SELECT 'r' || n, 'x' FROM generate_series(1, %d) n", store.MaxNotes+1), "more than 256 notes"},
+		{fmt.Sprintf("SELECT 'r' || n, 'x' FROM generate_series(1, %d) n", store.MaxNotes+1), "more than 256 replica status records"},
 		{"SELECT repeat('x', 2000), 'x'", ""}, // a name that nobody has
 	} {
 		c.Exec(t, db, "DELETE FROM chancery.note", "INSERT INTO chancery.note "+tc.rows)

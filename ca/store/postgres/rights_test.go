@@ -247,7 +247,7 @@ func TestConcurrentMigrations(t *testing.T) {
 		"Open":   func() (*postgres.Store, error) { return postgres.Open(t.Context(), postgres.Config{URL: url}) },
 		"Create": func() (*postgres.Store, error) { return postgres.Create(t.Context(), postgres.Config{URL: url}) },
 	} {
-		if _, err := open(); err == nil || !strings.Contains(err.Error(), "of version 3, which a newer chancery made; this one knows 1") {
+		if _, err := open(); err == nil || !strings.Contains(err.Error(), "version 3 was written by a newer chancery; this binary supports version 1") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -325,9 +325,9 @@ func TestTLS(t *testing.T) {
 	c.Exec(t, "postgres", "ALTER ROLE admin PASSWORD 'right'")
 	t.Setenv("PGPASSWORD", "right")
 	for _, tc := range []struct{ url, want string }{
-		{name + "?sslmode=verify-full&sslrootcert=" + ca, "no tables of Chancery"}, // it was reached
-		{address + "?sslmode=verify-ca&sslrootcert=" + ca, "no tables of Chancery"},
-		{address + "?sslmode=require", "no tables of Chancery"},
+		{name + "?sslmode=verify-full&sslrootcert=" + ca, "no Chancery tables"}, // it was reached
+		{address + "?sslmode=verify-ca&sslrootcert=" + ca, "no Chancery tables"},
+		{address + "?sslmode=require", "no Chancery tables"},
 		{address + "?sslmode=verify-full&sslrootcert=" + ca, "127.0.0.1"}, // its name is localhost
 		{name + "?sslmode=verify-full", "certificate"},
 		{name + "?sslmode=verify-full&sslrootcert=" + other, "certificate"},

@@ -99,7 +99,8 @@ steps:
 	if second.Existing[0].KeyID != root.KeyID || second.Steps[0].IssuerKeyID != root.KeyID {
 		t.Errorf("the CRL's signer is not the root: %+v", second)
 	}
-	if crl := second.Steps[0].CRL; crl.Number != "7" || crl.ThisUpdate.IsZero() || !reflect.DeepEqual(crl.Revoked, revoked) {
+	crl := second.Steps[0].CRL
+	if crl.Number != "7" || crl.ThisUpdate.IsZero() || !reflect.DeepEqual(crl.Revoked, revoked) {
 		t.Errorf("CRL: %+v", crl)
 	}
 }

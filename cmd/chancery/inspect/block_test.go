@@ -90,8 +90,8 @@ func TestInspectCertificate(t *testing.T) {
 		template *x509.Certificate
 		want     string
 	}{
-		"ended":       {&ended, "finding      it has ended"},
-		"early":       {&early, "finding      it is not valid yet"},
+		"ended":       {&ended, "finding      expired"},
+		"early":       {&early, "finding      not yet valid"},
 		"two IDs":     {&two, "finding"},
 		"no ID":       {&none, "finding"},
 		"other names": {&none, "names        https://web.example/, web.example, 10.0.0.1"},
@@ -166,8 +166,8 @@ func TestInspectCRL(t *testing.T) {
 	}{
 		{"empty", encode(empty), []string{"CRL\n  issuer       CN=issuer\n  number       7\n  valid        " + empty.ThisUpdate.UTC().Format(time.RFC3339) + " to ", "issuer key   0102", "revoked      none\n"}},
 		{"full", encode(full), []string{"revoked      0abc at " + stamp + ", keyCompromise\n", "revoked      dd at " + stamp + "\n"}},
-		{"ended", encode(ended), []string{"finding      it has ended"}},
-		{"garbage", pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: []byte("x")}), []string{"CRL\n", "finding      does not parse"}},
+		{"ended", encode(ended), []string{"finding      expired"}},
+		{"garbage", pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: []byte("x")}), []string{"CRL\n", "finding      cannot be parsed"}},
 	} {
 		got := text(t, c.pem)
 		for _, want := range c.want {

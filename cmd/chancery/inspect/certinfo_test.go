@@ -71,8 +71,12 @@ func TestCertinfo(t *testing.T) {
 	}
 
 	broken := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: []byte("broken")})
-	for want, inputs := range map[string][][]byte{"no certificate or CSR found": {key}, "block 2: x509": {cert, broken}} {
-		if stdout, _, err := inspectCFSSL(inputs...); err == nil || !strings.Contains(err.Error(), want) || stdout != "" {
+	for want, inputs := range map[string][][]byte{
+		"no certificate or CSR found": {key},
+		"block 2: x509":               {cert, broken},
+	} {
+		stdout, _, err := inspectCFSSL(inputs...)
+		if err == nil || !strings.Contains(err.Error(), want) || stdout != "" {
 			t.Errorf("got %q, %v; want no output and %q", stdout, err, want)
 		}
 	}

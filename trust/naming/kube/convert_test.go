@@ -17,12 +17,12 @@ func TestEntries(t *testing.T) {
 		`{"hosts": ["a.example"], "ports": [{"number": 1}], "new": {"field": true}}`:                                                {Hosts: []string{"a.example"}},
 		`{"hosts": ["a.example"], "subjectAltNames": ["spiffe://td/x", "a"], "workloadSelector": {"labels": {"b": "2", "a": "1"}}}`: {Hosts: []string{"a.example"}, IDs: []string{"spiffe://td/x", "a"}, Selector: "a=1,b=2"},
 		`{"hosts": ["a.example"], "endpoints": [{"serviceAccount": "x"}, {"address": "1"}, {"serviceAccount": "x"}]}`:               {Hosts: []string{"a.example"}, Accounts: []string{"x"}},
-		`{"hosts": ["a.example"], "workloadSelector": {}}`:                                                                          {Hosts: []string{"a.example"}, Note: "selects nothing here"},
+		`{"hosts": ["a.example"], "workloadSelector": {}}`:                                                                          {Hosts: []string{"a.example"}, Note: "treated as selecting nothing"},
 		`{"Hosts": ["a.example"]}`: {},
 		``:                         {Problem: "spec is missing"},
 		`null`:                     {Problem: "spec is missing"},
 		`{"hosts": "a.example"}`:   {Problem: "spec: json: cannot unmarshal string"},
-		`{"hosts": ["a.example"], "workloadSelector": {"labels": {"a": "1,app=web"}}}`: {Problem: `spec.workloadSelector.labels: "a": "1,app=web" should be a label`},
+		`{"hosts": ["a.example"], "workloadSelector": {"labels": {"a": "1,app=web"}}}`: {Problem: `spec.workloadSelector.labels: "a": "1,app=web" is not a valid label`},
 		`{"hosts": ["a.example"], "workloadSelector": {"labels": {"": "1"}}}`:          {Problem: "spec.workloadSelector.labels"},
 	} {
 		got := entryOf(&custom{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "e"}, Spec: []byte(spec)})

@@ -290,7 +290,7 @@ func TestKeepsWhatItKnows(t *testing.T) {
 	s.APIServer().Kill()
 	eventually(t, "trouble with all kinds is told", func() (string, bool) {
 		all := strings.Join(b.reader.Trouble(0), "\n")
-		return all, strings.Contains(all, "pods cannot be read since ") && strings.Contains(all, "services cannot") && strings.Contains(all, "endpointslices cannot")
+		return all, strings.Contains(all, "pods unreadable since ") && strings.Contains(all, "services unreadable") && strings.Contains(all, "endpointslices unreadable")
 	})
 	if all := b.reader.Trouble(time.Hour); len(all) > 0 {
 		t.Errorf("for an hour: %q", all)
@@ -333,7 +333,7 @@ func TestNothingWithoutRights(t *testing.T) {
 			all := b.reader.Trouble(0)
 			ok := len(all) == len(resources)
 			for i := range all {
-				ok = ok && strings.HasPrefix(all[i], resources[i]+" cannot be read since ") && strings.Contains(all[i], "is forbidden: User")
+				ok = ok && strings.HasPrefix(all[i], resources[i]+" unreadable since ") && strings.Contains(all[i], "is forbidden: User")
 			}
 			return strings.Join(all, "\n"), ok
 		})

@@ -170,7 +170,7 @@ func TestNobodyFights(t *testing.T) {
 		w.has(ns, w.names[1], "roots.pem", pemOf(one))
 	}
 	must(maps.Patch(t.Context(), w.names[1], types.MergePatchType, []byte(`{"data": {"roots.pem": "other"}}`), metav1.PatchOptions{FieldManager: "other-plane"}))
-	w.troubled("other-plane has taken it 3 times")
+	w.troubled("other-plane overwrote it 3 times")
 	w.has(ns, w.names[1], "roots.pem", "other")
 	w.published()
 

@@ -21,11 +21,11 @@ var errAgain = errors.New("not yet")
 func TestRightsThatLack(t *testing.T) {
 	t.Parallel()
 	const (
-		maps   = "should have the rights to list and watch namespaces, and to list, watch, create and patch configmaps"
-		trusts = "should have the rights to list, watch, create and patch clustertrustbundles"
+		maps   = "needs permission to list and watch namespaces, and to list, watch, create and patch configmaps"
+		trusts = "needs permission to list, watch, create and patch clustertrustbundles"
 	)
 	for without, want := range map[string]string{
-		"clustertrustbundles create": trusts, "clustertrustbundles patch": trusts, "signers attest": "and the verb attest on signers chancery.dev/test-",
+		"clustertrustbundles create": trusts, "clustertrustbundles patch": trusts, "signers attest": "and to attest signers chancery.dev/test-",
 		"namespaces watch": maps, "configmaps watch": maps, "configmaps create": maps, "configmaps patch": maps,
 	} {
 		t.Run(without, func(t *testing.T) {

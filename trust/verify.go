@@ -71,7 +71,9 @@ func Verify(chain []*x509.Certificate, bundleOf func(Domain) *Bundle, now time.T
 	}
 	options := x509.VerifyOptions{Roots: b.poolFor(chain), Intermediates: intermediates, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
 	var chains [][]*x509.Certificate
-	if options.Roots != nil { // Narrow the roots by key identifier first: crypto/x509 tries every root of the same name, even after a match, and five take three times as long.
+	// Narrow the roots by key identifier first: crypto/x509 tries every root of the same name, even after a match, and
+	// five take three times as long.
+	if options.Roots != nil {
 		chains, err = chain[0].Verify(options)
 	}
 	if options.Roots == nil || err != nil { // key identifiers are only a hint

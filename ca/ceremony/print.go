@@ -83,7 +83,8 @@ func (p *Plan) printCertificate(b *strings.Builder, s *step) {
 		line(b, "", "the same subject and key as "+s.Of)
 	}
 	if p.options.Log == nil && s.NotBefore == "" {
-		line(b, "valid", fmt.Sprintf("from the time of signing minus %s to %s", ca.DefaultBackdate, text.Time(c.NotAfter)))
+		line(b, "valid", fmt.Sprintf("from the time of signing minus %s to %s",
+			ca.DefaultBackdate, text.Time(c.NotAfter)))
 	} else {
 		line(b, "valid", span(c.NotBefore, c.NotAfter))
 	}

@@ -104,7 +104,8 @@ func Private(info fs.FileInfo) bool {
 func Lent(info fs.FileInfo) bool {
 	st, ok := sys.IDOf(info)
 	groups, err := os.Getgroups()
-	return ok && err == nil && st.UID == 0 && st.GID != 0 && os.Geteuid() != 0 && slices.Contains(append(groups, os.Getegid()), int(st.GID))
+	return ok && err == nil && st.UID == 0 && st.GID != 0 && os.Geteuid() != 0 &&
+		slices.Contains(append(groups, os.Getegid()), int(st.GID))
 }
 
 // maxSecret bounds the file of a secret. Cloud IAM tokens that serve as passwords have several kilobytes.

@@ -200,7 +200,8 @@ func (c *Client) tls() (*tls.Config, error) {
 			"no bundle of %s, the trust domain of the endpoint's SVID; federate with that trust domain too",
 			r.EndpointID.Domain())
 	}
-	config := trust.ClientTLS(r.EndpointID, trust.Only(b), func() *trust.Identity { return nil }) // clients do not authenticate (section 4.1)
-	config.MinVersion = tls.VersionTLS12                                                          // some implementations support nothing newer
+	// Clients do not authenticate (section 4.1).
+	config := trust.ClientTLS(r.EndpointID, trust.Only(b), func() *trust.Identity { return nil })
+	config.MinVersion = tls.VersionTLS12 // some implementations support nothing newer
 	return config, nil
 }

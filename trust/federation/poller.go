@@ -86,7 +86,9 @@ type Status struct {
 func NewPoller(c PollerConfig) *Poller {
 	p := &Poller{config: c, wake: make(chan struct{}, 1), running: make(chan struct{}, atATime)}
 	for _, one := range c.Clients {
-		p.order = append(p.order, &relation{client: one, lock: make(chan struct{}, 1), status: Status{Relationship: one.Relationship()}})
+		p.order = append(p.order, &relation{
+			client: one, lock: make(chan struct{}, 1), status: Status{Relationship: one.Relationship()},
+		})
 	}
 	return p
 }

@@ -233,7 +233,7 @@ func (sp *space) class(key classKey) *class {
 	}
 	c = &class{key: key, space: sp, labels: key.labels.split()}
 	if key.account != "" {
-		c.id, _ = trust.WorkloadID(sp.cluster.domain, sp.name, key.account) // the API server rejects invalid service account names
+		c.id, _ = trust.WorkloadID(sp.cluster.domain, sp.name, key.account) // validated by the API server
 	}
 	sp.classes[key] = c
 	for _, l := range c.labels {

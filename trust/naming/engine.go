@@ -51,7 +51,7 @@ type Engine struct {
 	mu       sync.Mutex // guards the remaining fields and everything they refer to
 	services map[string]*serviceState
 	dirty    []*serviceState
-	unread   int           // kinds that have not synced, over all clusters; negative once Changed has been told that all have
+	unread   int           // kinds not yet synced, in all clusters; negative once the sync has been announced
 	leaving  []graceExpiry // ordered by expiry, since all grace periods have the same length
 }
 
@@ -76,7 +76,9 @@ func New(c Config) (*Engine, error) {
 	if c.Changed == nil {
 		c.Changed = func([]string) {}
 	}
-	e := &Engine{config: c, clusters: map[string]*Cluster{}, services: map[string]*serviceState{}, wake: make(chan struct{}, 1)}
+	e := &Engine{
+		config: c, clusters: map[string]*Cluster{}, services: map[string]*serviceState{}, wake: make(chan struct{}, 1),
+	}
 	for _, cc := range c.Clusters {
 		if cc.Domain.IsZero() {
 			return nil, fmt.Errorf("cluster %s has no trust domain", cc.Name)
@@ -155,7 +157,9 @@ func (e *Engine) expire(now time.Time) (next time.Duration) {
 		for ; n < len(e.leaving) && !now.Before(e.leaving[n].until); n++ {
 			d := e.leaving[n]
 			if had := len(d.from.leaving); had > 0 {
-				d.from.leaving = slices.DeleteFunc(d.from.leaving, func(l graceEntry) bool { return l.id == d.id && !l.until.After(d.until) })
+				d.from.leaving = slices.DeleteFunc(d.from.leaving, func(l graceEntry) bool {
+					return l.id == d.id && !l.until.After(d.until)
+				})
 				if len(d.from.leaving) < had {
 					e.touch(d.from)
 				}
@@ -229,8 +233,8 @@ func (e *Engine) settle() (changed []string) {
 	return changed
 }
 
-// updateGrace starts the grace period of identities that lost their last source, and cancels it for those that have a source
-// again.
+// updateGrace starts the grace period of identities that lost their last source, and cancels it for those that have a
+// source again.
 func (e *Engine) updateGrace(s *serviceState, now time.Time) {
 	s.tallies = slices.DeleteFunc(s.tallies, func(t tally) bool {
 		if t.n > 0 {

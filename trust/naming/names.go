@@ -23,8 +23,8 @@ func CheckName(s string) error {
 	}
 	for label := range strings.SplitSeq(host, ".") {
 		if !isLabel(label) {
-			return fmt.Errorf("service %.80q: the name must be a lower-case DNS name, such as cart, api.example.com or "+
-				"*.example.com", s)
+			return fmt.Errorf("service %.80q: the name must be a lower-case DNS name, "+
+				"such as cart, api.example.com or *.example.com", s)
 		}
 	}
 	return nil

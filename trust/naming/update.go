@@ -25,9 +25,12 @@ func (sp *space) setService(o *Service) {
 	if !o.External {
 		ids, problems := accountsOf(sp.cluster.domain, sp.name, "annotation alpha.istio.io/kubernetes-serviceaccounts", list(o.Accounts))
 		more, others := canonical("annotation alpha.istio.io/canonical-serviceaccounts", list(o.IDs))
-		s.fixed, s.qualified, s.problems, s.selector = append(ids, more...), more, append(problems, others...), o.Selector.split()
+		s.fixed, s.qualified = append(ids, more...), more
+		s.problems, s.selector = append(problems, others...), o.Selector.split()
 	} else if o.Accounts != "" || o.IDs != "" {
-		s.problems = []string{"annotations are ignored on a Service of type ExternalName; use a naming rule in the server config"}
+		s.problems = []string{
+			"annotations are ignored on a Service of type ExternalName; use a naming rule in the server config",
+		}
 	}
 	sp.services[o.Name] = s
 	s.register()

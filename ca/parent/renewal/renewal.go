@@ -90,15 +90,19 @@ func New(c Config) *Renewer {
 	r := &Renewer{
 		config: c,
 		up: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "chancery_ca_parent_up", Help: "1 if the last request to the parent CA returned an issuer, else 0. Absent before the first request.",
+			Name: "chancery_ca_parent_up",
+			Help: "1 if the last request to the parent CA returned an issuer, else 0. " +
+				"Absent before the first request.",
 		}, []string{"parent"}),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "chancery_ca_parent_requests_total", Help: "Requests to the parent CA, by outcome: ok, failed (no response, or rejected by the parent), refused " +
-				"(the response failed validation).",
+			Name: "chancery_ca_parent_requests_total",
+			Help: "Requests to the parent CA, by outcome: ok, failed (no response, or rejected by the parent), " +
+				"refused (the response failed validation).",
 		}, []string{"parent", "outcome"}),
 	}
 	due := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_ca_parent_renewal_seconds", Help: "Seconds until the next issuer is requested from the parent CA; negative when overdue.",
+		Name:        "chancery_ca_parent_renewal_seconds",
+		Help:        "Seconds until the next issuer is requested from the parent CA; negative when overdue.",
 		ConstLabels: prometheus.Labels{"parent": c.Name},
 	}, func() float64 { return time.Until(r.due(time.Now())).Seconds() })
 	for _, outcome := range []string{"ok", "failed", "refused"} {

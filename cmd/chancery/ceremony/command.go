@@ -25,8 +25,9 @@ func Command() *cobra.Command {
 	var file, format string
 	var sign bool
 	cmd := &cobra.Command{
-		Use: "ceremony -c FILE [--sign]", Short: "Create roots, issuers, cross-certificates and CRLs from one reviewed file",
-		Args: cli.NoArgs,
+		Use:   "ceremony -c FILE [--sign]",
+		Short: "Create roots, issuers, cross-certificates and CRLs from one reviewed file",
+		Args:  cli.NoArgs,
 		Long: "Checks and lints every certificate and CRL in the ceremony file and prints their contents. This is a " +
 			"dry run\n" +
 			"unless --sign is given. With --sign, they are printed with their serial numbers, signed, and " +

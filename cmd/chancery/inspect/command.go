@@ -26,8 +26,8 @@ func Command() *cobra.Command {
 			"validity, keys, usages, and any reason for a SPIFFE validator to reject it. If the input has a root, " +
 			"the\n" +
 			"chain of each CA is checked too. Private keys in the input are listed but never printed.\n\n" +
-			"With -o cfssl, prints the JSON of `cfssl certinfo` for each certificate and CSR. That format has no CRLs,\n" +
-			"no findings, and no SPIFFE IDs in its sans field.",
+			"With -o cfssl, prints the JSON of `cfssl certinfo` for each certificate and CSR. That format has\n" +
+			"no CRLs, no findings, and no SPIFFE IDs in its sans field.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := process.CheckFormat(format, "text", "json", "cfssl"); err != nil {
 				return err

@@ -117,8 +117,8 @@ func entryOf(o *custom) *naming.Entry {
 			return out
 		}
 		if out.Selector = naming.LabelsOf(sel.Labels); len(sel.Labels) == 0 {
-			out.Note = "spec.workloadSelector has no labels; it is treated as selecting nothing, since it would match every " +
-				"workload"
+			out.Note = "spec.workloadSelector has no labels; it is treated as selecting nothing, " +
+				"since it would match every workload"
 		}
 	}
 	out.Hosts = spec.Hosts[:min(len(spec.Hosts), naming.MaxHosts+1)]

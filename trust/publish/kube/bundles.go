@@ -129,8 +129,8 @@ func (b *bundles) connect(ctx context.Context) error {
 			return err
 		}
 	}
-	return errors.New("the API server does not serve ClusterTrustBundles v1 (Kubernetes 1.37) or v1beta1; enable them " +
-		"(feature gate ClusterTrustBundle and " +
+	return errors.New("the API server does not serve ClusterTrustBundles v1 (Kubernetes 1.37) or v1beta1; " +
+		"enable them (feature gate ClusterTrustBundle and " +
 		"--runtime-config=certificates.k8s.io/v1beta1/clustertrustbundles=true), or remove " +
 		"publishing.clusterTrustBundle")
 }

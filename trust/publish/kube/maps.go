@@ -306,7 +306,8 @@ func (m *configMaps) push(at place, o *object) {
 
 func (m *configMaps) work(ctx context.Context) {
 	for ctx.Err() == nil {
-		if m.unknown() != nil { // before the sync, an existing ConfigMap would look missing and its owner would be overlooked
+		// Before the sync, an existing ConfigMap would look missing and its owner would be overlooked.
+		if m.unknown() != nil {
 			sleep(ctx, 200*time.Millisecond)
 			continue
 		}

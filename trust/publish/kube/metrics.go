@@ -9,7 +9,8 @@ type metrics struct {
 
 func newMetrics(reg prometheus.Registerer, p *Publisher) *metrics {
 	m := &metrics{writes: prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "chancery_publish_writes_total", Help: "Writes of published roots, by resource and outcome: ok, conflict with another manager, or failed. " +
+		Name: "chancery_publish_writes_total",
+		Help: "Writes of published roots, by resource and outcome: ok, conflict with another manager, or failed. " +
 			"Failed writes are retried.",
 	}, []string{"resource", "outcome"})}
 	reg.MustRegister(m.writes, progress{p})

@@ -49,7 +49,7 @@ type StepConfig struct {
 	Of string `json:"of,omitempty"`
 	// Key is the source of the key. Required for a root or issuer, and not allowed otherwise.
 	Key *KeyConfig `json:"key,omitempty"`
-	// NotBefore is the start of a certificate's validity, such as 2026-11-30T00:00:00Z. It must not be in the future.
+	// NotBefore is the start of a certificate's validity, such as 2026-11-30 or 2026-11-30T12:00:00Z; not in the future.
 	// Default: one minute before signing.
 	NotBefore string `json:"notBefore,omitempty"`
 	// NotAfter is when a certificate expires, such as 2036-11-30T00:00:00Z: at most 25 years ahead for a root and 10
@@ -61,7 +61,7 @@ type StepConfig struct {
 	// Number is the CRL number. It must be at least 1 and higher than in all earlier CRLs of the authority. Required
 	// for a CRL.
 	Number int `json:"number,omitempty"`
-	// ThisUpdate is a CRL's issue date, such as 2026-11-30T00:00:00Z. It must not be in the future. Default: the time
+	// ThisUpdate is a CRL's issue date, such as 2026-11-30 or 2026-11-30T12:00:00Z; not in the future. Default: the time
 	// of signing.
 	ThisUpdate string `json:"thisUpdate,omitempty"`
 	// NextUpdate is when the next CRL is due, no later than the authority's expiry. Required for a CRL.
@@ -83,7 +83,7 @@ type KeyConfig struct {
 type RevokedConfig struct {
 	// Serial is the certificate's serial number in hex, as `chancery inspect` prints it. Required.
 	Serial string `json:"serial"`
-	// Time is when it was revoked, like 2026-11-30T00:00:00Z. Required.
+	// Time is when it was revoked, such as 2026-11-30 or 2026-11-30T12:00:00Z. Required.
 	Time string `json:"time"`
 	// Reason is keyCompromise, cACompromise, affiliationChanged, superseded, cessationOfOperation, privilegeWithdrawn
 	// or aACompromise (RFC 5280 section 5.3.1). Default none.

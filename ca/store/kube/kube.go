@@ -60,7 +60,7 @@ type Config struct {
 	// suffix -notes. Two authorities can share a namespace under different names. Default chancery-state.
 	Name string `json:"name,omitempty"`
 	// Kubeconfig is the kubeconfig file for reaching the API server. It must be trusted, because it can name credential
-	// programs to run. Exactly one of kubeconfig and inCluster is required. Default none.
+	// programs to run. Exactly one of `kubeconfig` and `inCluster` is required. Default none.
 	Kubeconfig string `json:"kubeconfig,omitempty"`
 	// InCluster reaches the API server with the service account of the server's pod, instead of a kubeconfig. Default
 	// false.

@@ -172,7 +172,7 @@ func TestParentCertManager(t *testing.T) {
 	}
 	kubeconfig := k.KubeconfigFor(t, ns, "chancery", role.Rules...)
 	server := startParented(t, serverYAML{Clusters: []clusterYAML{k.StaticCluster(t)}, Parent: map[string]any{
-		"lifetime": "40s", "certManager": map[string]any{"kubeconfig": kubeconfig, "namespace": ns, "issuer": "mesh-ca"},
+		"lifetime": "80s", "certManager": map[string]any{"kubeconfig": kubeconfig, "namespace": ns, "issuer": "mesh-ca"},
 	}}, root)
 	list := func() []unstructured.Unstructured {
 		l, err := manager.requests.List(t.Context(), metav1.ListOptions{})

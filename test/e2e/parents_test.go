@@ -236,7 +236,7 @@ func TestParentFiles(t *testing.T) {
 	foreign := authority(t, "foreign root", p256(t), nil)
 	mountSecret(t, dir, tlsSecret.files(authority(t, "foreign parent", p256(t), foreign), nil, foreign))
 	server.WaitLog(t, 30*time.Second, "does not lead to a root")
-	server.WaitLog(t, 60*time.Second, "cannot issue certificates")
+	server.WaitLog(t, 60*time.Second, "the parent CA did not provide one")
 	if _, err := httpGet(http.DefaultClient, "http://"+server.Metrics+"/readyz"); err == nil || !strings.Contains(err.Error(), "parent files") {
 		t.Errorf("without an issuer /readyz says: %v", err)
 	}

@@ -506,19 +506,19 @@ func TestD1ARejectionStands(t *testing.T) {
 			t.Errorf("it is %+v", got)
 		}
 	}
-	is(first, 0, "it rejected default: Invalid hash")
+	is(first, 0, "rejected default: Invalid hash")
 	if b := first.look(first.now(), 0); b != nil {
 		<-b.done
 	}
 	next, _ := first.again(t)
-	is(next, 0, "it rejected default: Invalid hash")
+	is(next, 0, "rejected default: Invalid hash")
 	roots, s = next.Join(p, "sds_delta"), next.Join(p, "sds_delta")
 	roots.See(Observed{Contexts: map[string]uint64{"ROOTCA": 6}, Taken: []string{"ROOTCA"}})
-	is(next, 0, "it rejected default")
+	is(next, 0, "rejected default")
 	s.See(Observed{SVIDs: map[string]string{"default": "v1"}, Taken: []string{"default"}})
 	is(next, 6, "")
 	s.See(no)
-	is(next, 0, "it rejected default")
+	is(next, 0, "rejected default")
 	s.See(Observed{}) // it asks for it no more
 	is(next, 6, "")
 	for i := range 3 * maxRejected {
@@ -527,5 +527,5 @@ func TestD1ARejectionStands(t *testing.T) {
 	if n := len(next.live[p].Rejected); n > maxRejected+1 {
 		t.Errorf("%d rejections are kept", n)
 	}
-	is(next, 0, "it rejected service:")
+	is(next, 0, "rejected service:")
 }

@@ -94,7 +94,7 @@ func TestD22CRLsThatDoNotFitAreWithheld(t *testing.T) {
 		time.Sleep(58 * time.Minute) // nobody brings newer ones
 		wantCRLs(t, k, 2, "")
 		time.Sleep(time.Minute + checkEvery)
-		wantCRLs(t, k, 0, "ends at")
+		wantCRLs(t, k, 0, "expires at")
 		adopt(t, k, a.bundle(2, time.Hour, []*authority{a}))
 		wantCRLs(t, k, 1, "")
 		adopt(t, k, a.bundle(2, time.Hour, nil))

@@ -77,7 +77,7 @@ func TestD10AKeeperFollowsItsLine(t *testing.T) {
 		shows("at first", "spiffe://td/ns/foo/sa/web", 0)
 		next.answer(lineOf(t, 1, "new", next, nil))
 		by.Store(next)
-		if err := renew(); err == nil || !strings.Contains(err.Error(), "asked for") {
+		if err := renew(); err == nil || !strings.Contains(err.Error(), "; requested ") {
 			t.Errorf("an answer of a domain that nobody has named: %v", err)
 		}
 		by.Store(old)

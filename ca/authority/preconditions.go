@@ -33,7 +33,7 @@ func CheckRotatable(
 	case kind == document.KindRoot:
 		return errors.New(
 			"the root key is held externally, so this server cannot create the next root. To change the root: (1) " +
-				"create a root and an issuer where the keys are held (`chancery ceremony`); (2) plug both in as " +
+				"create a root and an issuer where the keys are held (`chancery authority ceremony`); (2) plug both in as " +
 				"files (`issuer` in the config), next to the old root, as docs/config.md describes. To renew only " +
 				"the issuer, use `chancery authority csr` and `chancery authority import`")
 	case parented:

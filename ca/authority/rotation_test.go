@@ -340,7 +340,7 @@ func TestImportWaitsForARotation(t *testing.T) {
 	if err := bring(); err == nil || !strings.Contains(err.Error(), "rotation 0123456789abcdef is in progress (phase prepare)") || k.Document().Version != version {
 		t.Errorf("%v; version %d, want %d", err, k.Document().Version, version)
 	}
-	for kind, want := range map[document.AuthorityKind]string{KindRoot: "chancery ceremony", KindIssuer: "chancery authority csr"} {
+	for kind, want := range map[document.AuthorityKind]string{KindRoot: "chancery authority ceremony", KindIssuer: "chancery authority csr"} {
 		if err := k.Rotatable(kind); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", kind, err)
 		}

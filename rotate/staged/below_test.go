@@ -24,7 +24,7 @@ func TestIssuersBelowHoldTheRoot(t *testing.T) {
 			t.Fatal(err)
 		}
 		plan := must(a.m.Plan(Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}))
-		if notes := strings.Join(plan.Notes, "\n"); !strings.Contains(notes, "server below spiffe://cluster.local/ns/chancery/sa/east has an issuer") || strings.Contains(notes, "below x") {
+		if notes := strings.Join(plan.Notes, "\n"); !strings.Contains(notes, "downstream server spiffe://cluster.local/ns/chancery/sa/east has an issuer") || strings.Contains(notes, "server x") {
 			t.Errorf("the plan says %s", notes)
 		}
 		w.begin(t, "a", document.KindIssuer)

@@ -255,7 +255,7 @@ func TestD7RootThatIsTakenBack(t *testing.T) {
 		p.expect("taken back, at who does not drive", document.PhaseDistribute, p.old, 2)
 		p.goOn("a", 3)
 		p.expect("taken back", "", p.old, 1)
-		p.all["a"].audited(t, `"actor":"files"`, "aborted, since the files do not have root")
+		p.all["a"].audited(t, `"actor":"files"`, "was removed from the issuer files")
 
 		p.change("a", p.old, p.old.Root, p.new.Root)
 		p.goOn("a", 3)

@@ -115,7 +115,7 @@ func TestD24MigrationNeedsAllServers(t *testing.T) {
 		n := w.notes["b"]
 		n.Format = document.Format - 1
 		w.notes["b"] = n
-		refused("replica b does not say")
+		refused("replica b does not support")
 		w.acknowledge("b")
 		a.m.config.Refuses = func(d trust.Domain) error { return fmt.Errorf("%s is an alias", d) }
 		refused("new.example is an alias")

@@ -540,7 +540,7 @@ func TestWhatCannotBeRotatedHere(t *testing.T) {
 	made := must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID, Log: must(newLog(t))}))
 	w := newWorld(t, "a", func(c *authority.Config) { c.Roots, c.Parented = append(c.Roots, made.Root), true })
 	a := w.drives("a")
-	for kind, want := range map[document.AuthorityKind]string{document.KindRoot: "chancery ceremony", document.KindIssuer: "renewed by a parent", "key": `"root" or "issuer"`} {
+	for kind, want := range map[document.AuthorityKind]string{document.KindRoot: "chancery authority ceremony", document.KindIssuer: "by a parent CA", "key": `"root" or "issuer"`} {
 		if err := a.m.Start(t.Context(), "test", Asked{Kind: kind, Reason: document.ReasonAsked}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", kind, err)
 		}

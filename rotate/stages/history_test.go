@@ -20,7 +20,7 @@ import (
 var histories = []struct{ name, text string }{
 	{"a root, from begin to end", `
 		start root -> prepare waits successor says the new root has not been created yet;
-		drive -> distribute waits replicas, consumers says replica b has version 10;
+		drive -> distribute waits replicas, consumers says replica b has document version 10;
 		b follows -> distribute waits consumers;
 		e syncs a; e reports a; f syncs b; f reports b; minute; c renews b; b writes -> distribute waits consumers says consumer 0000000000000005;
 		minute; c renews b; e renews a; e reports a; f renews b; f reports b; b writes; drive -> activate waits replicas;
@@ -29,7 +29,7 @@ var histories = []struct{ name, text string }{
 		minute; c renews b; b writes -> reissue; minute; drive -> retire waits replicas, consumers;
 		b follows; e renews a; e reports a; f renews b; f reports b; c renews b; minute; c renews b; b writes; drive -> done`},
 	{"a gate waits for a replica that is alive and silent (D4)", `
-		start root; drive; 9 minutes; drive -> distribute waits replicas, consumers says replica b has version 10`},
+		start root; drive; 9 minutes; drive -> distribute waits replicas, consumers says replica b has document version 10`},
 	{"nobody's word is no acknowledgement (D1)", `
 		start root; drive; b reads; 9 minutes; drive -> distribute waits replicas, consumers says replica b has not reported its consumers yet`},
 	{"an agent that is off counts until its leaf ends, connected or not (D1)", `
@@ -46,15 +46,15 @@ var histories = []struct{ name, text string }{
 		2 minutes; drive -> activate`},
 	{"a replica that comes back must acknowledge, too (D4)", `
 		start root; drive; b dies; b declared dead; 4 minutes; b restarts -> distribute waits replicas, consumers;
-		drive -> distribute; b writes -> distribute waits consumers says does not know everybody; 4 minutes; b writes; drive -> activate waits replicas`},
+		drive -> distribute; b writes -> distribute waits consumers says has lost track of some consumers; 4 minutes; b writes; drive -> activate waits replicas`},
 	{"what a process of before signed blocks its next one (D2)", `
-		start root; drive; b dies; b restarts; b writes -> distribute waits consumers says replica b has lost track of some consumers, after a restart or because there are too many; they count until 2026-12-01T00:03:00Z;
+		start root; drive; b dies; b restarts; b writes -> distribute waits consumers says they count until 2026-12-01T00:03:00Z;
 		4 minutes; b writes; drive -> activate`},
 	{"a paused signer wakes after the end: it signs nothing any more (D4)", `
 		start root; drive; b follows; 3 minutes; b writes; b sleeps; b declared dead; drive -> activate; drive -> reissue waits stragglers, wait;
 		2 minutes; drive -> reissue; 2 minutes; drive -> retire; b wakes; no c renews b; no f renews b`},
 	{"a pause holds; it goes on where it was", `
-		start root; pause -> prepare (paused); drive -> prepare (paused); refused pause: paused by admin already; resume -> prepare; refused resume: is not paused;
+		start root; pause -> prepare (paused); drive -> prepare (paused); refused pause: already paused by admin; resume -> prepare; refused resume: is not paused;
 		drive -> distribute`},
 	{"abort before the successor signs: removing it from the bundle", `
 		start root; drive; b follows; e syncs a; abort -> aborted; refused abort: no rotation is in progress; e syncs a; minute; e renews a`},
@@ -68,12 +68,12 @@ var histories = []struct{ name, text string }{
 		e renews a; e reports a -> reissue (back); 3 minutes; drive -> retire (back)`},
 	{"a rollback can be rolled back, and not from retire", `
 		start root; drive; b follows; 4 minutes; b writes; drive; rollback -> activate (back); rollback -> activate waits replicas;
-		b follows; drive -> reissue; b follows; 3 minutes; drive -> retire; refused rollback: Start another rotation`},
+		b follows; drive -> reissue; b follows; 3 minutes; drive -> retire; refused rollback: start another rotation`},
 	{"a compromised key: no way back (D6)", `
-		start root compromised -> prepare; refused abort: is tainted; drive; refused rollback: is tainted; b follows; 4 minutes; b writes; drive -> activate;
+		start root compromised -> prepare; refused abort: has been tainted; drive; refused rollback: has been tainted; b follows; 4 minutes; b writes; drive -> activate;
 		refused rollback: would sign`},
 	{"a compromised issuer takes its root along (D6)", `
-		start issuer compromised -> prepare waits successor says the new root; refused abort: issuer I1 is tainted`},
+		start issuer compromised -> prepare waits successor says the new root; refused abort: issuer I1 has been tainted`},
 	{"an issuer under the same root", `
 		start issuer -> prepare waits successor says the new issuer; drive -> distribute waits replicas, consumers; b follows; 3 minutes; b writes; drive -> activate;
 		b follows; drive -> reissue; b follows; drive -> done`},
@@ -82,24 +82,24 @@ var histories = []struct{ name, text string }{
 		refused override consumers: already; override replicas; drive -> activate waits replicas; refused override consumers: has no gate;
 		override replicas; rollback -> activate (back) waits replicas`},
 	{"one at a time", `
-		start root; refused start issuer: is in progress, in phase prepare; refused start migrate 0: rotation 1 of the root is in progress; refused issue 100: not to another trust domain`},
+		start root; refused start issuer: is in progress, in phase prepare; refused start migrate 0: rotation 1 of the root is in progress; refused issue 100: is not a migration`},
 	{"a migration, from begin to end (D10)", `
-		start migrate 0 -> prepare waits successor; refused start root: migration 1 from td to new is in progress, in phase prepare: wait for its end, or ${chancery trust migrate abort;
+		start migrate 0 -> prepare waits successor; refused start root: migration 1 from td to new is in progress, in phase prepare; refused start root: or use ${chancery trust migrate abort;
 		drive -> distribute waits replicas, consumers; b follows; e syncs a; e reports a; f syncs b; f reports b; minute; c renews b; b writes; minute; c renews b; e renews a; e reports a;
-		f renews b; f reports b; b writes; drive -> issue waits share says no identities yet get new: ${chancery trust migrate issue --share N;
-		drive -> issue; refused override share: has no gate; issue e -> issue waits share says identities of the namespace e get new; refused issue e: issues to identities of the namespace e already;
+		f renews b; f reports b; b writes; drive -> issue waits share says run ${chancery trust migrate issue --share N;
+		drive -> issue; refused override share: has no gate; issue e -> issue waits share says identities of the namespace e get new; refused issue e: already issues to identities of the namespace e;
 		e renews a; e reports a; refused abort: ${chancery trust migrate rollback; b follows; issue 50 -> issue waits share says 50 % of all identities, and those of the namespace e get new;
-		refused issue 49: never shrinks; refused issue 101: a share of 101; refused issue a/b: the migration's namespace; issue 100; drive -> activate waits replicas;
-		refused issue f; all identities already get certificates of new already; b follows; drive -> reissue waits consumers, wait; f renews b; f reports b; b follows; minute; b writes; c renews b; minute; b writes; c renews b;
-		b writes -> reissue; drive -> retire; refused rollback: Start another`},
+		refused issue 49: cannot shrink; refused issue 101: a share of 101; refused issue a/b: the migration's namespace; issue 100 -> issue waits consumers; b follows; drive -> activate waits replicas;
+		refused issue f: all identities already get certificates of new; b follows; drive -> reissue waits consumers, wait; f renews b; f reports b; b follows; minute; b writes; c renews b; minute; b writes; c renews b;
+		b writes -> reissue; drive -> retire; refused rollback: start another`},
 	{"a migration is aborted before the new domain is issued", `
 		start migrate 100; drive; b follows; e syncs a; abort -> aborted; e syncs a; minute; e renews a`},
 	{"a rollback replaces what the new domain had, and cannot be taken back to a part", `
 		start migrate e; drive; b follows; 4 minutes; b writes; drive -> issue waits share; b follows; e renews a; e reports a; rollback -> activate (back) waits replicas;
-		refused rollback: was rolled back while only a part; refused issue 100: was rolled back; new is no longer issued; b follows; drive -> reissue (back);
+		refused rollback: was rolled back while only some; refused issue 100: new is no longer issued; b follows; drive -> reissue (back);
 		b follows -> reissue (back) waits consumers says consumer 0000000000000001; e renews a; e reports a; 3 minutes; drive -> retire (back); b follows; drive -> rolled back`},
 	{"a rollback of all can be taken back", `
-		start migrate 100; drive; b follows; 4 minutes; b writes; drive -> issue; drive -> activate; rollback -> activate (back); rollback -> activate`},
+		start migrate 100; drive; b follows; 4 minutes; b writes; drive -> issue waits consumers; b follows; drive -> activate; rollback -> activate (back); rollback -> activate`},
 	{"a migration holds while it is paused", `
 		start migrate 100; drive; b follows; 4 minutes; b writes; pause; drive -> distribute (paused); resume; drive -> issue`},
 }
@@ -108,7 +108,7 @@ var histories = []struct{ name, text string }{
 var readerHistories = []struct{ name, text string }{
 	{"readers of roots are given their time, from when each replica has the new ones (D3)", `
 		start root; drive; 2 minutes; r reads b; minute; drive -> distribute waits replicas, consumers, readers says from when every replica has the roots;
-		b follows; drive -> distribute waits readers says are given until; r reads b; 2 minutes; drive -> distribute waits readers; r reads b; minute; drive -> activate`},
+		b follows; drive -> distribute waits readers says published roots have until; r reads b; 2 minutes; drive -> distribute waits readers; r reads b; minute; drive -> activate`},
 }
 
 func TestHistories(t *testing.T) {

@@ -22,7 +22,7 @@ func TestD24MigrationsThatAreRefused(t *testing.T) {
 		{"to a federated one", func(d *document.Document, _ *Request) { d.Foreign = map[string]*document.FederatedDomain{"new": {}} }, "federated"},
 		{"to another authority's", func(d *document.Document, _ *Request) { d.Domains["other"] = &document.DomainState{Domain: "new"} }, "another authority"},
 		{"to nowhere", func(_ *document.Document, q *Request) { q.Migrate.Domain = trust.Domain{} }, "no target trust domain"},
-		{"of an issuer", func(_ *document.Document, q *Request) { q.Kind = document.KindIssuer }, "replaces the root"},
+		{"of an issuer", func(_ *document.Document, q *Request) { q.Kind = document.KindIssuer }, "must be a root rotation"},
 		{"of a compromised root", func(_ *document.Document, q *Request) { q.Reason = document.ReasonCompromised }, "a separate rotation"},
 		{"of too many", func(_ *document.Document, q *Request) { q.Migrate.Share = 101 }, "share of 101"},
 		{"of too few", func(_ *document.Document, q *Request) { q.Migrate.Share = -1 }, "share of -1"},
@@ -86,7 +86,7 @@ func TestPresents(t *testing.T) {
 	w := &world{start: []string{"migrate e"}, consumer: eAndC, commands: []string{"issue 100"}, life: 2}
 	s := w.first()
 	var seen []string
-	for _, label := range strings.Split("start migrate e;drive;b follows;4 minutes;b writes;drive;b follows;c renews b;b writes;issue 100;drive;b follows;drive;b follows", ";") {
+	for _, label := range strings.Split("start migrate e;drive;b follows;4 minutes;b writes;drive;b follows;c renews b;b writes;issue 100;b follows;drive;b follows;drive;b follows", ";") {
 		next, err := w.tellOne(s, label)
 		if err != nil {
 			t.Fatalf("%s: %v", label, err)
@@ -97,7 +97,7 @@ func TestPresents(t *testing.T) {
 		}
 	}
 	const c = "1 [consumer 0000000000000005 (counts until 2026-12-01T00:06:00Z)]"
-	if got := strings.Join(seen, "; "); got != "issue: "+c+"; issue: "+c+"; reissue: "+c {
+	if got := strings.Join(seen, "; "); got != "issue: "+c+"; reissue: "+c { // at a share of 100, issue lists only clients that ask by name
 		t.Error(got)
 	}
 }
@@ -105,7 +105,7 @@ func TestPresents(t *testing.T) {
 // TestShareOfAllHasNoLess says that all have the new domain, not between which numbers a share may be.
 func TestShareOfAllHasNoLess(t *testing.T) {
 	m := &document.Migration{From: "old.example", To: "new.example", Share: All}
-	if _, err := grow(m, 10, nil); err == nil || !strings.Contains(err.Error(), "all identities already get new.example already") {
+	if _, err := grow(m, 10, nil); err == nil || !strings.Contains(err.Error(), "all identities already get new.example") {
 		t.Error(err)
 	}
 	if _, err := grow(m, All, nil); err != nil {

@@ -265,8 +265,8 @@ func TestDriverThatIsBehindIsNamed(t *testing.T) {
 		notes []board.Note
 		says  string
 	}{
-		{[]board.Note{{Replica: "b", Acknowledged: 5}}, "the new root has not been created yet: replica a, has not reported its status"},
-		{[]board.Note{{Replica: "a", Acknowledged: 4}}, "the new root has not been created yet: replica a, has document version 4; the phase began with 5"},
+		{[]board.Note{{Replica: "b", Acknowledged: 5}}, "the new root has not been created yet: the leader, replica a, has not reported its status"},
+		{[]board.Note{{Replica: "a", Acknowledged: 4}}, "the new root has not been created yet: the leader, replica a, has document version 4; the phase began with 5"},
 		{[]board.Note{{Replica: "a", Acknowledged: 5}}, "the new root has not been created yet"},
 	} {
 		g := Gates(d, td, Evidence{Notes: c.notes}, epoch)

@@ -72,11 +72,11 @@ func TestSVID(t *testing.T) {
 		{time.Hour, 19 * time.Minute, []string{"warning svid.ending"}},
 		{time.Hour, 5 * time.Minute, []string{"critical svid.ending"}},
 		{time.Hour, -time.Second, []string{"critical svid.ending"}},
-		{20 * time.Second, 8 * time.Second, []string{}}, // the minute of backdating is no life
+		{20 * time.Second, 8 * time.Second, []string{}}, // the backdate does not count
 		{20 * time.Second, 6 * time.Second, []string{"warning svid.ending"}},
 	} {
 		end := now.Add(c.left)
-		if got := ids(judgeSVID("spiffe://a/b", end.Add(-c.life-time.Minute), end, now)); !slices.Equal(got, c.want) {
+		if got := ids(judgeSVID("spiffe://a/b", end.Add(-c.life-min(time.Minute, c.life/10)), end, now)); !slices.Equal(got, c.want) {
 			t.Errorf("%s of %s left: %v, want %v", c.left, c.life, got, c.want)
 		}
 	}

@@ -402,7 +402,7 @@ func TestFilesOfRoot(t *testing.T) {
 	}
 	r, got := p.look(true, time.Now())
 	if !slices.Equal(got, []string{"warning file.owner"}) || !strings.Contains(r.Findings[0].Subject, "audit.jsonl") ||
-		!strings.Contains(r.Findings[0].Problem, "belongs to root, but the state by uid-54321") {
+		!strings.Contains(r.Findings[0].Problem, "is owned by root, but the state by uid-54321") {
 		t.Errorf("found %v: %+v", got, r.Findings)
 	}
 	p.must(os.Chown(p.path("state"), somebody+1, somebody))

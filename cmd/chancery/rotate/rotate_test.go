@@ -52,16 +52,16 @@ to   root bb01 and issuer bb02
   done  prepare
   now   distribute, for 12 s; estimated: at most 1 h 0 min
           replicas    [####################] 2 of 2  passed
-          consumers   [########------------] 2 of 5  waits, 50 min 0 s at the most
+          consumers   [########------------] 2 of 5  waits, 50 min 0 s at most
             - spiffe://cluster.local/ns/foo/sa/web: ` + "\uFFFD" + `[2Jrejected it
-          readers                             waits, 25 min 0 s at the most
+          readers                             waits, 25 min 0 s at most
           stragglers                          OVERRIDDEN
   later activate
   later reissue
   later retire
 ERROR: the store; is away
 overridden: gate stragglers of distribute, by unix:bob at 2026-11-30T11:59:59Z: gone` + "\uFFFD" + `[1m
-elapsed 1 min 0 s; it ends in 2 h 0 min at the latest, at 2026-11-30T14:00:00Z, unless it is paused
+elapsed 1 min 0 s; it finishes in 2 h 0 min at the latest, at 2026-11-30T14:00:00Z, unless it is paused
 Rotation 0000000000000002 of the issuer, started by policy: done at 2026-11-30T11:00:00Z, after 1 h 0 min.
 `
 	if out.String() != want {
@@ -157,7 +157,7 @@ new domain: issued to namespaces web, shop, and to 50 of 100 other identities
   later only: activate
   later only: reissue
   later retire
-still presents old.example (7 in all):
+still presents old.example (7 in total):
     - web-1` + "\uFFFD" + `: has a certificate of it
     - web-2: likewise
 still federates old.example:
@@ -168,7 +168,7 @@ elapsed 1 min 0 s; the finish time is unknown
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 	for want, change := range map[string]func(x *chanceryv1.Rotation){
-		"given to 50 of 100 identities\n":                   func(x *chanceryv1.Rotation) { x.Namespaces = nil },
+		"issued to 50 of 100 identities\n":                  func(x *chanceryv1.Rotation) { x.Namespaces = nil },
 		"issued to namespaces web, shop\n":                  func(x *chanceryv1.Rotation) { x.Share = 0 },
 		"issued to all identities\n":                        func(x *chanceryv1.Rotation) { x.Phase = "reissue" },
 		"not issued until":                                  func(x *chanceryv1.Rotation) { x.Phase = "distribute" },
@@ -204,7 +204,7 @@ func TestCommandsForMigrations(t *testing.T) {
 		want string
 	}{
 		{"rotate", full(), ""}, {"rotate", moving(), ""}, {"trust migrate", moving(), ""}, {"trust migrate", &chanceryv1.RotationStatus{}, ""},
-		{"trust migrate", full(), "no migration is in progress, but rotation 1a2b3c4d5e6f7081 of the root, in phase distribute; see `chancery rotate status`"},
+		{"trust migrate", full(), "no migration is in progress, but rotation 1a2b3c4d5e6f7081 of the root is, in phase distribute; see `chancery rotate status`"},
 	} {
 		if err := NewAsker(c.name, "").isAbout(c.of.GetRotation()); (err == nil) != (c.want == "") || err != nil && err.Error() != c.want {
 			t.Errorf("%s: %v; want %q", c.name, err, c.want)
@@ -235,7 +235,7 @@ func TestPlanIsSaid(t *testing.T) {
    waits for:  consumers: all
 3. activate    signs with it
    takes:      at most 1 min 0 s
-In all: 1 s to 1 h 1 min, unless it is paused or a consumer lags for longer than a certificate's lifetime.
+Total: 1 s to 1 h 1 min, unless it is paused or a consumer lags for longer than a certificate's lifetime.
 Note: readers` + "\uFFFD" + ` cannot acknowledge
 Start it with ` + "`chancery rotate start --root --reason compromised -c server.yaml`" + `.
 `

@@ -19,7 +19,7 @@ func TestProfileRefusesWhatItCannotMean(t *testing.T) {
 		{"defaultTTL: 3h\nmaxTTL: 2h", "above maxTTL"},
 		{"backdate: -1m", "not between"},
 		{"backdate: 2h", "not between"},
-		{"keyTypes: [p521]", `"p521" is not known`},
+		{"keyTypes: [p521]", `unknown key type "p521"`},
 		{"keyTypes: [p256, p256]", "listed twice"},
 		{"idPaths: [/chancery/server]", "reserved"},
 		{"idPaths: ['/*/server']", "first segment"},

@@ -311,7 +311,7 @@ func TestOfflineRoot(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := Import(t.Context(), c, "test", []*x509.Certificate{old}); err == nil || !strings.Contains(err.Error(), "another key") {
+			if err := Import(t.Context(), c, "test", []*x509.Certificate{old}); err == nil || !strings.Contains(err.Error(), "does not match the requested key") {
 				t.Errorf("the answer to a request that was dropped: %v", err)
 			}
 			issuer := answer(t, root, fresh, time.Hour)

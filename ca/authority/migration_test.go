@@ -155,7 +155,7 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	check(moved, from)
-	denied(moved.WithDomain(to), "phase distribute of the migration from trust domain cluster.local to new.example; ask for "+moved.String())
+	denied(moved.WithDomain(to), "phase distribute of the migration from trust domain cluster.local to new.example; request "+moved.String())
 
 	phase(t, k, document.PhaseIssue)
 	check(moved, to)

@@ -701,7 +701,7 @@ func TestForget(t *testing.T) {
 	if err := a.Forget(t.Context(), "unix:root", "a"); err == nil || !strings.Contains(err.Error(), "is this server") {
 		t.Errorf("itself: %v", err)
 	}
-	if err := a.Forget(t.Context(), "unix:root", "c"); err == nil || !strings.Contains(err.Error(), "there are a, b") {
+	if err := a.Forget(t.Context(), "unix:root", "c"); err == nil || !strings.Contains(err.Error(), "known replicas: a, b") {
 		t.Errorf("nobody: %v", err)
 	}
 	for range 2 { // twice is once

@@ -93,7 +93,7 @@ func TestD7Judge(t *testing.T) {
 		"a spare one left out":           {doc: doc(list(one, three), ""), set: set(one, one)},
 		"the one in use left out":        {doc: signing, set: set(three, three), bad: "by more than one step"},
 		"the one in use swapped":         {doc: signing, set: set(three, three, two), bad: "by more than one step"},
-		"added during another":           {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one, two, three), bad: "rotation r is under way"},
+		"added during another":           {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one, two, three), bad: "rotation r is in progress"},
 		"left out during one by command": {doc: asked, set: set(one, one), bad: "by more than one step"},
 
 		"behind":                          {doc: doc(list(one, two), document.PhaseDistribute), set: set(one, one), hint: "add it there too"},
@@ -110,11 +110,11 @@ func TestD7Judge(t *testing.T) {
 		"the third step with the old key": {doc: doc(list(one, two), document.PhaseReissue), set: set(one, two), bad: "too early"},
 		"the new root left":               {doc: doc(list(one, two), document.PhaseReissue), set: set(two, one), bad: "by more than one step"},
 		"retiring, still in the file":     {doc: doc(list(two), document.PhaseRetire), set: set(two, one, two), hint: "was removed from the bundle"},
-		"retired, still in the file":      {doc: doc(list(two), "", ended("done", one, two)), set: set(two, one, two), hint: "with rotation p"},
+		"retired, still in the file":      {doc: doc(list(two), "", ended("done", one, two)), set: set(two, one, two), hint: "by rotation p"},
 		"aborted, still in the file":      {doc: doc(list(one), "", ended("aborted", one, two)), set: set(one, one, two), hint: "was aborted"},
 		"aborted, and added again":        {doc: doc(list(one), "", ended("aborted", one, two)), set: set(one, one, two), seen: saw(set(one, one), set(one, one, two), now), want: SwapAdd},
 		"aborted, and added before":       {doc: doc(list(one), "", ended("aborted", one, two)), set: set(one, one, two), seen: saw(set(one, one), set(one, one, two), now.Add(-time.Hour)), hint: "was aborted"},
-		"retired, and another added":      {doc: doc(list(two), "", ended("done", one, two)), set: set(two, one, two, three), want: SwapAdd, hint: "with rotation p"},
+		"retired, and another added":      {doc: doc(list(two), "", ended("done", one, two)), set: set(two, one, two, three), want: SwapAdd, hint: "by rotation p"},
 	} {
 		at := now
 		if strings.Contains(name, "ended") {

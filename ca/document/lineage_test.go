@@ -235,7 +235,7 @@ func TestOddLinesAreRefused(t *testing.T) {
 	base, _ := migrating(t, PhaseIssue)
 	for want, change := range map[string]func(d *Document, s *DomainState){
 		"Upper":                                  func(_ *Document, s *DomainState) { s.Domain = "Upper" },
-		"at most 16":                             func(_ *Document, s *DomainState) { s.Former = many(MaxFormerDomains + 1) },
+		"the limit is 16":                        func(_ *Document, s *DomainState) { s.Former = many(MaxFormerDomains + 1) },
 		"occurs twice":                           func(_ *Document, s *DomainState) { s.Former = []string{"a", "a"} },
 		"only a migration":                       func(_ *Document, s *DomainState) { s.Rotation.Migration = nil },
 		"needs its own root":                     func(_ *Document, s *DomainState) { s.Rotation.Kind = KindIssuer },

@@ -150,7 +150,7 @@ func (h *Hold) mayLackMark(d *document.Document) error {
 		return nil
 	}
 	return fmt.Errorf(
-		"the high-water mark %s of this replica, %s, is missing: a rollback of the authority document would "+
+		"the high-water mark %s is missing for this replica, %s: a rollback of the authority document would "+
 			"go undetected. Restore it; if it is lost, run `chancery replica forget %s` so that this replica "+
 			"registers again", c.Mark, own.Replica, own.Replica)
 }

@@ -62,9 +62,9 @@ func TestD9OlderDocumentIsRefused(t *testing.T) {
 		want    string
 	}{
 		"an older version":           {old, oldVersion, "has version 2"},
-		"another of this version":    {forkedData, forked.Version, "a different version 3"},
-		"one that does not follow":   {longerData, longer.Version, "from a different history"},
-		"one of another line":        {must(muchLonger.Encode(w.sealer)), muchLonger.Version, "from a different history"},
+		"another of this version":    {forkedData, forked.Version, "version 3 in the store differs"},
+		"one that does not follow":   {longerData, longer.Version, "does not descend from"},
+		"one of another line":        {must(muchLonger.Encode(w.sealer)), muchLonger.Version, "does not descend from"},
 		"an older one and sealed":    {must(must(document.Decode(old, oldVersion, w.sealer)).Encode(w.sealer)), oldVersion, "has version 2"},
 		"one that was tampered with": {[]byte(strings.Replace(string(forkedData), `"by":"b"`, `"by":"c"`, 1)), forked.Version, "was modified"},
 	} {

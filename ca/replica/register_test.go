@@ -155,7 +155,7 @@ func TestForgottenReplica(t *testing.T) {
 	if len(gone) != 0 { // the new one has the name
 		t.Errorf("gone: %v", gone)
 	}
-	if _, err := a.Document().Forget("nobody", now); err == nil || !strings.Contains(err.Error(), "there are a, b") {
+	if _, err := a.Document().Forget("nobody", now); err == nil || !strings.Contains(err.Error(), "known replicas: a, b") {
 		t.Error(err)
 	}
 }

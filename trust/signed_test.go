@@ -29,17 +29,17 @@ func TestD6SignedBundle(t *testing.T) {
 		want   string
 	}{
 		"nothing":           {SignedBundle{}, pinned, "payload is empty"},
-		"other bytes":       {SignedBundle{[]byte("rootz"), good.Signature, good.Key}, pinned, "does not verify"},
-		"other bytes, nil":  {SignedBundle{[]byte("rootz"), good.Signature, good.Key}, nil, "does not verify"},
+		"other bytes":       {SignedBundle{[]byte("rootz"), good.Signature, good.Key}, pinned, "invalid signature"},
+		"other bytes, nil":  {SignedBundle{[]byte("rootz"), good.Signature, good.Key}, nil, "invalid signature"},
 		"another key":       {SignBundle(other, []byte("roots")), pinned, "the pinned key is " + KeyFingerprint(pinned)},
-		"key put in place":  {SignedBundle{good.Bundle, SignBundle(other, good.Bundle).Signature, good.Key}, pinned, "does not verify"},
+		"key put in place":  {SignedBundle{good.Bundle, SignBundle(other, good.Bundle).Signature, good.Key}, pinned, "invalid signature"},
 		"signature of nil":  {SignedBundle{good.Bundle, nil, good.Key}, pinned, ": signature has 0 bytes"},
 		"long signature":    {SignedBundle{good.Bundle, append(good.Signature[:64:64], 0), good.Key}, pinned, ": signature has 65 bytes"},
 		"no key":            {SignedBundle{good.Bundle, good.Signature, nil}, nil, ": key has 0 bytes"},
 		"a long key":        {SignedBundle{good.Bundle, good.Signature, append(good.Key[:32:32], 0)}, nil, ": key has 33 bytes"},
 		"pinned is no key":  {good, ed25519.PublicKey{}, "the pinned key has 0 bytes"},
-		"too large":         {SignBundle(key, make([]byte, MaxSignedBundle+1)), pinned, "at most"},
-		"without separator": {SignedBundle{good.Bundle, ed25519.Sign(key, good.Bundle), good.Key}, pinned, "does not verify"},
+		"too large":         {SignBundle(key, make([]byte, MaxSignedBundle+1)), pinned, "payload is too large"},
+		"without separator": {SignedBundle{good.Bundle, ed25519.Sign(key, good.Bundle), good.Key}, pinned, "invalid signature"},
 	} {
 		if err := c.s.Verify(c.pinned); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v; want %q", name, err, c.want)
@@ -96,10 +96,10 @@ func TestD6SignedFederation(t *testing.T) {
 		"nothing":      {SignedFederation{}, pinned, "payload is empty"},
 		"not pinned":   {good, nil, "no pinned bundle key"},
 		"another key":  {SignFederation(other, []byte("foreign")), pinned, "the pinned key is " + KeyFingerprint(pinned)},
-		"other bytes":  {SignedFederation{[]byte("foreigm"), good.Signature, good.Key}, pinned, "does not verify"},
-		"of a bundle":  {SignedFederation{bundle.Bundle, bundle.Signature, bundle.Key}, pinned, "does not verify"},
+		"other bytes":  {SignedFederation{[]byte("foreigm"), good.Signature, good.Key}, pinned, "invalid signature"},
+		"of a bundle":  {SignedFederation{bundle.Bundle, bundle.Signature, bundle.Key}, pinned, "invalid signature"},
 		"no signature": {SignedFederation{good.Federation, nil, good.Key}, pinned, ": signature has 0 bytes"},
-		"too large":    {SignFederation(key, make([]byte, MaxSignedFederation+1)), pinned, "at most"},
+		"too large":    {SignFederation(key, make([]byte, MaxSignedFederation+1)), pinned, "payload is too large"},
 	} {
 		if err := c.s.Verify(c.pinned); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v; want %q", name, err, c.want)

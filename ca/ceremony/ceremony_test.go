@@ -274,7 +274,7 @@ var refusals = []struct{ old, new, want string }{
 	{"output: made", "output: open-key.pem/made", "output: "},
 	{"auditLog: audit.jsonl\n", "", "auditLog is missing"},
 	{"notAfter: 2020-01-01", "notAfter: 2040-01-01", "lint validity (within the profile's and the issuer's validity)"},
-	{"notAfter: 2001-01-01", "notAfter: 2020-01-02", "after its chain expires at 2020-01-01"},
+	{"notAfter: 2001-01-01", "notAfter: 2020-01-02", "after its issuer's chain expires at 2020-01-01"},
 	{"notBefore: 1999-12-31T23:00:00Z", "notBefore: 2000-01-01T01:00:00Z", "lint validity (within the profile's and the issuer's validity): starts at"},
 	{"notAfter: 2001-01-01T00:00:00Z", "notAfter: 2001-01-01T00:00:00+01:00", "a date or a UTC time"},
 	{"kind: root\n", "kind: root\n  pathLen: 0\n", "lint path_length (RFC 5280 4.2.1.9): the issuer's path length is 0"},

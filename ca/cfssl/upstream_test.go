@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"log"
-	"os"
 	"reflect"
 	"slices"
 	"strings"
@@ -43,10 +42,10 @@ func TestOnlySupportedCFSSLUsagesAreImported(t *testing.T) {
 }
 
 func TestImportIsSilentAndAgreesWithCFSSL(t *testing.T) {
-	data, err := os.ReadFile("testdata/good.json")
-	if err != nil {
-		t.Fatal(err)
-	}
+	data := []byte(`{"signing": {"profiles": {
+		"mesh": {"usages": ["signing", "server auth", "client auth"], "expiry": "24h", "auth_key": "k"},
+		"short": {"usages": ["digital signature", "server auth", "client auth"], "expiry": "90m"}
+	}}, "auth_keys": {"k": {"type": "standard", "key": "0123456789abcdef"}}}`)
 	loaded, err := config.LoadConfig(data)
 	if err != nil {
 		t.Fatal(err)

@@ -110,7 +110,7 @@ func TestFilesThatDoNotOpen(t *testing.T) {
 		"empty":                    {nil, passphrase, path},
 		"another key's file":       {swapped, passphrase, "contains a different key"},
 		"a costly scrypt":          {heavy, passphrase, path},
-		"a passphrase that is bad": {good, "short", "at least 16"},
+		"a passphrase that is bad": {good, "hunter2", "(minimum 16)"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			write(t, path, string(tc.file), 0o600)
@@ -136,10 +136,10 @@ func TestPassphraseFile(t *testing.T) {
 		want string
 	}{
 		"readable by others": {passphrase, 0o640, "expected 0600"},
-		"empty":              {"\n", 0o600, "should be one line"},
-		"two lines":          {passphrase + passphrase, 0o600, "should be one line"},
+		"empty":              {"\n", 0o600, "must contain a single line"},
+		"two lines":          {passphrase + passphrase, 0o600, "must contain a single line"},
 		"huge":               {strings.Repeat("a", 70000), 0o600, "70000 bytes"},
-		"short":              {"secret", 0o600, "at least 16"},
+		"short":              {"secret", 0o600, "(minimum 16)"},
 	} {
 		write(t, c.PassphraseFile, tc.text, tc.mode)
 		if _, err := keys.OpenFiles(c); err == nil || !strings.Contains(err.Error(), tc.want) || !strings.Contains(err.Error(), c.PassphraseFile) {

@@ -99,7 +99,7 @@ func Example_dial() {
 	}
 	_, err = client.Dial(context.Background(), "tcp", l.Addr().String())
 	fmt.Println(err)
-	// Output: verifying peer: peer spiffe://example.org/ns/test/sa/db is none of those that are welcome
+	// Output: verifying peer: peer spiffe://example.org/ns/test/sa/db is not authorized
 }
 
 // authority stands for what issues identities.

@@ -20,9 +20,9 @@ func TestURI(t *testing.T) {
 		"beside a host":    {sequence("\x82\x01x" + uri("spiffe://a/b")), "spiffe://a/b", ""},
 		"two":              {sequence(uri("a:b") + uri("a:b")), "", "2 URI SANs"},
 		"none":             {sequence("\x82\x01x"), "", "0 URI SANs"},
-		"cut off":          {"\x30\x05\x86\x04ab", "", "do not parse"},
-		"something behind": {sequence(uri("a:b")) + "x", "", "do not parse"},
-		"a name cut off":   {sequence("\x86\x05ab"), "", "do not parse"},
+		"cut off":          {"\x30\x05\x86\x04ab", "", "malformed subject alternative names"},
+		"something behind": {sequence(uri("a:b")) + "x", "", "malformed subject alternative names"},
+		"a name cut off":   {sequence("\x86\x05ab"), "", "malformed subject alternative names"},
 	} {
 		got, err := URI(with([]byte(tc.value)))
 		if got != tc.want || (err == nil) != (tc.err == "") || err != nil && !strings.Contains(err.Error(), tc.err) {

@@ -65,7 +65,7 @@ func TestSecretsThatAreRefused(t *testing.T) {
 		"another key's":           {func(x *corev1.Secret) { x.Data = other.Data }, "unsealing key " + id},
 		"one that is not sealed":  {func(x *corev1.Secret) { x.Data[dataKey] = []byte("-----BEGIN PRIVATE KEY-----") }, "unsealing key " + id},
 		"sealed, and no key":      {func(x *corev1.Secret) { x.Data[dataKey] = s.config.Sealer.Seal([]byte("hello"), sealContext(id)) }, "no PEM block"},
-		"sealed, and another key": {func(x *corev1.Secret) { x.Data[dataKey] = s.reseal(t, id) }, "another key"},
+		"sealed, and another key": {func(x *corev1.Secret) { x.Data[dataKey] = s.reseal(t, id) }, "contains a different key"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			changed := good.DeepCopy()

@@ -209,7 +209,7 @@ func TestBadStatus(t *testing.T) {
 		"status.certificate is not base64":       func(s map[string]any) { s["certificate"] = "%%" },
 		"status.certificate: no PEM block":       func(s map[string]any) { s["certificate"] = "AAAA" },
 		"status.certificate: no PEM block found": func(s map[string]any) { delete(s, "certificate") },
-		"status.certificate is not text":         func(s map[string]any) { s["certificate"] = 7 },
+		"status.certificate is not a string":     func(s map[string]any) { s["certificate"] = 7 },
 		"status.ca: no PEM block":                func(s map[string]any) { s["ca"] = "AAAA" },
 	} {
 		clear(a.objects) // one that waits would be found again

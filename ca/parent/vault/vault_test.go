@@ -174,7 +174,7 @@ func TestTokenFiles(t *testing.T) {
 	for want, make := range map[string]func(){
 		"no such file":                    func() {},
 		"expected 0600":                   func() { write(t, c.TokenFile, token, 0o640) },
-		"should be one line":              func() { write(t, c.TokenFile, token+"\n"+token, 0o600) },
+		"must contain a single line":      func() { write(t, c.TokenFile, token+"\n"+token, 0o600) },
 		"Vault token file " + c.TokenFile: func() { write(t, c.TokenFile, "", 0o600) },
 	} {
 		os.Remove(c.TokenFile)
@@ -206,7 +206,7 @@ func TestConfigErrors(t *testing.T) {
 		"issuer: \"a//b\"":               func(c *Config) { c.Issuer = "a//b" },
 		"mount is missing":               func(c *Config) { c.Mount = "" },
 		"set exactly one of tokenFile":   func(c *Config) { c.TokenFile = "" },
-		"set one of":                     func(c *Config) { c.Kubernetes = &Kubernetes{} },
+		"set exactly one of":             func(c *Config) { c.Kubernetes = &Kubernetes{} },
 		"kubernetes: role and tokenFile": func(c *Config) { c.TokenFile, c.Kubernetes = "", &Kubernetes{Mount: "kubernetes"} },
 	} {
 		c := good

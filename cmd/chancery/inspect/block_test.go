@@ -136,7 +136,7 @@ func TestInspectRequest(t *testing.T) {
 	if got := text(t, encode(der)); !strings.Contains(got, "the signature does not verify") {
 		t.Errorf("a bad signature is not found:\n%s", got)
 	}
-	if got := text(t, encode(der[:20])); !strings.Contains(got, "does not parse") {
+	if got := text(t, encode(der[:20])); !strings.Contains(got, "cannot be parsed") {
 		t.Errorf("half a request:\n%s", got)
 	}
 }

@@ -71,7 +71,7 @@ var histories = []struct{ name, text string }{
 		b follows; drive -> reissue; b follows; 3 minutes; drive -> retire; refused rollback: start another rotation`},
 	{"a compromised key: no way back (D6)", `
 		start root compromised -> prepare; refused abort: has been tainted; drive; refused rollback: has been tainted; b follows; 4 minutes; b writes; drive -> activate;
-		refused rollback: would sign`},
+		refused rollback: must not sign again`},
 	{"a compromised issuer takes its root along (D6)", `
 		start issuer compromised -> prepare waits successor says the new root; refused abort: issuer I1 has been tainted`},
 	{"an issuer under the same root", `

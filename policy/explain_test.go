@@ -36,7 +36,7 @@ func TestExplain(t *testing.T) {
 		`DENY b-deny[0] matched=false decided=false namespace is "cluster.local/ns/shop/sa/web", which is excluded by shop or bank`,
 		"DENY d-dry[0] matched=true decided=false matches",
 		"DENY e-none[-1] matched=false decided=false the policy has no rules, so it never matches",
-		`ALLOW a-allow[0] matched=false decided=false namespace is "cluster.local/ns/shop/sa/web", not other or third; principal is "cluster.local/ns/shop/sa/web", not x; path is "/v1/orders/7", not /admin/*; header[x-secret] is another, or absent, not s3cret`,
+		`ALLOW a-allow[0] matched=false decided=false namespace is "cluster.local/ns/shop/sa/web", not other or third; principal is "cluster.local/ns/shop/sa/web", not x; path is "/v1/orders/7", not /admin/*; header[x-secret] is different or absent, not s3cret`,
 		"ALLOW a-allow[1] matched=true decided=true matches",
 	}
 	if !slices.Equal(got, want) {
@@ -65,7 +65,7 @@ func TestExplainWords(t *testing.T) {
 		{nil, nil, "allowed: no AuthorizationPolicy applies to this workload"},
 		{[]*policy.Authorization{authz(policy.Deny, "d")}, nil, "allowed: no policy denies it, and no ALLOW policy applies to this workload"},
 		{[]*policy.Authorization{authz(policy.Allow, "p")}, nil, "denied: 1 ALLOW policy applies to this workload, and none matches"},
-		{[]*policy.Authorization{authz(policy.Allow, "p"), authz(policy.Allow, "q")}, nil, "denied: 2 ALLOW policies are for this workload, and none matches"},
+		{[]*policy.Authorization{authz(policy.Allow, "p"), authz(policy.Allow, "q")}, nil, "denied: 2 ALLOW policies apply to this workload, and none matches"},
 		{[]*policy.Authorization{authz(policy.Deny, "d", everything)}, nil, "denied: rule 0 of the DENY policy AuthorizationPolicy shop/d matches"},
 		{[]*policy.Authorization{broken("b")}, nil, "denied: AuthorizationPolicy shop/b is invalid, with no earlier valid version: all traffic to its target is denied. spec.rules[0]"},
 		{[]*policy.Authorization{custom("c", "ext", everything)}, nil, "provider ext decides: rule 0 of AuthorizationPolicy shop/c matches, and no other policy denies it"},

@@ -66,7 +66,7 @@ func TestDecodeSetIsStrict(t *testing.T) {
 	for _, c := range []struct{ old, new, want string }{
 		{`{"generation":1`, `{"generation":1,"more":2`, "more"},
 		{`"action":"ALLOW"`, `"action":"PERMIT"`, "action is \"PERMIT\""},
-		{`"field":"principal"`, `"field":"color"`, "does not know"},
+		{`"field":"principal"`, `"field":"color"`, "does not support"},
 		{`"type":"exact"`, `"type":"regex"`, "type \"regex\""},
 		{`"field":"port","values"`, `"field":"host","values"`, "type \"port\""},
 		{`"mode":"STRICT"`, `"mode":""`, "peer.mode"},

@@ -69,7 +69,7 @@ func TestNothingIsPassedOver(t *testing.T) {
 		"a beginning that is indented": "  kind: A\nspec: {action: DENY}\n",
 		"Unicode's line separators":    "kind: A\u2028---\u2028kind: B\n",
 	} {
-		if docs, err := Read([]byte(text)); err == nil || !strings.Contains(err.Error(), "line 1: more follows") {
+		if docs, err := Read([]byte(text)); err == nil || !strings.Contains(err.Error(), "line 1: unexpected content after the document") {
 			t.Errorf("%s: %d documents, %v", name, len(docs), err)
 		}
 	}
@@ -82,8 +82,8 @@ func TestReadSaysWhere(t *testing.T) {
 		"a: 1\n---\n# c\n\nkind: [1\n":     "line 5: invalid YAML: did not find expected",
 		"a: 1\n---\n- b\n":                 "line 3: expected a mapping with fields such as apiVersion, kind, metadata",
 		"a: 1\n---\n%kind: X\n":            "line 3: invalid YAML",
-		"kind: {a: b}\n":                   "line 1: kind should be text",
-		"kind: List\nitems: [{kind: 3}]\n": "line 1: items[0]: kind should be text",
+		"kind: {a: b}\n":                   "line 1: kind should be a string",
+		"kind: List\nitems: [{kind: 3}]\n": "line 1: items[0]: kind should be a string",
 	} {
 		_, err := Read([]byte(text))
 		if e, ok := errors.AsType[*Error](err); !ok || !strings.Contains(e.Error(), want) {
@@ -115,7 +115,7 @@ func TestDecode(t *testing.T) {
 		"list: [{number: 70000}]": "list[0].number should be a whole number from 0 to 65535",
 		"list: [{m: 1}]":          `unknown field "list[0].m"; known fields are number`,
 		"list: x":                 "list should be a list",
-		"name: 3":                 "name should be text",
+		"name: 3":                 "name should be a string",
 		"bool: 3":                 "bool should be true or false",
 	} {
 		docs, err := Read([]byte(text))

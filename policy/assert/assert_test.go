@@ -57,7 +57,7 @@ func TestReadRefuses(t *testing.T) {
 		"assertion: []":                                                   `unknown field "assertion"`,
 		"assertions: [{from: a/b, want: allow}]":                          "assertions[0]: to is missing",
 		"assertions: [{to: \"shop/cart:80\", want: allow}]":               "assertions[0]: from is missing",
-		"assertions: [{name: x, to: \"a/b:1\", from: a/b, want: yes}]":    "assertions[0].want should be text",
+		"assertions: [{name: x, to: \"a/b:1\", from: a/b, want: yes}]":    "assertions[0].want should be a string",
 		"assertions: [{name: x, to: \"a/b:1\", from: a/b, want: permit}]": `assertions[0] (x): want is "permit"; it should be allow, deny or ask`,
 		"assertions: [{" + rest + ", methods: []}]":                       "assertions[0]: methods is an empty list",
 		"assertions: [{" + rest + ", paths: []}]":                         "assertions[0]: paths is an empty list",
@@ -128,7 +128,7 @@ assertions:
 // TestCasesRefuse: what cannot be asked is an error, not a case that passes.
 func TestCasesRefuse(t *testing.T) {
 	for text, want := range map[string]string{
-		"{to: \"shop/none:80\", from: a/b, want: deny}":                                                 "assertions[0]: to: workload shop/none is not known",
+		"{to: \"shop/none:80\", from: a/b, want: deny}":                                                 "assertions[0]: to: unknown workload shop/none",
 		"{to: shop/cart, from: a/b, want: deny}":                                                        "should be NAMESPACE/NAME:PORT",
 		"{to: \"shop/cart:80\", from: nobody, want: deny}":                                              `from: invalid peer "nobody"`,
 		"{to: \"shop/cart:80\", from: \"https://x\", want: deny}":                                       "invalid peer",
@@ -136,7 +136,7 @@ func TestCasesRefuse(t *testing.T) {
 		"{to: \"shop/cart:80\", from: a/b, want: deny, headers: {\":path\": x}}":                        `header: ":path" is not a valid header name`,
 		"{to: \"shop/cart:80\", from: a/b, want: deny, sourceIP: 10.0.0}":                               `sourceIP: "10.0.0" is not an IP address`,
 		"{to: \"shop/cart:90\", from: a/b, want: deny, paths: /x}":                                      "it describes an HTTP request, but port 90 of shop/cart is tcp",
-		"{name: many, to: \"shop/cart:80\", from: [" + strings.Repeat("a/b,", 60000) + "], want: deny}": "assertions[0] (many): it stands for 60000 requests; at most",
+		"{name: many, to: \"shop/cart:80\", from: [" + strings.Repeat("a/b,", 60000) + "], want: deny}": "assertions[0] (many): it expands to 60000 requests; at most",
 	} {
 		test, err := read(t, "assertions: ["+text+"]")
 		if err != nil {

@@ -140,7 +140,7 @@ func TestParseKeysErrors(t *testing.T) {
 		{"OKP short", keySet(t, ed.with("x", "AAAA")), "3 bytes"},
 		{"OKP alg", keySet(t, ed.with("alg", "ES256")), "OKP"},
 		{"secret empty", keySet(t, hs.with("k", "")), `"k" is empty`},
-		{"secret alg", keySet(t, hs.with("alg", "RS256")), "secrets"},
+		{"secret alg", keySet(t, hs.with("alg", "RS256")), "invalid for symmetric keys"},
 		{"certificates that are none", `{"a":"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"}`, `certificate "a"`},
 	} {
 		_, err := jwt.ParseKeys(tt.keys)

@@ -47,11 +47,11 @@ func TestParse(t *testing.T) {
 func TestParseRefuses(t *testing.T) {
 	for line, want := range map[string]string{
 		"junk":                             "it has 1 fields; Envoy's default format has 13 and Istio's has 22; use JSON for any other format",
-		"{":                                "malformed JSON object",
+		"{":                                "not a JSON object",
 		`{"method":3}`:                     "method should be a string",
 		`{"path":"/","response_code":200}`: "it has a path but no method",
 		`{"method":"GET","path":"/","downstream_peer_uri_san":"nobody"}`: "downstream_peer_uri_san:",
-		`{"method":"GET","path":"/","headers":{"a":3}}`:                  "headers.a should be text",
+		`{"method":"GET","path":"/","headers":{"a":3}}`:                  "headers.a should be a string",
 		`[t] "GET / HTTP/1.1`:                             `a " is missing`,
 		`[t] "GET /" 200 - 0 12 3 2 "-" "c" "id" "h" "-"`: "should be METHOD PATH PROTOCOL",
 	} {

@@ -182,7 +182,7 @@ func TestKeysAreReadStrictly(t *testing.T) {
 	for n := range 101 {
 		many = append(many, "--jwks", fmt.Sprintf("https://%d=%s", n, i.path("a.json")))
 	}
-	if _, err := i.run(many...); err == nil || !strings.Contains(err.Error(), "there are 101 issuers; at most 100 are taken") {
+	if _, err := i.run(many...); err == nil || !strings.Contains(err.Error(), "there are 101 issuers; at most 100 are allowed") {
 		t.Errorf("many: %v", err)
 	}
 }

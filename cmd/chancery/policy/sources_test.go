@@ -128,7 +128,7 @@ func TestForTest(t *testing.T) {
 	own := write(t, dir, "own.yaml", allow+workload+test)
 	write(t, dir, "p/policies.yaml", allow)
 	named := write(t, dir, "tests/t.yaml", strings.Replace(test, "assertions:", "files: [../p, ../own.yaml]\nassertions:", 1))
-	for path, want := range map[string]string{own: "", named: "is there twice"} {
+	for path, want := range map[string]string{own: "", named: "duplicate AuthorizationPolicy shop/a, first defined at"} {
 		w := &World{}
 		if err := w.Read(path, OnlyTests); err != nil {
 			t.Fatal(err)
@@ -191,7 +191,7 @@ func TestInvalidElsewhere(t *testing.T) {
 		if err := w.Invalid(); err != nil {
 			t.Fatalf("of %s: %v", from, err)
 		}
-		if len(w.Notes) != 1 || !strings.Contains(w.Notes[0], "shop/bad of "+from+" is invalid and denies all traffic to its target: spec.rules[0].tu") {
+		if len(w.Notes) != 1 || !strings.Contains(w.Notes[0], "shop/bad from "+from+" is invalid and denies all traffic to its target: spec.rules[0].tu") {
 			t.Errorf("notes of %s: %q", from, w.Notes)
 		}
 		for ns, denied := range map[string]bool{"shop": true, "other": false} {

@@ -59,7 +59,7 @@ func TestShow(t *testing.T) {
 // TestMissing: an object that was asked for by its name and is not there is an error; of a namespace there may be none.
 func TestMissing(t *testing.T) {
 	none, some := &chanceryv1.ListPoliciesResponse{}, &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(fine, 1, 1)}}
-	if err := missing(&chanceryv1.ListPoliciesRequest{Namespace: "shop", Name: "wbe"}, none); err == nil || !strings.Contains(err.Error(), "no policy shop/wbe is known") {
+	if err := missing(&chanceryv1.ListPoliciesRequest{Namespace: "shop", Name: "wbe"}, none); err == nil || !strings.Contains(err.Error(), "the server has no policy shop/wbe") {
 		t.Errorf("a name that is not there: %v", err)
 	}
 	if err := missing(&chanceryv1.ListPoliciesRequest{Namespace: "shop"}, none); err != nil {

@@ -396,8 +396,8 @@ func testStatus(t *testing.T, s *apiserver.Server) {
 	got := b.status("a")
 	b.expect(got, "ZtunnelAccepted", "True", "")
 	b.expect(got, Accepted, "True", "")
-	b.expect(got, Attached, "True", "counts for 2 workloads, such as shop/web")
-	b.expect(got, Programmed, "True", "taken by 1 of 1 agents")
+	b.expect(got, Attached, "True", "applies to 2 workloads, such as shop/web")
+	b.expect(got, Programmed, "True", "applied by 1 of 1 agents")
 	if got.Object["other"] != "kept" || len(got.Messages) != 1 || got.Messages[0].Type.Code != "IST0001" {
 		t.Errorf("what others have in it is gone: %+v", got)
 	}
@@ -417,7 +417,7 @@ func testStatus(t *testing.T, s *apiserver.Server) {
 	write()
 	got = b.status("a")
 	b.expect(got, Accepted, "False", "invalid; the last valid version remains in effect: spec.rules[0]: is wrong")
-	b.expect(got, Programmed, "False", "taken by 1 of 2 agents; rejected: node-1: no")
+	b.expect(got, Programmed, "False", "applied by 1 of 2 agents; rejected: node-1: no")
 	if len(got.Messages) != 3 || got.Messages[1].Level != "ERROR" || got.Messages[2].Level != "WARNING" {
 		t.Errorf("%+v", got.Messages)
 	}
@@ -641,7 +641,7 @@ func testWebhook(t *testing.T, s *apiserver.Server) {
 	_, err = b.of(istio.KindAuthorization).Create(t.Context(), bad, metav1.CreateOptions{})
 	status := apierrors.APIStatus(nil)
 	if !errors.As(err, &status) || !apierrors.IsInvalid(err) || len(status.Status().Details.Causes) != 2 || status.Status().Details.Causes[0].Field != "spec.rules[0].to[0].operation.ports[0]" ||
-		!strings.Contains(err.Error(), "AuthorizationPolicy shop/bad is not valid: spec.rules[0].to[0].operation.ports[0]: ") || !strings.Contains(err.Error(), "; spec.rules[0].when[0].key: ") {
+		!strings.Contains(err.Error(), "AuthorizationPolicy shop/bad is invalid: spec.rules[0].to[0].operation.ports[0]: ") || !strings.Contains(err.Error(), "; spec.rules[0].when[0].key: ") {
 		t.Errorf("%v", err)
 	}
 	_, err = b.of(istio.KindAuthorization).Create(t.Context(), policyOf(t, istio.KindAuthorization, "more", "{action: CUSTOM, provider: {name: unknown}, rules: [{}]}"), metav1.CreateOptions{})

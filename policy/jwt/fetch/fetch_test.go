@@ -152,7 +152,7 @@ func TestFetchesByHTTPS(t *testing.T) {
 		{"redirect", uri("/moved"), ""},
 		{"discovery", issuer("/good"), ""},
 		{"discovery of an issuer that ends with a slash", issuer("/slash/"), ""},
-		{"discovery of another issuer", issuer("/liar"), `one of issuer "https://else"`},
+		{"discovery of another issuer", issuer("/liar"), `is for issuer "https://else"`},
 		{"discovery without keys", issuer("/none"), "no jwks_uri"},
 		{"discovery of plain HTTP", issuer("/plain"), "plain HTTP is not allowed"},
 		{"discovery of a page", issuer("/page"), "not a discovery document"},
@@ -165,12 +165,12 @@ func TestFetchesByHTTPS(t *testing.T) {
 		{"no good key", uri("/bad"), "not a point on the curve"},
 		{"status", uri("/teapot"), "HTTP status 418"},
 		{"redirect to plain HTTP", uri("/downgraded"), "plain HTTP is not allowed"},
-		{"redirect in a circle", uri("/round"), "redirects more than 3 times"},
+		{"redirect in a circle", uri("/round"), "more than 3 redirects"},
 		{"redirect to metadata", uri("/metadata"), "refusing to connect to 169.254.169.254"},
 		{"plain HTTP", policy.JWTRule{JWKSURI: "http://127.0.0.1:1/keys"}, "plain HTTP is not allowed"},
 		{"file", policy.JWTRule{JWKSURI: "file:///etc/passwd"}, "scheme is not https"},
 		{"a user", policy.JWTRule{JWKSURI: "https://user:s3cret@127.0.0.1/keys"}, "URL contains a user"},
-		{"no URI", policy.JWTRule{JWKSURI: "https://user:s3cret@[::1/%zz"}, "cannot be read"},
+		{"no URI", policy.JWTRule{JWKSURI: "https://user:s3cret@[::1/%zz"}, "invalid URI"},
 	} {
 		f := New(Config{Roots: s.roots(), AllowAddresses: loopback})
 		o := objectOf(tt.rule)

@@ -62,8 +62,7 @@ var configKinds = map[reflect.Kind]string{
 func configKeys(t *testing.T, config reflect.Type, prefix string) (keys []configKey) {
 	comments := fieldComments(t, config)
 	for f := range config.Fields() {
-		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-		typ := f.Type
+		name, typ := jsonName(f), f.Type
 		if typ.Kind() == reflect.Pointer {
 			typ = typ.Elem()
 		}
@@ -80,10 +79,28 @@ func configKeys(t *testing.T, config reflect.Type, prefix string) (keys []config
 			t.Fatalf("%s.%s needs a json tag, a type in configKinds and a comment that starts with its name",
 				config, f.Name)
 		}
-		k.doc = markdownText(sentenceCase(m[1]))
+		k.doc = markdownText(sentenceCase(inYAMLTerms(m[1], config, f.Name)))
 		keys = append(keys, k)
 	}
 	return keys
+}
+
+func jsonName(f reflect.StructField) string {
+	name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+	return name
+}
+
+// zeroDefault matches a default that the page's introduction already states for all keys.
+var zeroDefault = regexp.MustCompile("\\s+Default:?\\s+`?(none|false)`?\\.")
+
+// inYAMLTerms drops zero defaults from a field's comment, and replaces the Go names of its siblings with their keys.
+func inYAMLTerms(doc string, config reflect.Type, field string) string {
+	for f := range config.Fields() {
+		if f.Name != field {
+			doc = regexp.MustCompile(`([^.]\s)`+f.Name+`\b`).ReplaceAllString(doc, "$1`"+jsonName(f)+"`")
+		}
+	}
+	return zeroDefault.ReplaceAllString(doc, "")
 }
 
 // sentenceCase capitalizes the first word, unless it starts a list of values such as "grpc, http or agent".

@@ -90,7 +90,7 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 				t.Fatal(err)
 			}
 			for what, err := range map[string]error{"a server": openAndClose(t, s), "authority init": Init(t.Context(), s, t.Output())} {
-				if err == nil || !strings.Contains(err.Error(), "has seen an authority document") || !strings.Contains(err.Error(), "chancery state import") || strings.Contains(err.Error(), "authority init") {
+				if err == nil || !strings.Contains(err.Error(), "this server has seen version 1 of an authority document") || !strings.Contains(err.Error(), "chancery state import") || strings.Contains(err.Error(), "authority init") {
 					t.Errorf("%s: %v", what, err)
 				}
 			}
@@ -140,7 +140,7 @@ func TestAnotherSealingKey(t *testing.T) {
 	if err := os.WriteFile(key, []byte("AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	wrongKey := "it was not written with the sealing key " + key
+	wrongKey := "was not written with the sealing key " + key
 	if err := Init(t.Context(), s, io.Discard); !errors.Is(err, store.ErrConflict) || !strings.Contains(err.Error(), wrongKey) || strings.Contains(err.Error(), "starts with them") {
 		t.Errorf("init: %v", err)
 	}

@@ -23,7 +23,7 @@ func TestParse(t *testing.T) {
 		{in: RotationConfig{RootMaxAge: "43801h", Readers: ""}, error: "rotation.rootMaxAge: 43801h0m0s is above 43800h0m0s"},
 		{in: RotationConfig{RootMaxAge: "4h", Readers: ""}, elsewhere: true, error: "the root is external"},
 		{in: RotationConfig{RootMaxAge: "", Readers: "169h"}, error: "rotation.readers: 169h0m0s is above 168h0m0s"},
-		{in: RotationConfig{RootMaxAge: "5y", Readers: ""}, error: `rotation.rootMaxAge: "5y" is not a duration`},
+		{in: RotationConfig{RootMaxAge: "5years", Readers: ""}, error: `rotation.rootMaxAge: "5years" is not a duration`},
 		{in: RotationConfig{RootMaxAge: "", Readers: "-1s"}, error: "rotation.readers: -1s is negative"},
 	} {
 		got, err := ParseRotation(tc.in, time.Hour, 87600*time.Hour, tc.elsewhere)

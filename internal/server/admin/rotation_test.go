@@ -91,7 +91,7 @@ func TestBadRequestsAreRefused(t *testing.T) {
 
 func TestBecauseIsBounded(t *testing.T) {
 	for text, want := range map[string]string{
-		"": "--because TEXT", " \t": "why?", "a\nb": "one line", strings.Repeat("x", MaxBecause+1): "at most 500 bytes", strings.Repeat("x", MaxBecause): "", "the node burnt down": "",
+		"": "--because TEXT", " \t": "requires a reason", "a\nb": "one line", strings.Repeat("x", MaxBecause+1): "at most 500 printable bytes", strings.Repeat("x", MaxBecause): "", "the node burnt down": "",
 	} {
 		if err := CheckBecause(text); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%.20q: %v, want %q", text, err, want)

@@ -112,7 +112,7 @@ func TestD4DeskAnnouncesToAllReplicas(t *testing.T) {
 	}
 	b.stop()
 	r = must(a.Revoke(t.Context(), &chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{Node: "n1"}}))
-	if missing := strings.Join(r.GetMissingLogs(), "; "); !strings.Contains(missing, "of replica b, last heard of at ") || !strings.Contains(missing, "was not searched") || r.GetDelayed() != "" {
+	if missing := strings.Join(r.GetMissingLogs(), "; "); !strings.Contains(missing, "of replica b, last seen at ") || !strings.Contains(missing, "was not searched") || r.GetDelayed() != "" {
 		t.Errorf("b is down: missing %q, delayed %q", missing, r.GetDelayed())
 	}
 	if stale := strings.Join(a.Status().GetStale(), "; "); !strings.Contains(stale, "replica b") {

@@ -43,22 +43,22 @@ func TestParse(t *testing.T) {
 		{[]RelationshipConfig{good, good}, nil, "federation[1].trustDomain: b.example is already used by federation[0]"},
 		{with(good, func(c *RelationshipConfig) { c.TrustDomain = "" }), nil, "federation[0].trustDomain is missing"},
 		{with(good, func(c *RelationshipConfig) { c.TrustDomain = "B.example" }), nil, "federation[0].trustDomain: "},
-		{with(good, func(c *RelationshipConfig) { c.TrustDomain = "cluster.local" }), nil, "federation[0].trustDomain: cluster.local is our own"},
+		{with(good, func(c *RelationshipConfig) { c.TrustDomain = "cluster.local" }), nil, "federation[0].trustDomain: cluster.local is the local trust domain"},
 		{with(good, func(c *RelationshipConfig) { c.URL = "http://b" }), nil, "federation[0].url: "},
 		{with(good, func(c *RelationshipConfig) { c.Profile = "" }), nil, "federation[0].profile is missing"},
 		{with(good, func(c *RelationshipConfig) { c.EndpointID = "spiffe://b.example/x" }), nil, "federation[0].endpointID: with https_web"},
 		{with(spiffe, func(c *RelationshipConfig) { c.EndpointID = "" }), nil, "federation[0].endpointID is missing"},
 		{with(spiffe, func(c *RelationshipConfig) { c.EndpointID = "spiffe://b.example" }), nil, "federation[0].endpointID: "},
 		{with(spiffe, func(c *RelationshipConfig) { c.Roots = "f" }), nil, "federation[0].roots: with https_spiffe"},
-		{with(spiffe, func(c *RelationshipConfig) { c.Bootstrap, c.EndpointID = "f", "spiffe://c.example/x" }), nil, "federation[0].bootstrap: only"},
-		{with(good, func(c *RelationshipConfig) { c.Bootstrap = "f" }), nil, "federation[0].bootstrap: only"},
+		{with(spiffe, func(c *RelationshipConfig) { c.Bootstrap, c.EndpointID = "f", "spiffe://c.example/x" }), nil, "federation[0].bootstrap: applies only"},
+		{with(good, func(c *RelationshipConfig) { c.Bootstrap = "f" }), nil, "federation[0].bootstrap: applies only"},
 		{nil, end(func(c *EndpointConfig) { c.Listen = "" }), "bundleEndpoint.listen is missing"},
 		{nil, end(func(c *EndpointConfig) { c.Listen = "x" }), "bundleEndpoint.listen: "},
 		{nil, end(func(c *EndpointConfig) { c.Profile = "" }), "bundleEndpoint.profile is missing"},
-		{nil, end(func(c *EndpointConfig) { c.Profile = "acme" }), `bundleEndpoint.profile: "acme" is not known`},
+		{nil, end(func(c *EndpointConfig) { c.Profile = "acme" }), `bundleEndpoint.profile: "acme" is unknown`},
 		{nil, end(func(c *EndpointConfig) { c.Key = "" }), "both certificate and key"},
 		{nil, end(func(c *EndpointConfig) { c.Profile = "https_spiffe" }), "remove certificate and key"},
-		{nil, end(func(c *EndpointConfig) { c.RefreshHint = "59s" }), "bundleEndpoint.refreshHint: 59s should be between 1m0s and 24h0m0s"},
+		{nil, end(func(c *EndpointConfig) { c.RefreshHint = "59s" }), "bundleEndpoint.refreshHint: 59s must be between 1m0s and 24h0m0s"},
 		{nil, end(func(c *EndpointConfig) { c.RefreshHint = "25h" }), "bundleEndpoint.refreshHint: 25h0m0s"},
 		{nil, end(func(c *EndpointConfig) { c.RefreshHint = "61500ms" }), "in whole seconds"},
 		{nil, end(func(c *EndpointConfig) { c.RefreshHint = "0s" }), "bundleEndpoint.refreshHint: 0s"},
@@ -75,7 +75,7 @@ func TestParse(t *testing.T) {
 func TestD24AliasIsNotFederated(t *testing.T) {
 	own, alias := must(trust.ParseDomain("cluster.local")), must(trust.ParseDomain("b.example"))
 	_, err := Parse([]RelationshipConfig{{TrustDomain: "b.example", URL: "https://b.example/", Profile: "https_web"}}, nil, own, []trust.Domain{alias})
-	if err == nil || !strings.Contains(err.Error(), "federation[0].trustDomain: b.example is trustDomainAliases[0], too") || !strings.Contains(err.Error(), "D24") {
+	if err == nil || !strings.Contains(err.Error(), "federation[0].trustDomain: b.example is also trustDomainAliases[0]") || !strings.Contains(err.Error(), "in only one of the two") {
 		t.Error(err)
 	}
 }

@@ -348,7 +348,7 @@ func TestImport(t *testing.T) {
 	}{
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: good}, changed: true},
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: good}},
-		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: older}, code: codes.FailedPrecondition, want: "its sequence number decreased, from 7 to 6"},
+		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: older}, code: codes.FailedPrecondition, want: "its sequence number decreased from 7 to 6"},
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: older, Older: true}, changed: true},
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "b.example", Bundle: good}, changed: true}, // such as to begin with
 		{q: &chanceryv1.ImportTrustRequest{Bundle: good}, code: codes.InvalidArgument, want: "trust domain is empty"},
@@ -392,7 +392,7 @@ func TestD24OursIsNotForeign(t *testing.T) {
 		next.State(own).Rotation = &document.Rotation{ID: "m", Kind: document.KindRoot, Phase: document.PhaseDistribute, Migration: &document.Migration{From: "cluster.local", To: "b.example"}}
 		return nil
 	}))
-	if err := a.poller.Refresh(t.Context(), partner); err == nil || !strings.Contains(err.Error(), "of a migration") || a.stored() != nil {
+	if err := a.poller.Refresh(t.Context(), partner); err == nil || !strings.Contains(err.Error(), "through a migration") || a.stored() != nil {
 		t.Errorf("a migration to it: %v", err)
 	}
 	if s := w.server("c", w.federated()); s.err == nil || !strings.Contains(s.err.Error(), "federation[0].trustDomain: trust domain b.example belongs to this CA") {
@@ -402,7 +402,7 @@ func TestD24OursIsNotForeign(t *testing.T) {
 	if _, err := a.ImportTrust(t.Context(), &chanceryv1.ImportTrustRequest{TrustDomain: "b.example", Bundle: w.json()}); err != nil {
 		t.Fatal(err)
 	}
-	if s := w.server("d", nil, partner); s.err == nil || !strings.Contains(s.err.Error(), "trustDomainAliases[0]: b.example is federated") {
+	if s := w.server("d", nil, partner); s.err == nil || !strings.Contains(s.err.Error(), "trustDomainAliases[0]: b.example has a fetched or imported bundle") {
 		t.Errorf("an alias of what is federated: %v", s.err)
 	}
 }
@@ -580,7 +580,7 @@ func TestCertificateOfTheEndpoint(t *testing.T) {
 		t.Errorf("one that has ended: %v", err)
 	}
 	write("c.pem", make([]byte, trust.MaxPEMBytes+1))
-	if err := k.read(); err == nil || !strings.Contains(err.Error(), "more than 1048576 bytes") {
+	if err := k.read(); err == nil || !strings.Contains(err.Error(), "larger than 1048576 bytes") {
 		t.Errorf("a large one: %v", err)
 	}
 }

@@ -45,13 +45,13 @@ func TestParse(t *testing.T) {
 	}{
 		{Config{}, "naming: clusters and rules are both empty"},
 		{Config{Clusters: []ClusterConfig{{Name: "east", TrustDomain: "other"}, {Name: "here"}}, RootNamespace: "root", ClusterDomain: "k8s.example.com"}, ""},
-		{Config{Clusters: []ClusterConfig{{Name: "east"}, {Name: "east"}}}, `naming.clusters[1].name: "east" occurs twice`},
+		{Config{Clusters: []ClusterConfig{{Name: "east"}, {Name: "east"}}}, `naming.clusters[1].name: "east" is listed twice`},
 		{Config{Clusters: []ClusterConfig{{Name: "west"}}}, `naming.clusters[0].name: "west" is not in the server's`},
-		{Config{Clusters: []ClusterConfig{{Name: "files"}}}, `naming.clusters[0].name: cluster "files" of`},
+		{Config{Clusters: []ClusterConfig{{Name: "files"}}}, `naming.clusters[0].name: cluster "files" in`},
 		{Config{Clusters: []ClusterConfig{{Name: "east", TrustDomain: "A"}}}, `naming.clusters[0].trustDomain: trust domain "A"`},
 		{Config{Clusters: []ClusterConfig{{Name: "east"}}, RootNamespace: "a/b"}, "naming.rootNamespace"},
 		{Config{Clusters: []ClusterConfig{{Name: "east"}}, ClusterDomain: "*.local"}, "naming.clusterDomain"},
-		{rule("web", "spiffe://td/x"), `naming.rules[0].service: service "web" should be`},
+		{rule("web", "spiffe://td/x"), `naming.rules[0].service: service "web" must be`},
 		{rule("shop/web"), ""},
 		{rule("shop/web", "spiffe://td/chancery/server"), "naming.rules[0].identities[0]: spiffe://td/chancery/server is reserved for Chancery"},
 		{rule("shop/web", "spiffe://td/x", "spiffe://td"), "naming.rules[0].identities[1]: SPIFFE ID"},
@@ -259,7 +259,7 @@ func TestAClusterThatWasNeverRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = d.ShowNaming(t.Context(), &chanceryv1.ShowNamingRequest{})
-	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "cluster east: not read yet: [pod service endpointslice serviceentry workloadentry]") {
+	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "cluster east: not synced yet: [pod service endpointslice serviceentry workloadentry]") {
 		t.Error(err)
 	}
 	d.engine.Cluster("east").Put(&naming.Pod{Namespace: "shop", Name: "web-1", Account: "web", Labels: naming.LabelsOf(map[string]string{"app": "web", "v": ""})})

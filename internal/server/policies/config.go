@@ -40,7 +40,7 @@ type Config struct {
 	// PathNormalization is NONE, BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES. Default: from `meshConfig`, else
 	// BASE.
 	PathNormalization string `json:"pathNormalization,omitempty"`
-	// Compat is istio to fail open where Istio does. By default, an attribute that the enforcer cannot see widens a
+	// Compat is `istio` to fail open where Istio does. By default, an attribute that the enforcer cannot see widens a
 	// denial.
 	Compat string `json:"compat,omitempty"`
 	// JWKS controls how the server fetches each jwksUri, which it does every 20 minutes. Keys are cached in
@@ -54,7 +54,7 @@ type Config struct {
 type ClusterConfig struct {
 	// Name is an entry of `clusters` with API server access. Required.
 	Name string `json:"name"`
-	// Status is write (default) for the leader to write object statuses, or none if istiod does.
+	// Status is `write` (default) for the leader to write object statuses, or `none` if istiod does.
 	Status string `json:"status,omitempty"`
 }
 

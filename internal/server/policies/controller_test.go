@@ -314,7 +314,7 @@ func TestTwice(t *testing.T) {
 	if len(set.Authorizations) != 1 || set.Authorizations[0].Action != policy.Deny {
 		t.Errorf("%+v", set.Authorizations)
 	}
-	if trouble := strings.Join(w.trouble(0), "; "); !strings.Contains(trouble, "b.yaml:1: AuthorizationPolicy shop/web is at "+filepath.Join(w.dir, "a.yaml")+":1, too") {
+	if trouble := strings.Join(w.trouble(0), "; "); !strings.Contains(trouble, "b.yaml:1: AuthorizationPolicy shop/web is also defined at "+filepath.Join(w.dir, "a.yaml")+":1, which takes precedence") {
 		t.Errorf("%q", trouble)
 	}
 }

@@ -107,7 +107,7 @@ func TestLastGood(t *testing.T) {
 	p.look(true, "", "a.yaml=1", "one=x")
 	p.write("a.yaml", "bad now")
 	p.write(p.file, strings.Repeat("y", maxFile+1))
-	p.look(false, "more than", "a.yaml=1", "one=x")
+	p.look(false, "larger than", "a.yaml=1", "one=x")
 	if err := os.Remove(p.file); err != nil {
 		t.Fatal(err)
 	}
@@ -144,7 +144,7 @@ func TestTroubleLastsAsLongAsItsCause(t *testing.T) {
 	p.write(p.file, "x")
 	all := []string{"a.yaml=1", "b.yaml=2", "one=x"}
 	p.look(true, "", all...)
-	for target, trouble := range map[string]string{volume: "team is a link", linked: "b.yaml: no such file", p.file: "one: no such file"} {
+	for target, trouble := range map[string]string{volume: "team is a broken symlink", linked: "b.yaml: no such file", p.file: "one: no such file"} {
 		must(os.Rename(target, target+"-away"))
 		p.look(false, trouble, all...)
 		must(os.Rename(target+"-away", target))
@@ -154,7 +154,7 @@ func TestTroubleLastsAsLongAsItsCause(t *testing.T) {
 	p.look(false, "one:1: bad", all...)
 	p.look(false, "one:1: bad", all...)
 	must(os.Remove(p.file), syscall.Mkfifo(p.file, 0o600))
-	p.look(false, "should be a regular file", all...)
+	p.look(false, "not a regular file", all...)
 }
 
 // TestSwappedFolders: as a ConfigMap's volume is changed, by a symlink that points elsewhere; sizes and times may stay.

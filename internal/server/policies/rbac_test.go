@@ -127,7 +127,7 @@ func TestRights(t *testing.T) {
 	})
 	until("it is said that statuses are not written", func() (string, bool) {
 		got := w.unwritten(0)
-		return got, strings.Contains(got, "cluster east") && strings.Contains(got, "patch of authorizationpolicies/status")
+		return got, strings.Contains(got, "cluster east") && strings.Contains(got, "patch on authorizationpolicies/status")
 	})
 	c.allow(2)
 	until("the status is written", func() (string, bool) {

@@ -31,7 +31,7 @@ func TestParse(t *testing.T) {
 		"nothing":     {in: &Config{}, error: "none of clusterTrustBundle, configMaps"},
 		"cluster":     {in: &Config{Cluster: "x", ConfigMaps: &MapsConfig{}}, error: `publishing.cluster: "x" is not in clusters`},
 		"manager":     {in: &Config{ConfigMaps: &MapsConfig{}, FieldManager: "a b"}, error: "publishing.fieldManager"},
-		"sync":        {in: &Config{ConfigMaps: &MapsConfig{}, KubeletSync: "2h"}, error: "publishing.kubeletSync: 2h0m0s should be from 1s"},
+		"sync":        {in: &Config{ConfigMaps: &MapsConfig{}, KubeletSync: "2h"}, error: "publishing.kubeletSync: 2h0m0s must be between 1s"},
 		"reread":      {in: &Config{ConfigMaps: &MapsConfig{}, Reread: "200h"}, error: "publishing.reread: 200h0m0s"},
 		"signer":      {in: &Config{ClusterTrustBundle: &BundleConfig{SignerName: "x"}}, error: "publishing.clusterTrustBundle.signerName"},
 		"lead":        {in: &Config{ClusterTrustBundle: &BundleConfig{"a.b/c", "x"}}, error: `canaryLead: "x" is not a duration`},

@@ -129,7 +129,7 @@ func TestLastGoodCRLs(t *testing.T) {
 		"no CRL in":          {Issuers: w.east.lists(6).Issuers},
 		"not among the":      {CRLs: w.east.lists(6).CRLs},
 		"unknown authority":  newCA("stranger", newCA("other root", nil)).lists(6),
-		"number 5 was there": w.east.lists(4),
+		"lower than the previous number 5": w.east.lists(4),
 	} {
 		w.write(t, s, bad)
 		expect(t, "bad file", at(0), 2, says)

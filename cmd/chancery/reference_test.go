@@ -25,8 +25,8 @@ These flags are not repeated in the flag lists below:
 
 | Flag | Meaning |
 | --- | --- |
-| '-c', '--config FILE' | The server's config file. The 'agent', 'doctor' and 'ceremony' entries describe their own |
-| '--admin SOCKET' | The server's admin socket, 'admin.sock' in its state directory |
+| '-c', '--config FILE' | Config file of the server. The 'agent', 'doctor' and 'ceremony' entries describe their own |
+| '--admin SOCKET' | Admin socket of the server, 'admin.sock' in its state directory |
 | '-o', '--output FORMAT' | 'text' (default) or 'json', unless the entry lists other formats |
 
 Durations take the units 's', 'm', 'h', 'd' (24 hours), 'w' (7 days) and 'y' (365 days), as in '90s' or '1d12h'.

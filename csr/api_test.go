@@ -313,7 +313,7 @@ func TestD19RefusalsSayWhenToTryAgain(t *testing.T) {
 		t.Errorf("the third result is %v", resp.GetResults()[2])
 	}
 	_, err = w.istio(me, ask(""))
-	wantStatus(t, err, codes.ResourceExhausted, csr.ReasonBusy, "CSR signing error (the rate of identity "+webURI)
+	wantStatus(t, err, codes.ResourceExhausted, csr.ReasonBusy, "CSR signing error (rate limit exceeded for identity "+webURI)
 	if _, _, retry := refusal(err); retry < 900*time.Second || retry > 1000*time.Second {
 		t.Errorf("RetryInfo says %s, want nearly 1,000 s", retry)
 	}

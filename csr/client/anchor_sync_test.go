@@ -389,7 +389,7 @@ func TestD13AgentLeavesAServerThatStaysBehind(t *testing.T) {
 	if r := push(again, to, 1, 7); r.GetAcknowledged() != 1 {
 		t.Fatalf("it says %v", r)
 	}
-	if r := push(again, to, 2, 6); !strings.Contains(r.GetRefused(), "number 7 was there before") {
+	if r := push(again, to, 2, 6); !strings.Contains(r.GetRefused(), "lower than the previous number 7") {
 		t.Fatalf("it says %v", r)
 	}
 	if _, at = nextOf(t, a, b); at == to {

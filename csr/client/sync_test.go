@@ -302,7 +302,7 @@ func TestSyncRefusesAsAWhole(t *testing.T) {
 			u.Crls = append(u.Crls, must(x509.CreateRevocationList(rand.Reader, l, other.Issuer, other.IssuerKey)))
 			u.Issuers = append(u.Issuers, other.Issuer.Raw)
 		}, nil, "unknown authority"},
-		{"a number that goes back", func(u *chanceryv1.SyncUpdate) { u.Crls = w.update(0, 4).Crls }, nil, "has number 4; number 5 was there before"},
+		{"a number that goes back", func(u *chanceryv1.SyncUpdate) { u.Crls = w.update(0, 4).Crls }, nil, "has number 4, lower than the previous number 5"},
 		{"what the keeper refuses", func(*chanceryv1.SyncUpdate) {}, errors.New("the SVID does not verify"), "the SVID does not verify"},
 		{"a long story", func(*chanceryv1.SyncUpdate) {}, errors.New("the SVID " + strings.Repeat("does not verify ", 200)), "the SVID "},
 	} {
@@ -396,7 +396,7 @@ func TestD13AgentMovesToAServerThatIsBehind(t *testing.T) {
 	if n := a.metric("chancery_agent_sync_updates_total"); n != 3 || strings.Contains(a.log.String(), "level=ERROR") || !strings.Contains(a.log.String(), "older CRLs") {
 		t.Errorf("%v updates; the log says %s", n, a.log)
 	}
-	if r := st.push(w.update(9, 4)); !strings.Contains(r.GetRefused(), "number 5 was there before") { // now it goes back
+	if r := st.push(w.update(9, 4)); !strings.Contains(r.GetRefused(), "lower than the previous number 5") { // now it goes back
 		t.Errorf("it says %v", r)
 	}
 }
@@ -516,7 +516,7 @@ func TestD21CheckpointsAreHeldAgainstTheLast(t *testing.T) {
 			t.Errorf("%s: kept are %q, want %q", tc.name, got, want)
 		}
 	}
-	for _, text := range []string{"it has 10 entries; 11 were there before", "root hash at size 11", "signed with key"} {
+	for _, text := range []string{"the log has 10 entries; it had 11 before", "root hash at size 11", "signed with key"} {
 		if !strings.Contains(a.log.String(), text) {
 			t.Errorf("the log does not say %q: %s", text, a.log)
 		}

@@ -99,7 +99,8 @@ func TestInvariant6LeafChainAndRootsAreOneSnapshot(t *testing.T) {
 		made := must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID + 1, Log: w.log}))
 		x := must(ca.NewIssuer(ca.IssuerConfig{
 			Domain: td, Key: made.IssuerKey, Chain: []*x509.Certificate{made.Issuer}, LogID: ca.MinLogID + 1, Log: w.log,
-			Bundle: must(trust.NewBundle(td, uint64(i+1), []*x509.Certificate{made.Root})),
+			// With the root of its own certificate gone, the server would close connections after a second.
+			Bundle: must(trust.NewBundle(td, uint64(i+1), []*x509.Certificate{made.Root, w.made.Root})),
 		}))
 		issuers = append(issuers, x)
 		bySKI[string(made.Issuer.SubjectKeyId)] = x

@@ -320,10 +320,10 @@ func TestBoundsOfWhatAgentsSay(t *testing.T) {
 		"many lag": {func(m *chanceryv1.ConsumersState) { m.Lagging = make([]*chanceryv1.LaggingConsumer, 6) }, "6 lagging consumers"},
 		"long name": {func(m *chanceryv1.ConsumersState) {
 			m.Lagging = []*chanceryv1.LaggingConsumer{{Name: strings.Repeat("x", 201)}}
-		}, "201 and 0"},
+		}, "201 bytes and a reason of 0"},
 		"long words": {func(m *chanceryv1.ConsumersState) {
 			m.Lagging = []*chanceryv1.LaggingConsumer{{Why: strings.Repeat("x", 301)}}
-		}, "0 and 301"},
+		}, "0 bytes and a reason of 301"},
 	} {
 		m := state(1, 1, i1)
 		if err := evidence.Check(m, now); err != nil {

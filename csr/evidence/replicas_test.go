@@ -124,7 +124,7 @@ func TestD2EvidenceDoesNotVanish(t *testing.T) {
 		}
 		sleep(2 * time.Second)
 		e := r.expect("for the same goal", 2, 0)
-		if !e.Lost.IsZero() || e.Ahead.Before(before.Ahead) || !named(e, "before this server's last start", "nothing") {
+		if !e.Lost.IsZero() || e.Ahead.Before(before.Ahead) || !named(e, "before this server's last start", "has not reported") {
 			t.Errorf("for the same goal: %+v", e)
 		}
 		r.say(r.open(1), state(1, 2, i1))

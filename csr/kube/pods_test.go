@@ -357,7 +357,7 @@ func TestD18NoPodWatchNoImpersonation(t *testing.T) {
 	c := newCluster(t, Config{JWKSFile: jwttest.File(t, jwttest.KeySet(t, "p256")), NodeAgents: []string{"istio-system/ztunnel"}})
 	err := c.OnNode(t.Context(), agent(), "foo", "web")
 	jwttest.WantDenial(t, err, codes.PermissionDenied, csr.ReasonNoPodWatch)
-	if !strings.Contains(err.Error(), "istio-system/ztunnel asks for foo/web, not for itself") {
+	if !strings.Contains(err.Error(), "istio-system/ztunnel requested foo/web, which is not its own identity") {
 		t.Errorf("it does not say what was asked: %v", err)
 	}
 	if err := c.Alive(t.Context(), "foo", "web", "node-1", nil); err != nil {

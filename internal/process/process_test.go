@@ -45,16 +45,16 @@ func TestDecodeConfigErrorsNameTheField(t *testing.T) {
 		{"Title: x", `unknown field "Title"`},
 		{"list: [{name: a}, {nam: b}]", `unknown field "list[1].nam"; known fields are name, rate, count, enabled`},
 		{"one: {x/y: 1}", `unknown field "one.x/y"`},
-		{"title: 3", "title should be text; put it in quotes"},
+		{"title: 3", "title should be a string; quote it"},
 		{"list: {name: a}", "list should be a list"},
-		{"list: [a]", "list[0] should be a group of fields, such as name, rate"},
+		{"list: [a]", "list[0] should be a mapping with fields such as name, rate"},
 		{"list: [{rate: fast}]", "list[0].rate should be a number"},
 		{"list: [{count: 1.5}]", "list[0].count should be a whole number"},
 		{"list: [{enabled: maybe}]", "list[0].enabled should be true or false"},
 		{"uids: [-1]", "uids[0] should be a whole number from 0"},
 		{"title: a\ntitle: b", `line 2: key "title" occurs twice`},
 		{"- a", "expected a mapping with fields such as title, list"},
-		{"  title: x\nuids: [1]", "line 1: more follows"},
+		{"  title: x\nuids: [1]", "line 1: unexpected content after the document"},
 		{"a: b: c", "mapping values are not allowed"},
 		{"title: x\n---\nbogus: 1", "line 3: unexpected second YAML document"},
 		{"---\ntitle: x\n...\n# and\n--- {bogus: 1}", "line 5: unexpected second YAML document"},
@@ -96,7 +96,7 @@ func TestValues(t *testing.T) {
 			t.Errorf("%q: got %s, %v", in, d, err)
 		}
 	}
-	for _, in := range []string{"90", "1d", "-1s", "x"} {
+	for _, in := range []string{"90", "1day", "-1d", "-1s", "x"} {
 		if _, err := Duration("clusters[0].maxRenewalAge", in); err == nil || !strings.HasPrefix(err.Error(), "clusters[0].maxRenewalAge: ") || !strings.Contains(err.Error(), "like 90s") {
 			t.Errorf("%q: got %v", in, err)
 		}

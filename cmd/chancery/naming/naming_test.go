@@ -94,7 +94,7 @@ func TestShow(t *testing.T) {
 	var out bytes.Buffer
 	full.Omitted = 7
 	full.Services = append(full.Services, &chanceryv1.NamedService{Service: "shop/z"})
-	if err := list(&out, "text", full); err != nil || out.String() != "shop/web:\n  spiffe://td/new\n  spiffe://td/old\nshop/z: nobody\nand 7 more services\nerror: cluster east: pods cannot be read\n" {
+	if err := list(&out, "text", full); err != nil || out.String() != "shop/web:\n  spiffe://td/new\n  spiffe://td/old\nshop/z: none\nand 7 more services\nerror: cluster east: pods cannot be read\n" {
 		t.Errorf("%v: %q", err, out.String())
 	}
 }

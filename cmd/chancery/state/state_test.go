@@ -275,7 +275,7 @@ func TestD9ImportOverAnotherDocument(t *testing.T) {
 	if err := restore(t.Context(), s, exported, look, &out); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"which is replaced by version 4294967296", "lost: the revocation of serial abcd by unix:bob at ", "kept: that root " + root + " is tainted since ", "Nothing was changed"} {
+	for _, want := range []string{"which is replaced by version 4294967296", "lost: the revocation of serial abcd by unix:bob at ", "kept: the taint of root " + root + ", set at ", "Nothing was changed"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("it does not say %q:\n%s", want, out.String())
 		}

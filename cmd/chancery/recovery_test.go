@@ -648,7 +648,7 @@ func moveTest(t *testing.T, blocks []string) {
 func lookTest(t *testing.T, blocks []string) {
 	s := initialized(t, "")
 	s.serve()
-	if out := s.sh(blocks[0]); !strings.Contains(out, "replica          server, log ") || !strings.Contains(out, "store            sqlite, ") {
+	if out := s.sh(blocks[0]); !strings.Contains(out, "replica server, log ") || !strings.Contains(out, "store            sqlite, ") {
 		t.Error(out)
 	}
 }
@@ -741,7 +741,7 @@ func resealTest(t *testing.T, blocks []string) {
 		tooEarly(step, "restart it first")
 		first.stop()
 		first = s.serve()
-		tooEarly(step, "replica ca-2 does not seal")
+		tooEarly(step, "replica ca-2 does not use this server's primary sealing key")
 		second.stop()
 		second = other.serve()
 	}

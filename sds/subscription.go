@@ -29,7 +29,7 @@ const typeURL = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.S
 var secretType = &xds.Type{
 	URL: typeURL, Version: SecretVersionOf,
 	MaxNames: maxNames, MaxNameLen: maxNameLen, MaxNodeID: maxNodeID,
-	Wildcard: true, IgnoreFirstNonce: true,
+	Wildcard: true,
 }
 
 // The APIs on the socket, as named in metrics and StreamStatus.

@@ -75,7 +75,7 @@ func (s *Subscription[E, R]) Handle(r *discoveryv3.DiscoveryRequest) error {
 		return err
 	}
 	s.Identify(r.GetNode())
-	if nonce := r.GetResponseNonce(); nonce != "" && (s.started || !s.typ.IgnoreFirstNonce) {
+	if nonce := r.GetResponseNonce(); nonce != "" && s.started { // a first request may carry an earlier stream's
 		if !s.answer(nonce, r.GetErrorDetail(), true) {
 			return nil // stale: the client repeats its names when it answers the latest response
 		}

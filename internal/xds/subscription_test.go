@@ -118,9 +118,9 @@ func TestTypeOptions(t *testing.T) {
 			check(t, "wildcard", world.Wildcard(), want)
 			check(t, "delta wildcard", delta.Wildcard(), want)
 		}
-		s := newService(Type{IgnoreFirstNonce: on})
+		s := newService(Type{})
 		check(t, "error", s.Handle(&request{ResourceNames: []string{"a"}, ResponseNonce: "7"}), "<nil>")
-		check(t, "first request with an old nonce is applied", len(s.Names) == 1, want)
+		check(t, "first request with an old nonce is applied", len(s.Names) == 1, "true")
 
 		repeated := &deltaRequest{ResourceNamesSubscribe: []string{"a", "a", "a", "a"}}
 		check(t, "duplicates are counted", newService(Type{LimitDeltaRequests: on}).HandleDelta(repeated) != nil, want)

@@ -26,9 +26,6 @@ type Type struct {
 	// Wildcard makes "*", or a first request without names, subscribe to all resources. Without it, "*" is an
 	// ordinary name.
 	Wildcard bool
-	// IgnoreFirstNonce accepts a first state-of-the-world request that carries a nonce from an earlier stream.
-	// Without it, such a request is dropped as stale.
-	IgnoreFirstNonce bool
 	// LimitDeltaRequests applies MaxNames to the subscribe list of each delta request too, duplicates included.
 	LimitDeltaRequests bool
 }

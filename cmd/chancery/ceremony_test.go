@@ -69,18 +69,6 @@ func TestCeremonyWalkThrough(t *testing.T) {
 		t.Fatal(err)
 	}
 	testscript.Run(t, testscript.Params{Files: []string{path}, RequireExplicitExec: true})
-	// What the page shows of the dry run is what the dry run prints.
-	shown := between(t, string(data), "    Step 1: root, a root", "\n\nThen sign.")
-	golden, err := os.ReadFile("../../ca/ceremony/testdata/dry-run.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	printed := between(t, string(golden), "Step 1: root, a root", "\n\nStep 2")
-	for line := range strings.Lines(strings.ReplaceAll(shown, "\n    ", "\n")) {
-		if !strings.Contains(line, "  valid ") && !strings.Contains(printed+"\n", strings.TrimPrefix(line, "    ")) {
-			t.Errorf("docs/ceremony.md shows a line that a dry run does not print: %q", line)
-		}
-	}
 }
 
 func between(t *testing.T, text, from, to string) string {

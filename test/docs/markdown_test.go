@@ -1,0 +1,197 @@
+// Package docs tests the Markdown pages: their links, the commands that they name, and their shell blocks.
+//
+// The sh blocks of a page run in order, in one shell, in the state directory of a fresh `chancery dev`. A block whose
+// introduction mentions `chancery dev` gets a new server. An HTML comment on a line before a block changes this:
+//
+//	<!-- not run here: REASON -->                      skips the next block
+//	<!-- no block below is run here: REASON -->        skips the rest of the page
+//	<!-- run in a new directory -->                    continues without a server, in a directory with server.yaml
+//	                                                   and an offline root (root.pem, root.key)
+//	<!-- run in a new directory, with config: YAML --> also adds a line to that server.yaml
+//
+// A test that a reason names as "DIRECTORY: TestName" must exist.
+package docs
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// page is a parsed Markdown file.
+type page struct {
+	path    string // relative to the repository
+	prose   string // the text outside fenced blocks
+	anchors []string
+	blocks  []block
+}
+
+// block is a fenced sh block.
+type block struct {
+	line   int
+	script string
+	skip   string // why it is not run
+	newDev bool
+	newDir bool
+	config string // added to server.yaml if newDir is set
+}
+
+var (
+	skipOne    = regexp.MustCompile(`<!-- not run here: (.+) -->`)
+	skipRest   = regexp.MustCompile(`<!-- no block below is run here: (.+) -->`)
+	newDir     = regexp.MustCompile(`<!-- run in a new directory(?:, with config: (.+))? -->`)
+	heading    = regexp.MustCompile(`^#+ (.*)`)
+	notInSlug  = regexp.MustCompile(`[^\pL\pN _-]`)
+	inlineCode = regexp.MustCompile("`([^`]+)`")
+	link       = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	namedTest  = regexp.MustCompile(`([a-z][a-z0-9/]*): (Test\w+)`)
+)
+
+func parse(path, text string) *page {
+	p := &page{path: path}
+	var next block
+	var fenced bool
+	var language, indent, rest string
+	seen := map[string]int{}
+	for i, line := range strings.Split(text, "\n") {
+		before, after, fence := strings.Cut(line, "```")
+		switch fence = fence && strings.TrimSpace(before) == ""; {
+		case fence && !fenced:
+			fenced, language, indent, next.line = true, after, before, i+1
+		case fence:
+			fenced = false
+			if slices.Contains([]string{"sh", "bash", "shell"}, language) {
+				if rest != "" {
+					next.skip = rest
+				}
+				p.blocks = append(p.blocks, next)
+			}
+			next = block{}
+		case fenced:
+			next.script += strings.TrimPrefix(line, indent) + "\n"
+		default:
+			p.prose += line + "\n"
+			next.newDev = next.newDev || strings.Contains(line, "`chancery dev")
+			if m := skipOne.FindStringSubmatch(line); m != nil {
+				next.skip = m[1]
+			} else if m := skipRest.FindStringSubmatch(line); m != nil {
+				rest = m[1]
+			} else if m := newDir.FindStringSubmatch(line); m != nil {
+				next.newDir, next.config = true, m[1]
+			} else if m := heading.FindStringSubmatch(line); m != nil {
+				slug := strings.ReplaceAll(notInSlug.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-")
+				anchor := slug
+				if seen[slug] > 0 {
+					anchor += "-" + strconv.Itoa(seen[slug])
+				}
+				seen[slug]++
+				p.anchors = append(p.anchors, anchor)
+			}
+		}
+	}
+	return p
+}
+
+// pages returns the repository's Markdown files by path.
+func pages(t *testing.T) map[string]*page {
+	t.Helper()
+	root, all := os.DirFS(process.Root(t)), map[string]*page{}
+	err := fs.WalkDir(root, ".", func(path string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if d.IsDir() && path != "." && (d.Name()[0] == '.' || d.Name() == "testdata") {
+			return fs.SkipDir
+		}
+		if filepath.Ext(path) == ".md" {
+			var data []byte
+			data, err = fs.ReadFile(root, path)
+			all[path] = parse(path, string(data))
+		}
+		return err
+	})
+	if err != nil || all["README.md"] == nil {
+		t.Fatalf("reading the pages: found %d, error %v", len(all), err)
+	}
+	return all
+}
+
+func TestParse(t *testing.T) {
+	p := parse("x.md", strings.ReplaceAll(`# A 'b': c
+1. On 'chancery dev':
+   '''sh
+   # no heading
+   '''
+# A b c
+<!-- not run here: one -->
+'''sh
+'''
+<!-- run in a new directory, with config: a: b -->
+'''sh
+'''
+<!-- no block below is run here: all -->
+'''yaml
+'''
+'''sh
+'''`, "'", "`"))
+	want := []block{
+		{line: 3, script: "# no heading\n", newDev: true}, {line: 8, skip: "one"},
+		{line: 11, newDir: true, config: "a: b"}, {line: 16, skip: "all"},
+	}
+	if !slices.Equal(p.blocks, want) || !slices.Equal(p.anchors, []string{"a-b-c", "a-b-c-1"}) {
+		t.Errorf("blocks %+v, anchors %q", p.blocks, p.anchors)
+	}
+}
+
+func TestLinks(t *testing.T) {
+	all := pages(t)
+	for _, p := range all {
+		for _, m := range link.FindAllStringSubmatch(inlineCode.ReplaceAllString(p.prose, ""), -1) {
+			if strings.Contains(m[1], "://") {
+				continue
+			}
+			file, anchor, _ := strings.Cut(m[1], "#")
+			target := p.path
+			if file != "" {
+				target = filepath.Join(filepath.Dir(p.path), file)
+			}
+			if _, err := os.Stat(filepath.Join(process.Root(t), target)); err != nil {
+				t.Errorf("%s: link to missing file %s", p.path, m[1])
+			} else if to := all[target]; anchor != "" && to != nil && !slices.Contains(to.anchors, anchor) {
+				t.Errorf("%s: link to missing heading %s", p.path, m[1])
+			}
+		}
+	}
+}
+
+func TestREADMEListsEveryPage(t *testing.T) {
+	all := pages(t)
+	for path := range all {
+		if filepath.Dir(path) == "docs" && !strings.Contains(all["README.md"].prose, "("+path+")") {
+			t.Errorf("README.md does not link to %s", path)
+		}
+	}
+}
+
+func TestSkipReasonsNameRealTests(t *testing.T) {
+	for _, p := range pages(t) {
+		for _, b := range p.blocks {
+			for _, m := range namedTest.FindAllStringSubmatch(b.skip, -1) {
+				files, _ := filepath.Glob(filepath.Join(process.Root(t), m[1], "*_test.go"))
+				if !slices.ContainsFunc(files, func(file string) bool {
+					data, _ := os.ReadFile(file)
+					return strings.Contains(string(data), "\nfunc "+m[2]+"(")
+				}) {
+					t.Errorf("%s:%d: %s has no %s", p.path, b.line, m[1], m[2])
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,138 @@
+package docs
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/csr/jwt/jwttest"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+const timeout = 3 * time.Minute
+
+// prelude stops at the first failure. Warnings of status and doctor (exit code 2) are not failures: a dev server keeps
+// its sealing key beside its state, and the machine's disk and clock vary.
+const prelude = `set -euo pipefail
+trap 'echo "failed: $BASH_COMMAND"' ERR
+chancery() {
+	local code=0
+	echo "+ chancery $*" >&2
+	"$CHANCERY_BIN" "$@" || code=$?
+	case "$1 $code" in "status 2" | "doctor 2") return 0 ;; esac
+	return $code
+}
+`
+
+// offlineSetup creates the root that blocks in a new directory may use.
+const offlineSetup = `openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout root.key \
+	-subj /CN=root -days 365 -addext keyUsage=critical,keyCertSign,cRLSign -out root.pem
+`
+
+func TestShellBlocks(t *testing.T) {
+	bin := binary(t)
+	for _, p := range pages(t) {
+		// A session is a run of blocks that share a directory and a shell.
+		var sessions [][]block
+		for _, b := range p.blocks {
+			if b.skip != "" {
+				continue
+			}
+			if len(sessions) == 0 || b.newDev || b.newDir {
+				sessions = append(sessions, nil)
+			}
+			sessions[len(sessions)-1] = append(sessions[len(sessions)-1], b)
+		}
+		for _, blocks := range sessions {
+			t.Run(fmt.Sprintf("%s:%d", filepath.Base(p.path), blocks[0].line), func(t *testing.T) {
+				t.Parallel()
+				runSession(t, bin, blocks)
+			})
+		}
+	}
+}
+
+func runSession(t *testing.T, bin string, blocks []block) {
+	home, err := os.MkdirTemp("", "docs") // short enough for socket paths
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(home) })
+	env := []string{"HOME=" + home, "PATH=" + os.Getenv("PATH"), "CHANCERY_BIN=" + bin}
+	m := machine{t: t, bin: bin, dir: home, env: env}
+	script := prelude
+	if blocks[0].newDir {
+		script += offlineSetup
+	}
+	for _, b := range blocks {
+		script += b.script
+	}
+	if _, err := exec.LookPath("openssl"); err != nil && strings.Contains(script, "openssl ") {
+		if os.Getenv("CI") == "true" {
+			t.Fatal(err)
+		}
+		t.Skip(err)
+	}
+	if blocks[0].newDir {
+		m.write("jwks.json", string(jwttest.KeySet(t, "p256")))
+		m.write("server.yaml", "trustDomain: cluster.local\nstate: {sqlite: state.db}\nauditLog: audit.jsonl\n"+
+			"clusters: [{name: k8s, issuer: 'https://k8s.example', audiences: [chancery], jwksFile: jwks.json}]\n"+
+			blocks[0].config+"\n")
+	} else {
+		m.startDev(strings.Contains(script, "agent.yaml"))
+	}
+	shell := m.start("shell", "/bin/bash", "-c", script)
+	select {
+	case <-shell.Done():
+	case <-time.After(timeout):
+		t.Fatalf("the blocks did not finish within %s", timeout)
+	}
+	if _, err := shell.Exited(); err != nil {
+		t.Fatalf("the blocks failed: %v", err)
+	}
+}
+
+// machine is the environment in which a session runs.
+type machine struct {
+	t        *testing.T
+	bin, dir string
+	env      []string
+}
+
+func (m *machine) start(name, path string, args ...string) *process.Process {
+	return process.Start(m.t, process.Config{Name: name, Path: path, Args: args, Dir: m.dir, Env: m.env})
+}
+
+func (m *machine) write(name, text string) {
+	if err := os.WriteFile(filepath.Join(m.dir, name), []byte(text), 0o600); err != nil {
+		m.t.Fatal(err)
+	}
+}
+
+// startDev starts `chancery dev`, and optionally a separate agent, and moves to its state directory. The short SVID
+// lifetime lets rotations finish quickly.
+func (m *machine) startDev(withAgent bool) {
+	listen := process.FreeAddr(m.t)
+	dev := m.start("dev", m.bin, "dev", "--svid-ttl=10s", "--listen", listen, "--metrics", process.FreeAddr(m.t))
+	dev.WaitLog(m.t, timeout, "Ready after")
+	m.dir = filepath.Join(m.dir, ".local", "state", "chancery-dev")
+	if err := os.Symlink(filepath.Join(process.Root(m.t), "deploy"), filepath.Join(m.dir, "deploy")); err != nil {
+		m.t.Fatal(err)
+	}
+	if !withAgent {
+		return
+	}
+	_, account, ok := strings.Cut(dev.Log(), "spiffe://cluster.local/ns/dev/sa/")
+	if !ok {
+		m.t.Fatal("chancery dev printed no identity")
+	}
+	account, _, _ = strings.Cut(account, ":")
+	metrics := process.FreeAddr(m.t)
+	m.write("agent.yaml", fmt.Sprintf("server: %s\nmetrics: %s\nidentity: spiffe://cluster.local/ns/dev/sa/%s\n"+
+		"serverRoots: roots.pem\ntokenFile: token\nsocket: sidecar.sock\n", listen, metrics, account))
+	m.start("agent", m.bin, "agent", "-c", "agent.yaml").WaitHTTP(m.t, timeout, "http://"+metrics+"/readyz")
+}

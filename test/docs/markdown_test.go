@@ -9,7 +9,8 @@
 //	                                                   and an offline root (root.pem, root.key)
 //	<!-- run in a new directory, with config: YAML --> also adds a line to that server.yaml
 //
-// A test that a reason names as "DIRECTORY: TestName" must exist.
+// A test that a reason names as "DIRECTORY: TestName" must exist. Blocks without a language are not run. The
+// commands and flags of all these blocks, and of inline code, are checked against the binary.
 package docs
 
 import (
@@ -67,8 +68,10 @@ func parse(path, text string) *page {
 			fenced, language, indent, next.line = true, after, before, i+1
 		case fence:
 			fenced = false
-			if slices.Contains([]string{"sh", "bash", "shell"}, language) {
-				if rest != "" {
+			if slices.Contains([]string{"sh", "bash", "shell", ""}, language) {
+				if language == "" {
+					next.skip = "no language"
+				} else if rest != "" {
 					next.skip = rest
 				}
 				p.blocks = append(p.blocks, next)

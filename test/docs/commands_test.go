@@ -38,6 +38,8 @@ var (
 	invocation = regexp.MustCompile(`(?m)(?:^ *|[|;&(] *|bin/|-- /)chancery +([^|;&#<>)\n]*)`)
 	subcommand = regexp.MustCompile(`^[a-z][a-z-]*$`)
 	flagName   = regexp.MustCompile(`^--?[a-z][a-z0-9-]*`)
+	// notArguments matches line continuations, comments and command substitutions.
+	notArguments = regexp.MustCompile(`\\\n|#.*|\$\([^)]*\)`)
 )
 
 func (c *commandTree) helpOf(path []string) string {
@@ -81,7 +83,7 @@ func TestCommandsExist(t *testing.T) {
 	for _, p := range pages(t) {
 		var texts []string
 		for _, b := range p.blocks {
-			texts = append(texts, strings.ReplaceAll(b.script, "\\\n", " "))
+			texts = append(texts, notArguments.ReplaceAllString(b.script, " "))
 		}
 		for _, m := range inlineCode.FindAllStringSubmatch(p.prose, -1) {
 			texts = append(texts, strings.ReplaceAll(m[1], "\n", " "))

@@ -83,7 +83,7 @@ func runSession(t *testing.T, bin string, blocks []block) {
 			"clusters: [{name: k8s, issuer: 'https://k8s.example', audiences: [chancery], jwksFile: jwks.json}]\n"+
 			blocks[0].config+"\n")
 	} else {
-		m.startDev(strings.Contains(script, "agent.yaml"))
+		m.startDev()
 	}
 	shell := m.start("shell", "/bin/bash", "-c", script)
 	select {
@@ -113,9 +113,8 @@ func (m *machine) write(name, text string) {
 	}
 }
 
-// startDev starts `chancery dev`, and optionally a separate agent, and moves to its state directory. The short SVID
-// lifetime lets rotations finish quickly.
-func (m *machine) startDev(withAgent bool) {
+// startDev starts `chancery dev` and moves to its state directory. Short SVIDs let rotations finish quickly.
+func (m *machine) startDev() {
 	listen := process.FreeAddr(m.t)
 	dev := m.start("dev", m.bin, "dev", "--svid-ttl=10s", "--listen", listen, "--metrics", process.FreeAddr(m.t))
 	dev.WaitLog(m.t, timeout, "Ready after")
@@ -123,16 +122,4 @@ func (m *machine) startDev(withAgent bool) {
 	if err := os.Symlink(filepath.Join(process.Root(m.t), "deploy"), filepath.Join(m.dir, "deploy")); err != nil {
 		m.t.Fatal(err)
 	}
-	if !withAgent {
-		return
-	}
-	_, account, ok := strings.Cut(dev.Log(), "spiffe://cluster.local/ns/dev/sa/")
-	if !ok {
-		m.t.Fatal("chancery dev printed no identity")
-	}
-	account, _, _ = strings.Cut(account, ":")
-	metrics := process.FreeAddr(m.t)
-	m.write("agent.yaml", fmt.Sprintf("server: %s\nmetrics: %s\nidentity: spiffe://cluster.local/ns/dev/sa/%s\n"+
-		"serverRoots: roots.pem\ntokenFile: token\nsocket: sidecar.sock\n", listen, metrics, account))
-	m.start("agent", m.bin, "agent", "-c", "agent.yaml").WaitHTTP(m.t, timeout, "http://"+metrics+"/readyz")
 }

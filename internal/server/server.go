@@ -104,20 +104,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	if err := s.openNaming(); err != nil {
 		return nil, settings.configError(err)
 	}
-	s.distributor = distribution.Open(distribution.Config{
-		Domain: settings.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, Board: s.board,
-		Log: s.log, Clusters: slices.Collect(maps.Keys(byName)),
-		ActorOf: adminsocket.ActorOf, Naming: s.naming.Source(), Policies: s.policies.Follow(), Own: s.ownSerial,
-		Leaf: s.ownLeaf, Profile: settings.profile, Logger: logger, Metrics: s.registry,
-		ConsumersFile: filepath.Join(settings.State.Dir, "consumers.sealed"),
-		ReissueRate:   settings.Rotation.ReissueRate,
-		Siblings:      settings.Siblings, SiblingsDir: settings.State.Dir,
-	})
-	for _, c := range s.clusters {
-		c.OnTerminated(s.distributor.Consumers().PodTerminated)
-	}
-	s.naming.OnChange(s.distributor.Agents().NamingChanged)
-	s.policies.Reported(s.distributor.Agents().Policies)
+	s.openDistribution(slices.Collect(maps.Keys(byName)))
 	if err := s.openPublishing(); err != nil {
 		return nil, settings.configError(err)
 	}
@@ -167,6 +154,25 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		Help: "Seconds until a certificate of the authority, or the server's own, expires.",
 	})
 	return s, nil
+}
+
+// openDistribution connects the sources of bundles, naming and policies to the agents.
+func (s *Server) openDistribution(clusterNames []string) {
+	c := s.settings
+	s.distributor = distribution.Open(distribution.Config{
+		Domain: c.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, Board: s.board,
+		Log: s.log, Clusters: clusterNames,
+		ActorOf: adminsocket.ActorOf, Naming: s.naming.Source(), Policies: s.policies.Follow(), Own: s.ownSerial,
+		Leaf: s.ownLeaf, Profile: c.profile, Logger: s.logger, Metrics: s.registry,
+		ConsumersFile: filepath.Join(c.State.Dir, "consumers.sealed"),
+		ReissueRate:   c.Rotation.ReissueRate,
+		Siblings:      c.Siblings, SiblingsDir: c.State.Dir,
+	})
+	for _, cluster := range s.clusters {
+		cluster.OnTerminated(s.distributor.Consumers().PodTerminated)
+	}
+	s.naming.OnChange(s.distributor.Agents().NamingChanged)
+	s.policies.Reported(s.distributor.Agents().Policies)
 }
 
 // openNaming opens naming and policies. It precedes the distributor, which sends their data to agents.

@@ -134,6 +134,9 @@ func TestRestrictedLibraries(t *testing.T) {
 		{"github.com/jackc/", func(r string) bool { return r == "ca/store/postgres" || r == "ca/store/postgres/pgtest" }, "only the store knows its engine"},
 		{"modernc.org/sqlite", func(r string) bool { return r == "ca/store" }, "only the store knows its engine"},
 		{"github.com/zmap/", func(r string) bool { return r == "ca/zlint" }, "only ca/zlint lints"},
+		{"github.com/cloudflare/cfssl", func(r string) bool {
+			return r == "ca/cfssl" || r == "ca/parent/cfssl" || r == "cmd/chancery/inspect"
+		}, "cfssl stays off the issuing path"},
 		{"github.com/spf13/cobra", func(r string) bool { return strings.HasPrefix(r, "cmd/") }, "only commands have flags"},
 	}
 	for _, p := range packages(t) {

@@ -126,9 +126,9 @@ func TestLastGoodCRLs(t *testing.T) {
 	expect(t, "revoked in east", at(0), 2, "")
 	leaf := &x509.Certificate{SerialNumber: big.NewInt(7), RawIssuer: w.east.cert.RawSubject}
 	for says, bad := range map[string]Lists{
-		"no CRL in":          {Issuers: w.east.lists(6).Issuers},
-		"not among the":      {CRLs: w.east.lists(6).CRLs},
-		"unknown authority":  newCA("stranger", newCA("other root", nil)).lists(6),
+		"no CRL in":                        {Issuers: w.east.lists(6).Issuers},
+		"not among the":                    {CRLs: w.east.lists(6).CRLs},
+		"unknown authority":                newCA("stranger", newCA("other root", nil)).lists(6),
 		"lower than the previous number 5": w.east.lists(4),
 	} {
 		w.write(t, s, bad)

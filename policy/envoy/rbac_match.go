@@ -84,7 +84,7 @@ func (w writer) permissionValue(f policy.Field, v policy.Value) (*rbacv3.Permiss
 	case policy.FieldPath:
 		return path(v)
 	}
-	return nil, fmt.Errorf("Envoy has no permission for field %s", f)
+	return nil, fmt.Errorf("no Envoy permission exists for field %s", f)
 }
 
 // path matches without query and fragment, as Envoy does for both forms.
@@ -141,7 +141,7 @@ func (w writer) principalValue(m policy.Match, v policy.Value) (*rbacv3.Principa
 		h, err := header(m.Key[0], v, false)
 		return &rbacv3.Principal{Identifier: &rbacv3.Principal_Header{Header: h}}, err
 	}
-	return nil, fmt.Errorf("Envoy has no principal for field %s", m.Field)
+	return nil, fmt.Errorf("no Envoy principal exists for field %s", m.Field)
 }
 
 // requestPrincipal matches issuer and subject separately, because Envoy has them as two claims.

@@ -221,11 +221,11 @@ func (s *Store) decode(id string, secret *corev1.Secret) (crypto.Signer, error) 
 		return nil, fmt.Errorf("the API server returned a different object: %.80q in namespace %.80q",
 			secret.Name, secret.Namespace)
 	case secret.Type != secretType:
-		return nil, fmt.Errorf("Secret has type %.80q; expected %s", secret.Type, secretType)
+		return nil, fmt.Errorf("the Secret has type %.80q; expected %s", secret.Type, secretType)
 	case secret.Immutable == nil || !*secret.Immutable:
-		return nil, errors.New("Secret is not immutable, which a key Secret must be")
+		return nil, errors.New("the Secret is not immutable, which a key Secret must be")
 	case len(secret.Data) != 1 || len(sealed) == 0:
-		return nil, fmt.Errorf("Secret data has %d fields; expected only %s", len(secret.Data), dataKey)
+		return nil, fmt.Errorf("the Secret's data has %d fields; expected only %s", len(secret.Data), dataKey)
 	case len(sealed) > maxSealed:
 		return nil, fmt.Errorf("%s is too large: %d bytes (limit %d)", dataKey, len(sealed), maxSealed)
 	}
@@ -238,7 +238,7 @@ func (s *Store) decode(id string, secret *corev1.Secret) (crypto.Signer, error) 
 		return nil, err
 	}
 	if have, err := keys.IDOf(key.Public()); err != nil || have != id {
-		return nil, fmt.Errorf("Secret contains a different key, %s", have)
+		return nil, fmt.Errorf("the Secret contains a different key, %s", have)
 	}
 	return key, nil
 }

@@ -146,7 +146,7 @@ func unpack(secret *corev1.Secret) (d stored, err error) {
 	version, err := strconv.ParseUint(number, 10, 63)
 	switch {
 	case len(secret.Data) != 3 || packed == nil || change == nil:
-		return d, fmt.Errorf("Secret data has %d fields; expected three: %s, %s and %s",
+		return d, fmt.Errorf("the Secret's data has %d fields; expected three: %s, %s and %s",
 			len(secret.Data), versionField, documentField, changeField)
 	case err != nil || version == 0 || version > store.MaxVersion || strconv.FormatUint(version, 10) != number:
 		return d, fmt.Errorf("%s is %.40q; expected a number from 1 to %d",
@@ -185,10 +185,10 @@ func gunzip(packed []byte) ([]byte, error) {
 func checkSecret(secret *corev1.Secret, kind corev1.SecretType) error {
 	switch {
 	case secret.Type != kind:
-		return fmt.Errorf("Secret has type %.80q; expected %s", secret.Type, kind)
+		return fmt.Errorf("the Secret has type %.80q; expected %s", secret.Type, kind)
 	case secret.Immutable != nil && *secret.Immutable:
 		return errors.New(
-			"Secret is immutable and cannot be updated; delete it and recreate it with the same data and without " +
+			"the Secret is immutable and cannot be updated; delete it and recreate it with the same data and without " +
 				"the immutable field")
 	}
 	return nil

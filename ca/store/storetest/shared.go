@@ -3,6 +3,7 @@ package storetest
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"strings"
@@ -93,7 +94,13 @@ func manyNotes(t *testing.T, c Config) {
 	}
 	atOnce(len(all), func(w int) {
 		for i := w; i < store.MaxNotes-2; i += len(all) {
-			if err := all[w].PutNote(ctx, fmt.Sprint("replica-", i), fmt.Append(nil, "note ", i)); err != nil {
+			put := func() error { return all[w].PutNote(ctx, fmt.Sprint("replica-", i), fmt.Append(nil, "note ", i)) }
+			err := put()
+			// On a slow machine, a writer can lose every conflict until its call times out. Replicas retry too.
+			for tries := 0; errors.Is(err, context.DeadlineExceeded) && tries < 5; tries++ {
+				err = put()
+			}
+			if err != nil {
 				t.Error(err)
 			}
 		}

@@ -276,9 +276,8 @@ func (e *exam) checkPlaces(context.Context) {
 			"is in the key directory, %s", c.Keys.Dir)
 	}
 	for _, p := range []struct{ what, path string }{
-		{"state", c.State.SQLite}, {"audit log", c.AuditLog}, {"issuance log", c.IssuanceLog}, {"key directory",
-			c.Keys.Dir}, {"high-water mark",
-			e.settings.Place().Mark()},
+		{"state", c.State.SQLite}, {"audit log", c.AuditLog}, {"issuance log", c.IssuanceLog},
+		{"key directory", c.Keys.Dir}, {"high-water mark", e.settings.Place().Mark()},
 	} {
 		if p.path == "" {
 			continue

@@ -30,14 +30,22 @@ import (
 // netns is a network namespace that lasts as long as the test.
 type netns struct{ *os.File }
 
-// onOwnThread runs f on a thread that is discarded afterwards.
+// onOwnThread runs f, which may enter another network namespace, and then returns the thread to its own. Discarding
+// the thread instead would kill any process that another test had started from it with Pdeathsig.
 func onOwnThread(f func() error) error {
-	result := make(chan error)
-	go func() {
-		runtime.LockOSThread()
-		result <- f()
-	}()
-	return <-result
+	runtime.LockOSThread()
+	home, err := os.Open("/proc/thread-self/ns/net")
+	if err != nil {
+		runtime.UnlockOSThread()
+		return err
+	}
+	defer home.Close()
+	err = f()
+	if stuck := unix.Setns(int(home.Fd()), unix.CLONE_NEWNET); stuck != nil {
+		return errors.Join(err, stuck) // the thread stays locked
+	}
+	runtime.UnlockOSThread()
+	return err
 }
 
 func newNetns(t *testing.T) (n netns) {

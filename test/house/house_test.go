@@ -77,8 +77,8 @@ var layers = map[string][]string{
 
 // shared are the internal packages that import no other layer.
 var shared = []string{
-	"internal/backoff", "internal/kube", "internal/notify", "internal/pki", "internal/strictjson", "internal/sys",
-	"internal/text", "internal/xds", "internal/yamldoc",
+	"internal/backoff", "internal/kube", "internal/notify", "internal/pki", "internal/re2", "internal/strictjson",
+	"internal/sys", "internal/text", "internal/xds", "internal/yamldoc",
 }
 
 func layerOf(dir string) string {

@@ -2,7 +2,6 @@ package policy
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
@@ -73,11 +72,13 @@ func (w *World) Effectives(of []*workloads.Workload) ([]*policy.Effective, []pol
 // Peers returns the identities of the workloads.
 func (w *World) Peers(own trust.Domain) []trust.ID {
 	var out []trust.ID
+	seen := map[trust.ID]bool{}
 	for _, one := range w.Workloads {
 		if one.ServiceAccount == "" {
 			continue
 		}
-		if id, err := trust.WorkloadID(own, one.Namespace, one.ServiceAccount); err == nil && !slices.Contains(out, id) {
+		if id, err := trust.WorkloadID(own, one.Namespace, one.ServiceAccount); err == nil && !seen[id] {
+			seen[id] = true
 			out = append(out, id)
 		}
 	}

@@ -6021,8 +6021,12 @@ type ExportPoliciesResponse struct {
 	// Each object as JSON of Istio's, last good where the newest is not valid.
 	Objects [][]byte `protobuf:"bytes,2,rep,name=objects,proto3" json:"objects,omitempty"`
 	// JSON of policy.Workload: those that are known (of naming, and of agents).
-	Workloads     [][]byte `protobuf:"bytes,3,rep,name=workloads,proto3" json:"workloads,omitempty"`
-	Generation    uint64   `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
+	Workloads  [][]byte `protobuf:"bytes,3,rep,name=workloads,proto3" json:"workloads,omitempty"`
+	Generation uint64   `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
+	// The namespace of objects that name none. Empty from older servers.
+	DefaultNamespace string `protobuf:"bytes,5,opt,name=default_namespace,json=defaultNamespace,proto3" json:"default_namespace,omitempty"`
+	// Errors of the server's sources: objects may be missing or out of date.
+	SourceErrors  []string `protobuf:"bytes,6,rep,name=source_errors,json=sourceErrors,proto3" json:"source_errors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6083,6 +6087,20 @@ func (x *ExportPoliciesResponse) GetGeneration() uint64 {
 		return x.Generation
 	}
 	return 0
+}
+
+func (x *ExportPoliciesResponse) GetDefaultNamespace() string {
+	if x != nil {
+		return x.DefaultNamespace
+	}
+	return ""
+}
+
+func (x *ExportPoliciesResponse) GetSourceErrors() []string {
+	if x != nil {
+		return x.SourceErrors
+	}
+	return nil
 }
 
 type GetStatusResponse_Policies struct {
@@ -7866,14 +7884,16 @@ const file_chancery_proto_rawDesc = "" +
 	"\n" +
 	"rejections\x18\x04 \x03(\v2\x1c.chancery.v1.PolicyRejectionR\n" +
 	"rejections\"\x17\n" +
-	"\x15ExportPoliciesRequest\"\x84\x01\n" +
+	"\x15ExportPoliciesRequest\"\xd6\x01\n" +
 	"\x16ExportPoliciesResponse\x12\x12\n" +
 	"\x04mesh\x18\x01 \x01(\fR\x04mesh\x12\x18\n" +
 	"\aobjects\x18\x02 \x03(\fR\aobjects\x12\x1c\n" +
 	"\tworkloads\x18\x03 \x03(\fR\tworkloads\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x04 \x01(\x04R\n" +
-	"generation2\xd0\x01\n" +
+	"generation\x12+\n" +
+	"\x11default_namespace\x18\x05 \x01(\tR\x10defaultNamespace\x12#\n" +
+	"\rsource_errors\x18\x06 \x03(\tR\fsourceErrors2\xd0\x01\n" +
 	"\bIssuance\x12>\n" +
 	"\x05Issue\x12\x19.chancery.v1.IssueRequest\x1a\x1a.chancery.v1.IssueResponse\x12=\n" +
 	"\x04Sync\x12\x18.chancery.v1.SyncRequest\x1a\x17.chancery.v1.SyncUpdate(\x010\x01\x12E\n" +

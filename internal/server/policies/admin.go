@@ -80,7 +80,10 @@ func (d *Controller) ExportPolicies(
 	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
-	resp := &chanceryv1.ExportPoliciesResponse{Mesh: text, Generation: d.attacher.Generation(), Objects: d.intake.Raw()}
+	resp := &chanceryv1.ExportPoliciesResponse{
+		Mesh: text, Generation: d.attacher.Generation(), Objects: d.intake.Raw(),
+		DefaultNamespace: d.settings.config.DefaultNamespace, SourceErrors: d.trouble(0),
+	}
 	size := len(text)
 	for _, o := range resp.Objects {
 		size += len(o)

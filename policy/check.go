@@ -30,6 +30,9 @@ func (s *Set) check() error {
 			return fmt.Errorf("policy set: requests[%d] is null; it should be an object", i)
 		}
 	}
+	if err := s.checkPorts(); err != nil {
+		return err
+	}
 	if err := s.Peer.check(); err != nil {
 		return err
 	}

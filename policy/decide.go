@@ -15,11 +15,14 @@ const (
 	whyNoPolicy    = "no policy denies it, and there is no ALLOW policy"
 )
 
-// Decide evaluates a query against the policies that its enforcer sees, in this order: mTLS, CUSTOM, tokens, DENY,
-// ALLOW. If several rules match, the first by policy namespace and name decides. CUSTOM sees the original headers,
-// because proxies call the provider before they read tokens.
+// Decide evaluates a query against the policies that its enforcer sees, in this order: mTLS, CUSTOM, tokens, DENY, the
+// port policy, ALLOW. If several rules match, the first by policy namespace and name decides. CUSTOM sees the original
+// headers, because proxies call the provider before they read tokens.
 func (e *Effective) Decide(q Query) Decision {
 	normalize(&q)
+	if q.Capability == Linkerd {
+		return e.decideLinkerd(&q)
+	}
 	v := e.ready(q.Capability)
 	mode, from := e.Mode(q.Destination.Port())
 	if d, denied := transport(&q, mode, from); denied {
@@ -49,16 +52,22 @@ func (e *Effective) Decide(q Query) Decision {
 		}
 		return d
 	}
+	port := Decision{Outcome: Allowed, Rule: -1, Why: whyNoPolicy}
+	if len(e.ports) > 0 && q.Capability != Ztunnel { // ztunnel has them as DENY policies
+		if port = e.port(q.Destination.Port()).decide(&f); port.Outcome == Denied {
+			return port
+		}
+	}
 	allow := v.allow.First(&f)
 	switch {
 	case v.allows > 0 && allow == nil:
 		return Decision{Outcome: Denied, Rule: -1, Why: whyNoneMatches}
 	case custom != nil && q.External != ExternalAllows:
-		return Decision{Outcome: NeedsExternal, Policy: &v.policies[custom.Policy].Ref, Rule: custom.Index, Provider: v.policies[custom.Policy].Provider, Why: whyAsk}
+		return Decision{Outcome: NeedsExternal, Policy: &v.policies[custom.Policy].Ref, Rule: custom.Index, Provider: v.policies[custom.Policy].Provider, Why: whyAsk, Scope: port.Scope}
 	case allow != nil:
-		return Decision{Outcome: Allowed, Policy: &v.policies[allow.Policy].Ref, Rule: allow.Index, Why: whyAllow}
+		return Decision{Outcome: Allowed, Policy: &v.policies[allow.Policy].Ref, Rule: allow.Index, Why: whyAllow, Scope: port.Scope}
 	}
-	return Decision{Outcome: Allowed, Rule: -1, Why: whyNoPolicy}
+	return port
 }
 
 // world returns the mesh settings that affect how a query is read. On a TCP port with mTLS disabled, no peer has an
@@ -76,7 +85,7 @@ func normalize(q *Query) {
 			q.Capability = HTTP
 		}
 	}
-	if q.Capability != HTTP {
+	if q.Capability != HTTP && q.Capability != Linkerd {
 		q.Request = nil
 	}
 }
@@ -88,7 +97,7 @@ func transport(q *Query, mode Mode, from *Ref) (Decision, bool) {
 	switch {
 	case mode == Strict && plain:
 		return Decision{Outcome: Denied, Policy: from, Rule: -1, Why: whyPlain}, true
-	case mode == Disable && !plain && q.Capability == HTTP:
+	case mode == Disable && q.Peer.encrypted() && q.Capability == HTTP:
 		return Decision{Outcome: Denied, Policy: from, Rule: -1, Why: whyTLS}, true
 	}
 	return Decision{}, false

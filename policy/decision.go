@@ -17,4 +17,5 @@ type Decision struct {
 	Rule     int     `json:"rule"`               // index in Policy; -1 if no rule decided
 	Provider string  `json:"provider,omitempty"` // for NeedsExternal
 	Why      string  `json:"why"`
+	Scope    Scope   `json:"scope,omitzero"`
 }

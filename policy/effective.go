@@ -18,6 +18,7 @@ type Effective struct {
 	// expanded are the set's authorizations with their aliases expanded, in its order.
 	expanded []*Authorization
 	views    [len(capabilities)]lazyView
+	ports    []portView // of set.Ports
 }
 
 // capabilities, in the order of Effective.views.
@@ -42,6 +43,10 @@ func NewEffective(s *Set) (*Effective, error) {
 		return nil, err
 	}
 	e := &Effective{set: s, aliases: aliases, expanded: make([]*Authorization, len(s.Authorizations))}
+	e.ports = make([]portView, len(s.Ports))
+	for i := range s.Ports {
+		e.ports[i].PortPolicy = &s.Ports[i]
+	}
 	left := maxValues
 	for i, a := range s.Authorizations {
 		if e.expanded[i], err = expand(a, aliases, &left); err != nil {

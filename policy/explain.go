@@ -15,7 +15,8 @@ type Trace struct {
 	ModeFrom *Ref `json:"modeFrom,omitempty"`
 	// Path is the normalized path, if it differs from the request's.
 	Path string `json:"path,omitempty"`
-	// Tried lists all rules in evaluation order: CUSTOM, AUDIT, DENY, ALLOW, each by namespace and name.
+	// Tried lists all rules in evaluation order: CUSTOM, AUDIT, DENY, ALLOW, each by namespace and name. The
+	// grants of the route and the port follow.
 	Tried []Tried `json:"tried,omitempty"`
 	// DryRun is the decision if dry-run policies were enforced; nil if there are none.
 	DryRun *Decision `json:"dryRun,omitempty"`
@@ -47,15 +48,22 @@ func (e *Effective) Explain(q Query) Trace {
 	normalize(&q)
 	t := Trace{Decision: e.Decide(q)}
 	t.Mode, t.ModeFrom = e.Mode(q.Destination.Port())
+	var f Facts
+	if q.Capability == Linkerd {
+		f.Read(&q, RuleScope{Paths: PathNone})
+		t.tryGrants(e.port(q.Destination.Port()), &f)
+		t.Why = e.portReason(t.Decision)
+		return t
+	}
 	v := e.ready(q.Capability)
 	t.Problems = e.view(q.Capability).problems
-	var f Facts
 	taken := f.Read(&q, e.world(&q, t.Mode))
 	if q.Request != nil && f.Path() != q.Request.Path {
 		t.Path = f.Path()
 	}
 	if _, denied := transport(&q, t.Mode, t.ModeFrom); !denied && taken {
 		t.try(v, &f)
+		t.tryGrants(e.port(q.Destination.Port()), &f)
 		t.DryRun = e.dryRun(q)
 	}
 	t.Why = t.reason(e, &q, v)
@@ -125,6 +133,9 @@ func (e *Effective) dryRun(q Query) *Decision {
 // reason explains the decision in one sentence.
 func (t *Trace) reason(e *Effective, q *Query, v *ready) string {
 	d := t.Decision
+	if why := e.portReason(d); why != "" {
+		return why
+	}
 	var policy string
 	if d.Policy != nil {
 		policy = d.Policy.String()

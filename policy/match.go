@@ -10,6 +10,8 @@ import (
 type Facts struct {
 	query              Query
 	principal          string // without the scheme; empty for plaintext
+	dns                string // the DNS identity
+	tls                bool
 	domain             string
 	namespace, account string // of a workload ID
 	path               string // normalized, without query
@@ -47,6 +49,9 @@ func (f *Facts) Read(q *Query, w RuleScope) bool {
 		f.remote = f.source
 	}
 	f.workload = q.Capability == Ztunnel
+	if !w.NoIdentity {
+		f.dns, f.tls = q.Peer.DNS, q.Peer.encrypted()
+	}
 	if id := q.Peer.ID; !id.IsZero() && !w.NoIdentity {
 		f.principal = id.String()[len(scheme):]
 		f.domain = id.Domain().String()

@@ -4,13 +4,28 @@ import "time"
 
 // Ref names the object that something comes from.
 type Ref struct {
+	// Group is the API group. It is empty for Istio's kinds, and for defaults.
+	Group     string `json:"group,omitempty"`
 	Kind      string `json:"kind"` // such as AuthorizationPolicy
 	Namespace string `json:"namespace"`
 	Name      string `json:"name"`
 }
 
-// String returns KIND NAMESPACE/NAME.
-func (r Ref) String() string { return r.Kind + " " + r.Namespace + "/" + r.Name }
+// String returns KIND NAMESPACE/NAME, with the kind as GroupKind has it.
+func (r Ref) String() string {
+	if r.Kind == KindDefault && r.Namespace == "" {
+		return "default " + r.Name
+	}
+	return r.GroupKind() + " " + r.Namespace + "/" + r.Name
+}
+
+// GroupKind returns KIND.GROUP, or KIND if there is no group.
+func (r Ref) GroupKind() string {
+	if r.Group == "" {
+		return r.Kind
+	}
+	return r.Kind + "." + r.Group
+}
 
 // Target selects the workloads that an object applies to.
 type Target struct {
@@ -184,6 +199,21 @@ type Workload struct {
 	Labels         map[string]string `json:"labels,omitempty"`
 	// Gateway is the Gateway object that this proxy implements, or nil. Only such workloads match Target.Refs.
 	Gateway *Gateway `json:"gateway,omitempty"`
+	// Pod is nil if the workload's pod is unknown. It is only an input: a Set's Workload never has it.
+	Pod *Pod `json:"pod,omitempty"`
+}
+
+// Pod holds the parts of a pod, besides its labels, that port policies depend on.
+type Pod struct {
+	// OwnerKind and OwnerName identify the controller, such as a Deployment.
+	OwnerKind string `json:"ownerKind,omitempty"`
+	OwnerName string `json:"ownerName,omitempty"`
+	// Annotations are those that set default policies.
+	Annotations map[string]string `json:"annotations,omitempty"`
+	// PortNames has the TCP ports with each name.
+	PortNames map[string][]uint16 `json:"portNames,omitempty"`
+	// Probes has the sorted paths of each port's HTTP probes, without query.
+	Probes map[uint16][]string `json:"probes,omitempty"`
 }
 
 // Gateway is a proxy of the Gateway API.
@@ -208,6 +238,8 @@ type Set struct {
 	Requests []*RequestAuthentication `json:"requests,omitempty"`
 	// Peer is the mTLS mode, merged over all scopes.
 	Peer PeerModes `json:"peer"`
+	// Ports are sorted by port. Agents that cannot read them get Legacy.
+	Ports []PortPolicy `json:"ports,omitempty"`
 }
 
 // PeerModes holds a workload's mTLS modes.
@@ -233,7 +265,7 @@ func (p Problem) String() string {
 	return p.Field + ": " + p.Message
 }
 
-// Object is a parsed policy. Exactly one of the three kinds is set, unless Errors is not empty.
+// Object is a parsed policy. Exactly one of the three kinds or Spec is set, but none of the three if there are Errors.
 type Object struct {
 	Ref      Ref
 	Source   string // file:line, or the cluster
@@ -243,8 +275,13 @@ type Object struct {
 	Authorization *Authorization
 	Peer          *PeerAuthentication
 	Request       *RequestAuthentication
-	Errors        []Problem
-	Warnings      []Problem
+	// Spec is the content of an object that an attach.Resolver interprets, as far as it could be parsed.
+	Spec any
+	// NoFallback marks an object that only grants access. An invalid update revokes that, instead of leaving the last
+	// valid version in effect.
+	NoFallback bool
+	Errors     []Problem
+	Warnings   []Problem
 }
 
 // Status reports whether an object is accepted and what it applies to.
@@ -257,4 +294,6 @@ type Status struct {
 	Examples []string  `json:"examples,omitempty"` // at most 5 of them, as NAMESPACE/NAME
 	Errors   []Problem `json:"errors,omitempty"`
 	Warnings []Problem `json:"warnings,omitempty"`
+	// Unresolved are references to objects that are missing or invalid.
+	Unresolved []Problem `json:"unresolved,omitempty"`
 }

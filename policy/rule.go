@@ -87,6 +87,8 @@ const (
 	HTTP    Capability = "http"    // Envoy on an HTTP port
 	TCP     Capability = "tcp"     // Envoy on a port where it sees only connections
 	Ztunnel Capability = "ztunnel" // identity, addresses and ports
+	// Linkerd is Linkerd's proxy. It enforces only port policies, on a request if the query has one.
+	Linkerd Capability = "linkerd"
 )
 
 // Query is one connection or request to decide.
@@ -95,7 +97,7 @@ type Query struct {
 	// Destination is the workload's address and port; the address may be zero.
 	Destination netip.AddrPort
 	Peer        Peer
-	Request     *Request // nil unless HTTP
+	Request     *Request // nil unless HTTP or Linkerd
 	// External is the CUSTOM provider's answer.
 	External External
 }
@@ -104,6 +106,10 @@ type Query struct {
 type Peer struct {
 	// ID is from the verified certificate; zero for plaintext.
 	ID trust.ID
+	// DNS is the DNS identity from the verified certificate, as Linkerd's have. Only port policies see it.
+	DNS string
+	// TLS is set for a TLS connection. It is implied by ID or DNS.
+	TLS bool
 	// Source is the direct peer's address. Remote is the client's address behind proxies; zero means Source.
 	Source, Remote netip.Addr
 	// ServerName and ALPN are from the TLS handshake.
@@ -111,6 +117,8 @@ type Peer struct {
 	// Metadata is Envoy's dynamic metadata, by filter and key.
 	Metadata map[string]map[string]string
 }
+
+func (p *Peer) encrypted() bool { return p.TLS || p.DNS != "" || !p.ID.IsZero() }
 
 // Request is an HTTP request.
 type Request struct {

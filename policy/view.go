@@ -2,6 +2,7 @@ package policy
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -227,7 +228,15 @@ type view struct {
 func newView(e *Effective, c Capability) *view {
 	v := &view{}
 	bad := e.set.Mesh.providers(e.set.Authorizations, c)
-	for _, a := range e.expanded {
+	policies := e.expanded
+	switch c {
+	case Ztunnel:
+		denials, _ := e.set.portDenials(false)
+		policies = slices.Concat(policies, denials)
+	case HTTP:
+		v.problems = e.portProblems()
+	}
+	for _, a := range policies {
 		p, problems := enforced(a, c, e.set.Mesh.Compat)
 		if why := bad[a.Provider]; a.Action == Custom && p.Action == Custom && why != "" {
 			p.Action, p.Instead = Deny, why+": what "+a.Ref.String()+" matches is denied"

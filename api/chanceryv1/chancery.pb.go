@@ -422,7 +422,8 @@ type SyncRequest struct {
 	DocumentMark *DocumentMark `protobuf:"bytes,5,opt,name=document_mark,json=documentMark,proto3" json:"document_mark,omitempty"`
 	// Absent from agents that keep no table of consumers.
 	Consumers *ConsumersState `protobuf:"bytes,6,opt,name=consumers,proto3" json:"consumers,omitempty"`
-	// What the agent can read of an update, as bits: 1 = Bundle.kin. Who cannot is behind for as long as there is kin.
+	// What the agent can read of an update, as bits. 1: Bundle.kin; an agent without it counts as behind during a
+	// migration. 2: port policies; an agent without it gets them as DENY policies.
 	Reads uint32 `protobuf:"varint,7,opt,name=reads,proto3" json:"reads,omitempty"`
 	// The services whose naming the agent wants, "NS/NAME", at most 2,000, in order.
 	Services []string `protobuf:"bytes,8,rep,name=services,proto3" json:"services,omitempty"`

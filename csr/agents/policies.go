@@ -65,6 +65,8 @@ type PolicyReport struct {
 	Consumers    int
 	Rejections   []*chanceryv1.PolicyRejection // must not be changed
 	Trouble      string                        // why the current set cannot be sent, or empty
+	// Degraded says where the agent, being older, denies more than Set does.
+	Degraded string
 	// Newer holds the resource versions of the agent's policies if it rejected Set as older, and Read those of Set.
 	// Neither may be modified.
 	Newer []*chanceryv1.PolicyReading
@@ -97,6 +99,7 @@ type PolicyStream struct {
 
 	items []*policyItem // the registry's lock guards this and the fields below
 	left  bool
+	ports bool                  // the agent reads port policies
 	pods  []*chanceryv1.NodePod // of a node agent's node, sorted by UID
 }
 
@@ -110,6 +113,7 @@ type policyItem struct {
 	newer        []*chanceryv1.PolicyReading
 	pending      bool   // there is a set to send
 	failure      string // why it is not sent
+	degraded     string // see PolicyReport
 	bytes        int
 	acknowledged uint64
 	consumers    uint32
@@ -155,7 +159,15 @@ func (d *PolicyRegistry) open(s *stream, wake func()) subscriber {
 	return s.policies
 }
 
-func (s *PolicyStream) subscribe(m *chanceryv1.SyncRequest) { s.Ask(m.GetWorkloads()) }
+// readsPorts is the bit of SyncRequest.reads for Set.Ports. Agents without it get Set.Legacy.
+const readsPorts = 2
+
+func (s *PolicyStream) subscribe(m *chanceryv1.SyncRequest) {
+	s.registry.mu.Lock()
+	s.ports = m.GetReads()&readsPorts != 0
+	s.registry.mu.Unlock()
+	s.Ask(m.GetWorkloads())
+}
 
 // Close releases the stream's subscriptions.
 func (s *PolicyStream) Close() {
@@ -363,7 +375,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 		if !it.pending {
 			continue
 		}
-		set, err := d.encode(it.entry.set)
+		set, err := d.encode(it.entry.set, !s.ports)
 		if err != nil { // the agent keeps its current set; a partial one could drop a DENY
 			it.pending, it.failure = false, err.Error()
 			d.warnings.Do(func() {
@@ -376,7 +388,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 			s.wake()
 			break
 		}
-		it.pending, it.failure, it.sent, it.read = false, "", it.entry.set, read
+		it.pending, it.failure, it.sent, it.read, it.degraded = false, "", it.entry.set, read, set.loss
 	}
 	return b.parts
 }
@@ -410,8 +422,8 @@ func (d *PolicyRegistry) Reports() []PolicyReport {
 		for _, it := range s.items {
 			out = append(out, PolicyReport{
 				Agent: s.agent, Remote: s.remote, Workload: it.entry.workload, Set: it.sent, Trouble: it.failure,
-				Acknowledged: it.acknowledged,
-				Consumers:    int(it.consumers), Rejections: it.rejections, Newer: it.newer, Read: it.read,
+				Acknowledged: it.acknowledged, Degraded: it.degraded,
+				Consumers: int(it.consumers), Rejections: it.rejections, Newer: it.newer, Read: it.read,
 			})
 		}
 	}

@@ -15,19 +15,28 @@ const maxSet = 3 << 20 // bytes of one set
 
 // encodedSet is a set shared by all workloads that differ only in name. The cache holds it weakly.
 type encodedSet struct {
-	set  *policy.Set
-	data []byte
+	set    *policy.Set
+	data   []byte
+	legacy bool   // data is of set.Legacy
+	loss   string // what that lacks
 }
 
 var seed = maphash.MakeSeed()
 
 // encode encodes a set without the pod's name, so that a workload's replicas share the bytes. The caller holds mu.
-func (d *PolicyRegistry) encode(set *policy.Set) (*encodedSet, error) {
+func (d *PolicyRegistry) encode(set *policy.Set, legacy bool) (*encodedSet, error) {
 	key := hashOf(set)
-	if e := d.cache[key].Value(); e != nil && sameButName(e.set, set) {
+	if legacy {
+		key++
+	}
+	if e := d.cache[key].Value(); e != nil && e.legacy == legacy && sameButName(e.set, set) {
 		return e, nil
 	}
-	nameless := *set
+	sent, loss := set, ""
+	if legacy {
+		sent, loss = set.Legacy()
+	}
+	nameless := *sent
 	nameless.Workload.Name = ""
 	data, err := nameless.Encode()
 	if err != nil {
@@ -39,7 +48,7 @@ func (d *PolicyRegistry) encode(set *policy.Set) (*encodedSet, error) {
 	if len(d.cache) > 2*len(d.entries)+64 {
 		maps.DeleteFunc(d.cache, func(_ uint64, p weak.Pointer[encodedSet]) bool { return p.Value() == nil })
 	}
-	e := &encodedSet{set, data}
+	e := &encodedSet{set, data, legacy, loss}
 	d.cache[key] = weak.Make(e)
 	return e, nil
 }
@@ -63,5 +72,6 @@ func sameButName(a, b *policy.Set) bool {
 	v.Name, w.Name = "", ""
 	return a.Generation == b.Generation && slices.Equal(a.Authorizations, b.Authorizations) &&
 		slices.Equal(a.Requests, b.Requests) &&
-		reflect.DeepEqual(a.Peer, b.Peer) && reflect.DeepEqual(v, w) && reflect.DeepEqual(a.Mesh, b.Mesh)
+		reflect.DeepEqual(a.Peer, b.Peer) && reflect.DeepEqual(v, w) && reflect.DeepEqual(a.Mesh, b.Mesh) &&
+		reflect.DeepEqual(a.Ports, b.Ports)
 }

@@ -69,7 +69,8 @@ const (
 	maxServed     = 1000
 	maxBatchBytes = 4 << 20 // each for naming, policies and pods
 	maxUpdate     = trust.MaxCRLBytes + trust.MaxSignedBundle + trust.MaxSignedFederation + 3*maxBatchBytes + 1<<20
-	readsKin      = 1    // the bit of SyncRequest.reads
+	readsKin      = 1 // bits of SyncRequest.reads
+	readsPorts    = 2
 	maxNames      = 20   // of unknown trust domains, and of former ones
 	maxMark       = 64   // bytes of a high-water mark's MAC
 	maxRefusal    = 1024 // bytes of a rejection reason
@@ -312,7 +313,7 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	}
 	var served []*trust.Identity
 	served, next.changed = w.config.Served()
-	w.state.Reads = readsKin
+	w.state.Reads = readsKin | readsPorts
 	w.state.Served, w.state.NotEnforcing, w.state.DocumentMark = servedOf(served), w.config.notEnforcing(), w.highest()
 	if w.config.Consumers != nil {
 		w.state.Consumers, next.moved = w.config.Consumers()

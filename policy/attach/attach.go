@@ -26,6 +26,7 @@ type Attacher struct {
 	followed   map[string]*node
 	places     *places // of followed
 	touched    uint64
+	resolver   Resolver // may be nil
 }
 
 // New returns an empty Attacher. Sets are nil until every source is ready, so that "not loaded yet" is never mistaken
@@ -163,7 +164,9 @@ func (a *Attacher) SetMesh(mesh policy.Mesh) {
 	a.mesh = mesh
 	a.shelf = make(shelf) // the root namespace may have changed
 	for _, e := range a.entries {
-		a.shelf.add(e, filed(e.now.object, mesh.RootNamespace))
+		if !e.now.resolved() {
+			a.shelf.add(e, filed(e.now.object, mesh.RootNamespace))
+		}
 	}
 	a.all()
 }
@@ -255,12 +258,5 @@ func (a *Attacher) Workloads() []policy.Workload {
 // Sets computes each workload's set from the objects, for commands that have all input at once. It also returns the
 // objects' statuses with respect to these workloads.
 func Sets(mesh policy.Mesh, objects []policy.Object, workloads []policy.Workload) ([]*policy.Set, []policy.Status) {
-	a := New(mesh)
-	a.Replace("", objects)
-	out := make([]*policy.Set, len(workloads))
-	for i, w := range workloads {
-		s := a.Follow(w)
-		out[i], _, _ = s.Set()
-	}
-	return out, a.Statuses(nil)
+	return SetsWith(nil, mesh, objects, workloads)
 }

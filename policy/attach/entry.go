@@ -51,7 +51,7 @@ func (e *entry) counts() *policy.Object {
 func partOf(o *policy.Object) part {
 	p := part{object: o}
 	switch {
-	case o == nil:
+	case o == nil || o.Spec != nil:
 	case len(o.Errors) > 0:
 		p.auth = broken(o)
 	default:
@@ -64,6 +64,9 @@ func partOf(o *policy.Object) part {
 func (p part) same(q part) bool {
 	if p.object == nil || q.object == nil {
 		return p.object == q.object
+	}
+	if p.resolved() || q.resolved() {
+		return reflect.DeepEqual(p.object.Spec, q.object.Spec) && slices.Equal(p.object.Errors, q.object.Errors)
 	}
 	return reflect.DeepEqual(p.object.Target, q.object.Target) && reflect.DeepEqual(p.auth, q.auth) && reflect.DeepEqual(p.request, q.request) &&
 		reflect.DeepEqual(p.peer, q.peer)
@@ -88,7 +91,8 @@ func keyOf(w policy.Workload) string {
 }
 
 func compareRefs(x, y policy.Ref) int {
-	return cmp.Or(strings.Compare(x.Namespace, y.Namespace), strings.Compare(x.Name, y.Name), strings.Compare(x.Kind, y.Kind))
+	return cmp.Or(strings.Compare(x.Namespace, y.Namespace), strings.Compare(x.Name, y.Name), strings.Compare(x.Kind, y.Kind),
+		strings.Compare(x.Group, y.Group))
 }
 
 // change is a change to one object.
@@ -111,6 +115,8 @@ func (a *Attacher) take(source string, o policy.Object) (change, bool) {
 	}
 	if v.newest = &o; len(o.Errors) == 0 {
 		v.good = &o
+	} else if o.NoFallback {
+		v.good = nil
 	}
 	return a.settle(e)
 }
@@ -134,10 +140,10 @@ func (a *Attacher) settle(e *entry) (change, bool) {
 		e.now.object = now.object
 		return change{}, false
 	}
-	if before.object != nil {
+	if before.object != nil && !before.resolved() {
 		a.shelf.remove(e, filed(before.object, a.mesh.RootNamespace))
 	}
-	if now.object != nil {
+	if now.object != nil && !now.resolved() {
 		a.shelf.add(e, filed(now.object, a.mesh.RootNamespace))
 	}
 	e.now = now

@@ -19,13 +19,14 @@ const atOnce = 100
 func (a *Attacher) Statuses(known []policy.Workload) []policy.Status {
 	a.mu.Lock()
 	all, entries := a.workloads(known), a.sorted()
+	reviewed := a.review(all)
 	a.mu.Unlock()
 	out := make([]policy.Status, 0, len(entries))
 	for some := range slices.Chunk(entries, atOnce) {
 		a.mu.Lock()
 		for _, e := range some {
 			if len(e.by) > 0 { // it may be gone by now
-				out = append(out, a.status(e, all))
+				out = append(out, a.status(e, all, reviewed))
 			}
 		}
 		a.mu.Unlock()
@@ -41,7 +42,8 @@ func (a *Attacher) Status(ref policy.Ref, known []policy.Workload) (policy.Statu
 	if e == nil {
 		return policy.Status{}, false
 	}
-	return a.status(e, a.workloads(known)), true
+	all := a.workloads(known)
+	return a.status(e, all, a.review(all)), true
 }
 
 // workloads indexes the subscribed and the given workloads. One that is both counts as subscribed.
@@ -68,11 +70,19 @@ func (a *Attacher) sorted() []*entry {
 	return slices.SortedFunc(maps.Values(a.entries), func(x, y *entry) int { return compareRefs(x.ref, y.ref) })
 }
 
-func (a *Attacher) status(e *entry, all *places) policy.Status {
+func (a *Attacher) status(e *entry, all *places, reviewed map[policy.Ref]*policy.Status) policy.Status {
 	source := e.source()
 	v := e.by[source]
 	s := policy.Status{Ref: e.ref, Source: v.newest.Source, Accepted: len(v.newest.Errors) == 0, LastGood: len(v.newest.Errors) > 0 && v.good != nil,
 		Errors: v.newest.Errors, Warnings: slices.Clone(v.newest.Warnings)}
+	if e.now.resolved() {
+		if r := reviewed[e.ref]; r != nil {
+			s.Attached, s.Examples, s.Unresolved = r.Attached, r.Examples, r.Unresolved
+			s.Warnings = append(s.Warnings, r.Warnings...)
+		}
+		s.Warnings = append(s.Warnings, e.overridden()...)
+		return s
+	}
 	var names []string
 	for n := range all.attached(e.now.object, a.mesh.RootNamespace) {
 		s.Attached++
@@ -99,12 +109,7 @@ func (a *Attacher) warnings(e *entry, attached int, all *places) (out []policy.P
 	case attached == 0:
 		warn("", "attached to nothing: it selects no known workload")
 	}
-	if others := len(e.by) - 1; others > 0 {
-		names := slices.Sorted(maps.Keys(e.by))
-		warn("metadata.name",
-			"several sources have an object with this name; using the one from %s, not the one from %s",
-			names[0], strings.Join(names[1:], ", "))
-	}
+	out = append(out, e.overridden()...)
 	if p := e.now.peer; p != nil && !ignored(o, root) {
 		if len(p.Ports) > 0 && len(p.Target.Labels) == 0 {
 			warn("spec.portLevelMtls", "ignored: ports apply only in a %s with a selector", peerKind)
@@ -117,6 +122,17 @@ func (a *Attacher) warnings(e *entry, attached int, all *places) (out []policy.P
 		}
 	}
 	return out
+}
+
+// overridden warns about an object that several sources have.
+func (e *entry) overridden() []policy.Problem {
+	if len(e.by) < 2 {
+		return nil
+	}
+	names := slices.Sorted(maps.Keys(e.by))
+	return []policy.Problem{{Field: "metadata.name", Message: fmt.Sprintf(
+		"several sources have an object with this name; using the one from %s, not the one from %s",
+		names[0], strings.Join(names[1:], ", "))}}
 }
 
 // shadowed warns about a PeerAuthentication that an older one overrides.

@@ -15,10 +15,11 @@ func (a *Attacher) apply(changes []change) {
 		return
 	}
 	a.generation++
+	single := len(changes) == 1
+	changes, touched := a.resolve(changes)
 	if len(a.waiting) > 0 {
 		return
 	}
-	touched := make(map[*node]bool)
 	for _, c := range changes {
 		for _, p := range []part{c.before, c.now} {
 			if p.object != nil {
@@ -30,9 +31,14 @@ func (a *Attacher) apply(changes []change) {
 	}
 	for n := range touched {
 		a.touched++
-		if len(changes) == 1 {
+		switch {
+		case len(changes) == 0:
+			s := *n.set
+			s.Ports = a.ports(n)
+			a.publish(n, &s)
+		case single:
 			a.exchange(n, changes[0])
-		} else {
+		default:
 			a.gather(n)
 		}
 	}
@@ -52,7 +58,8 @@ func (a *Attacher) all() {
 
 // gather builds a workload's set from scratch.
 func (a *Attacher) gather(n *node) {
-	s := &policy.Set{Workload: n.workload, Mesh: a.mesh}
+	s := &policy.Set{Workload: n.workload, Mesh: a.mesh, Ports: a.ports(n)}
+	s.Workload.Pod = nil
 	n.peers = nil
 	for _, e := range a.shelf.candidates(&n.workload) {
 		if !attaches(e.now.object, &n.workload, a.mesh.RootNamespace) {
@@ -132,7 +139,7 @@ func (a *Attacher) publish(n *node, s *policy.Set) {
 // sameSet compares objects by pointer, because each version of an object is a separate immutable value.
 func sameSet(x, y *policy.Set) bool {
 	return slices.Equal(x.Authorizations, y.Authorizations) && slices.Equal(x.Requests, y.Requests) && reflect.DeepEqual(x.Peer, y.Peer) &&
-		reflect.DeepEqual(x.Mesh, y.Mesh)
+		reflect.DeepEqual(x.Mesh, y.Mesh) && reflect.DeepEqual(x.Ports, y.Ports)
 }
 
 const peerKind = "PeerAuthentication"

@@ -66,6 +66,7 @@ func compile(e *policy.Effective, o Options, as policy.Capability, c *Config) (s
 	for _, name := range slices.Sorted(maps.Keys(customs)) {
 		s.custom = append(s.custom, *customs[name])
 	}
+	s.addPorts(e, o.Port, as == policy.HTTP)
 	if o.PeerInRBAC {
 		maps.Copy(s.deny.active, strict(e.Set().Peer, o.Port))
 	}

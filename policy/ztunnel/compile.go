@@ -54,11 +54,17 @@ func name(ref policy.Ref) string {
 	if ref.Kind == "" || ref.Kind == "AuthorizationPolicy" {
 		return ref.Name
 	}
+	if ref.Kind == policy.KindPort {
+		return "port_" + ref.Name
+	}
 	return "invalid_" + strings.ToLower(ref.Kind) + "_" + ref.Name
 }
 
 func (r *renderer) authorization(p *policy.Enforced) *istiosecurity.Authorization {
 	a := &istiosecurity.Authorization{Name: name(p.Ref), Namespace: p.Ref.Namespace, Scope: scope(p.Target)}
+	if p.Ref.Kind == policy.KindPort {
+		a.Scope = istiosecurity.Scope_WORKLOAD_SELECTOR // also for a workload without labels
+	}
 	if p.Action != policy.Allow {
 		a.Action = istiosecurity.Action_DENY
 	}

@@ -1,0 +1,82 @@
+package attach
+
+import (
+	"github.com/chancery-project/chancery/policy"
+)
+
+// Resolver computes port policies from objects that refer to each other. It gets every object that has a Spec. The
+// Attacher never calls it concurrently.
+type Resolver interface {
+	// Update records the version of an object that is in effect, or its removal if o is nil. It returns the namespaces
+	// whose workloads may be affected.
+	Update(ref policy.Ref, o *policy.Object) (namespaces []string)
+	// Ports returns a workload's port policies. They must not be changed.
+	Ports(w *policy.Workload) []policy.PortPolicy
+	// Review returns Attached, Examples, Unresolved and Warnings of each object, with respect to the workloads.
+	Review(workloads []*policy.Workload) map[policy.Ref]*policy.Status
+}
+
+// NewWith is like New, and resolves objects that have a Spec with r.
+func NewWith(r Resolver, mesh policy.Mesh, sources ...string) *Attacher {
+	a := New(mesh, sources...)
+	a.resolver = r
+	return a
+}
+
+// SetsWith is like Sets, and resolves objects that have a Spec with r, which must be unused.
+func SetsWith(
+	r Resolver, mesh policy.Mesh, objects []policy.Object, workloads []policy.Workload,
+) ([]*policy.Set, []policy.Status) {
+	a := NewWith(r, mesh)
+	a.Replace("", objects)
+	out := make([]*policy.Set, len(workloads))
+	for i, w := range workloads {
+		out[i], _, _ = a.Follow(w).Set()
+	}
+	return out, a.Statuses(nil)
+}
+
+// resolved reports whether the part belongs to the resolver rather than to the index of targets.
+func (p part) resolved() bool { return p.object != nil && p.object.Spec != nil }
+
+// resolve passes changes to the resolver, and returns the others and the workloads that may be affected.
+func (a *Attacher) resolve(changes []change) (others []change, touched map[*node]bool) {
+	namespaces := map[string]bool{}
+	for _, c := range changes {
+		if c.before.resolved() || c.now.resolved() {
+			if a.resolver != nil {
+				for _, ns := range a.resolver.Update(c.entry.ref, c.now.object) {
+					namespaces[ns] = true
+				}
+			}
+			continue
+		}
+		others = append(others, c)
+	}
+	touched = map[*node]bool{}
+	for ns := range namespaces {
+		for n := range a.places.at[place{namespace: ns}] {
+			touched[n] = true
+		}
+	}
+	return others, touched
+}
+
+func (a *Attacher) ports(n *node) []policy.PortPolicy {
+	if a.resolver == nil {
+		return nil
+	}
+	return a.resolver.Ports(&n.workload)
+}
+
+// review returns the resolver's statuses.
+func (a *Attacher) review(all *places) map[policy.Ref]*policy.Status {
+	if a.resolver == nil {
+		return nil
+	}
+	workloads := make([]*policy.Workload, 0, len(all.at[place{}]))
+	for n := range all.at[place{}] {
+		workloads = append(workloads, &n.workload)
+	}
+	return a.resolver.Review(workloads)
+}

@@ -1,0 +1,147 @@
+package policy
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+)
+
+// KindPort is the Ref.Kind of a DENY policy that stands in for a port policy.
+const KindPort = "PortPolicy"
+
+// Legacy returns the set for an agent that cannot read port policies, which become DENY policies. These never allow
+// more than the original. The string says where they allow less, and is empty if they are exact for clients with
+// SPIFFE IDs.
+func (s *Set) Legacy() (*Set, string) {
+	if len(s.Ports) == 0 {
+		return s, ""
+	}
+	out := *s
+	denials, loss := s.portDenials(true)
+	out.Ports, out.Authorizations = nil, slices.Concat(s.Authorizations, denials)
+	return &out, loss
+}
+
+// portDenials expresses the port policies as DENY policies, for requests or only for connections.
+func (s *Set) portDenials(http bool) (all []*Authorization, loss string) {
+	for _, p := range s.Ports {
+		on := s.portClause(p.Port)
+		grants := append(slices.Clip(p.Grants), localhost)
+		var probe *Route
+		routed := false
+		for _, r := range p.Routes {
+			if r.Ref == Default(DefaultProbe) {
+				probe = r
+			}
+			routed = routed || r.Ref.Kind != KindDefault
+		}
+		var rules []Rule
+		switch {
+		case http && routed:
+			rules = []Rule{{To: []Clause{on}}}
+			loss = fmt.Sprintf("port %d is closed, because %s has routes", p.Port, p.Ref)
+		case http && probe != nil:
+			rules = slices.Concat(s.denials(grants, notProbe(on, probe)...),
+				s.denials(slices.Concat(grants, probe.Grants), on))
+		default:
+			rules = s.denials(grants, on)
+		}
+		if len(rules) > 0 {
+			w := &s.Workload
+			ref := Ref{Kind: KindPort, Namespace: w.Namespace, Name: fmt.Sprintf("%s.%d", p.Ref.Name, p.Port)}
+			all = append(all, &Authorization{
+				Ref: ref, Target: Target{Namespace: w.Namespace, Labels: w.Labels}, Action: Deny, Rules: rules,
+			})
+		}
+	}
+	return all, loss
+}
+
+// portClause matches a port or, for 0, all that have no policy of their own.
+func (s *Set) portClause(port uint16) Clause {
+	m := Match{Field: FieldPort}
+	if port != 0 {
+		m.Values = []Value{{Type: Port, Number: port}}
+		return Clause{m}
+	}
+	for _, p := range s.Ports[1:] {
+		m.Not = append(m.Not, Value{Type: Port, Number: p.Port})
+	}
+	if len(m.Not) == 0 {
+		return Clause{}
+	}
+	return Clause{m}
+}
+
+// notProbe returns the clauses that match a port's requests other than its probes.
+func notProbe(on Clause, probe *Route) []Clause {
+	paths := Match{Field: FieldPath}
+	for _, rule := range probe.Rules {
+		for _, m := range rule.Matches {
+			paths.Not = append(paths.Not, m.Path)
+		}
+	}
+	method := Match{Field: FieldMethod, Not: []Value{{Type: Exact, Text: "GET"}}}
+	return []Clause{append(slices.Clip(on), paths), append(slices.Clip(on), method)}
+}
+
+// denials returns rules that match the clients that no grant admits. A DENY rule cannot negate "network and identity",
+// so the addresses are split into regions in which the same grants apply: each network without those inside it.
+func (s *Set) denials(grants []*Grant, to ...Clause) (rules []Rule) {
+	var nets []netip.Prefix
+	for _, g := range grants {
+		for _, n := range g.Networks {
+			nets = append(append(nets, n.Net), n.Except...)
+		}
+	}
+	slices.SortFunc(nets, netip.Prefix.Compare)
+	nets = slices.Compact(nets)
+	// The zero prefix is the region outside all networks.
+	for _, region := range append([]netip.Prefix{{}}, nets...) {
+		var from Clause
+		source := Match{Field: FieldSourceIP}
+		if region.IsValid() {
+			source.Values = []Value{{Type: Network, Net: region}}
+		}
+		for _, n := range nets {
+			if n != region && (!region.IsValid() || within(n, region)) {
+				source.Not = append(source.Not, Value{Type: Network, Net: n})
+			}
+		}
+		if len(source.Values)+len(source.Not) > 0 {
+			from = append(from, source)
+		}
+		admitted, everyone := s.admitted(grants, region)
+		if everyone {
+			continue
+		}
+		if len(admitted) > 0 {
+			from = append(from, Match{Field: FieldPrincipal, Not: admitted})
+		}
+		rules = append(rules, Rule{From: []Clause{from}, To: to})
+	}
+	return rules
+}
+
+// admitted returns the principals that the grants admit in a region.
+func (s *Set) admitted(grants []*Grant, region netip.Prefix) (principals []Value, everyone bool) {
+	covers := func(n Subnet) bool {
+		return within(region, n.Net) && !slices.ContainsFunc(n.Except, func(x netip.Prefix) bool { return within(region, x) })
+	}
+	for _, g := range grants {
+		switch {
+		case len(g.Networks) > 0 && !slices.ContainsFunc(g.Networks, covers):
+		case g.Clients == ClientsAll:
+			return nil, true
+		case g.Clients == ClientsListed:
+			principals = append(principals, g.Principals(&s.Mesh)...)
+		default:
+			principals = append(principals, Value{Type: Present})
+		}
+	}
+	return principals, false
+}
+
+func within(inner, outer netip.Prefix) bool {
+	return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
+}

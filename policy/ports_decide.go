@@ -1,0 +1,266 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+)
+
+// Reasons that port policies give.
+const (
+	whyGrant   = "an authorization of the port or route admits the client"
+	whyNoGrant = "no authorization of the port or route admits the client"
+	whyNoRoute = "the port has routes, and none matches"
+)
+
+// Scope is the part of a port policy that a decision rests on. It is zero if the workload has no port policies.
+type Scope struct {
+	Server *Ref   `json:"server,omitempty"` // PortPolicy.Ref
+	Port   uint16 `json:"port,omitempty"`
+	Route  *Ref   `json:"route,omitempty"` // nil for a connection, or if no route matches
+	Grant  *Ref   `json:"grant,omitempty"` // nil if none admits the client
+	// NoRoute is set if no route matches. Linkerd's proxy then answers 404, and Envoy 403.
+	NoRoute bool `json:"noRoute,omitempty"`
+}
+
+// Label is a metric label.
+type Label struct{ Name, Value string }
+
+// Labels returns the labels that Linkerd's authorization metrics have for the decision.
+func (s Scope) Labels() []Label {
+	var out []Label
+	add := func(prefix string, r *Ref) {
+		if r == nil {
+			return
+		}
+		kind := r.Kind
+		if prefix != "route" {
+			kind = strings.ToLower(kind)
+		}
+		out = append(out, Label{prefix + "_group", r.Group}, Label{prefix + "_kind", kind}, Label{prefix + "_name", r.Name})
+	}
+	if add("srv", s.Server); s.Port != 0 {
+		out = append(out, Label{"srv_port", strconv.Itoa(int(s.Port))})
+	}
+	add("route", s.Route)
+	add("authz", s.Grant)
+	return out
+}
+
+// String returns the labels as NAME=VALUE, separated by commas.
+func (s Scope) String() string {
+	var pairs []string
+	for _, l := range s.Labels() {
+		pairs = append(pairs, l.Name+"="+l.Value)
+	}
+	return strings.Join(pairs, ",")
+}
+
+// portView is a port policy prepared for deciding.
+type portView struct {
+	*PortPolicy
+	once           sync.Once // guards the rest
+	envoy, linkerd []Selector
+	patterns       patterns
+	principals     map[*Grant]*valueSet
+}
+
+func (v *portView) prepare(m *Mesh) *portView {
+	v.once.Do(func() {
+		v.linkerd, v.patterns, v.principals = selectors(v.Routes), patterns{}, map[*Grant]*valueSet{}
+		for i := range v.linkerd {
+			v.patterns.add(&v.linkerd[i])
+			v.envoy = append(v.envoy, v.linkerd[i].forEnvoy())
+		}
+		grants := slices.Clone(v.Grants)
+		for _, r := range v.Routes {
+			grants = append(grants, r.Grants...)
+		}
+		for _, g := range grants {
+			if g.Clients == ClientsListed {
+				v.principals[g] = new(compileValues(FieldPrincipal, g.Principals(m)))
+			}
+		}
+	})
+	return v
+}
+
+var openView = &portView{PortPolicy: openPort}
+
+// port returns the prepared policy of a port.
+func (e *Effective) port(port uint16) *portView {
+	if i := e.set.portIndex(port); i >= 0 {
+		return e.ports[i].prepare(&e.set.Mesh)
+	}
+	return openView.prepare(&Mesh{})
+}
+
+// Selectors returns the ways in which Envoy matches the routes of a port. The first that matches wins.
+func (e *Effective) Selectors(port uint16) []Selector { return e.port(port).envoy }
+
+// portProblems reports the route conditions that Envoy cannot evaluate.
+func (e *Effective) portProblems() (out []Problem) {
+	for _, p := range e.set.Ports {
+		for _, s := range e.Selectors(p.Port) {
+			if s.Unsupported == "" {
+				continue
+			}
+			x := Problem{
+				Field:   p.Routes[s.Route].Ref.String() + ": spec.rules",
+				Message: s.Unsupported + ": requests that meet the match's other conditions are denied there",
+			}
+			if !slices.Contains(out, x) {
+				out = append(out, x)
+			}
+		}
+	}
+	return out
+}
+
+// EnvoyProblems reports the route's conditions that Envoy cannot evaluate.
+func (r *Route) EnvoyProblems() (out []string) {
+	for _, s := range selectors([]*Route{r}) {
+		if why := s.forEnvoy().Unsupported; why != "" && !slices.Contains(out, why) {
+			out = append(out, why)
+		}
+	}
+	return out
+}
+
+// decide applies the port policy alone.
+func (v *portView) decide(f *Facts) Decision {
+	d := Decision{Outcome: Denied, Policy: &v.Ref, Rule: -1, Why: whyNoGrant}
+	d.Scope = Scope{Server: &v.Ref, Port: f.query.Destination.Port()}
+	var own []*Grant
+	if f.query.Request != nil && len(v.Routes) > 0 {
+		s := v.route(f)
+		if s == nil {
+			d.Why, d.Scope.NoRoute = whyNoRoute, true
+			return d
+		}
+		route := v.Routes[s.Route]
+		if own, d.Scope.Route = route.Grants, &route.Ref; s.Unsupported != "" {
+			d.Policy, d.Why = &route.Ref, s.Unsupported
+			return d
+		}
+	}
+	for _, grants := range [][]*Grant{own, v.Grants, {localhost}} {
+		for _, g := range grants {
+			if g.Covers(f.source) && v.authenticates(g, f) {
+				d.Outcome, d.Policy, d.Why, d.Scope.Grant = Allowed, &g.Ref, whyGrant, &g.Ref
+				return d
+			}
+		}
+	}
+	return d
+}
+
+func (v *portView) route(f *Facts) *Selector {
+	all := v.envoy
+	if f.query.Capability == Linkerd {
+		all = v.linkerd
+	}
+	for i := range all {
+		if all[i].matches(f, v.patterns) {
+			return &all[i]
+		}
+	}
+	return nil
+}
+
+func (v *portView) authenticates(g *Grant, f *Facts) bool {
+	switch g.Clients {
+	case ClientsAll:
+		return true
+	case ClientsTLS:
+		return f.tls
+	case ClientsAuthenticated:
+		return f.principal != "" || f.dns != ""
+	}
+	if f.principal != "" && v.principals[g].text(f.principal) {
+		return true
+	}
+	for _, name := range g.Names {
+		if suffix, wild := strings.CutPrefix(name, "*"); f.dns == name || wild && strings.HasSuffix(f.dns, suffix) {
+			return true
+		}
+	}
+	return false
+}
+
+// decideLinkerd decides as Linkerd's proxy does: by the port policy alone, and without normalizing the path.
+func (e *Effective) decideLinkerd(q *Query) Decision {
+	var f Facts
+	f.Read(q, RuleScope{Paths: PathNone})
+	return e.port(q.Destination.Port()).decide(&f)
+}
+
+// portReason explains a decision that a port policy made, or returns "".
+func (e *Effective) portReason(d Decision) string {
+	s := d.Scope
+	if s.Server == nil {
+		return ""
+	}
+	where := fmt.Sprintf("port %d (%s)", s.Port, s.Server)
+	if s.Route != nil && *s.Route != defaultRoute.Ref {
+		where = fmt.Sprintf("%s on %s", s.Route, where)
+	}
+	broken := e.set.Port(s.Port).Broken
+	if broken != "" {
+		broken = "; " + broken
+	}
+	switch d.Why {
+	case whyGrant:
+		return fmt.Sprintf("allowed: %s admits the client to %s", s.Grant, where)
+	case whyNoGrant:
+		return fmt.Sprintf("denied: no authorization admits the client to %s%s", where, broken)
+	case whyNoRoute:
+		return fmt.Sprintf("denied: no route of %s matches the request%s", where, broken)
+	}
+	return ""
+}
+
+// tryGrants evaluates every grant of the decision's route and port.
+func (t *Trace) tryGrants(v *portView, f *Facts) {
+	s := t.Decision.Scope
+	if s.Server == nil || s.NoRoute {
+		return
+	}
+	grants := v.Grants
+	for _, r := range v.Routes {
+		if s.Route == &r.Ref {
+			grants = slices.Concat(r.Grants, grants)
+		}
+	}
+	for _, g := range grants {
+		x := Tried{Policy: g.Ref, Action: Allow, Rule: -1, Decided: t.Decision.Policy == &g.Ref}
+		switch {
+		case !g.Covers(f.source) && !f.source.IsValid():
+			x.Fields, x.Why = []string{string(FieldSourceIP)}, "it admits only some networks, and the address is unknown"
+		case !g.Covers(f.source):
+			x.Fields, x.Why = []string{string(FieldSourceIP)}, fmt.Sprintf("%s is not in its networks", f.source)
+		case !v.authenticates(g, f):
+			x.Fields, x.Why = []string{string(FieldPrincipal)}, "it requires "+g.requirement()
+		default:
+			x.Matched, x.Why = true, "matches"
+		}
+		t.Tried = append(t.Tried, x)
+	}
+	t.Audited = t.Audited || s.Grant != nil && *s.Grant == Default(DefaultAudit)
+}
+
+func (g *Grant) requirement() string {
+	switch g.Clients {
+	case ClientsTLS:
+		return "TLS"
+	case ClientsAuthenticated:
+		return "an mTLS identity"
+	}
+	var values []Value
+	for _, s := range slices.Concat(g.Names, g.IDs) {
+		values = append(values, Value{Type: Exact, Text: s})
+	}
+	return "the identity " + formatValues(values)
+}

@@ -55,6 +55,7 @@ type Issuer struct {
 	algorithm tbs.Algorithm
 	cert      *x509.Certificate
 	chain     []*x509.Certificate
+	path      []*x509.Certificate // from cert to the root, with both
 	bundle    *trust.Bundle
 	notBefore time.Time
 	notAfter  time.Time // the earliest expiry in the chain, root included
@@ -101,8 +102,8 @@ func NewIssuer(c IssuerConfig) (*Issuer, error) {
 	}
 	i := &Issuer{
 		domain: c.Domain, name: cert.RawSubject, ski: pki.KeyID(cert), key: c.Key, algorithm: alg, cert: cert,
-		bundle: c.Bundle,
-		chain:  path[:len(path)-1], notBefore: cert.NotBefore, notAfter: path[0].NotAfter, pathLen: -1, logID: c.LogID,
+		bundle: c.Bundle, path: path,
+		chain: path[:len(path)-1], notBefore: cert.NotBefore, notAfter: path[0].NotAfter, pathLen: -1, logID: c.LogID,
 		log: c.Log,
 	}
 	for above, x := range path {
@@ -288,6 +289,10 @@ func (i *Issuer) subject(c *lint.Contents, p *Profile, r *Request, spki []byte, 
 		IssuerAlgorithm: i.algorithm.ID,
 		IssuerNotAfter:  i.notAfter, IssuerPathLen: i.pathLen,
 		AskedID: r.ID.String(), AskedSPKI: spki, AskedDNS: len(r.DNSNames), AskedIPs: len(r.IPs),
+		AskedFirstDNS: r.DNSIdentity,
+	}
+	if r.DNSIdentity != "" {
+		s.AskedDNS++
 	}
 	if r.CA != nil {
 		s.AskedID, s.Existing = r.CA.Domain.URI(), r.CA.Existing
@@ -303,6 +308,9 @@ func (i *Issuer) template(p *Profile, r *Request, kt KeyType, now time.Time) (*t
 		return nil, fmt.Errorf("%w: %s is not in trust domain %s", ErrName, r.ID, i.domain)
 	}
 	notBefore, notAfter, err := i.validity(p, r, now)
+	if err == nil && r.DNSIdentity != "" {
+		err = i.permits(r.DNSIdentity, now)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -318,6 +326,7 @@ func (i *Issuer) template(p *Profile, r *Request, kt KeyType, now time.Time) (*t
 		Serial: i.serial(), Algorithm: i.algorithm.ID, Issuer: i.name, Subject: tbs.EmptyName,
 		NotBefore: notBefore, NotAfter: notAfter, SPKI: spki, SKI: ski, AKI: i.ski,
 		KeyUsage: x509.KeyUsageDigitalSignature, URI: r.ID.String(), DNS: r.DNSNames, IPs: r.IPs,
+		FirstDNS: r.DNSIdentity,
 	}
 	if kt == RSA && p.keyEncipherment {
 		t.KeyUsage |= x509.KeyUsageKeyEncipherment

@@ -60,6 +60,7 @@ type Profile struct {
 	names                        bool      // DNS names and IPs may be asked for: only the server's own profile
 	ca                           bool      // signing certificates: only the root and issuer profiles
 	required                     pki.Names // see Requiring
+	dnsIdentity                  string    // the sample of ForLinkerd; empty in other profiles
 }
 
 // NewProfile checks a profile; name goes into errors and the audit log.
@@ -184,6 +185,9 @@ func (p *Profile) allows(r *Request, kt KeyType) error {
 		return fmt.Errorf("%w: profile %s does not issue the ID %s; allowed paths are %s", ErrName, p.name, r.ID,
 			p.pathList())
 	}
+	if (r.DNSIdentity != "") != (p.dnsIdentity != "") {
+		return fmt.Errorf("%w: a DNS identity is required for Linkerd proxies, and issued to nobody else", ErrName)
+	}
 	if n := len(r.DNSNames) + len(r.IPs); n > 0 && !p.names || n > maxNames {
 		return fmt.Errorf("%w: profile %s does not issue %d DNS names and IPs", ErrName, p.name, n)
 	}
@@ -277,9 +281,10 @@ type Request struct {
 	PublicKey any           // from the CSR; TypeOf says which are accepted
 	TTL       time.Duration // 0 or less: the profile's default
 
-	DNSNames []string     // only under the server profile
-	IPs      []netip.Addr // only under the server profile
-	CA       *CARequest   // set for signing certificates, under the root and issuer profiles
+	DNSIdentity string       // the first SAN; only under a profile from ForLinkerd
+	DNSNames    []string     // only under the server profile
+	IPs         []netip.Addr // only under the server profile
+	CA          *CARequest   // set for signing certificates, under the root and issuer profiles
 
 	Attestation *Attestation    // copied into the certificate; nil for none
 	Requester   audit.Requester // who asked, for the audit log

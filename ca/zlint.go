@@ -24,6 +24,11 @@ import (
 // its key types, and lints it with our lints and zlint's. An issuer that fails is not put to use.
 func (i *Issuer) SelfCheck(profiles ...*Profile) error {
 	for _, p := range profiles {
+		if p.dnsIdentity != "" {
+			if err := i.checkForLinkerd(); err != nil {
+				return err
+			}
+		}
 		if len(p.required.DNS)+len(p.required.IPs) > 0 {
 			if _, err := pki.Verify(append([]*x509.Certificate{i.cert}, i.chain...), i.bundle.All(), p.required,
 				time.Now()); err != nil {
@@ -89,6 +94,7 @@ func (i *Issuer) selfCheck(p *Profile, kt KeyType) error {
 	}
 	r := &Request{
 		PublicKey: key, Attestation: &Attestation{Cluster: "c", Node: "n", PodHash: make([]byte, 16), Time: time.Now()},
+		DNSIdentity: p.dnsIdentity,
 	}
 	if p.ca {
 		r.CA = &CARequest{Domain: i.domain, CommonName: "check"}

@@ -39,14 +39,25 @@ type credentialsOf struct {
 	remote  string
 }
 
-func readCredentials(ctx context.Context) (credentialsOf, *Denial) {
-	var c credentialsOf
-	if p, ok := peer.FromContext(ctx); ok { // first, so that later refusals can name the sender
-		c.remote = p.Addr.String()
+func remoteOf(ctx context.Context) string {
+	if p, ok := peer.FromContext(ctx); ok {
+		return p.Addr.String()
+	}
+	return ""
+}
+
+// peerCertificates returns the client's chain, which is not verified yet.
+func peerCertificates(ctx context.Context) []*x509.Certificate {
+	if p, ok := peer.FromContext(ctx); ok {
 		if info, ok := p.AuthInfo.(credentials.TLSInfo); ok {
-			c.certs = info.State.PeerCertificates
+			return info.State.PeerCertificates
 		}
 	}
+	return nil
+}
+
+func readCredentials(ctx context.Context) (credentialsOf, *Denial) {
+	c := credentialsOf{remote: remoteOf(ctx), certs: peerCertificates(ctx)}
 	md, _ := metadata.FromIncomingContext(ctx)
 	if v := md.Get("authorization"); len(v) > 1 {
 		return c, unauthenticated(ReasonTokenMalformed, "got %d authorization headers; send one", len(v))
@@ -153,6 +164,12 @@ func (s *Service) byToken(ctx context.Context, cred credentialsOf) (caller, *Den
 	if err != nil {
 		return caller{}, asDenial(err)
 	}
+	return s.tokenCaller(who, name, cred)
+}
+
+// tokenCaller completes a caller whose token the named cluster has verified.
+func (s *Service) tokenCaller(who Caller, name string, cred credentialsOf) (caller, *Denial) {
+	var err error
 	who.Cluster, who.Method = name, MethodToken
 	if who.ID, err = trust.WorkloadID(s.present(), who.Namespace, who.ServiceAccount); err != nil {
 		return caller{}, unauthenticated(ReasonTokenMalformed,
@@ -199,19 +216,11 @@ func (s *Service) clusterNames() []string {
 // byCertificate accepts a valid SVID from this CA to renew the same identity, as long as its last token is recent
 // enough and its pod, or for a VM its ServiceAccount, still exists.
 func (s *Service) byCertificate(ctx context.Context, cred credentialsOf) (caller, *Denial) {
-	pair, err := s.issuers()
-	if err != nil {
-		return caller{}, notReady(err)
+	id, paths, d := s.verifyWorkload(cred.certs)
+	if d != nil {
+		return caller{}, d
 	}
-	// each trust domain verifies against its own roots
-	id, paths, err := trust.Verify(cred.certs, trust.Only(pair.First.Bundle()), time.Now())
-	if err != nil {
-		return caller{}, unauthenticated(ReasonSVID, "%v", err)
-	}
-	namespace, account, ok := id.Workload()
-	if !ok || id.Reserved() {
-		return caller{}, unauthenticated(ReasonSVID, "%s is not a workload identity", id)
-	}
+	namespace, account, _ := id.Workload()
 	att, err := ca.AttestationOf(cred.certs[0])
 	if err != nil || att == nil {
 		return caller{}, unauthenticated(ReasonSVID,
@@ -244,6 +253,22 @@ func (s *Service) byCertificate(ctx context.Context, cred credentialsOf) (caller
 			AttestedAt: att.Time, Ends: cred.certs[0].NotAfter,
 		},
 	}, nil
+}
+
+// verifyWorkload verifies a client's chain against the roots of its trust domain, and requires a workload identity.
+func (s *Service) verifyWorkload(certs []*x509.Certificate) (trust.ID, [][]*x509.Certificate, *Denial) {
+	pair, err := s.issuers()
+	if err != nil {
+		return trust.ID{}, nil, notReady(err)
+	}
+	id, paths, err := trust.Verify(certs, trust.Only(pair.First.Bundle()), time.Now())
+	if err != nil {
+		return trust.ID{}, nil, unauthenticated(ReasonSVID, "%v", err)
+	}
+	if _, _, ok := id.Workload(); !ok || id.Reserved() {
+		return trust.ID{}, nil, unauthenticated(ReasonSVID, "%s is not a workload identity", id)
+	}
+	return id, paths, nil
 }
 
 // notRevoked rejects a revoked certificate, whatever the reason, because its key may be compromised. The caller can use

@@ -172,8 +172,9 @@ type certRequest struct {
 	identity string // empty: the caller's own
 	lifetime time.Duration
 	api      string
-	agent    []byte // ID of the consumer table that will track the certificate; empty for a client without one
-	pod      string // UID of the pod that a node agent requests it for
+	agent    []byte          // ID of the consumer table that will track the certificate; empty for a client without one
+	pod      string          // UID of the pod that a node agent requests it for
+	linkerd  *linkerdRequest // replaces csr
 }
 
 // issue authorizes one request of an authenticated caller and signs it with the call's issuer.
@@ -192,7 +193,12 @@ func (s *Service) issue(
 	if d := s.stillAllowed(id, c); d != nil {
 		return nil, nil, id, d
 	}
-	pub, d := parseCSR(a.csr, id, func(name string) bool { return call.Says(name, id, s.aliases) })
+	profile, request := s.profile, ca.Request{ID: id, TTL: a.lifetime, Attestation: g.att, Requester: c.requester()}
+	if l := a.linkerd; l != nil {
+		profile, request.DNSIdentity, request.PublicKey, d = l.profile, l.name, l.csr.PublicKey, checkPossession(l.csr)
+	} else {
+		request.PublicKey, d = parseCSR(a.csr, id, func(name string) bool { return call.Says(name, id, s.aliases) })
+	}
 	if d != nil {
 		return nil, nil, id, d
 	}
@@ -200,9 +206,7 @@ func (s *Service) issue(
 	if err != nil {
 		return nil, nil, id, notReady(err)
 	}
-	token, err := issuer.Prepare(s.profile, ca.Request{
-		ID: id, PublicKey: pub, TTL: a.lifetime, Attestation: g.att, Requester: c.requester(),
-	})
+	token, err := issuer.Prepare(profile, request)
 	if err != nil {
 		return nil, nil, id, refusal(err)
 	}
@@ -212,7 +216,7 @@ func (s *Service) issue(
 	}
 	s.sampler.Offer(cert)
 	s.agents.Issued(a.api, id.String(), cert.NotAfter)
-	s.recordIssued(ctx, c, g, a.agent, g.by.Leaf(cert))
+	s.recordIssued(ctx, c, g, a, g.by.Leaf(cert))
 	return g.by, cert, id, nil
 }
 
@@ -231,9 +235,9 @@ func (s *Service) reserve(ctx context.Context, i *ca.Issuer, asked time.Duration
 }
 
 // recordIssued tells the ledger who was issued a certificate.
-func (s *Service) recordIssued(ctx context.Context, c caller, g grant, agent []byte, leaf evidence.Leaf) {
-	if len(agent) > 0 {
-		s.ledger.ToAgentInPod(c.ID.String(), agent, c.attestation.PodHash, leaf)
+func (s *Service) recordIssued(ctx context.Context, c caller, g grant, a certRequest, leaf evidence.Leaf) {
+	if len(a.agent) > 0 {
+		s.ledger.ToAgentInPod(c.ID.String(), a.agent, c.attestation.PodHash, leaf)
 		return
 	}
 	if closeIfRetired(ctx, g.by.Issuer().Bundle()) {

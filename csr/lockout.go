@@ -45,7 +45,8 @@ func (s *Service) recordRefusal(c caller, asked string, d *Denial) {
 		s.ledger.RefusedDomain(c.client(asked, true))
 	case ReasonRevoked, ReasonSVIDRevoked, ReasonPodGone, ReasonAccountGone, ReasonNotOnNode, ReasonNoCredential:
 	default:
-		if d.Code == codes.Unauthenticated || d.Code == codes.PermissionDenied || d.Code == codes.InvalidArgument {
+		switch d.Code {
+		case codes.Unauthenticated, codes.PermissionDenied, codes.InvalidArgument, codes.FailedPrecondition:
 			s.ledger.Failed(c.remote, "a request from its address was refused with "+d.Reason)
 		}
 	}

@@ -34,6 +34,16 @@ func method(
 // begin takes the one snapshot that supplies a call's leaf, chain and bundle, and authenticates the caller. The result
 // must be released with Leave, even after a denial.
 func (s *Service) begin(ctx context.Context) (*IssuerCall, caller, *Denial) {
+	r, d := s.enter()
+	if d != nil {
+		return nil, caller{}, d
+	}
+	c, d := s.known(ctx)
+	return r, c, d
+}
+
+// enter is begin without the authentication.
+func (s *Service) enter() (*IssuerCall, *Denial) {
 	var err error
 	r := evidence.Enter(s.ledger, func() (*IssuerCall, *evidence.Calls) {
 		var pair *authority.Pair
@@ -43,10 +53,9 @@ func (s *Service) begin(ctx context.Context) (*IssuerCall, caller, *Denial) {
 		return s.chains.Of(pair, s.ledger)
 	})
 	if err != nil {
-		return nil, caller{}, notReady(err)
+		return nil, notReady(err)
 	}
-	c, d := s.known(ctx)
-	return r, c, d
+	return r, nil
 }
 
 // known authenticates the caller and denies revoked identities.

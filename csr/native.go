@@ -130,8 +130,9 @@ func (s *Service) result(
 	var cert *ca.Certificate
 	var id fmt.Stringer
 	if d == nil {
-		shared, cert, id, d = s.issue(ctx, call, c,
-			certRequest{r.GetCsr(), r.GetSpiffeId(), ttl, apiNative, agent, r.GetPodUid()})
+		shared, cert, id, d = s.issue(ctx, call, c, certRequest{
+			csr: r.GetCsr(), identity: r.GetSpiffeId(), lifetime: ttl, api: apiNative, agent: agent, pod: r.GetPodUid(),
+		})
 	}
 	if d != nil {
 		refusal := &chanceryv1.Refusal{Code: uint32(d.Code), Reason: d.Reason, Message: d.message(c)}

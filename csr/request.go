@@ -36,9 +36,23 @@ func decodePEM(s string) ([]byte, *Denial) {
 	return block.Bytes, nil
 }
 
-// parseCSR validates a DER request and returns its public key, the only part that is used. The key is checked before
-// the signature, whose cost grows with the key's size. Any names must denote id, in one of the CA's trust domains.
+// parseCSR validates a DER request and returns its public key, the only part that is used. Any names must denote id,
+// in one of the CA's trust domains.
 func parseCSR(der []byte, id trust.ID, says func(name string) bool) (crypto.PublicKey, *Denial) {
+	req, d := readCSR(der)
+	if d == nil {
+		d = checkPossession(req)
+	}
+	if d != nil {
+		return nil, d
+	}
+	if err := checkNames(req, id, says); err != nil {
+		return nil, &Denial{Code: codes.PermissionDenied, Reason: ReasonCSRNames, Detail: err.Error()}
+	}
+	return req.PublicKey, nil
+}
+
+func readCSR(der []byte) (*pkcs10.Request, *Denial) {
 	if len(der) == 0 || len(der) > maxCSR {
 		return nil, badCSR("the CSR has %d bytes of DER; expected 1 to %d", len(der), maxCSR)
 	}
@@ -46,16 +60,18 @@ func parseCSR(der []byte, id trust.ID, says func(name string) bool) (crypto.Publ
 	if err != nil {
 		return nil, badCSR("cannot parse the CSR: %v", err)
 	}
+	return req, nil
+}
+
+// checkPossession checks the key before the signature, whose cost grows with the key's size.
+func checkPossession(req *pkcs10.Request) *Denial {
 	if _, err := ca.TypeOf(req.PublicKey); err != nil {
-		return nil, badCSR("the CSR's key: %v", err)
+		return badCSR("the CSR's key: %v", err)
 	}
 	if err := req.CheckSignature(); err != nil {
-		return nil, badCSR("the CSR's signature does not prove possession of its key: %v", err)
+		return badCSR("the CSR's signature does not prove possession of its key: %v", err)
 	}
-	if err := checkNames(req, id, says); err != nil {
-		return nil, &Denial{Code: codes.PermissionDenied, Reason: ReasonCSRNames, Detail: err.Error()}
-	}
-	return req.PublicKey, nil
+	return nil
 }
 
 func badCSR(format string, args ...any) *Denial {

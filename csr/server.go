@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
@@ -56,26 +57,11 @@ type Server struct {
 // NewServer returns a server that presents the certificate from own and also serves the additional APIs (see
 // Service.Method). Health is NOT_SERVING until SetReady.
 func NewServer(s *Service, own func() *trust.Identity, more ...*grpc.ServiceDesc) *Server {
-	g := grpc.NewServer(
-		grpc.Creds(admission.LimitHandshakes(s.credentials(own),
-			admission.HandshakeConfig{Refused: s.metrics.handshakes.Inc})),
-		grpc.MaxRecvMsgSize(maxMessage),
-		grpc.MaxHeaderListSize(maxHeaders),
-		grpc.MaxConcurrentStreams(maxStreams),
-		grpc.ConnectionTimeout(10*time.Second),
-		grpc.KeepaliveParams(keepalive.ServerParameters{
-			MaxConnectionIdle: 30 * time.Minute, Time: time.Minute, Timeout: 20 * time.Second,
-			MaxConnectionAge: s.maxAge, MaxConnectionAgeGrace: ageGrace,
-		}),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 20 * time.Second,
-			PermitWithoutStream: true}),
-		grpc.ReadBufferSize(readBuffer), grpc.WriteBufferSize(writeBuffer), grpc.StaticStreamWindowSize(window),
-		grpc.StaticConnWindowSize(window),
-		grpc.NumStreamWorkers(streamWorkers), grpc.ForceServerCodecV2(agents.NewCodec()),
-		grpc.StreamInterceptor(s.recoverPanic),
+	g := grpc.NewServer(append(s.serverOptions(s.credentials(own)),
+		grpc.MaxRecvMsgSize(maxMessage), grpc.ForceServerCodecV2(agents.NewCodec()),
 		grpc.InTapHandle(LimitPublicCalls([]string{chanceryv1.Issuance_GetBundle_FullMethodName},
 			s.istioService().ServiceName, s.nativeService().ServiceName)),
-	)
+	)...)
 	h := health.NewServer()
 	h.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
 	healthpb.RegisterHealthServer(g, h)
@@ -86,6 +72,26 @@ func NewServer(s *Service, own func() *trust.Identity, more ...*grpc.ServiceDesc
 	}
 	reflection.Register(g)
 	return &Server{grpc: g, health: h, agents: s.agents, delay: s.drainDelay}
+}
+
+// serverOptions returns the limits that all listeners share.
+func (s *Service) serverOptions(creds credentials.TransportCredentials) []grpc.ServerOption {
+	return []grpc.ServerOption{
+		grpc.Creds(admission.LimitHandshakes(creds, admission.HandshakeConfig{Refused: s.metrics.handshakes.Inc})),
+		grpc.MaxHeaderListSize(maxHeaders),
+		grpc.MaxConcurrentStreams(maxStreams),
+		grpc.ConnectionTimeout(10 * time.Second),
+		grpc.KeepaliveParams(keepalive.ServerParameters{
+			MaxConnectionIdle: 30 * time.Minute, Time: time.Minute, Timeout: 20 * time.Second,
+			MaxConnectionAge: s.maxAge, MaxConnectionAgeGrace: ageGrace,
+		}),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 20 * time.Second,
+			PermitWithoutStream: true}),
+		grpc.ReadBufferSize(readBuffer), grpc.WriteBufferSize(writeBuffer), grpc.StaticStreamWindowSize(window),
+		grpc.StaticConnWindowSize(window),
+		grpc.NumStreamWorkers(streamWorkers),
+		grpc.StreamInterceptor(s.recoverPanic),
+	}
 }
 
 // SetReady sets the status of the health service.
@@ -124,13 +130,24 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 func (s *Service) recoverPanic(
 	srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler,
 ) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			s.metrics.panics.Inc()
-			s.logger.Error("request handler panicked",
-				"method", info.FullMethod, "reason", fmt.Sprint(p), "stack", string(debug.Stack()))
-			err = status.Error(codes.Internal, "internal error; see the server's log")
-		}
-	}()
+	defer s.recovered(info.FullMethod, &err)
 	return handle(srv, stream)
+}
+
+// recoverUnary is recoverPanic for unary handlers.
+func (s *Service) recoverUnary(
+	ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
+) (_ any, err error) {
+	defer s.recovered(info.FullMethod, &err)
+	return handle(ctx, request)
+}
+
+// recovered must be deferred directly.
+func (s *Service) recovered(method string, err *error) {
+	if p := recover(); p != nil {
+		s.metrics.panics.Inc()
+		s.logger.Error("request handler panicked",
+			"method", method, "reason", fmt.Sprint(p), "stack", string(debug.Stack()))
+		*err = status.Error(codes.Internal, "internal error; see the server's log")
+	}
 }

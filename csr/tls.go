@@ -1,11 +1,9 @@
 package csr
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -24,9 +22,14 @@ import (
 // closeDelay lets the answers on a connection arrive before it is closed.
 const closeDelay = time.Second
 
-// credentials returns the listener's TLS. During a root rotation, clients get the certificate under the old root,
-// because they may verify the server with a copy of the roots. Agents that follow the bundle say so, and get own.
+// credentials returns the TLS of the main listener.
 func (s *Service) credentials(own func() *trust.Identity) credentials.TransportCredentials {
+	return observed{credentials.NewTLS(s.tlsConfig(own)), s.ledger.Failed, "replace its copy of the roots, CA_ROOT_CA"}
+}
+
+// tlsConfig presents the server's certificate. During a root rotation, clients get the certificate under the old root,
+// because they may verify the server with a copy of the roots. Agents that follow the bundle say so, and get own.
+func (s *Service) tlsConfig(own func() *trust.Identity) *tls.Config {
 	config := trust.ServerTLS(own)
 	config.MinVersion = cmp.Or(s.minTLS, config.MinVersion)
 	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
@@ -42,24 +45,25 @@ func (s *Service) credentials(own func() *trust.Identity) credentials.TransportC
 		}
 		return id.TLSCertificate(), nil
 	}
-	return observed{credentials.NewTLS(config), s.ledger.Failed}
+	return config
 }
 
 // observed are credentials that track the certificate of each connection, and report clients that reject it.
 type observed struct {
 	credentials.TransportCredentials
 	failed func(remote, reason string)
+	remedy string
 }
 
 func (o observed) Clone() credentials.TransportCredentials {
-	return observed{o.TransportCredentials.Clone(), o.failed}
+	return observed{o.TransportCredentials.Clone(), o.failed, o.remedy}
 }
 
 func (o observed) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	c, info, err := o.TransportCredentials.ServerHandshake(&conn{Conn: raw})
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" { // a TLS alert
 		o.failed(raw.RemoteAddr().String(), fmt.Sprintf(
-			"a client at its address rejects the server with %q; replace its copy of the roots, CA_ROOT_CA", op.Err))
+			"a client at its address rejects the server with %q; %s", op.Err, o.remedy))
 	}
 	return c, info, err
 }
@@ -78,6 +82,10 @@ type connAddr struct {
 
 func (c *conn) LocalAddr() net.Addr { return connAddr{c.Conn.LocalAddr(), c} }
 
+func (c *conn) closeAfter(d time.Duration) {
+	c.closing.Do(func() { time.AfterFunc(d, func() { c.Close() }) })
+}
+
 // closeIfRetired reports whether a call's connection was authenticated under a root that has left the bundle, and if so
 // closes it shortly. Such a call does not show that the client can still verify the server; its next one will.
 func closeIfRetired(ctx context.Context, b *trust.Bundle) bool {
@@ -90,10 +98,9 @@ func closeIfRetired(ctx context.Context, b *trust.Bundle) bool {
 		return false
 	}
 	id := addr.conn.presented
-	root := pki.ParentID(id.Chain[len(id.Chain)-1], id.Bundle.All())
-	if slices.ContainsFunc(b.All(), func(r *x509.Certificate) bool { return bytes.Equal(pki.KeyID(r), root) }) {
+	if pki.HasID(b.All(), pki.ParentID(id.Chain[len(id.Chain)-1], id.Bundle.All())) {
 		return false
 	}
-	addr.conn.closing.Do(func() { time.AfterFunc(closeDelay, func() { addr.conn.Close() }) })
+	addr.conn.closeAfter(closeDelay)
 	return true
 }

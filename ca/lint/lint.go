@@ -43,6 +43,7 @@ type Subject struct {
 	AskedID            string            // the URI: of a workload, or of the trust domain
 	AskedSPKI          []byte            // DER, the public key
 	AskedDNS, AskedIPs int               // how many
+	AskedFirstDNS      string            // the DNS identity, which Linkerd proxies read from the first SAN; empty for none
 	Existing           *x509.Certificate // that this one is a cross-certificate of; nil for others
 }
 
@@ -209,6 +210,9 @@ var Lints = []Lint{
 		}
 		if !bytes.Equal(s.SPKI, s.AskedSPKI) {
 			return errors.New("the public key is not the requested one")
+		}
+		if s.FirstDNS != s.AskedFirstDNS {
+			return fmt.Errorf("the DNS identity is %q; requested %q", s.FirstDNS, s.AskedFirstDNS)
 		}
 		if s.DNS != s.AskedDNS || s.IPs != s.AskedIPs || s.OtherNames != 0 {
 			return errors.New("names were added or lost")

@@ -32,7 +32,8 @@ type Contents struct {
 	PathLen                int // -1 for no bound
 	SKI, AKI               []byte
 	URIs                   []string
-	DNS, IPs, OtherNames   int // how many
+	DNS, IPs, OtherNames   int    // how many
+	FirstDNS               string // the first SAN, if it is a DNS name
 }
 
 // Extension is one extension.
@@ -216,7 +217,7 @@ func (c *Contents) readSAN(in cryptobyte.String) bool {
 	if !in.ReadASN1(&list, cbasn1.SEQUENCE) || !in.Empty() || list.Empty() {
 		return false
 	}
-	for !list.Empty() {
+	for first := true; !list.Empty(); first = false {
 		var name cryptobyte.String
 		var tag cbasn1.Tag
 		if !list.ReadAnyASN1(&name, &tag) {
@@ -226,7 +227,9 @@ func (c *Contents) readSAN(in cryptobyte.String) bool {
 		case cbasn1.Tag(6).ContextSpecific():
 			c.URIs = append(c.URIs, string(name))
 		case cbasn1.Tag(2).ContextSpecific():
-			c.DNS++
+			if c.DNS++; first {
+				c.FirstDNS = string(name)
+			}
 		case cbasn1.Tag(7).ContextSpecific():
 			c.IPs++
 		default:

@@ -128,7 +128,8 @@ type Template struct {
 	SKI, AKI            []byte
 	KeyUsage            x509.KeyUsage
 	CA                  bool
-	PathLen             int // below 0: no bound
+	PathLen             int    // below 0: no bound
+	FirstDNS            string // a DNS name that precedes the URI; empty for none
 	URI                 string
 	DNS                 []string
 	IPs                 []netip.Addr
@@ -217,6 +218,9 @@ func addBasic(b *cryptobyte.Builder, ca bool, pathLen int) {
 
 func (t *Template) addSAN(b *cryptobyte.Builder) {
 	b.AddASN1(cbasn1.SEQUENCE, func(b *cryptobyte.Builder) {
+		if t.FirstDNS != "" {
+			b.AddASN1(cbasn1.Tag(2).ContextSpecific(), func(b *cryptobyte.Builder) { b.AddBytes([]byte(t.FirstDNS)) })
+		}
 		b.AddASN1(cbasn1.Tag(6).ContextSpecific(), func(b *cryptobyte.Builder) { b.AddBytes([]byte(t.URI)) })
 		for _, d := range t.DNS {
 			b.AddASN1(cbasn1.Tag(2).ContextSpecific(), func(b *cryptobyte.Builder) { b.AddBytes([]byte(d)) })

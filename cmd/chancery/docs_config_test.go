@@ -63,6 +63,10 @@ func configKeys(t *testing.T, config reflect.Type, prefix string) (keys []config
 	comments := fieldComments(t, config)
 	for f := range config.Fields() {
 		name, typ := jsonName(f), f.Type
+		if f.Anonymous {
+			keys = append(keys, configKeys(t, typ, prefix)...)
+			continue
+		}
 		if typ.Kind() == reflect.Pointer {
 			typ = typ.Elem()
 		}
@@ -96,7 +100,7 @@ var zeroDefault = regexp.MustCompile("\\s+Default:?\\s+`?(none|false)`?\\.")
 // inYAMLTerms drops zero defaults from a field's comment, and replaces the Go names of its siblings with their keys.
 func inYAMLTerms(doc string, config reflect.Type, field string) string {
 	for f := range config.Fields() {
-		if f.Name != field {
+		if f.Name != field && !f.Anonymous {
 			doc = regexp.MustCompile(`([^.]\s)`+f.Name+`\b`).ReplaceAllString(doc, "$1`"+jsonName(f)+"`")
 		}
 	}
@@ -127,7 +131,9 @@ func fieldComments(t *testing.T, config reflect.Type) map[string]string {
 			if spec, ok := n.(*ast.TypeSpec); ok && spec.Name.Name == config.Name() {
 				comments := map[string]string{}
 				for _, field := range spec.Type.(*ast.StructType).Fields.List {
-					comments[field.Names[0].Name] = field.Doc.Text()
+					for _, name := range field.Names {
+						comments[name.Name] = field.Doc.Text()
+					}
 				}
 				return comments
 			}

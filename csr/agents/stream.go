@@ -261,8 +261,9 @@ func (h *Hub) keep(s *stream, served []*chanceryv1.ServedSvid) {
 
 // API names for Issued.
 const (
-	Istio  = "istio"
-	Native = "native"
+	Istio   = "istio"
+	Linkerd = "linkerd"
+	Native  = "native"
 )
 
 // maxNotEnforcingLines limits the result of NotEnforcing.
@@ -271,7 +272,7 @@ const maxNotEnforcingLines = 100
 // NotEnforcing describes the consumers that, as far as this server knows, do not enforce CRLs.
 func (h *Hub) NotEnforcing(now time.Time) []string {
 	out, reported := h.behind()
-	var istio, native []string
+	var istio, linkerd, native []string
 	h.issuedMu.Lock()
 	for who, end := range h.issued {
 		switch {
@@ -279,6 +280,8 @@ func (h *Hub) NotEnforcing(now time.Time) []string {
 			delete(h.issued, who)
 		case who.api == Istio:
 			istio = append(istio, who.id)
+		case who.api == Linkerd:
+			linkerd = append(linkerd, who.id)
 		case !reported[who.id]:
 			native = append(native, who.id)
 		}
@@ -287,6 +290,9 @@ func (h *Hub) NotEnforcing(now time.Time) []string {
 	if len(istio) > 0 {
 		out = append(out, some(istio)+
 			" have certificates from the Istio API; their proxies get no CRLs from this server")
+	}
+	if len(linkerd) > 0 {
+		out = append(out, some(linkerd)+" run Linkerd proxies, which do not check CRLs")
 	}
 	if len(native) > 0 {
 		out = append(out, some(native)+" have certificates, but no agent connected to this server reports serving them")

@@ -66,7 +66,9 @@ type Verifier struct {
 	ask       func(context.Context, string) (Answer, error)
 	cache     *verdicts
 
-	hits, misses atomic.Uint64
+	scope string // separates the cache entries of verifiers that share the cache
+
+	hits, misses *atomic.Uint64
 }
 
 // New checks the configuration. It loads no keys yet.
@@ -77,6 +79,7 @@ func New(cfg Config) (*Verifier, error) {
 	v := &Verifier{
 		issuers: []string{cfg.Issuer}, foreign: slices.Clone(cfg.Foreign), ownKeys: map[string]*keyring{},
 		audiences: slices.Clone(cfg.Audiences), ask: cfg.Ask, cache: newVerdicts(maxVerdicts),
+		hits: new(atomic.Uint64), misses: new(atomic.Uint64),
 	}
 	if cfg.Keys != nil {
 		v.keys = &keyring{open: cfg.Keys, poll: cfg.Poll, log: cfg.Logger}
@@ -91,6 +94,17 @@ func New(cfg Config) (*Verifier, error) {
 		}
 	}
 	return v, nil
+}
+
+// For returns a verifier that accepts only tokens for another audience. It shares the keys, cache and Run of v, and
+// calls ask where v would call Config.Ask.
+func (v *Verifier) For(audience string, ask func(ctx context.Context, token string) (Answer, error)) *Verifier {
+	other := *v
+	other.audiences, other.scope = []string{audience}, audience+" "
+	if v.ask != nil {
+		other.ask = ask
+	}
+	return &other
 }
 
 func (cfg *Config) check() error {
@@ -203,6 +217,9 @@ func (v *Verifier) verdict(ctx context.Context, token string, now time.Time) (*v
 		return v.asked(ctx, p, now)
 	}
 	d := digest(sha256.Sum256([]byte(token)))
+	if v.scope != "" { // a TokenReview answers for one audience only
+		d = sha256.Sum256(append([]byte(v.scope), d[:]...))
+	}
 	if t := v.cache.get(&d, now); t != nil {
 		v.hits.Add(1)
 		return t, nil

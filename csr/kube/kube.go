@@ -102,6 +102,7 @@ type Cluster struct {
 	agents    map[string]bool
 
 	tokens   *jwt.Verifier
+	linkerd  *jwt.Verifier // of csr.LinkerdAudience
 	client   *Client       // nil if the cluster has no API server for us
 	pods     *podWatch     // nil if pods are not watched
 	accounts *accountWatch // nil if ServiceAccounts are not checked
@@ -170,6 +171,7 @@ func build(cfg Config) (*Cluster, error) {
 	if c.tokens, err = jwt.New(c.tokensConfig(cfg)); err != nil {
 		return nil, err
 	}
+	c.linkerd = c.tokens.For(csr.LinkerdAudience, c.reviewer([]string{csr.LinkerdAudience}))
 	if cfg.JWKSFile != "" {
 		if err := c.tokens.Load(context.Background()); err != nil {
 			return nil, fmt.Errorf("jwksFile: %w", err)
@@ -210,7 +212,7 @@ func (c *Cluster) tokensConfig(cfg Config) jwt.Config {
 		out.Poll, out.Keys = apiPoll, c.client.keySet
 	}
 	if c.mode != Never {
-		out.Ask = c.review
+		out.Ask = c.reviewer(c.audiences)
 	}
 	return out
 }
@@ -277,14 +279,21 @@ func (c *Cluster) Ready() error {
 
 // Authenticate verifies a token and, where pods are watched, that its pod lives.
 func (c *Cluster) Authenticate(ctx context.Context, token string) (csr.Caller, error) {
-	caller, err := c.authenticate(ctx, token)
+	caller, err := c.authenticate(ctx, c.tokens, token)
 	c.metrics.verified(err)
 	return caller, err
 }
 
-func (c *Cluster) authenticate(ctx context.Context, token string) (csr.Caller, error) {
+// AuthenticateLinkerd implements csr.LinkerdCluster.
+func (c *Cluster) AuthenticateLinkerd(ctx context.Context, token string) (csr.Caller, error) {
+	caller, err := c.authenticate(ctx, c.linkerd, token)
+	c.metrics.verified(err)
+	return caller, err
+}
+
+func (c *Cluster) authenticate(ctx context.Context, tokens *jwt.Verifier, token string) (csr.Caller, error) {
 	now := time.Now()
-	caller, err := c.tokens.Verify(ctx, token, now)
+	caller, err := tokens.Verify(ctx, token, now)
 	if err != nil {
 		return csr.Caller{}, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -21,15 +22,20 @@ const (
 	extraCredential = "authentication.kubernetes.io/credential-id"
 )
 
+// reviewer returns the jwt.Config.Ask function for some audiences.
+func (c *Cluster) reviewer(audiences []string) func(context.Context, string) (jwt.Answer, error) {
+	return func(ctx context.Context, token string) (jwt.Answer, error) { return c.review(ctx, token, audiences) }
+}
+
 // review asks the API server about a token. Calls with the same token share one answer, except with Always.
-func (c *Cluster) review(ctx context.Context, token string) (jwt.Answer, error) {
-	ask := func(ctx context.Context) (jwt.Answer, error) { return c.askReview(ctx, token) }
+func (c *Cluster) review(ctx context.Context, token string, audiences []string) (jwt.Answer, error) {
+	ask := func(ctx context.Context) (jwt.Answer, error) { return c.askReview(ctx, token, audiences) }
 	var a jwt.Answer
 	var err error
 	if c.mode == Always {
 		a, err = c.reviews.run(ctx, ask)
 	} else {
-		a, err = c.reviews.shared(ctx, token, ask)
+		a, err = c.reviews.shared(ctx, strings.Join(audiences, " ")+" "+token, ask)
 	}
 	if d := (*csr.Denial)(nil); err != nil && !errors.As(err, &d) {
 		return jwt.Answer{}, deny(codes.Unavailable, csr.ReasonNotReady, "requesting a TokenReview: %v", err)
@@ -37,29 +43,29 @@ func (c *Cluster) review(ctx context.Context, token string) (jwt.Answer, error) 
 	return a, err
 }
 
-func (c *Cluster) askReview(ctx context.Context, token string) (jwt.Answer, error) {
+func (c *Cluster) askReview(ctx context.Context, token string, audiences []string) (jwt.Answer, error) {
 	start := time.Now()
-	status, err := c.client.reviewToken(ctx, authn.TokenReviewSpec{Token: token, Audiences: c.audiences})
+	status, err := c.client.reviewToken(ctx, authn.TokenReviewSpec{Token: token, Audiences: audiences})
 	c.metrics.reviewed(time.Since(start), err == nil)
 	if err != nil {
 		return jwt.Answer{}, err
 	}
-	caller, err := c.readReview(status)
+	caller, err := readReview(status, audiences)
 	return jwt.Answer{Caller: caller, Audiences: status.Audiences}, err
 }
 
 // readReview reads an answer. An API server that does not know audiences would leave status.audiences empty and have
 // checked nothing; that is a refusal.
-func (c *Cluster) readReview(s *authn.TokenReviewStatus) (csr.Caller, error) {
+func readReview(s *authn.TokenReviewStatus, audiences []string) (csr.Caller, error) {
 	refuse := func(format string, args ...any) (csr.Caller, error) {
 		return csr.Caller{}, deny(codes.Unauthenticated, csr.ReasonTokenReview, "TokenReview: "+format, args...)
 	}
 	if !s.Authenticated {
 		return refuse("not authenticated: %.300s", s.Error)
 	}
-	if !slices.ContainsFunc(s.Audiences, func(a string) bool { return slices.Contains(c.audiences, a) }) {
+	if !slices.ContainsFunc(s.Audiences, func(a string) bool { return slices.Contains(audiences, a) }) {
 		return csr.Caller{}, deny(codes.Unauthenticated, csr.ReasonTokenAudience,
-			"TokenReview: the token's audience is %.200q; expected one of %q", s.Audiences, c.audiences)
+			"TokenReview: the token's audience is %.200q; expected one of %q", s.Audiences, audiences)
 	}
 	ns, sa, err := jwt.ParseUser(s.User.Username)
 	if err != nil {

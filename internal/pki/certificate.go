@@ -25,6 +25,11 @@ func KeyID(c *x509.Certificate) []byte {
 // ID returns KeyID in hex. The authority document names roots and issuers by it.
 func ID(c *x509.Certificate) string { return hex.EncodeToString(KeyID(c)) }
 
+// HasID reports whether one of certs has the given KeyID.
+func HasID(certs []*x509.Certificate, id []byte) bool {
+	return slices.ContainsFunc(certs, func(c *x509.Certificate) bool { return bytes.Equal(KeyID(c), id) })
+}
+
 // IsCA reports whether c is a CA certificate. A version 1 root is one, although it has no extension to say so.
 func IsCA(c *x509.Certificate) bool {
 	return c.BasicConstraintsValid && c.IsCA || c.Version == 1 && bytes.Equal(c.RawSubject, c.RawIssuer)

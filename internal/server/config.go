@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/logs"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
+	"github.com/chancery-project/chancery/internal/server/proxies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
 	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/internal/server/signing"
@@ -35,7 +36,7 @@ type Config struct {
 	// the reason and /debug/pprof/ is served. Default 127.0.0.1:9443.
 	Metrics string `json:"metrics,omitempty"`
 	// AddrFile is a file written once the server listens, with a line NAME=HOST:PORT for listen, metrics and, if
-	// configured, bundleEndpoint and policyWebhook.
+	// configured, bundleEndpoint, policyWebhook and linkerd.
 	AddrFile string `json:"addrFile,omitempty"`
 	// State is the store of the authority document (docs/state.md). Set exactly one of `sqlite`, `postgres` and
 	// `kubernetes`; several servers can share the last two. Write access to the store allows rolling the state back or
@@ -89,6 +90,8 @@ type Config struct {
 	// object in several sources is taken from the first: clusters by name, then files. Write access to a source gives
 	// control of authorization. The last valid objects are kept in policy-objects.json in `state.dir`.
 	Policy *policies.Config `json:"policy,omitempty"`
+	// Linkerd sets the names and defaults of Linkerd's policies, and serves Linkerd proxies.
+	Linkerd *proxies.Config `json:"linkerd,omitempty"`
 	// Profile sets the lifetimes and key types of workload certificates.
 	Profile ca.ProfileConfig `json:"profile,omitzero"`
 	// Clusters lists the clusters whose tokens are accepted. Required. Each needs one of `jwksFile`, `discovery`,

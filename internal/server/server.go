@@ -34,6 +34,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/logs"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
+	"github.com/chancery-project/chancery/internal/server/proxies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
 	"github.com/chancery-project/chancery/internal/server/signing"
 	"github.com/chancery-project/chancery/internal/text"
@@ -72,6 +73,7 @@ type Server struct {
 	report      *admin.Reporter
 	keeper      *rotate.Keeper // renews the server's own certificate
 	grpc        *csr.Server
+	proxies     *proxies.Endpoint // serves Linkerd proxies; may be nil
 	registry    *prometheus.Registry
 	wasReady    atomic.Bool  // at least once since startup
 	listener    net.Listener // set by Listen
@@ -148,6 +150,9 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		return nil, settings.configError(err)
 	}
 	s.grpc = csr.NewServer(service, s.own, append(below, s.distributor.SiblingService())...)
+	if err := s.openLinkerd(service); err != nil {
+		return nil, settings.configError(err)
+	}
 	s.report = s.newReport()
 	s.registry.MustRegister(process.Expiries{
 		Name: "chancery_ca_certificate_expiry_seconds", Read: s.expiries,
@@ -397,7 +402,7 @@ func (s *Server) Listen() (listen, metrics net.Addr, err error) {
 	if s.admin, err = adminsocket.Listen(s.settings.AdminSocket()); err != nil {
 		return nil, nil, err
 	}
-	if err := errors.Join(s.federation.Listen(), s.policies.Listen()); err != nil {
+	if err := errors.Join(s.federation.Listen(), s.policies.Listen(), s.proxies.Listen()); err != nil {
 		return nil, nil, s.settings.configError(err)
 	}
 	return s.listener.Addr(), s.metrics.Addr(), nil
@@ -452,15 +457,18 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 	g.Go(func() error { return s.watchReady(serving, started) })
 	g.Go(func() error {
 		defer answered()
-		return s.grpc.Run(serving, s.listener)
+		listeners, serving := errgroup.WithContext(serving)
+		listeners.Go(func() error { return s.grpc.Run(serving, s.listener) })
+		listeners.Go(func() error { return s.proxies.Run(serving) })
+		return listeners.Wait()
 	})
 	return g.Wait()
 }
 
 // watchReady keeps gRPC health in step with readiness and writes the address file.
 func (s *Server) watchReady(ctx context.Context, started func()) error {
-	addrs := fmt.Sprintf("%s%slisten=%s\nmetrics=%s\n", s.federation.AddrLine(), s.policies.AddrLine(),
-		s.listener.Addr(), s.metrics.Addr())
+	addrs := fmt.Sprintf("%s%s%slisten=%s\nmetrics=%s\n", s.federation.AddrLine(), s.policies.AddrLine(),
+		s.proxies.AddrLine(), s.listener.Addr(), s.metrics.Addr())
 	if err := process.WriteAddrFile(s.settings.AddrFile, addrs); err != nil {
 		return err
 	}
@@ -484,6 +492,7 @@ func (s *Server) Close() {
 	}
 	s.federation.Close()
 	s.policies.Close()
+	s.proxies.Close()
 	if s.log != nil {
 		s.log.Close()
 	}

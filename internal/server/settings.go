@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
@@ -20,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/federating"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
+	"github.com/chancery-project/chancery/internal/server/proxies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
 	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/internal/server/signing"
@@ -47,7 +49,8 @@ type Settings struct {
 	clusters    *clusters.Clusters
 	naming      *naming.Settings   // nil if not configured
 	policies    *policies.Settings // nil if not configured
-	stateStore  *stores.Settings   // where the state is stored
+	linkerd     proxies.Settings
+	stateStore  *stores.Settings // where the state is stored
 	federation  *federating.Settings
 	signing     *signing.Plan
 	publishing  *publishing.Plan
@@ -150,6 +153,9 @@ func (s *Settings) parse() (err error) {
 		return err
 	}
 	if s.clusters, err = clusters.Parse(s.Clusters); err != nil {
+		return err
+	}
+	if s.linkerd, err = proxies.Parse(s.Linkerd, s.profile, s.Clusters); err != nil {
 		return err
 	}
 	if s.naming, err = naming.Parse(s.Naming, s.domain, s.Clusters); err != nil {
@@ -267,6 +273,11 @@ func (s *Settings) checkFiles() error {
 // parseNames splits the server's names into DNS names and IPs.
 func (s *Settings) parseNames() (err error) {
 	s.dns, s.ips, err = ParseNames(s.ServerNames, s.Listen)
+	for _, name := range s.linkerd.ServerNames {
+		if !slices.Contains(s.dns, name) {
+			s.dns = append(s.dns, name)
+		}
+	}
 	return err
 }
 
@@ -282,7 +293,11 @@ func (c *IssuerConfig) plugged() *authority.Plugged {
 
 // Profiles returns the kinds of certificate that an issuer must be able to sign for this server.
 func (s *Settings) Profiles() []*ca.Profile {
-	return []*ca.Profile{s.profile, ca.ServerProfile().Requiring(s.dns, s.ips)}
+	all := []*ca.Profile{s.profile, ca.ServerProfile().Requiring(s.dns, s.ips)}
+	if p := s.linkerd.Profile; p != nil {
+		all = append(all, p)
+	}
+	return all
 }
 
 // RootsFile is the file with the roots for agents.

@@ -1,0 +1,51 @@
+package ca
+
+import (
+	"crypto/mldsa"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/pki"
+)
+
+// ForLinkerd returns a copy of p for Linkerd proxies. Its certificates have Request.DNSIdentity as their first SAN, and
+// a P-256 key, the only type that the proxy signs with. SelfCheck uses sample as the DNS identity, and rejects an
+// issuer whose chain the proxy cannot verify.
+func (p *Profile) ForLinkerd(sample string) (*Profile, error) {
+	if !slices.Contains(p.keyTypes, P256) {
+		return nil, fmt.Errorf("profile %s: keyTypes must include p256, which Linkerd proxies use", p.name)
+	}
+	next := *p
+	next.keyTypes, next.dnsIdentity = []KeyType{P256}, sample
+	return &next, nil
+}
+
+// checkForLinkerd returns an error if Linkerd proxies would reject every leaf of this issuer.
+func (i *Issuer) checkForLinkerd() error {
+	for _, c := range i.path {
+		if _, ok := c.PublicKey.(*mldsa.PublicKey); ok {
+			return fmt.Errorf("CA certificate %q has an ML-DSA key, which Linkerd proxies cannot verify", c.Subject)
+		}
+		if len(c.PermittedURIDomains)+len(c.ExcludedURIDomains) > 0 {
+			return fmt.Errorf("CA certificate %q has URI name constraints, under which Linkerd proxies reject every "+
+				"SPIFFE ID; use a CA without them", c.Subject)
+		}
+	}
+	return nil
+}
+
+// permits returns an ErrName error if the chain's name constraints forbid a DNS name. SelfCheck cannot settle that,
+// because a constraint may single out one namespace.
+func (i *Issuer) permits(name string, now time.Time) error {
+	if !slices.ContainsFunc(i.path, func(c *x509.Certificate) bool {
+		return len(c.PermittedDNSDomains)+len(c.ExcludedDNSDomains) > 0
+	}) {
+		return nil
+	}
+	if _, err := pki.Verify(i.path, i.path[len(i.path)-1:], pki.Names{DNS: []string{name}}, now); err != nil {
+		return fmt.Errorf("%w: the issuer cannot certify %s: %w", ErrName, name, err)
+	}
+	return nil
+}

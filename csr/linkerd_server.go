@@ -1,0 +1,152 @@
+package csr
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/linkerd/linkerd2-proxy-api/go/identity"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/tap"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/trust"
+)
+
+const (
+	// maxLinkerdMessage has room for the largest token and CSR. Messages are read before authentication.
+	maxLinkerdMessage = 48 << 10
+	// certifyTimeout bounds a Certify call, so that an unauthenticated caller cannot keep one open.
+	certifyTimeout = 30 * time.Second
+	// reconnectDelay lets a refusal arrive before its connection is closed. It is short, because a proxy enforces its
+	// default policy until it has reconnected.
+	reconnectDelay = 100 * time.Millisecond
+)
+
+// LinkerdServer is the gRPC server that Linkerd proxies call. It serves Certify, and further services are added with
+// RegisterService before Run.
+type LinkerdServer struct {
+	service *Service
+	grpc    *grpc.Server
+}
+
+// NewLinkerdServer returns a server that presents the certificate from own, which needs the DNS names that proxies
+// expect of their control plane.
+func NewLinkerdServer(s *Service, own func() *trust.Identity, c LinkerdConfig) (*LinkerdServer, error) {
+	tokens, ok := s.clusters[c.Cluster].Cluster.(LinkerdCluster)
+	if !ok {
+		return nil, fmt.Errorf("cluster %q cannot verify the tokens of Linkerd proxies", c.Cluster)
+	}
+	config := s.tlsConfig(own)
+	config.MinVersion, config.NextProtos = tls.VersionTLS13, []string{"h2"}
+	creds := observed{
+		optionalALPN{credentials.NewTLS(config), config}, s.ledger.Failed, "restart its pod with the current roots",
+	}
+	g := grpc.NewServer(append(s.serverOptions(creds),
+		grpc.MaxRecvMsgSize(maxLinkerdMessage), grpc.InTapHandle(limitCertify), grpc.UnaryInterceptor(s.recoverUnary))...)
+	g.RegisterService((&certifier{s, c, tokens}).desc(), nil)
+	return &LinkerdServer{s, g}, nil
+}
+
+// RegisterService implements grpc.ServiceRegistrar. The service's handlers authenticate their callers with Peer.
+func (s *LinkerdServer) RegisterService(desc *grpc.ServiceDesc, impl any) {
+	s.grpc.RegisterService(desc, impl)
+}
+
+// Run serves on l until ctx is canceled and the drain delay has passed. Watches never finish, so calls in progress get
+// only closeDelay.
+func (s *LinkerdServer) Run(ctx context.Context, l net.Listener) error {
+	defer context.AfterFunc(ctx, func() {
+		time.Sleep(s.service.drainDelay)
+		hard := time.AfterFunc(closeDelay, s.grpc.Stop)
+		defer hard.Stop()
+		s.grpc.GracefulStop()
+	})()
+	if err := s.grpc.Serve(l); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
+		return fmt.Errorf("serving Linkerd proxies on %s: %w", l.Addr(), err)
+	}
+	return nil
+}
+
+// LinkerdPeer is the workload that a client certificate identifies.
+type LinkerdPeer struct {
+	ID                        trust.ID
+	Namespace, ServiceAccount string
+	Cluster                   string // empty if the certificate has no attestation
+	PodHash                   []byte // see PodHash; empty if the certificate is not bound to a pod
+}
+
+// Peer verifies the client certificate of a call: it must be a valid, unrevoked workload certificate of this CA. The
+// error is a gRPC status, Unauthenticated or another that proxies retry.
+//
+// A proxy connects before it has a certificate, and keeps a connection after its certificate has expired. So after
+// Unauthenticated the connection is closed, and the proxy's next attempt presents its current certificate.
+func (s *LinkerdServer) Peer(ctx context.Context) (LinkerdPeer, error) {
+	p, d := s.service.verifyPeer(ctx)
+	if d == nil {
+		return p, nil
+	}
+	if info, ok := peer.FromContext(ctx); ok && d.Code == codes.Unauthenticated {
+		if addr, ok := info.LocalAddr.(connAddr); ok {
+			addr.conn.closeAfter(reconnectDelay)
+		}
+	}
+	return LinkerdPeer{}, d.status(d.message(caller{}))
+}
+
+func (s *Service) verifyPeer(ctx context.Context) (LinkerdPeer, *Denial) {
+	certs := peerCertificates(ctx)
+	if len(certs) == 0 {
+		return LinkerdPeer{}, unauthenticated(ReasonNoCredential, "no client certificate")
+	}
+	id, paths, d := s.verifyWorkload(certs)
+	if d == nil {
+		d = cmp.Or(s.notRevoked(id, certs[0]), s.notTainted(paths))
+	}
+	if d != nil {
+		return LinkerdPeer{}, d
+	}
+	p := LinkerdPeer{ID: id}
+	p.Namespace, p.ServiceAccount, _ = id.Workload()
+	if att, err := ca.AttestationOf(certs[0]); err == nil && att != nil {
+		p.Cluster, p.PodHash = att.Cluster, att.PodHash
+	}
+	return p, nil
+}
+
+func limitCertify(ctx context.Context, info *tap.Info) (context.Context, error) {
+	if info.FullMethodName != identity.Identity_Certify_FullMethodName {
+		return ctx, nil
+	}
+	limited, cancel := context.WithTimeout(ctx, certifyTimeout)
+	context.AfterFunc(ctx, cancel)
+	return limited, nil
+}
+
+// optionalALPN are TLS credentials that accept clients without ALPN. gRPC's own reject them, and Linkerd proxies send
+// none to their control plane.
+type optionalALPN struct {
+	credentials.TransportCredentials
+	config *tls.Config
+}
+
+func (o optionalALPN) Clone() credentials.TransportCredentials { return o }
+
+func (o optionalALPN) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	c := tls.Server(raw, o.config)
+	if err := c.Handshake(); err != nil {
+		c.Close()
+		return nil, nil, err
+	}
+	return c, credentials.TLSInfo{
+		State:          c.ConnectionState(),
+		CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity},
+	}, nil
+}

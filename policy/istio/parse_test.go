@@ -184,7 +184,6 @@ func authorizations() []wrong {
 		{"path, template and wildcard", f(toOf, "{paths: ['/*/a/{*}']}"), operation0 + ".paths[0]"},
 		{"path, template and empty segment", f(toOf, "{paths: ['/a//{*}']}"), operation0 + ".paths[0]"},
 		{"path, relative template", f(toOf, "{paths: ['a/{*}']}"), operation0 + ".paths[0]"},
-		{"path, too many operators", f(toOf, "{paths: ['"+strings.Repeat("/{*}", 6)+"']}"), operation0 + ".paths[0]"},
 		{"path, * within", f(toOf, "{paths: ['/a/*/b']}"), "~" + operation0 + ".paths[0]"},
 
 		{"selector", "{selector: {matchLabels: {app: web}}}", ""},

@@ -30,7 +30,7 @@ var stricter = regexp.MustCompile(`^(metadata\.[^:]*: |` + strings.Join([]string
 	`spec\.rules\[\d+\]\.when\[\d+\]\.key: `,
 	`[^:]*\.(namespaces|notNamespaces|values|notValues)\[\d+\]: .* (has a \* that is not a single|contains a /, |matches a list entry)`,
 	`[^:]*: .* (is an IPv4-mapped IPv6 address|is not an IP address or CIDR range)`, // zones
-	`[^:]*\.(paths|notPaths)\[\d+\]: .* (should start with /|has \d+ operators)`,
+	`[^:]*\.(paths|notPaths)\[\d+\]: .* should start with /`,
 	`spec\.(targetRef|targetRefs\[\d+\])\.(kind|group|name): `,
 	`spec\.provider`,
 }, "|") + `)`)

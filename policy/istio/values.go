@@ -164,17 +164,11 @@ func paths(n node, field string, _ head) []policy.Value {
 	return all
 }
 
-// maxOperators and maxTemplate are Envoy's template limits. The length excludes braces.
-const (
-	maxOperators = 5
-	maxTemplate  = 256
-)
+// maxTemplate is Envoy's limit on the length of a template, which excludes braces.
+const maxTemplate = 256
 
 func template(r *reader, at, s string) {
 	last := false
-	if n := strings.Count(s, one) + strings.Count(s, many); n > maxOperators {
-		r.fail(at, "%q has %d operators; at most %d are allowed", clip(s), n, maxOperators)
-	}
 	if n := len(s) - 2*strings.Count(s, "{"); n > maxTemplate {
 		r.fail(at, "%q has %d characters without its braces; at most %d are allowed", clip(s), n, maxTemplate)
 	}

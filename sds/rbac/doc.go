@@ -1,8 +1,9 @@
 // Package rbac serves a workload's policies to Envoy as filter configurations, over ECDS v3 (state of the world, delta
 // and fetch) on the agent's socket, and reports which proxies have acknowledged them.
 //
-// It fails closed: if no policies arrive, proxies get filters that deny everything. If policies do not compile or a
-// proxy rejects them, the previous ones stay in effect. An unknown name does not affect the others.
+// It fails closed: if no policies arrive, proxies get filters that deny everything. If policies do not compile, the
+// previous ones stay in effect. A proxy that rejects a filter is sent a stricter one. An unknown name does not affect
+// the others.
 //
 // The resource names follow. Append @PORT if the listener's port is not the workload's.
 //

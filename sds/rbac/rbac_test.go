@@ -365,7 +365,7 @@ func TestChanges(t *testing.T) {
 	w.until("nobody is left", func(s State) bool { return s.Consumers == 0 && s.Taken == 0 })
 }
 
-// What is rejected is said in the proxy's words, not sent again, and not taken; until there is something else that is.
+// A rejected filter is reported with the proxy's message, and replaced by stricter ones until the policies change.
 func TestRejections(t *testing.T) {
 	w := start(t)
 	n := w.enforce(setOf(1, "DENY bad"))
@@ -381,6 +381,10 @@ func TestRejections(t *testing.T) {
 		t.Errorf("it is %+v", s)
 	}
 	c.nack("again") // the answer to a response that was answered
+	eq(t, "the first substitute", denies(t, c.next()["chancery.http.deny"]), "ns[foo]-policy[p0]-rule[0]")
+	c.nack("this too")
+	eq(t, "the second substitute", denies(t, c.next()["chancery.http.deny"]), "nothing-known")
+	c.ack()
 	third := w.enforce(setOf(3, "DENY third"))
 	eq(t, "what comes next", denies(t, c.next()["chancery.http.deny"]), "ns[foo]-policy[p0]-rule[0]")
 	c.ack()

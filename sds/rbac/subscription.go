@@ -64,6 +64,7 @@ type entry struct {
 	taken       uint64 // the latest policy set in which acked is current; 0 before the first ACK
 	awaited     string // the version whose answer the process's transition waits for; empty if none
 	rejected    string // the client's error message, if it rejected the last version sent
+	substitutes substitutes
 }
 
 // has reports whether the client has a version: it acknowledged it, and has answered everything sent since.
@@ -73,11 +74,12 @@ func (e *entry) has(version string) bool { return e.acked == version && e.answer
 type item struct {
 	name, version   string
 	number, sentSeq uint64
+	substitute      bool
 }
 
 func (sub *subscription) itemOf(r *resource) item {
 	e := sub.Names[r.Name] // still there: names are removed only by this stream's own requests
-	return item{r.Name, r.Version, e.number, e.sentSeq}
+	return item{r.Name, r.Version, e.number, e.sentSeq, r.Version != e.Sent.Version}
 }
 
 func (s *Server) newSubscription(w *Workload, p socket.Peer) *subscription {
@@ -140,6 +142,10 @@ func (sub *subscription) OnAnswer(items []item, nack *rpcstatus.Status) {
 		if e == nil || e.Sent == nil {
 			continue
 		}
+		if it.substitute {
+			e.substituteAnswered(it, nack == nil)
+			continue
+		}
 		latest, had := e.sentSeq == it.sentSeq, e.has(it.version)
 		if latest {
 			e.answeredSeq = it.sentSeq
@@ -148,10 +154,13 @@ func (sub *subscription) OnAnswer(items []item, nack *rpcstatus.Status) {
 		switch {
 		case nack == nil:
 			if e.acked, e.everAcked, e.taken = it.version, true, it.number; latest {
-				e.taken, e.rejected = e.number, ""
+				e.taken, e.rejected, e.substitutes = e.number, "", substitutes{}
 			}
 		case !latest || had: // a NACK of several resources does not affect one that the client already had
 		default:
+			if e.rejected == "" {
+				e.substitutes = substitutesFor(e.Sent)
+			}
 			if e.rejected = message; e.acked == it.version {
 				e.acked = "" // it may have accepted another version in between, whose ACK was stale
 			}
@@ -167,7 +176,7 @@ func (sub *subscription) reportNACK(items []item, message string) {
 		filter, _, _ := strings.Cut(it.name, "@") // a bounded label: only known filters are sent
 		sub.server.nacks.WithLabelValues(filter).Inc()
 	}
-	sub.server.cfg.Logger.Warn("proxy rejected policies; it keeps its current filters",
+	sub.server.cfg.Logger.Warn("proxy rejected policies",
 		"node", sub.Node, "uid", sub.peer.UID, "pid", sub.peer.PID, "resources", names, "reason", message)
 }
 
@@ -201,17 +210,14 @@ func (sub *subscription) offer(d *xds.Diff, name string, now *policies) {
 			"cannot compile policies; proxies keep their current filter, or deny all traffic if they have none",
 			"resource", name, "reason", err.Error())
 		if e.Sent != nil && e.Sent.Packed != nil {
-			d.Offer(&e.Entry, e.Sent)
+			sub.send(d, e, e.Sent)
 			return
 		}
 	}
 	if r == nil {
 		return
 	}
-	if d.Offer(&e.Entry, r) {
-		sub.sends++
-		e.sentSeq, e.rejected = sub.sends, ""
-	}
+	sub.send(d, e, r)
 	if of == nil {
 		return
 	}

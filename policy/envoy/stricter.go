@@ -1,0 +1,87 @@
+package envoy
+
+import (
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	tcprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protopath"
+	"google.golang.org/protobuf/reflect/protorange"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/anypb"
+)
+
+// Stricter returns an RBAC filter without regular expressions and extensions, the matchers that a proxy may reject
+// because of its version or settings. Each is replaced by the constant that denies more, so the result allows nothing
+// that the filter denies.
+func Stricter(filter *anypb.Any) (*anypb.Any, error) {
+	m, err := filter.UnmarshalNew()
+	if err != nil {
+		return nil, err
+	}
+	var all []*rbacv3.RBAC
+	switch m := m.(type) {
+	case *httprbacv3.RBAC:
+		all = []*rbacv3.RBAC{m.GetRules(), m.GetShadowRules()}
+	case *tcprbacv3.RBAC:
+		all = []*rbacv3.RBAC{m.GetRules(), m.GetShadowRules()}
+	}
+	for _, rules := range all {
+		match := rules.GetAction() != rbacv3.RBAC_ALLOW
+		for _, p := range rules.GetPolicies() {
+			simplifyPermissions(match, p.GetPermissions()...)
+			simplifyPrincipals(match, p.GetPrincipals()...)
+		}
+	}
+	return Pack(m)
+}
+
+func simplifyPermissions(match bool, all ...*rbacv3.Permission) {
+	for _, p := range all {
+		switch r := p.GetRule().(type) {
+		case *rbacv3.Permission_AndRules:
+			simplifyPermissions(match, r.AndRules.GetRules()...)
+		case *rbacv3.Permission_OrRules:
+			simplifyPermissions(match, r.OrRules.GetRules()...)
+		case *rbacv3.Permission_NotRule:
+			simplifyPermissions(!match, r.NotRule)
+		default:
+			if rejectable(p) {
+				p.Rule = anyPermission(match).Rule
+			}
+		}
+	}
+}
+
+func simplifyPrincipals(match bool, all ...*rbacv3.Principal) {
+	for _, p := range all {
+		switch r := p.GetIdentifier().(type) {
+		case *rbacv3.Principal_AndIds:
+			simplifyPrincipals(match, r.AndIds.GetIds()...)
+		case *rbacv3.Principal_OrIds:
+			simplifyPrincipals(match, r.OrIds.GetIds()...)
+		case *rbacv3.Principal_NotId:
+			simplifyPrincipals(!match, r.NotId)
+		default:
+			if rejectable(p) {
+				p.Identifier = anyPrincipal(match).Identifier
+			}
+		}
+	}
+}
+
+// rejectable reports whether a matcher contains a regular expression or an extension.
+func rejectable(matcher proto.Message) (found bool) {
+	_ = protorange.Range(matcher.ProtoReflect(), func(v protopath.Values) error { // the callback cannot fail
+		if m, ok := v.Index(-1).Value.Interface().(protoreflect.Message); ok {
+			switch m.Interface().(type) {
+			case *matcherv3.RegexMatcher, *anypb.Any:
+				found = true
+				return protorange.Terminate
+			}
+		}
+		return nil
+	})
+	return found
+}

@@ -23,6 +23,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -55,14 +56,16 @@ import (
 )
 
 // TestInvariant9RealEnvoy: a real Envoy with the compiled listeners of all cases, each at an address of its own, does what Decide says.
-func TestInvariant9RealEnvoy(t *testing.T) {
-	path := process.Tool(t, "envoy")
+func TestInvariant9RealEnvoy(t *testing.T) { process.EachEnvoy(t, agreesWithEnvoy) }
+
+func agreesWithEnvoy(t *testing.T, tool string) {
+	path := process.Tool(t, tool)
 	w := newWorld(t)
 	config := &bootstrapv3.Bootstrap{StaticResources: w.static(t)}
 	policies := 0
 	for _, capability := range []policy.Capability{policy.HTTP, policy.TCP} {
 		protocol := map[policy.Capability]envoy.Protocol{policy.HTTP: envoy.ProtocolHTTP, policy.TCP: envoy.ProtocolTCP}[capability]
-		for _, c := range cases(t, capability) {
+		for _, c := range casesFor(t, tool, capability) {
 			policies += len(c.Set.Authorizations)
 			config.StaticResources.Listeners = append(config.StaticResources.Listeners, w.listeners(t, c, protocol)...)
 		}
@@ -75,8 +78,8 @@ func TestInvariant9RealEnvoy(t *testing.T) {
 		t.Run(string(capability), func(t *testing.T) {
 			started := time.Now()
 			told := ""
-			all := cases(t, capability)
-			if len(all) < 200 {
+			all := casesFor(t, tool, capability)
+			if len(all) < 200 && tool != process.OldestEnvoy {
 				t.Fatalf("only %d sets", len(all))
 			}
 			got := w.askAll(all)
@@ -106,10 +109,32 @@ func TestInvariant9RealEnvoy(t *testing.T) {
 			if bad > 0 {
 				t.Fatalf("%d pairs differ on %s, seed %d", bad, name, policytest.Seed(t))
 			}
-			n.report(t, name, capability)
+			if tool != process.OldestEnvoy {
+				n.report(t, name, capability)
+			} else if fmt.Printf("agreed: %d pairs on the oldest %s\n", n.pairs, name); n.pairs < 2000 {
+				t.Errorf("only %d pairs", n.pairs)
+			}
 			fmt.Printf("%s: %v\n", name, time.Since(started).Round(time.Millisecond))
 		})
 	}
+}
+
+// casesFor returns the cases for an Envoy. The oldest is spared the differences that docs/envoy.md lists, and in the
+// quick form gets half of the cases: one of the two for each cell.
+func casesFor(t *testing.T, tool string, capability policy.Capability) (out []policytest.Case) {
+	t.Helper()
+	if tool != process.OldestEnvoy {
+		return cases(t, capability)
+	}
+	for i, c := range cases(t, capability) {
+		c.Queries = slices.DeleteFunc(slices.Clone(c.Queries), func(q policytest.Query) bool {
+			return q.Request != nil && (len(q.Request.Headers["x-role"]) > 1 || strings.Contains(q.Request.Path, ".;"))
+		})
+		if process.Full() || i%4 == 0 || i%4 == 3 {
+			out = append(out, c)
+		}
+	}
+	return out
 }
 
 // world is what the real Envoy and its clients share.

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -52,7 +53,16 @@ func acceptable(t *testing.T, sets []*policy.Set) bool {
 	return err == nil
 }
 
+// try has the newest and the oldest supported Envoy validate the sets.
 func try(t *testing.T, sets []*policy.Set) (string, error) {
+	t.Helper()
+	if out, err := tryOn(t, "envoy", sets); err != nil {
+		return out, err
+	}
+	return tryOn(t, process.OldestEnvoy, sets)
+}
+
+func tryOn(t *testing.T, tool string, sets []*policy.Set) (string, error) {
 	t.Helper()
 	w := &world{dir: t.TempDir(), http: "127.0.0.1:1", tcp: "127.0.0.1:2"}
 	var listeners []*listenerv3.Listener
@@ -64,7 +74,7 @@ func try(t *testing.T, sets []*policy.Set) (string, error) {
 		}
 		for _, p := range []envoy.Protocol{envoy.ProtocolHTTP, envoy.ProtocolTCP, envoy.ProtocolAuto} {
 			o := envoy.ListenerOptions{Name: fmt.Sprint(i, p), Address: netip.AddrPortFrom(loopback, uint16(10000+len(listeners))), Protocol: p,
-				Upstream: "workload-tcp", XFFHops: 1}
+				Upstream: "workload-tcp", XFFHops: 1, ServerFirst: tool == process.OldestEnvoy}
 			l, config, err := envoy.Listener(e, o)
 			if err != nil {
 				t.Fatal(err)
@@ -84,7 +94,7 @@ func try(t *testing.T, sets []*policy.Set) (string, error) {
 		listeners = append(listeners, byName(t, w, byPeer, len(listeners)))
 	}
 	listeners = append(listeners, byName(t, w, envoy.Nothing(), len(listeners)))
-	return w.validate(t, listeners, clusters)
+	return w.validate(t, tool, listeners, clusters)
 }
 
 // byName is a listener with the extensions where an Envoy would take them over ECDS.
@@ -139,7 +149,7 @@ func withExtensions(t *testing.T, l *listenerv3.Listener, c *envoy.Config) {
 	}
 }
 
-func (w *world) validate(t *testing.T, listeners []*listenerv3.Listener, clusters map[string]json.RawMessage) (string, error) {
+func (w *world) validate(t *testing.T, tool string, listeners []*listenerv3.Listener, clusters map[string]json.RawMessage) (string, error) {
 	t.Helper()
 	var of []json.RawMessage
 	for _, c := range clusters {
@@ -148,7 +158,18 @@ func (w *world) validate(t *testing.T, listeners []*listenerv3.Listener, cluster
 	for _, name := range []string{"default", "ROOTCA"} {
 		w.write(t, name+".json", map[string]any{})
 	}
-	cmd := exec.CommandContext(t.Context(), process.Tool(t, "envoy"), "--mode", "validate", "-c", w.bootstrap(t, listeners, of...), "--log-level", "warning",
+	file := w.bootstrap(t, listeners, of...)
+	if tool == process.OldestEnvoy { // its network ext_authz filter lacks this field, and ignores it over ECDS
+		data, err := os.ReadFile(file)
+		if err == nil {
+			data = regexp.MustCompile(`,\s*"metadataContextNamespaces":\s*\[[^]]*]`).ReplaceAll(data, nil)
+			err = os.WriteFile(file, data, 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	cmd := exec.CommandContext(t.Context(), process.Tool(t, tool), "--mode", "validate", "-c", file, "--log-level", "warning",
 		"--use-dynamic-base-id")
 	out, err := cmd.CombinedOutput()
 	lines := slices.DeleteFunc(strings.Split(string(out), "\n"), func(line string) bool { return strings.Contains(line, "Deprecated field") })

@@ -16,7 +16,8 @@ import (
 func TestOddObjectsAreAccepted(t *testing.T) {
 	odd := []string{"a", "A", "a b", "a:b", ":foo", ":method", ":authority", "é", "a\n", "a\x00", "a\r", "*", "**", "a*b", "", " ", "[", "]", "a]", "%", "{}", "{*}", "/{*}", "/{**}",
 		"/{**}/x", "/{*}/{**}", "/a{*}", "/{*}/{*}/{*}/{*}/{*}/{*}", "/{**}/{*}", "/x/{*}.y", "//{*}", "/{*}/", "/a b/{*}", "/%20/{*}", "/é/{*}", "/a?b/{*}", "/{**}.m3u8", "/" + strings.Repeat("a", 300) + "/{*}", `\`, "(",
-		strings.Repeat("a", 300), strings.Repeat("(", 300), "-1", "0", "65536", "::", "1.2.3.4/33", "::ffff:1.2.3.4", "0.0.0.0/0", "fe80::1%eth0", "x-envoy-original-path"}
+		strings.Repeat("a", 300), strings.Repeat("(", 300), "-1", "0", "65536", "::", "1.2.3.4/33", "::ffff:1.2.3.4", "0.0.0.0/0", "fe80::1%eth0", "x-envoy-original-path",
+		strings.Repeat("/{*}", 128), "/{*}/orgs/{*}/teams/{*}/apps/{*}/runs/{*}/{**}"}
 	var specs []string
 	quoted := func(format, s string) { specs = append(specs, fmt.Sprintf(format, s)) }
 	const rule = "kind: AuthorizationPolicy\nspec: {action: DENY, rules: [{%s}]}"
@@ -41,6 +42,15 @@ func TestOddObjectsAreAccepted(t *testing.T) {
 		}
 		quoted("kind: RequestAuthentication\nspec: {jwtRules: [{issuer: %s, jwksUri: 'https://x'}]}", q)
 	}
+	for n := 30; n <= 100; n++ { // around the size limit of regular expressions
+		name := strings.Repeat("n", n)
+		for _, f := range []string{"principals", "namespaces", "trustDomains"} {
+			for _, v := range []string{name, "*" + name, name + "*"} {
+				quoted(fmt.Sprintf(rule, "from: [{source: {"+f+": [%q]}}]"), v)
+			}
+		}
+		quoted(fmt.Sprintf(rule, "from: [{source: {serviceAccounts: [%q]}}]"), "ns/"+name)
+	}
 	var taken []policy.Object
 	var of []string
 	for i, spec := range specs {
@@ -61,7 +71,7 @@ func TestOddObjectsAreAccepted(t *testing.T) {
 		switch {
 		case acceptable(t, set):
 		case hi-lo == 1:
-			t.Errorf("the front end takes, and Envoy refuses: %s", of[lo])
+			t.Fatalf("the parser accepts what Envoy rejects: %s", of[lo])
 		default:
 			find(lo, (lo+hi)/2)
 			find((lo+hi)/2, hi)
@@ -119,7 +129,7 @@ func TestOddProvidersAreAccepted(t *testing.T) {
 		switch {
 		case acceptable(t, []*policy.Set{set}):
 		case hi-lo == 1:
-			t.Errorf("the front end takes, and Envoy refuses: %s", of[lo])
+			t.Fatalf("the parser accepts what Envoy rejects: %s", of[lo])
 		default:
 			find(lo, (lo+hi)/2)
 			find((lo+hi)/2, hi)

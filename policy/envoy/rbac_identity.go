@@ -8,13 +8,9 @@ import (
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
+	"github.com/chancery-project/chancery/internal/re2"
 	"github.com/chancery-project/chancery/policy"
 )
-
-// maxPattern limits regular expressions, in bytes. Unless re2.max_program_size is set, Envoy rejects one with more than
-// 100 instructions, and the whole update with it. RE2 needs at most one instruction per byte, plus a few. Two
-// Kubernetes names can exceed this.
-const maxPattern = 90
 
 // rbacIdentity returns the matcher for a peer identity field: Istio's regular expression, or an equivalent without one
 // if that is too long for Envoy.
@@ -63,7 +59,9 @@ func wholeID(v policy.Value) (*rbacv3.Principal, error) {
 }
 
 // fits reports whether Envoy accepts the matcher.
-func fits(s *matcherv3.StringMatcher) bool { return len(s.GetSafeRegex().GetRegex()) <= maxPattern }
+func fits(s *matcherv3.StringMatcher) bool {
+	return s.GetSafeRegex() == nil || re2.Fits(s.GetSafeRegex().GetRegex())
+}
 
 // namespace matches the segment after /ns/, which must not be the last. A leading wildcard does not span a /. Istio's
 // does, so "*a" matches every namespace there, because every ID contains "/sa/".
@@ -76,9 +74,13 @@ func namespace(v policy.Value) (*rbacv3.Principal, error) {
 		}
 		return authenticated(contains("/ns/" + v.Text + "/")), nil
 	case policy.Prefix:
-		return pattern(begin + regexp.QuoteMeta(v.Text) + ".*" + end)
+		return pattern(func(char, _ string) string {
+			return char + "*/ns/" + regexp.QuoteMeta(v.Text) + char + "*/" + char + "*"
+		})
 	case policy.Suffix:
-		return pattern(begin + "[^/]*" + regexp.QuoteMeta(v.Text) + end)
+		return pattern(func(char, segment string) string {
+			return char + "*/ns/" + segment + "*" + regexp.QuoteMeta(v.Text) + "/" + char + "*"
+		})
 	case policy.Present:
 		return authenticated(regex(begin + ".*" + end)), nil
 	}
@@ -95,22 +97,27 @@ func trustDomain(v policy.Value) (*rbacv3.Principal, error) {
 		}
 		return all(prefix(scheme+v.Text), regex(scheme+"[^/]+/.*")), nil
 	case policy.Suffix:
-		return pattern(scheme + "[^/]*" + regexp.QuoteMeta(v.Text) + "/.*")
+		return pattern(func(char, segment string) string {
+			return scheme + segment + "*" + regexp.QuoteMeta(v.Text) + "/" + char + "*"
+		})
 	case policy.Present:
 		return authenticated(prefix(scheme)), nil
 	}
 	return nil, badType(v)
 }
 
-// pattern returns a regular expression matcher for which there is no fallback.
-func pattern(s string) (*rbacv3.Principal, error) {
-	m := regex(s)
-	if !fits(m) {
-		return nil, fmt.Errorf(
-			"regular expression of %d bytes exceeds Envoy's limit of about %d: use a shorter or exact value",
-			len(s), maxPattern)
+// pattern returns a matcher for a regular expression, which expr builds from the classes for any character and for any
+// but a slash. Istio's classes take RE2 eight instructions each, so if they do not fit, they are limited to ASCII. That
+// is equivalent for every SPIFFE ID.
+func pattern(expr func(char, segment string) string) (*rbacv3.Principal, error) {
+	var s *matcherv3.StringMatcher
+	for _, classes := range [][2]string{{".", "[^/]"}, {"[ -~]", "[ -.0-~]"}} {
+		if s = regex(expr(classes[0], classes[1])); fits(s) {
+			return authenticated(s), nil
+		}
 	}
-	return authenticated(m), nil
+	return nil, fmt.Errorf("regular expression of %d bytes exceeds Envoy's size limit: use a shorter or exact value",
+		len(s.GetSafeRegex().GetRegex()))
 }
 
 // serviceAccount matches the segments ns/NAMESPACE, followed later by sa/ACCOUNT.

@@ -10,11 +10,23 @@ import (
 	"testing"
 )
 
+// OldestEnvoy is the tool name of the oldest supported Envoy. The newest is "envoy".
+const OldestEnvoy = "envoy-oldest"
+
+// EachEnvoy runs a subtest for the newest and the oldest supported Envoy, with its tool name.
+func EachEnvoy(t *testing.T, test func(t *testing.T, tool string)) {
+	t.Helper()
+	for _, tool := range []string{"envoy", OldestEnvoy} {
+		t.Run(tool, func(t *testing.T) { test(t, tool) })
+	}
+}
+
 // versionArgs says how each tool is asked for its version.
 var versionArgs = map[string][]string{
 	"kube-apiserver": {"--version"},
 	"etcd":           {"--version"},
 	"envoy":          {"--version"},
+	OldestEnvoy:      {"--version"},
 	"pilot-agent":    {"version", "--short"},
 	"cfssl":          {"version"},
 	"bao":            {"version"},

@@ -20,13 +20,14 @@ import (
 
 // compileFlags holds the flags of compile.
 type compileFlags struct {
-	source     SourceFlags
-	chosen     Chosen
-	keys       Keys
-	to         string
-	kind, out  string
-	ecds       bool
-	peerInRBAC bool
+	source      SourceFlags
+	chosen      Chosen
+	keys        Keys
+	to          string
+	kind, out   string
+	ecds        bool
+	peerInRBAC  bool
+	serverFirst bool
 }
 
 func compileCommand() *cobra.Command {
@@ -53,6 +54,9 @@ func compileCommand() *cobra.Command {
 	fs.BoolVar(&c.peerInRBAC, "peer-in-rbac", false,
 		"Envoy only: deny peers without an identity where mTLS is STRICT, for use in your own listener "+
 			"(implied by --ecds)")
+	fs.BoolVar(&c.serverFirst, "server-first", false,
+		"with a TCP port: connect to the workload before the client is authorized, as server-first protocols and "+
+			"Envoy 1.36 require; a denied client can then see the workload's greeting")
 	fs.StringVarP(&c.out, "output", "o", "yaml", "output format: yaml or json")
 	return cmd
 }
@@ -185,7 +189,10 @@ func (c *compileFlags) envoy(
 		if one.Capability(port) == model.TCP {
 			protocol = envoy.ProtocolTCP
 		}
-		l, config, err := envoy.Listener(e, envoy.ListenerOptions{Address: netip.AddrPortFrom(netip.IPv4Unspecified(), port), Protocol: protocol, Upstream: "workload"})
+		l, config, err := envoy.Listener(e, envoy.ListenerOptions{
+			Address: netip.AddrPortFrom(netip.IPv4Unspecified(), port), Protocol: protocol, Upstream: "workload",
+			ServerFirst: c.serverFirst,
+		})
 		if err != nil {
 			return nil, nil, err
 		}

@@ -22,10 +22,11 @@ const fewRules = 8
 // index holds rule numbers in RuleLayer.rules. Each list is sorted.
 type index struct {
 	principals, namespaces, paths, hosts, names texts
-	sources, remotes                            networks
+	sources, remotes, destinations              networks
 	accounts                                    map[account][]int32
 	ports                                       map[uint16][]int32
-	headers                                     map[string]*texts // by name, in lower case
+	headers                                     map[string]*texts      // by name, in lower case
+	claims                                      map[string]*claimTexts // by path, joined with NUL
 	rest                                        []int32
 }
 
@@ -35,6 +36,12 @@ type account struct{ namespace, name string }
 type texts struct {
 	exact, prefix, suffix map[string][]int32
 	prefixes, suffixes    []int // their lengths
+}
+
+// claimTexts finds rules by one claim.
+type claimTexts struct {
+	path []string
+	texts
 }
 
 // networks finds rules by an address.
@@ -60,7 +67,8 @@ func (l *RuleLayer) Build() {
 			}
 		}
 	}
-	l.by = &index{accounts: make(map[account][]int32), ports: make(map[uint16][]int32), headers: make(map[string]*texts)}
+	l.by = &index{accounts: make(map[account][]int32), ports: make(map[uint16][]int32),
+		headers: make(map[string]*texts), claims: make(map[string]*claimTexts)}
 	for i := range l.rules {
 		var best []key
 		least := 0
@@ -84,7 +92,10 @@ func (x *index) seal() {
 	for _, t := range append(slices.Collect(maps.Values(x.headers)), &x.principals, &x.namespaces, &x.paths, &x.hosts, &x.names) {
 		t.prefixes, t.suffixes = lengths(t.prefix), lengths(t.suffix)
 	}
-	for _, n := range []*networks{&x.sources, &x.remotes} {
+	for _, c := range x.claims {
+		c.prefixes, c.suffixes = lengths(c.prefix), lengths(c.suffix)
+	}
+	for _, n := range []*networks{&x.sources, &x.remotes, &x.destinations} {
 		for p := range n.by {
 			if !slices.Contains(n.bits, p.Bits()) {
 				n.bits = append(n.bits, p.Bits())
@@ -93,9 +104,18 @@ func (x *index) seal() {
 	}
 }
 
-// indexedFields are the fields that rules can be indexed by.
-var indexedFields = []Field{FieldPrincipal, FieldServiceAccount, FieldNamespace, FieldPath, FieldHost,
-	FieldHeader, FieldSNI, FieldSourceIP, FieldRemoteIP, FieldPort}
+// indexedField is a field that rules can be indexed by. A path template and a request principal each have two parts
+// that can serve as a key; tail selects the second.
+type indexedField struct {
+	Field
+	tail bool
+}
+
+var indexedFields = []indexedField{{Field: FieldPrincipal}, {Field: FieldServiceAccount}, {Field: FieldNamespace},
+	{Field: FieldPath}, {FieldPath, true}, {Field: FieldHost}, {Field: FieldHeader}, {Field: FieldSNI},
+	{Field: FieldSourceIP}, {Field: FieldRemoteIP}, {Field: FieldDestinationIP}, {Field: FieldPort},
+	{Field: FieldClaim}, {Field: FieldAudience}, {Field: FieldPresenter},
+	{Field: FieldRequestPrincipal}, {FieldRequestPrincipal, true}}
 
 // key is a value that a field must have for a rule to match.
 type key struct {
@@ -103,13 +123,13 @@ type key struct {
 	kind      string // of Value
 	text      string
 	namespace string // of an account
-	name      string // of a header
+	name      string // of a header or claim
 	port      uint16
 	net       netip.Prefix
 }
 
 // keys returns the values that a field must have one of for the rule to match; none if any value will do.
-func (r *CompiledRules) keys(f Field) []key {
+func (r *CompiledRules) keys(f indexedField) []key {
 	if keys := clauseKeys(r.when, f); keys != nil {
 		return keys
 	}
@@ -121,11 +141,7 @@ func (r *CompiledRules) keys(f Field) []key {
 				all = nil
 				break
 			}
-			for _, k := range keys {
-				if !slices.Contains(all, k) {
-					all = append(all, k)
-				}
-			}
+			all = append(all, keys...)
 		}
 		if all != nil {
 			return all
@@ -134,37 +150,61 @@ func (r *CompiledRules) keys(f Field) []key {
 	return nil
 }
 
-// maxKeys limits the index keys of one rule.
-const maxKeys = 64
+// maxKeys limits the index keys of one field of a rule.
+const maxKeys = 1024
 
-func clauseKeys(c []condition, f Field) []key {
+func clauseKeys(c []condition, f indexedField) []key {
+next:
 	for i := range c {
 		m := c[i].match
-		if m.Field != f || len(m.Values) == 0 || len(m.Values) > maxKeys {
+		if m.Field != f.Field || len(m.Values) == 0 || len(m.Values) > maxKeys {
 			continue
 		}
-		keys := make([]key, 0, len(m.Values))
-		for _, v := range m.Values {
-			k := key{field: f, kind: v.Type, text: v.Text, port: v.Number, net: v.Net.Masked()}
-			switch f {
-			case FieldHost:
-				k.text = lower(k.text)
-			case FieldServiceAccount:
-				k.namespace, k.text, _ = strings.Cut(v.Text, "/")
-			case FieldHeader:
-				k.name = lower(m.Key[0])
+		keys := make([]key, len(m.Values))
+		for j, v := range m.Values {
+			if keys[j] = keyOf(m, v, f.tail); keys[j].kind == Present {
+				continue next
 			}
-			if v.Type == Present || v.Type == Template {
-				keys = nil
-				break
-			}
-			keys = append(keys, k)
 		}
-		if keys != nil {
-			return keys
-		}
+		return keys
 	}
 	return nil
+}
+
+// keyOf returns a key that every query has if it matches the value. Its kind is Present if there is none.
+func keyOf(m *Match, v Value, tail bool) key {
+	k := key{field: m.Field, kind: v.Type, text: v.Text, port: v.Number, net: v.Net.Masked()}
+	switch m.Field {
+	case FieldHost:
+		k.text = lower(k.text)
+	case FieldServiceAccount:
+		k.namespace, k.text, _ = strings.Cut(v.Text, "/")
+	case FieldHeader:
+		k.name = lower(m.Key[0])
+	case FieldClaim:
+		k.name = strings.Join(m.Key, "\x00")
+		if strings.Count(k.name, "\x00") >= len(m.Key) {
+			k.kind = Present // a name contains the separator
+		}
+	case FieldAudience:
+		k.field, k.name = FieldClaim, "aud"
+	case FieldPresenter:
+		k.field, k.name = FieldClaim, "azp"
+	case FieldRequestPrincipal:
+		part, subject := v.RequestPrincipal()
+		if k.name = "iss"; tail {
+			part, k.name = subject, "sub"
+		}
+		k.field, k.kind, k.text = FieldClaim, part.Type, part.Text
+	}
+	switch {
+	case v.Type == Template && tail:
+		k.kind, k.text = Suffix, v.Text[strings.LastIndexByte(v.Text, '}')+1:]
+	case v.Type == Template:
+		k.kind = Prefix
+		k.text, _, _ = strings.Cut(v.Text, "{")
+	}
+	return k
 }
 
 func (x *index) file(keys []key, rule int32) {
@@ -188,15 +228,22 @@ func (x *index) file(keys []key, rule int32) {
 				x.headers[k.name] = &texts{}
 			}
 			x.headers[k.name].file(k, rule)
+		case FieldClaim:
+			if x.claims[k.name] == nil {
+				x.claims[k.name] = &claimTexts{path: strings.Split(k.name, "\x00")}
+			}
+			x.claims[k.name].file(k, rule)
+		case FieldDestinationIP:
+			x.destinations.file(k, rule)
 		case FieldSourceIP:
 			x.sources.file(k, rule)
 		case FieldRemoteIP:
 			x.remotes.file(k, rule)
 		case FieldPort:
-			x.ports[k.port] = append(x.ports[k.port], rule)
+			x.ports[k.port] = appendOnce(x.ports[k.port], rule)
 		case FieldServiceAccount:
 			a := account{k.namespace, k.text}
-			x.accounts[a] = append(x.accounts[a], rule)
+			x.accounts[a] = appendOnce(x.accounts[a], rule)
 		}
 	}
 }
@@ -212,14 +259,22 @@ func (t *texts) file(k key, rule int32) {
 	if *m == nil {
 		*m = make(map[string][]int32)
 	}
-	(*m)[k.text] = append((*m)[k.text], rule)
+	(*m)[k.text] = appendOnce((*m)[k.text], rule)
 }
 
 func (n *networks) file(k key, rule int32) {
 	if n.by == nil {
 		n.by = make(map[netip.Prefix][]int32)
 	}
-	n.by[k.net] = append(n.by[k.net], rule)
+	n.by[k.net] = appendOnce(n.by[k.net], rule)
+}
+
+// appendOnce appends a rule to a sorted list, unless it is the last one already.
+func appendOnce(rules []int32, rule int32) []int32 {
+	if len(rules) > 0 && rules[len(rules)-1] == rule {
+		return rules
+	}
+	return append(rules, rule)
 }
 
 func lengths(m map[string][]int32) []int {
@@ -235,84 +290,155 @@ func lengths(m map[string][]int32) []int {
 
 // First returns the first rule that matches; nil if none does.
 func (l *RuleLayer) First(f *Facts) *CompiledRules {
-	best := len(l.rules)
-	if l.by == nil || f.odd {
-		for i := range l.rules {
-			if l.rules[i].Matches(f) {
-				return &l.rules[i]
-			}
-		}
-		return nil
-	}
-	x := l.by
-	best = l.among(x.rest, best, f)
-	if f.principal != "" {
-		best = l.text(&x.principals, f.principal, best, f)
-		best = l.text(&x.namespaces, f.namespace, best, f)
-		if len(x.accounts) > 0 {
-			best = l.among(x.accounts[account{f.namespace, f.account}], best, f)
-		}
-	}
-	if f.path != "" {
-		best = l.text(&x.paths, f.path, best, f)
-	}
-	if f.host != "" {
-		best = l.text(&x.hosts, f.host, best, f)
-	}
-	best = l.text(&x.names, f.serverName, best, f)
-	for name, t := range x.headers {
-		for _, value := range f.header(name) {
-			best = l.text(t, value, best, f)
-		}
-	}
-	best = l.address(&x.sources, f.source, best, f)
-	best = l.address(&x.remotes, f.remote, best, f)
-	if len(x.ports) > 0 {
-		best = l.among(x.ports[f.query.Destination.Port()], best, f)
-	}
-	if best < len(l.rules) {
-		return &l.rules[best]
+	s := search{rules: l.rules, best: len(l.rules)}
+	if s.run(l.by, f); s.best < len(l.rules) {
+		return &l.rules[s.best]
 	}
 	return nil
 }
 
-// among returns the first of the given rules that matches and precedes best, or else best.
-func (l *RuleLayer) among(rules []int32, best int, f *Facts) int {
-	for _, i := range rules {
-		if int(i) >= best {
-			break
-		}
-		if l.rules[i].Matches(f) {
-			return int(i)
-		}
-	}
-	return best
+// All returns the positions of the rules that match, in the order in which they were added.
+func (l *RuleLayer) All(f *Facts) []int {
+	s := search{rules: l.rules, best: len(l.rules), all: true}
+	s.run(l.by, f)
+	slices.Sort(s.found)
+	return slices.Compact(s.found)
 }
 
-func (l *RuleLayer) text(t *texts, s string, best int, f *Facts) int {
+// search finds the first rule that matches a query, or all of them.
+type search struct {
+	rules []CompiledRules
+	best  int // the first match so far
+	all   bool
+	found []int
+}
+
+func (s *search) run(x *index, f *Facts) {
+	// An odd ID can be in several namespaces and accounts.
+	if x == nil || f.odd && len(x.accounts)+len(x.namespaces.exact)+len(x.namespaces.prefix)+len(x.namespaces.suffix) > 0 {
+		for i := 0; i < s.best; i++ {
+			s.try(i, f)
+		}
+		return
+	}
+	s.among(x.rest, f)
+	if f.principal != "" {
+		s.text(&x.principals, f.principal, f)
+		s.text(&x.namespaces, f.namespace, f)
+		if len(x.accounts) > 0 {
+			s.among(x.accounts[account{f.namespace, f.account}], f)
+		}
+	}
+	if f.path != "" {
+		s.text(&x.paths, f.path, f)
+	}
+	if f.host != "" {
+		s.text(&x.hosts, f.host, f)
+	}
+	s.text(&x.names, f.serverName, f)
+	if r := f.query.Request; r != nil {
+		s.headers(x.headers, f)
+		if r.Claims != nil {
+			s.claims(x.claims, r.Claims, f)
+		}
+	}
+	s.address(&x.sources, f.source, f)
+	s.address(&x.remotes, f.remote, f)
+	s.address(&x.destinations, f.query.Destination.Addr().Unmap(), f)
+	if len(x.ports) > 0 {
+		s.among(x.ports[f.query.Destination.Port()], f)
+	}
+}
+
+func (s *search) try(i int, f *Facts) {
+	switch {
+	case !s.rules[i].Matches(f):
+	case s.all:
+		s.found = append(s.found, i)
+	default:
+		s.best = i
+	}
+}
+
+// among tries the given rules that precede the best so far.
+func (s *search) among(rules []int32, f *Facts) {
+	for _, i := range rules {
+		if int(i) >= s.best {
+			break
+		}
+		s.try(int(i), f)
+	}
+}
+
+// pseudoHeaders are the names that Facts.header answers from other attributes of the request.
+var pseudoHeaders = [...]string{":authority", "host", ":method", ":path"}
+
+// headers looks up the indexed names in the request, or the request's names in the index, whichever are fewer.
+func (s *search) headers(by map[string]*texts, f *Facts) {
+	if len(by) <= len(f.headers)+len(pseudoHeaders) {
+		for name, t := range by {
+			s.header(t, name, f)
+		}
+		return
+	}
+	for name := range f.headers {
+		s.header(by[name], name, f)
+	}
+	for _, name := range pseudoHeaders {
+		s.header(by[name], name, f)
+	}
+}
+
+func (s *search) header(t *texts, name string, f *Facts) {
+	if t == nil {
+		return
+	}
+	for _, value := range f.header(name) {
+		s.text(t, value, f)
+	}
+}
+
+func (s *search) claims(by map[string]*claimTexts, claims map[string]any, f *Facts) {
+	for _, c := range by {
+		switch v := claimAt(claims, c.path).(type) {
+		case string:
+			s.text(&c.texts, v, f)
+		case []string:
+			for _, text := range v {
+				s.text(&c.texts, text, f)
+			}
+		case []any:
+			for _, x := range v {
+				if text, ok := x.(string); ok {
+					s.text(&c.texts, text, f)
+				}
+			}
+		}
+	}
+}
+
+func (s *search) text(t *texts, text string, f *Facts) {
 	if len(t.exact) > 0 {
-		best = l.among(t.exact[s], best, f)
+		s.among(t.exact[text], f)
 	}
 	for _, n := range t.prefixes {
-		if n > len(s) {
+		if n > len(text) {
 			break
 		}
-		best = l.among(t.prefix[s[:n]], best, f)
+		s.among(t.prefix[text[:n]], f)
 	}
 	for _, n := range t.suffixes {
-		if n > len(s) {
+		if n > len(text) {
 			break
 		}
-		best = l.among(t.suffix[s[len(s)-n:]], best, f)
+		s.among(t.suffix[text[len(text)-n:]], f)
 	}
-	return best
 }
 
-func (l *RuleLayer) address(n *networks, a netip.Addr, best int, f *Facts) int {
+func (s *search) address(n *networks, a netip.Addr, f *Facts) {
 	for _, bits := range n.bits {
 		if p, err := a.Prefix(bits); err == nil { // an address of the other family has fewer bits, or is absent
-			best = l.among(n.by[p], best, f)
+			s.among(n.by[p], f)
 		}
 	}
-	return best
 }

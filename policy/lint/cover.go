@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// maxCombos limits the ways in which a rule can match. A rule with more is not compared.
+// maxCombos limits the ways in which a rule can match. A rule with more is not compared, which is reported.
 const maxCombos = 256
 
 // ready is a rule that is compared.
@@ -26,20 +26,27 @@ var enforcers = [...]policy.Capability{policy.HTTP, policy.TCP, policy.Ztunnel}
 
 // covered finds rules that have no effect because others match everything that they match.
 func (l *linter) covered(all []*policy.Authorization) {
-	byNamespace := map[string][]ready{}
+	var rules []ready
 	for _, a := range all {
-		if a.DryRun || a.Action == policy.Custom || a.Action == policy.Audit {
-			continue
+		if !a.DryRun && a.Action != policy.Custom && a.Action != policy.Audit {
+			rules = append(rules, l.ready(a)...)
 		}
-		byNamespace[a.Target.Namespace] = append(byNamespace[a.Target.Namespace], l.ready(a)...)
 	}
-	for namespace, rules := range byNamespace {
-		others := rules
-		if namespace != "" {
-			others = slices.Concat(rules, byNamespace[""])
+	index := newCoverIndex(rules)
+	for i := range rules {
+		first := len(rules)
+		for _, list := range index.candidates(&rules[i]) {
+			for _, j := range list {
+				if j >= first {
+					break
+				}
+				if j != i && rules[j].hides(&rules[i], j < i) {
+					first = j
+				}
+			}
 		}
-		for i := range rules {
-			l.coveredBy(&rules[i], i, others)
+		if first < len(rules) {
+			l.coveredBy(&rules[i], &rules[first])
 		}
 	}
 }
@@ -56,6 +63,11 @@ func (l *linter) ready(a *policy.Authorization) []ready {
 	all := make([]ready, len(a.Rules))
 	for i := range all {
 		all[i] = ready{policy: a, index: i}
+		if tooMany(i) {
+			l.add(NotCompared, a.Ref, fmt.Sprintf("spec.rules[%d]", i), fmt.Sprintf(
+				"it has more than %d combinations of from and to, so %s and %s skip it; split the rule",
+				maxCombos, Shadowed, AllowDenied))
+		}
 	}
 	for c, capability := range enforcers {
 		policies, _ := e.For(capability)
@@ -80,28 +92,26 @@ func (o *ready) over(r *ready) bool {
 	return true
 }
 
-func (l *linter) coveredBy(r *ready, at int, others []ready) {
-	for j := range others {
-		o := &others[j]
-		same := o.policy.Action == r.policy.Action
-		if at == j || !same && !(r.policy.Action == policy.Allow && o.policy.Action == policy.Deny) || !wider(o.policy.Target, r.policy.Target) || !o.over(r) {
-			continue
-		}
-		field := fmt.Sprintf("spec.rules[%d]", r.index)
-		by := fmt.Sprintf("rule %d of %s", o.index, o.policy.Ref)
-		if o.policy == r.policy {
-			by = fmt.Sprintf("rule %d", o.index)
-		}
-		if !same {
-			l.add(AllowDenied, r.policy.Ref, field, "it allows nothing: "+by+" denies everything that it matches")
-			return
-		}
-		if wider(r.policy.Target, o.policy.Target) && r.over(o) && at < j {
-			continue // they are equal, and the other one is reported
-		}
-		l.add(Shadowed, r.policy.Ref, field, "it has no effect: "+by+" matches everything that it matches")
+// hides reports whether o makes r useless. Of two equal rules, the earlier one hides the later.
+func (o *ready) hides(r *ready, earlier bool) bool {
+	same := o.policy.Action == r.policy.Action
+	if !same && o.policy.Action != policy.Deny || !wider(o.policy.Target, r.policy.Target) || !o.over(r) {
+		return false
+	}
+	return !same || earlier || !wider(r.policy.Target, o.policy.Target) || !r.over(o)
+}
+
+func (l *linter) coveredBy(r, o *ready) {
+	field := fmt.Sprintf("spec.rules[%d]", r.index)
+	by := fmt.Sprintf("rule %d of %s", o.index, o.policy.Ref)
+	if o.policy == r.policy {
+		by = fmt.Sprintf("rule %d", o.index)
+	}
+	if o.policy.Action != r.policy.Action {
+		l.add(AllowDenied, r.policy.Ref, field, "it allows nothing: "+by+" denies everything that it matches")
 		return
 	}
+	l.add(Shadowed, r.policy.Ref, field, "it has no effect: "+by+" matches everything that it matches")
 }
 
 // wider reports whether a applies to every workload that b applies to.

@@ -11,34 +11,70 @@ import (
 
 // capabilities finds rules that an enforcer of one of the policy's workloads cannot express.
 func (l *linter) capabilities(a *policy.Authorization) {
-	if on := l.tcp(a.Ref); on != "" {
-		l.inexpressible(a, policy.TCP, "on "+on+", where Envoy sees only connections")
-	}
-	if l.Ztunnel {
-		l.inexpressible(a, policy.Ztunnel, "where ztunnel enforces it")
-	}
-}
-
-func (l *linter) inexpressible(a *policy.Authorization, c policy.Capability, where string) {
 	id := DenyWidened
 	if a.Action == policy.Allow {
 		id = AllowDropped
 	}
-	for _, p := range policy.Inexpressible(a, c, l.Mesh.Compat) {
-		l.add(id, a.Ref, p.Field, where+": "+p.Message)
+	for i, r := range a.Rules {
+		one := *a
+		one.Rules = a.Rules[i : i+1]
+		problems := policy.Inexpressible(&one, policy.TCP, l.Mesh.Compat)
+		if len(problems) == 0 {
+			continue
+		}
+		if on := l.tcp(a.Ref, r); on != "" {
+			for _, p := range problems {
+				l.add(id, a.Ref, p.Field, "on "+on+", where Envoy sees only connections: "+p.Message)
+			}
+		}
+	}
+	if l.Ztunnel {
+		for _, p := range policy.Inexpressible(a, policy.Ztunnel, l.Mesh.Compat) {
+			l.add(id, a.Ref, p.Field, "where ztunnel enforces it: "+p.Message)
+		}
 	}
 }
 
-// tcp names a TCP port of a workload that the object applies to, or returns "".
-func (l *linter) tcp(ref policy.Ref) string {
+// tcp names a TCP port that a rule of the object applies to, or returns "".
+func (l *linter) tcp(ref policy.Ref, r policy.Rule) string {
 	for _, i := range l.on[ref] {
 		for _, p := range l.Workloads[i].Ports {
-			if p.Protocol == "tcp" {
+			if p.Protocol == "tcp" && reaches(r, p.Number) {
 				return fmt.Sprintf("%s:%d", l.Workloads[i], p.Number)
 			}
 		}
 	}
 	return ""
+}
+
+// reaches reports whether a rule's conditions on ports admit a port.
+func reaches(r policy.Rule, port uint16) bool {
+	v := policy.Value{Type: policy.Port, Number: port}
+	admits := func(c policy.Clause) bool {
+		return !slices.ContainsFunc(c, func(m policy.Match) bool {
+			return m.Field == policy.FieldPort &&
+				(len(m.Values) > 0 && !slices.Contains(m.Values, v) || slices.Contains(m.Not, v))
+		})
+	}
+	return admits(r.When) && (len(r.To) == 0 || slices.ContainsFunc(r.To, admits))
+}
+
+// limitedByPort reports whether every way in which a rule can match has a condition on ports.
+func limitedByPort(r policy.Rule) bool {
+	ports := func(c policy.Clause) bool {
+		return slices.ContainsFunc(c, func(m policy.Match) bool { return m.Field == policy.FieldPort })
+	}
+	return ports(r.When) || len(r.To) > 0 && !slices.ContainsFunc(r.To, func(c policy.Clause) bool { return !ports(c) })
+}
+
+// heeded reports whether a parser warning asks for ports that the rule already has. If one of those is a TCP port,
+// DenyWidened reports it.
+func heeded(a *policy.Authorization, w policy.Problem) bool {
+	var i int
+	if _, err := fmt.Sscanf(w.Field, "spec.rules[%d]", &i); err != nil || a == nil || i >= len(a.Rules) {
+		return false
+	}
+	return strings.Contains(w.Message, "add ports") && limitedByPort(a.Rules[i])
 }
 
 // evasions finds denials by path or host that another spelling of the request may bypass.
@@ -88,8 +124,17 @@ func aboutToken(f policy.Field) bool {
 	return f == policy.FieldRequestPrincipal || f == policy.FieldAudience || f == policy.FieldPresenter || f == policy.FieldClaim
 }
 
+// uses reports whether a policy tests a field of some kind.
+func uses(a *policy.Authorization, kind func(policy.Field) bool) (found bool) {
+	eachMatch(a, func(_ int, m *policy.Match) { found = found || kind(m.Field) })
+	return found
+}
+
 // tokens looks for rules about tokens where none is verified.
 func (l *linter) tokens(a *policy.Authorization) {
+	if !uses(a, aboutToken) {
+		return
+	}
 	for _, i := range l.on[a.Ref] {
 		requests := l.Effectives[i].Set().Requests
 		eachMatch(a, func(_ int, m *policy.Match) {
@@ -127,25 +172,32 @@ func issues(requests []*policy.RequestAuthentication, issuer string, begins bool
 	return false
 }
 
-// request finds tokens that no policy requires, and locations that two issuers share.
-func (l *linter) request(r *policy.RequestAuthentication) {
-	for _, i := range l.on[r.Ref] {
-		asked := false
-		for _, a := range l.Effectives[i].Set().Authorizations {
-			eachMatch(a, func(_ int, m *policy.Match) { asked = asked || aboutToken(m.Field) })
+// requests finds tokens that no policy requires, and locations that two issuers share.
+func (l *linter) requests() {
+	requires := map[*policy.Authorization]bool{}
+	aboutTokens := func(a *policy.Authorization) bool {
+		if _, known := requires[a]; !known {
+			requires[a] = uses(a, aboutToken)
 		}
-		if !asked {
-			l.add(TokenNotRequired, r.Ref, "spec.jwtRules", fmt.Sprintf(
-				"%s accepts requests without a token: no AuthorizationPolicy requires one", l.Workloads[i]))
-			break
-		}
+		return requires[a]
 	}
-	for _, i := range l.on[r.Ref] {
+	reported := map[policy.Ref]bool{}
+	for i, e := range l.Effectives {
+		set := e.Set()
+		required := len(set.Requests) == 0 || slices.ContainsFunc(set.Authorizations, aboutTokens)
 		places := map[string]string{}
-		for _, o := range l.Effectives[i].Set().Requests {
-			for _, rule := range o.Rules {
+		for _, r := range set.Requests {
+			if r.Broken != "" {
+				continue
+			}
+			if !required && !reported[r.Ref] {
+				reported[r.Ref] = true
+				l.add(TokenNotRequired, r.Ref, "spec.jwtRules", fmt.Sprintf(
+					"%s accepts requests without a token: no AuthorizationPolicy requires one", l.Workloads[i]))
+			}
+			for _, rule := range r.Rules {
 				for _, p := range locations(rule) {
-					if before, twice := places[p]; twice && before != rule.Issuer && o == r {
+					if before, twice := places[p]; twice && before != rule.Issuer {
 						l.add(TokenLocation, r.Ref, rule.At, fmt.Sprintf(
 							"tokens from %s and %s are both read from %s; give each issuer its own location", before, rule.Issuer, p))
 					}
@@ -194,13 +246,7 @@ func portWords(port uint16) string {
 }
 
 func (l *linter) peerPorts(p *policy.PeerAuthentication) {
-	var on []int
-	for i, e := range l.Effectives {
-		if from := e.Set().Peer.PortsFrom; from != nil && *from == p.Ref {
-			on = append(on, i)
-		}
-	}
-	known, listens := l.listens(on)
+	known, listens := l.listens(l.portsOn[p.Ref])
 	if !known {
 		return
 	}
@@ -231,7 +277,9 @@ func (l *linter) statuses() {
 	for _, o := range l.Objects {
 		read[o.Ref] = o.Warnings
 		for _, w := range o.Warnings {
-			l.add(Reading, o.Ref, w.Field, w.Message)
+			if !heeded(o.Authorization, w) {
+				l.add(Reading, o.Ref, w.Field, w.Message)
+			}
 		}
 	}
 	for _, s := range l.Statuses {

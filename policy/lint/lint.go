@@ -34,6 +34,7 @@ const (
 	PathEvades        = "path-evades"
 	HostEvades        = "host-evades"
 	PortOfNobody      = "port-of-nobody"
+	NotCompared       = "not-compared"
 )
 
 // Catalogue has all lints.
@@ -55,6 +56,7 @@ var Catalogue = []Lint{
 	{PathEvades, "a denial by path that another spelling of the path may bypass"},
 	{HostEvades, "a denial by host without its port"},
 	{PortOfNobody, "a port on which none of its workloads listens, such as a Service's"},
+	{NotCompared, "a rule that is too large to compare with other rules"},
 }
 
 // Input is what is looked at.
@@ -86,11 +88,14 @@ type linter struct {
 	// on are the workloads by object.
 	on     map[policy.Ref][]int
 	source map[policy.Ref]string
+	// portsOn are the workloads by the PeerAuthentication that sets their ports.
+	portsOn map[policy.Ref][]int
 }
 
 // Run returns what is found, in the order of the objects' sources.
 func Run(in Input) []Finding {
-	l := &linter{Input: in, on: map[policy.Ref][]int{}, source: map[policy.Ref]string{}, seen: map[Finding]bool{}}
+	l := &linter{Input: in, on: map[policy.Ref][]int{}, source: map[policy.Ref]string{}, seen: map[Finding]bool{},
+		portsOn: map[policy.Ref][]int{}}
 	for i, e := range in.Effectives {
 		set := e.Set()
 		for _, a := range set.Authorizations {
@@ -98,6 +103,9 @@ func Run(in Input) []Finding {
 		}
 		for _, r := range set.Requests {
 			l.on[r.Ref] = append(l.on[r.Ref], i)
+		}
+		if from := set.Peer.PortsFrom; from != nil {
+			l.portsOn[*from] = append(l.portsOn[*from], i)
 		}
 	}
 	order := map[policy.Ref]int{}
@@ -117,12 +125,13 @@ func Run(in Input) []Finding {
 			l.ports(a)
 		}
 		if r := o.Request; r != nil {
-			l.request(r)
+			l.issuers(r)
 		}
 		if p := o.Peer; p != nil {
 			l.peerPorts(p)
 		}
 	}
+	l.requests()
 	l.covered(rules)
 	l.statuses()
 	slices.SortStableFunc(l.found, func(a, b Finding) int { return cmp.Compare(order[a.Ref], order[b.Ref]) })

@@ -12,12 +12,17 @@ import (
 // values finds values that no peer or request can have.
 func (l *linter) values(a *policy.Authorization) {
 	eachMatch(a, func(_ int, m *policy.Match) {
+		for _, name := range m.Key {
+			if why := neverName(name); why != "" {
+				l.add(NeverMatches, a.Ref, m.At, fmt.Sprintf("nothing has the name %q: %s", name, why))
+			}
+		}
 		for _, list := range []struct {
 			values []policy.Value
 			not    bool
 		}{{m.Values, false}, {m.Not, true}} {
 			for _, v := range list.values {
-				if why := l.never(m.Field, v); why != "" {
+				if why := l.never(m, v); why != "" {
 					what := "nothing matches"
 					if list.not {
 						what = "nothing is excluded by"
@@ -29,66 +34,112 @@ func (l *linter) values(a *policy.Authorization) {
 	})
 }
 
+// neverName returns why nothing has a claim or metadata key of this name.
+func neverName(name string) string {
+	if strings.Trim(name, `"'`) != name {
+		return "names in brackets are written without quotes"
+	}
+	return mistyped(policy.Value{Type: policy.Exact, Text: name})
+}
+
+// issuers finds issuers and audiences that no token has.
+func (l *linter) issuers(r *policy.RequestAuthentication) {
+	for _, rule := range r.Rules {
+		for _, text := range append([]string{rule.Issuer}, rule.Audiences...) {
+			if why := neverInToken(policy.Value{Type: policy.Exact, Text: text}); why != "" {
+				l.add(NeverMatches, r.Ref, rule.At, fmt.Sprintf("nothing matches %q: %s", text, why))
+			}
+		}
+	}
+}
+
+func neverInToken(v policy.Value) string {
+	if urlList.MatchString(v.Text) {
+		return whyList
+	}
+	return mistyped(v)
+}
+
+// pseudoHeaders are the headers that have the values of another field.
+var pseudoHeaders = map[string]policy.Field{":method": policy.FieldMethod, ":authority": policy.FieldHost,
+	"host": policy.FieldHost}
+
 // never returns why a value cannot match, or "" if it can.
-func (l *linter) never(field policy.Field, v policy.Value) string {
-	text := v.Text
-	switch field {
-	case policy.FieldPrincipal:
+func (l *linter) never(m *policy.Match, v policy.Value) string {
+	field, name := m.Field, strings.Join(m.Key, "/")
+	if other, ok := pseudoHeaders[name]; ok && field == policy.FieldHeader {
+		field = other
+	}
+	if why := mistyped(v); why != "" {
+		return why
+	}
+	if field == policy.FieldPrincipal && strings.HasPrefix(v.Text, "spiffe:") {
+		return "principals are written without spiffe://"
+	}
+	if a, ok := alphabets[field]; ok {
+		if why := misspelled(a, v.Text); why != "" {
+			return why
+		}
+	}
+	switch exact := v.Type == policy.Exact; {
+	case field == policy.FieldPrincipal:
 		return l.neverPrincipal(v)
-	case policy.FieldTrustDomain:
-		if v.Type == policy.Exact {
-			return l.strange(text)
-		}
-	case policy.FieldNamespace:
-		if strings.ContainsAny(text, "/*") || text != strings.ToLower(text) {
-			return "a namespace has only lower-case letters, digits and -; * is a wildcard only at the start or end"
-		}
-	case policy.FieldMethod:
-		if text != strings.ToUpper(text) {
-			return "methods are case-sensitive and upper case"
-		}
-	case policy.FieldPath:
-		if (v.Type == policy.Exact || v.Type == policy.Prefix) && text != "" && !strings.HasPrefix(text, "/") {
-			return "a request path starts with /"
-		}
-		if strings.ContainsAny(text, "?#") && v.Type != policy.Template {
-			return "the query string is not part of the path"
-		}
-		if strings.Contains(text, "*") && v.Type != policy.Template {
-			return "* is a wildcard only at the start or end; within a path use {*} or {**}"
-		}
-	case policy.FieldRequestPrincipal:
-		if v.Type == policy.Exact && !strings.Contains(text, "/") {
-			return "a request principal is ISSUER/SUBJECT"
-		}
-		if issuer, _ := v.RequestPrincipal(); issuer.Type == policy.Exact && (issuer.Text == "https:/" || issuer.Text == "http:/") {
-			return fmt.Sprintf(
-				"issuer and subject are compared separately, and the issuer is the part before the last slash, here "+
-					"%q; write ISSUER/*", issuer.Text)
-		}
+	case field == policy.FieldTrustDomain && exact:
+		return l.strange(v.Text)
+	case field == policy.FieldMethod && exact && (v.Text == "ALL" || v.Text == "ANY"):
+		return "it is not a method; * matches every method"
+	case field == policy.FieldHost:
+		return neverHost(v)
+	case field == policy.FieldPath:
+		return neverPath(v, l.Mesh.Paths)
+	case field == policy.FieldPort && v.Number == 0:
+		return "no connection has port 0; omit ports to match every port"
+	case field == policy.FieldClaim && (name == "scope" || name == "permission") && strings.Contains(v.Text, " "):
+		return "the claim is split at spaces; make each word a list item"
+	case field == policy.FieldRequestPrincipal:
+		return neverRequestPrincipal(v)
+	case aboutToken(field):
+		return neverInToken(v)
 	}
 	return ""
 }
+
+func neverRequestPrincipal(v policy.Value) string {
+	if v.Type == policy.Exact && !strings.Contains(v.Text, "/") {
+		return "a request principal is ISSUER/SUBJECT"
+	}
+	issuer, _ := v.RequestPrincipal()
+	if issuer.Type == policy.Exact && (issuer.Text == "https:/" || issuer.Text == "http:/") {
+		return fmt.Sprintf(
+			"issuer and subject are compared separately, and the issuer is the part before the last slash, here "+
+				"%q; write ISSUER/*", issuer.Text)
+	}
+	return neverInToken(v)
+}
+
+const whyWorkloadID = "workloads in this trust domain have identities like cluster.local/ns/NAMESPACE/sa/ACCOUNT"
 
 // neverPrincipal returns why no peer can have the principal.
 func (l *linter) neverPrincipal(v policy.Value) string {
 	text := v.Text
 	switch {
-	case strings.HasPrefix(text, "spiffe:"):
-		return "principals are written without spiffe://"
-	case strings.Contains(text, "*"):
-		return "* is a wildcard only at the start or end"
 	case v.Type == policy.Exact:
 		id, err := trust.ParseID("spiffe://" + text)
 		if err != nil {
 			return "it is not a valid identity; it should be like cluster.local/ns/NAMESPACE/sa/ACCOUNT"
 		}
 		if _, _, workload := id.Workload(); !workload && l.ours(id.Domain().String()) {
-			return "workloads in this trust domain have identities like cluster.local/ns/NAMESPACE/sa/ACCOUNT"
+			return whyWorkloadID
+		}
+		if l.ours(id.Domain().String()) && text != strings.ToLower(text) {
+			return "namespaces and service accounts are lower case"
 		}
 		return l.strange(id.Domain().String())
 	case v.Type == policy.Prefix:
-		if domain, _, ok := strings.Cut(text, "/"); ok {
+		if domain, path, ok := strings.Cut(text, "/"); ok {
+			if l.ours(domain) && !strings.HasPrefix(path, "ns/") && !strings.HasPrefix("ns/", path) {
+				return whyWorkloadID
+			}
 			return l.strange(domain)
 		}
 	}
@@ -123,7 +174,7 @@ func (l *linter) plaintext(a *policy.Authorization) {
 		return
 	}
 	for _, r := range a.Rules {
-		for _, way := range combos(r) {
+		for _, way := range combos(policy.Rule{From: r.From, When: r.When}) { // to has no identity
 			excludes, needs := (*policy.Match)(nil), (*policy.Match)(nil)
 			for i := range way {
 				switch m := &way[i]; {

@@ -1,9 +1,11 @@
 package compare
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"encoding/json/v2"
+	"encoding/binary"
+	"encoding/json"
+	"reflect"
 	"slices"
 	"time"
 
@@ -28,6 +30,8 @@ type Options struct {
 	// Max limits the changes kept (default 10,000). MaxPair limits them per port and peer (default 100), so that one
 	// pair does not hide the others.
 	Max, MaxPair int
+	// MaxSteps limits the work per workload (default DefaultMaxSteps). A step costs about as much as one decision.
+	MaxSteps int
 }
 
 // Change is a request or connection whose decision differs.
@@ -48,8 +52,7 @@ type Result struct {
 	Tried, Pairs, Same int
 	// Changed counts the changes by new outcome, including omitted ones.
 	Changed map[policy.Outcome]Count
-	// Omitted counts changes beyond Max or MaxPair. Incomplete lists workloads whose rules generate more requests than
-	// were tried.
+	// Omitted counts changes beyond Max or MaxPair. Incomplete lists workloads whose search reached MaxSteps.
 	Omitted    int
 	Incomplete []string
 }
@@ -62,118 +65,149 @@ const (
 	defaultMaxPair = 100
 )
 
+// DefaultMaxSteps is the default of Options.MaxSteps. It takes a few seconds to reach.
+const DefaultMaxSteps = 5_000_000
+
 // Run compares the old and new policies of each workload.
 func Run(ctx context.Context, pairs []Pair, o Options) (*Result, error) {
-	if o.Max == 0 {
-		o.Max = defaultMax
-	}
-	if o.MaxPair == 0 {
-		o.MaxPair = defaultMaxPair
-	}
+	o.Max, o.MaxPair = cmp.Or(o.Max, defaultMax), cmp.Or(o.MaxPair, defaultMaxPair)
+	o.MaxSteps = cmp.Or(o.MaxSteps, DefaultMaxSteps)
 	r := &Result{Changed: map[policy.Outcome]Count{}}
+	var changed []comparison
+	var sets []*policy.Set
+	v := versions{numbers: map[*policy.Authorization]uint32{}, byRef: map[policy.Ref][]*policy.Authorization{}}
+	results := map[string]*Result{} // by comparison.key
 	for _, p := range pairs {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		p.run(ctx, o, r)
+		c, same, err := v.comparison(p)
+		switch _, known := results[c.key]; {
+		case err != nil:
+			return nil, err
+		case same:
+			r.Same++
+			continue
+		case !known:
+			results[c.key], sets = nil, append(sets, p.Old.Set(), p.New.Set())
+		}
+		changed = append(changed, c)
+	}
+	peers := newPeers(witness.Peers(o.Own, o.Peers, sets...))
+	for _, c := range changed {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		if results[c.key] == nil {
+			results[c.key] = c.run(ctx, o, peers, o.Max-len(r.Changes))
+		}
+		r.add(c.Workload, results[c.key], o.Max)
 	}
 	return r, ctx.Err()
 }
 
-func (p *Pair) run(ctx context.Context, o Options, r *Result) {
-	before, after := p.Old.Set(), p.New.Set()
-	if same(before, after) {
-		r.Same++
-		return
-	}
-	probes, more := witness.Probes(before, after)
-	if more {
-		r.Incomplete = append(r.Incomplete, p.Workload.String())
-	}
-	var known []uint16
-	for _, port := range p.Workload.Ports {
-		known = append(known, port.Number)
-	}
-	peers := witness.Peers(o.Own, o.Peers, before, after)
-	for _, port := range witness.Ports(known, before, after) {
-		capability := o.Capability
-		if capability == "" {
-			capability = p.Workload.Capability(port)
-		}
-		distinct := probes
-		if capability != policy.HTTP {
-			distinct = connections(probes)
-		}
-		for _, peer := range peers {
-			if ctx.Err() != nil {
-				return
-			}
-			r.Pairs++
-			r.Tried += len(distinct)
-			p.peer(Change{Workload: p.Workload, Port: port, Capability: capability, Peer: peer}, distinct, o, r)
-		}
-	}
-}
-
-// peer compares the requests of one peer to one port.
-func (p *Pair) peer(c Change, probes []witness.Probe, o Options, r *Result) {
-	found := map[policy.Outcome]int{}
-	kept := 0
-	for i := range probes {
-		c.Probe = probes[i]
-		c.Old = p.Old.Decide(c.Probe.Query(c.Capability, c.Port, c.Peer, p.Old.Set().Requests))
-		c.New = p.New.Decide(c.Probe.Query(c.Capability, c.Port, c.Peer, p.New.Set().Requests))
-		if c.Old.Outcome == c.New.Outcome {
-			continue
-		}
-		found[c.New.Outcome]++
-		if len(r.Changes) == o.Max || kept == o.MaxPair {
-			r.Omitted++
-			continue
-		}
-		kept++
+// add adds the result of one workload.
+func (r *Result) add(w *workloads.Workload, one *Result, limit int) {
+	listed := one.Changes[:min(len(one.Changes), limit-len(r.Changes))]
+	for _, c := range listed {
+		c.Workload = w
 		r.Changes = append(r.Changes, c)
 	}
-	for outcome, n := range found {
-		sum := r.Changed[outcome]
-		r.Changed[outcome] = Count{sum.Requests + n, sum.Pairs + 1}
+	r.Tried, r.Pairs = r.Tried+one.Tried, r.Pairs+one.Pairs
+	r.Omitted += one.Omitted + len(one.Changes) - len(listed)
+	for outcome, n := range one.Changed {
+		r.count(outcome, n)
+	}
+	if len(one.Incomplete) > 0 {
+		r.Incomplete = append(r.Incomplete, w.String())
 	}
 }
 
-// same reports whether two sets must decide alike: they differ only in generation and creation times, whose effect is
-// already resolved.
-func same(a, b *policy.Set) bool {
-	x, errX := ageless(a)
-	y, errY := ageless(b)
-	return errX == nil && errY == nil && bytes.Equal(x, y)
+// comparison is a workload whose policies differ.
+type comparison struct {
+	Pair
+	// key is equal for workloads with the same policies and ports, which are searched once.
+	key string
+	// settings is set if something other than authorization policies differs, such as the mTLS mode.
+	settings bool
 }
 
-func ageless(s *policy.Set) ([]byte, error) {
+func (c *comparison) run(ctx context.Context, o Options, peers *peers, limit int) *Result {
+	t := &tally{sides: [2]*policy.Effective{c.Old, c.New}, max: limit, maxPair: o.MaxPair,
+		result: Result{Changed: map[policy.Outcome]Count{}}, listed: map[portPeer]int{}, changed: map[portOutcome][]span{}}
+	b := &budget{ctx: ctx, left: o.MaxSteps}
+	var known []uint16
+	for _, port := range c.Workload.Ports {
+		known = append(known, port.Number)
+	}
+	ports := witness.Ports(known, c.Old.Set(), c.New.Set())
+	slices.Sort(ports)
+	t.result.Pairs = len(ports) * len(peers.ids)
+	for len(ports) > 0 {
+		capability := func(port uint16) policy.Capability { return cmp.Or(o.Capability, c.Workload.Capability(port)) }
+		s := &search{tally: t, capability: capability(ports[0]), seen: map[string]bool{}}
+		s.ports = slices.DeleteFunc(slices.Clone(ports), func(port uint16) bool { return capability(port) != s.capability })
+		ports = slices.DeleteFunc(ports, func(port uint16) bool { return capability(port) == s.capability })
+		s.shapes = newShapes(t.sides, s.capability, peers, b)
+		s.wide = c.settings || s.allows[0] != s.allows[1]
+		s.run()
+	}
+	if b.out() {
+		t.result.Incomplete = []string{c.Workload.String()}
+	}
+	return t.finish()
+}
+
+// versions numbers authorization policies, so that each is compared once however many workloads it applies to. Policies
+// that differ only in creation time have the same number.
+type versions struct {
+	numbers map[*policy.Authorization]uint32
+	byRef   map[policy.Ref][]*policy.Authorization
+}
+
+func (v *versions) number(a *policy.Authorization) uint32 {
+	if n, ok := v.numbers[a]; ok {
+		return n
+	}
+	for _, other := range v.byRef[a.Ref] {
+		aged := *a
+		if aged.Created = other.Created; reflect.DeepEqual(&aged, other) {
+			v.numbers[a] = v.numbers[other]
+			return v.numbers[a]
+		}
+	}
+	v.numbers[a], v.byRef[a.Ref] = uint32(len(v.numbers)), append(v.byRef[a.Ref], a)
+	return v.numbers[a]
+}
+
+// comparison describes how the sets of a pair differ, or reports that they must decide alike.
+func (v *versions) comparison(p Pair) (c comparison, same bool, err error) {
+	var rules, settings [2]string
+	for side, set := range []*policy.Set{p.Old.Set(), p.New.Set()} {
+		b := binary.AppendUvarint(nil, uint64(len(set.Authorizations)))
+		for _, a := range set.Authorizations {
+			b = binary.AppendUvarint(b, uint64(v.number(a)))
+		}
+		rules[side] = string(b)
+		if settings[side], err = settingsOf(set); err != nil {
+			return c, false, err
+		}
+	}
+	ports, err := json.Marshal(p.Workload.Ports)
+	c = comparison{p, rules[0] + rules[1] + settings[0] + settings[1] + string(ports), settings[0] != settings[1]}
+	return c, !c.settings && rules[0] == rules[1], err
+}
+
+// settingsOf encodes everything that affects a set's decisions, other than its authorization policies.
+func settingsOf(s *policy.Set) (string, error) {
 	c := *s
-	c.Generation = 0
+	c.Generation, c.Workload = 0, policy.Workload{Gateway: s.Workload.Gateway}
 	c.Authorizations, c.Requests = nil, nil
-	for _, a := range s.Authorizations {
-		copied := *a
-		copied.Created = time.Time{}
-		c.Authorizations = append(c.Authorizations, &copied)
-	}
 	for _, r := range s.Requests {
 		copied := *r
 		copied.Created = time.Time{}
 		c.Requests = append(c.Requests, &copied)
 	}
-	return json.Marshal(&c, json.Deterministic(true))
-}
-
-// connections drops probes that differ in their requests alone.
-func connections(all []witness.Probe) []witness.Probe {
-	var out []witness.Probe
-	var seen []string
-	for _, p := range all {
-		if s := p.Connection(); !slices.Contains(seen, s) {
-			seen = append(seen, s)
-			out = append(out, p)
-		}
-	}
-	return out
+	b, err := json.Marshal(&c)
+	return string(b), err
 }

@@ -10,12 +10,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Limits on what is generated for one workload.
-const (
-	maxProbes = 2000
-	maxPeers  = 2000
-	maxPorts  = 64
-)
+// maxProbes limits the result of Probes.
+const maxProbes = 2000
 
 // Probe is a connection or request without its peer's identity.
 type Probe struct {
@@ -103,6 +99,9 @@ const (
 	defaultHost   = "chancery.invalid"
 )
 
+// filler is a name that no policy is expected to use.
+const filler = "chancery-probe"
+
 var defaultSource = netip.MustParseAddr("192.0.2.1")
 
 func plain() Probe {
@@ -153,39 +152,13 @@ func withToken(rule policy.JWTRule) Probe {
 	return p
 }
 
-// probesOf makes the probes of one rule.
+// probesOf makes the probes of one rule, up to just over maxProbes.
 func probesOf(rule policy.Rule, set *policy.Set) []Probe {
 	var out []Probe
 	for _, from := range orEmpty(rule.From) {
 		for _, to := range orEmpty(rule.To) {
-			clause := slices.Concat(from, to, rule.When)
-			base := plain()
-			for i := range clause {
-				if len(clause[i].Values) == 0 {
-					base.unfit(&clause[i])
-				}
-			}
-			for i := range clause {
-				base.fit(&clause[i], 0, set)
-			}
-			out = append(out, base)
-			for i := range clause {
-				for v := 1; v < len(clause[i].Values); v++ {
-					p := base.clone()
-					p.fit(&clause[i], v, set)
-					out = append(out, p)
-				}
-				for v := range clause[i].Not {
-					p := base.clone()
-					p.put(&clause[i], clause[i].Not[v], set)
-					out = append(out, p)
-				}
-				if len(clause[i].Values) > 0 { // and one that fails only on this field
-					p := base.clone()
-					p.unfit(&clause[i])
-					out = append(out, p)
-				}
-				if len(out) > maxProbes {
+			for p := range Variants(slices.Concat(from, to, rule.When), set) {
+				if out = append(out, p); len(out) > maxProbes {
 					return out
 				}
 			}
@@ -228,7 +201,7 @@ func (p *Probe) fit(m *policy.Match, n int, set *policy.Set) {
 // put gives a field a value.
 func (p *Probe) put(m *policy.Match, v policy.Value, set *policy.Set) {
 	text := Text(v)
-	switch m.Field {
+	switch fieldOf(m) {
 	case policy.FieldSourceIP:
 		p.Source = v.Net.Addr()
 	case policy.FieldRemoteIP:
@@ -272,6 +245,21 @@ func (p *Probe) put(m *policy.Match, v policy.Value, set *policy.Set) {
 	p.audience(set)
 }
 
+// fieldOf returns the field of a probe that a match tests. Pseudo-headers stand for other fields.
+func fieldOf(m *policy.Match) policy.Field {
+	if m.Field == policy.FieldHeader && len(m.Key) == 1 {
+		switch strings.ToLower(m.Key[0]) {
+		case ":authority", "host":
+			return policy.FieldHost
+		case ":method":
+			return policy.FieldMethod
+		case ":path":
+			return policy.FieldPath
+		}
+	}
+	return m.Field
+}
+
 // audience gives a token without an audience one that its issuer's rule accepts.
 func (p *Probe) audience(set *policy.Set) {
 	if p.Claims == nil || p.Claims["aud"] != nil {
@@ -290,7 +278,7 @@ func (p *Probe) audience(set *policy.Set) {
 // unfit takes away what a match is about.
 func (p *Probe) unfit(m *policy.Match) {
 	d := plain()
-	switch m.Field {
+	switch fieldOf(m) {
 	case policy.FieldSourceIP:
 		p.Source = d.Source
 	case policy.FieldRemoteIP:
@@ -436,12 +424,14 @@ func Ports(known []uint16, sets ...*policy.Set) []uint16 {
 	out = slices.Compact(out)
 	if len(known) == 0 {
 		other := uint16(8080)
-		for slices.Contains(out, other) {
-			other++
+		for _, port := range out {
+			if port == other {
+				other++
+			}
 		}
 		out = append(out, other)
 	}
-	return out[:min(len(out), maxPorts)]
+	return out
 }
 
 // matches are all of a set's authorizations.
@@ -467,7 +457,7 @@ func Peers(own trust.Domain, known []trust.ID, sets ...*policy.Set) []trust.ID {
 	out := []trust.ID{{}}
 	seen := map[trust.ID]bool{{}: true}
 	add := func(id trust.ID, err error) {
-		if err == nil && !seen[id] && len(out) < maxPeers {
+		if err == nil && !seen[id] {
 			seen[id] = true
 			out = append(out, id)
 		}
@@ -480,24 +470,45 @@ func Peers(own trust.Domain, known []trust.ID, sets ...*policy.Set) []trust.ID {
 			for _, v := range slices.Concat(m.Values, m.Not) {
 				switch m.Field {
 				case policy.FieldPrincipal:
-					add(trust.ParseID("spiffe://" + v.Text + map[string]string{policy.Prefix: "x"}[v.Type]))
+					add(principal(own, v))
 				case policy.FieldNamespace:
-					add(trust.WorkloadID(own, Text(v), "chancery-probe"))
+					add(trust.WorkloadID(own, Text(v), filler))
 				case policy.FieldServiceAccount:
 					if namespace, account, ok := strings.Cut(v.Text, "/"); ok {
 						add(trust.WorkloadID(own, namespace, account))
 					}
 				case policy.FieldTrustDomain:
 					if d, err := trust.ParseDomain(strings.Trim(Text(v), ".-")); err == nil {
-						add(trust.WorkloadID(d, "chancery-probe", "chancery-probe"))
+						add(trust.WorkloadID(d, filler, filler))
 					}
 				}
 			}
 		}
 	}
-	add(trust.WorkloadID(own, "chancery-probe", "chancery-probe"))
+	add(trust.WorkloadID(own, filler, filler))
 	if d, err := trust.ParseDomain("chancery-probe.invalid"); err == nil {
-		add(trust.WorkloadID(d, "chancery-probe", "chancery-probe"))
+		add(trust.WorkloadID(d, filler, filler))
 	}
 	return out
+}
+
+// principal returns an ID that matches a value of FieldPrincipal. It completes a prefix or suffix to a workload ID
+// where it can.
+func principal(own trust.Domain, v policy.Value) (trust.ID, error) {
+	whole := []string{own.String(), "ns", filler, "sa", filler}
+	parts := strings.Split(v.Text, "/")
+	n := len(parts)
+	switch {
+	case v.Type == policy.Prefix && n <= len(whole) && strings.HasPrefix(whole[n-1], parts[n-1]):
+		parts = append(parts[:n-1], whole[n-1:]...)
+	case v.Type == policy.Prefix:
+		parts[n-1] += "x"
+		parts = append(parts, whole[min(n, len(whole)):]...)
+	case v.Type == policy.Suffix && n <= len(whole) && strings.HasSuffix(whole[len(whole)-n], parts[0]):
+		parts = append(whole[:len(whole)-n+1], parts[1:]...)
+	case v.Type == policy.Suffix:
+		parts[0] = "x" + parts[0]
+		parts = append(whole[:max(0, len(whole)-n)], parts...)
+	}
+	return trust.ParseID("spiffe://" + strings.Join(parts, "/"))
 }

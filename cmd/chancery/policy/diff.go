@@ -23,6 +23,7 @@ type diffFlags struct {
 	format   string
 	ztunnel  bool
 	exitCode bool
+	maxSteps int
 }
 
 // Values of OLD and NEW that are not files.
@@ -41,9 +42,8 @@ func diffCommand() *cobra.Command {
 			"decision differs. OLD and NEW are files or directories, " + cluster + " for the cluster of --kubeconfig, or " + running + " for a\n" +
 			"running server. Workloads come from both sides and from -f.\n" +
 			"\n" +
-			"The requests are generated from the rules of both sides: for each rule, some that match and some " +
-			"that narrowly\n" +
-			"miss. With --exit-code, exits with 1 if any decision differs.",
+			"The requests are generated from the changed rules and the rules that overlap them. Exits with 1 if the\n" +
+			"search of a workload reaches --max-steps, or with --exit-code if any decision differs.",
 		Example: "  chancery policy diff " + cluster + " policies/ --kubeconfig ~/.kube/config",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r, err := d.run(cmd.Context(), args[0], args[1])
@@ -55,18 +55,35 @@ func diffCommand() *cobra.Command {
 			} else {
 				r.print(cmd.OutOrStdout())
 			}
-			if n := r.changed(); err == nil && d.exitCode && n > 0 {
-				return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy diff: the decision differs for %d requests", n)}
+			if err != nil {
+				return err
 			}
-			return err
+			return d.verdict(r)
 		},
 	}
 	cmd.ValidArgsFunction = completeSide
 	d.source.Add(cmd)
 	cmd.Flags().BoolVar(&d.ztunnel, "ztunnel", false, "compare ztunnel's decisions on connections")
 	cmd.Flags().BoolVar(&d.exitCode, "exit-code", false, "exit with 1 if any decision differs")
+	cmd.Flags().IntVar(&d.maxSteps, "max-steps", compare.DefaultMaxSteps,
+		"limit of the search per workload; a step costs about as much as one decision")
 	AddFormat(cmd, &d.format)
 	return cmd
+}
+
+// verdict returns the error that sets the exit code.
+func (d *diffFlags) verdict(r *diffJSON) error {
+	var err error
+	switch n := r.changed(); {
+	case len(r.Incomplete) > 0:
+		err = fmt.Errorf("policy diff: the comparison is incomplete for %s; raise --max-steps, or compare fewer "+
+			"changes at once", many(len(r.Incomplete), "workload"))
+	case d.exitCode && n > 0:
+		err = fmt.Errorf("policy diff: the decision differs for %d requests", n)
+	default:
+		return nil
+	}
+	return &cli.ExitError{Code: failed, Err: err}
 }
 
 // JSON output. Fields may be added but never changed.
@@ -83,7 +100,7 @@ type diffJSON struct {
 	// Changes holds the first 10,000, at most 100 per pair. Omitted counts the rest.
 	Changes []changeJSON `json:"changes"`
 	Omitted int          `json:"omitted,omitempty"`
-	// Incomplete lists workloads whose rules generate more requests than were tried.
+	// Incomplete lists workloads whose search reached --max-steps.
 	Incomplete []string `json:"incomplete,omitempty"`
 	// Unattached lists policies that select no known workload, and so were not compared.
 	Unattached []string `json:"unattached,omitempty"`
@@ -114,6 +131,9 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 	if err := process.CheckFormat(d.format, "text", "json"); err != nil {
 		return nil, err
 	}
+	if d.maxSteps < 1 {
+		return nil, fmt.Errorf("--max-steps is %d; it must be at least 1", d.maxSteps)
+	}
 	if before == after {
 		return nil, fmt.Errorf("OLD and NEW are both %q: there is nothing to compare", before)
 	}
@@ -131,7 +151,7 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 	if err != nil {
 		return nil, err
 	}
-	o := compare.Options{Own: own}
+	o := compare.Options{Own: own, MaxSteps: d.maxSteps}
 	if d.ztunnel {
 		o.Capability = model.Ztunnel
 	}
@@ -148,8 +168,10 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 	}
 	out := &diffJSON{Workloads: len(all), Unchanged: r.Same, Pairs: r.Pairs, Tried: r.Tried, Changes: []changeJSON{}, Omitted: r.Omitted, Incomplete: r.Incomplete, Unattached: unattached,
 		NewlyDenied: countJSON(r.Changed[model.Denied]), NewlyAllowed: countJSON(r.Changed[model.Allowed]), NowAsked: countJSON(r.Changed[model.NeedsExternal])}
-	for _, n := range append(was.Notes, is.Notes...) {
-		if !slices.Contains(out.Notes, n) {
+	noted := map[string]bool{}
+	for _, n := range slices.Concat(was.Notes, is.Notes) {
+		if !noted[n] {
+			noted[n] = true
 			out.Notes = append(out.Notes, n)
 		}
 	}
@@ -246,5 +268,5 @@ func pairsOf(was, is *World, all []*workloads.Workload) ([]compare.Pair, []strin
 		}
 	}
 	slices.Sort(unattached)
-	return pairs, unattached[:min(len(unattached), maxListed)], nil
+	return pairs, unattached, nil
 }

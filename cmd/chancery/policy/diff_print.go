@@ -69,8 +69,8 @@ func (r *diffJSON) print(out io.Writer) {
 			p.Line("  and %d more", n)
 		}
 	})
-	p.First(len(r.Incomplete), "INCOMPLETE", func(i int) {
-		p.Line("INCOMPLETE: the rules for %s generate more requests than were tried", r.Incomplete[i])
+	p.First(len(r.Incomplete), "INCOMPLETE workloads", func(i int) {
+		p.Line("INCOMPLETE: the search for %s reached --max-steps, so there may be more changes", r.Incomplete[i])
 	})
 	p.First(len(r.Unattached), "policies that select no known workload", func(i int) {
 		p.Line("note: %s selects no known workload, so it was not compared", r.Unattached[i])

@@ -1,0 +1,53 @@
+package policy
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+)
+
+// outputAndCode runs a policy command, and returns its output with its error, and its exit code.
+func outputAndCode(args ...string) (string, int) {
+	var out bytes.Buffer
+	cmd := Command()
+	cmd.SetArgs(args)
+	cmd.SetOut(&out)
+	cmd.SetErr(&out)
+	cmd.SilenceUsage = true
+	err := cmd.Execute()
+	if exit, ok := errors.AsType[*cli.ExitError](err); ok {
+		return out.String(), exit.Code
+	} else if err != nil {
+		return out.String(), 1
+	}
+	return out.String(), 0
+}
+
+func TestDiffOfManyPolicies(t *testing.T) {
+	var b strings.Builder
+	b.WriteString("{apiVersion: chancery.dev/v1, kind: Workload, metadata: {name: door, namespace: edge}}\n")
+	for i := range 1100 {
+		fmt.Fprintf(&b, "---\n{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: p%d, "+
+			"namespace: edge}, spec: {rules: [{to: [{operation: {methods: [GET, PUT], paths: [/a%[1]d/*]}}]}]}}\n", i)
+	}
+	dir := t.TempDir()
+	before := write(t, dir, "old.yaml", b.String())
+	after := write(t, dir, "new.yaml", strings.Replace(b.String(), "/a999/", "/b999/", 1))
+	for _, c := range []struct {
+		flag, want string
+		code       int
+	}{
+		{"--output=text", "PUT /b999/x", 0},
+		{"--exit-code", "GET /a999/x", 1},
+		{"--max-steps=100", "INCOMPLETE: the search for edge/door", 1},
+		{"--max-steps=0", "at least 1", 1},
+	} {
+		if out, code := outputAndCode("diff", before, after, c.flag); code != c.code || !strings.Contains(out, c.want) {
+			t.Errorf("%s: exit %d, want %d and %q in\n%s", c.flag, code, c.code, c.want, out)
+		}
+	}
+}

@@ -1,0 +1,172 @@
+package compare
+
+import (
+	"slices"
+	"sort"
+	"strings"
+
+	"github.com/chancery-project/chancery/policy"
+)
+
+// overlaps finds the shapes that may match the same request as another, without comparing every pair.
+type overlaps struct {
+	list []*shape
+	axes map[axis][]stem // sorted by text
+	// free caches the shapes that an axis does not constrain.
+	free map[axis][]int
+}
+
+// axis is one field, read from its start or from its end.
+type axis struct {
+	field    policy.Field
+	key      string
+	backward bool
+}
+
+// stem is how the text of a field must start on an axis. If closed, it is the whole text.
+type stem struct {
+	text   string
+	closed bool
+	shape  int
+}
+
+func newOverlaps(list []*shape) *overlaps {
+	o := &overlaps{list: list, axes: map[axis][]stem{}, free: map[axis][]int{}}
+	for i, h := range list {
+		for a, stems := range stemsOf(h.clause) {
+			for _, s := range stems {
+				s.shape = i
+				o.axes[a] = append(o.axes[a], s)
+			}
+		}
+	}
+	for _, stems := range o.axes {
+		// Open stems come before closed ones with the same text.
+		slices.SortFunc(stems, func(a, b stem) int {
+			if c := strings.Compare(a.text, b.text); c != 0 || a.closed == b.closed {
+				return c
+			} else if a.closed {
+				return 1
+			}
+			return -1
+		})
+	}
+	return o
+}
+
+// stemsOf returns the stems of each axis that a clause constrains. A request needs one stem of each.
+func stemsOf(clause policy.Clause) map[axis][]stem {
+	out := map[axis][]stem{}
+	for _, m := range clause {
+		for _, backward := range []bool{false, true} {
+			var stems []stem
+			for _, v := range m.Values {
+				stems = append(stems, stemOf(m.Field, v, backward))
+			}
+			if len(stems) > 0 && !slices.Contains(stems, stem{}) {
+				out[axis{m.Field, strings.Join(m.Key, "\x00"), backward}] = stems
+			}
+		}
+	}
+	return out
+}
+
+// stemOf returns the zero stem if the value does not constrain the axis.
+func stemOf(f policy.Field, v policy.Value, backward bool) stem {
+	var s stem
+	switch {
+	case v.Type == policy.Network && !backward:
+		bytes := v.Net.Addr().AsSlice()
+		bits := []byte{byte(len(bytes))}
+		for i := range v.Net.Bits() {
+			bits = append(bits, bytes[i/8]>>(7-i%8)&1)
+		}
+		return stem{text: string(bits)}
+	case v.Type == policy.Exact:
+		s = stem{text: v.Text, closed: true}
+	case v.Type == policy.Prefix && !backward, v.Type == policy.Suffix && backward:
+		s.text = v.Text
+	case v.Type == policy.Template && backward:
+		s.text = v.Text[strings.LastIndexByte(v.Text, '}')+1:]
+	case v.Type == policy.Template:
+		s.text, _, _ = strings.Cut(v.Text, "{")
+	}
+	if f == policy.FieldHost {
+		s.text = strings.ToLower(s.text)
+	}
+	if backward {
+		s.text = reverse(s.text)
+	}
+	return s
+}
+
+// with returns the shapes that are compatible with a clause on the axis where the fewest are.
+func (o *overlaps) with(clause policy.Clause) []*shape {
+	var best [][]stem
+	var free []int
+	least := len(o.list)
+	for a, stems := range stemsOf(clause) {
+		found := o.compatible(a, stems)
+		n := len(o.unconstrained(a))
+		for _, some := range found {
+			n += len(some)
+		}
+		if n < least {
+			best, free, least = found, o.unconstrained(a), n
+		}
+	}
+	if least == len(o.list) {
+		return o.list
+	}
+	positions := slices.Clone(free)
+	for _, some := range best {
+		for _, s := range some {
+			positions = append(positions, s.shape)
+		}
+	}
+	slices.Sort(positions)
+	var out []*shape
+	for _, i := range slices.Compact(positions) {
+		out = append(out, o.list[i])
+	}
+	return out
+}
+
+// compatible returns the runs of an axis whose stems can start the same text as one of the given stems.
+func (o *overlaps) compatible(a axis, stems []stem) [][]stem {
+	all := o.axes[a]
+	var out [][]stem
+	add := func(text string, in func(stem) bool) {
+		rest := all[sort.Search(len(all), func(i int) bool { return all[i].text >= text }):]
+		if len(rest) > 0 && in(rest[0]) {
+			out = append(out, rest[:sort.Search(len(rest), func(i int) bool { return !in(rest[i]) })])
+		}
+	}
+	for _, s := range stems {
+		for n := 1; n < len(s.text); n++ {
+			add(s.text[:n], func(x stem) bool { return !x.closed && x.text == s.text[:n] })
+		}
+		add(s.text, func(x stem) bool { return x.text == s.text || !s.closed && strings.HasPrefix(x.text, s.text) })
+	}
+	return out
+}
+
+func (o *overlaps) unconstrained(a axis) []int {
+	if o.axes[a] == nil {
+		a = axis{} // all such axes have the same result
+	}
+	free, ok := o.free[a]
+	if !ok {
+		has := make([]bool, len(o.list))
+		for _, s := range o.axes[a] {
+			has[s.shape] = true
+		}
+		for i := range has {
+			if !has[i] {
+				free = append(free, i)
+			}
+		}
+		o.free[a] = free
+	}
+	return free
+}

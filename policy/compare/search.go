@@ -1,0 +1,296 @@
+package compare
+
+import (
+	"iter"
+	"slices"
+
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/witness"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// search generates and tries the requests for those ports of one workload that share a capability.
+type search struct {
+	*tally
+	*shapes
+	capability policy.Capability
+	ports      []uint16 // sorted
+	// wide is set if decisions can differ where no changed rule matches.
+	wide bool
+	seen map[string]bool // probes
+}
+
+// escapeDepth is how many overlapping rules in a row a probe is moved out of.
+const escapeDepth = 2
+
+// run tries the changed rules' own requests first, so that a search that is cut short has the likeliest results.
+func (s *search) run() {
+	before := len(s.changed)
+	if s.wide {
+		top := s.list[0]
+		top.changed, top.restricted, top.anyPort = s.peers.all(), s.peers.all(), s.peers.all()
+	}
+	var allowing []*shape
+	for _, h := range s.list {
+		if len(h.allowed) > 0 {
+			allowing = append(allowing, h)
+		}
+		if s.wide || len(h.changed) > 0 {
+			for p := range s.variants(h) {
+				s.try(p)
+			}
+		}
+	}
+	if s.wide && s.capability == policy.HTTP {
+		for _, p := range append(witness.Tokens(s.sides[0].Set()), witness.Tokens(s.sides[1].Set())...) {
+			s.try(p)
+		}
+	}
+	s.combine(allowing)
+	if len(s.changed) > before || s.wide {
+		return
+	}
+	// As a last resort, try the requests of the unchanged rules, which a changed one may match too.
+	for _, h := range s.list {
+		for p := range s.variants(h) {
+			s.try(p)
+		}
+	}
+}
+
+// combine tries the changed rules together with the rules that overlap them.
+func (s *search) combine(allowing []*shape) {
+	var index *overlaps
+	for _, h := range s.list {
+		if len(h.changed) == 0 || s.budget.out() {
+			continue
+		}
+		own := s.inside(h)
+		for _, p := range own {
+			s.try(p)
+			s.escape(p, escapeDepth, h)
+		}
+		if len(h.restricted) == 0 {
+			continue
+		}
+		if index == nil {
+			index = newOverlaps(allowing)
+		}
+		others := index.with(h.clause)
+		s.budget.spend(len(others) / 32)
+		for _, other := range others {
+			if other != h && h.restricted.meets(other.allowed) && s.budget.spend(1) {
+				s.enter(own, h, other)
+				s.enter(s.inside(other), h, other)
+			}
+		}
+	}
+}
+
+func (s *search) variants(h *shape) iter.Seq[witness.Probe] {
+	return func(yield func(witness.Probe) bool) {
+		for p := range witness.Variants(h.clause, h.set) {
+			if !s.budget.spend(1) || !yield(p) {
+				return
+			}
+		}
+	}
+}
+
+// inside returns the variants of a shape that match it. If none does, it adjusts the first.
+func (s *search) inside(h *shape) []witness.Probe {
+	all := slices.Collect(s.variants(h))
+	if len(all) == 0 {
+		return nil
+	}
+	first := all[0]
+	all = slices.DeleteFunc(all, func(p witness.Probe) bool { return !s.matches(&p, h) })
+	if len(all) == 0 {
+		if p, ok := s.fit(first, h); ok {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// enter moves probes into both a changed restriction and an ALLOW rule, because a denial shows only on requests that
+// would otherwise be allowed.
+func (s *search) enter(probes []witness.Probe, changed, allowing *shape) {
+	for _, p := range probes {
+		p, ok := s.fit(p, changed)
+		if ok {
+			p, ok = s.fit(p, allowing)
+		}
+		if ok && s.matches(&p, changed) && s.try(p) {
+			s.escape(p, escapeDepth-1, changed, allowing)
+		}
+	}
+}
+
+// fit changes the fields of a probe that fail a shape's conditions.
+func (s *search) fit(p witness.Probe, h *shape) (witness.Probe, bool) {
+	if s.matches(&p, h) {
+		return p, true
+	}
+	for i := range h.clause {
+		m := &h.clause[i]
+		sofar := &shape{set: h.set, rule: policy.CompileRules(0, 0, policy.Rule{When: h.clause[:i+1]})}
+		fits := s.matches(&p, sofar)
+		take := func(q witness.Probe) {
+			if !fits && s.matches(&q, sofar) {
+				p, fits = q, true
+			}
+		}
+		for j := 0; j < len(m.Values) && !fits && !s.budget.out(); j++ {
+			q := p.With(m, m.Values[j], h.set)
+			if m.Field == policy.FieldPath && p.Path != "/" && m.Values[j].Type == policy.Suffix {
+				take(p.Joined(m, m.Values[j], h.set)) // keeps the prefix that another rule requires
+			}
+			if take(q); !fits {
+				for _, near := range q.Near(m, h.set) {
+					take(near)
+				}
+			}
+		}
+		if !fits {
+			for _, q := range append([]witness.Probe{p.Without(m)}, p.Near(m, h.set)...) {
+				take(q)
+			}
+		}
+		if !fits {
+			return p, false
+		}
+	}
+	return p, true
+}
+
+// escape moves a probe out of each other rule that matches it and so may hide the change, while it stays within the
+// given shapes. The first of these is the changed one.
+func (s *search) escape(p witness.Probe, depth int, within ...*shape) {
+	if depth == 0 {
+		return
+	}
+	for _, other := range s.matching(&p) {
+		if slices.Contains(within, other) || !other.peers.meets(within[0].changed) {
+			continue
+		}
+		leaves := func(q witness.Probe) bool {
+			if s.matches(&q, other) || slices.ContainsFunc(within, func(h *shape) bool { return !s.matches(&q, h) }) {
+				return false
+			}
+			if s.try(q) || depth == escapeDepth {
+				s.escape(q, depth-1, within...)
+			}
+			return true
+		}
+		for i := 0; i < len(other.clause) && !s.budget.out(); i++ {
+			m := &other.clause[i]
+			left := leaves(p.Without(m))
+			for j := 0; j < len(m.Not) && !left; j++ {
+				left = leaves(p.With(m, m.Not[j], other.set)) || leaves(p.Joined(m, m.Not[j], other.set))
+			}
+			if !left && len(m.Values) > 0 {
+				_ = slices.ContainsFunc(p.Near(m, other.set), leaves)
+			}
+		}
+	}
+}
+
+// facts returns a probe's attributes as a set reads them.
+func (s *search) facts(p *witness.Probe, set *policy.Set) *policy.Facts {
+	s.budget.spend(1)
+	q := p.Query(s.capability, 0, trust.ID{}, set.Requests)
+	f := new(policy.Facts)
+	f.Read(&q, policy.RuleScope{Paths: set.Mesh.Paths}) // a path that is rejected matches no value
+	return f
+}
+
+func (s *search) matches(p *witness.Probe, h *shape) bool { return h.rule.Matches(s.facts(p, h.set)) }
+
+// matching returns the shapes that match a probe in either set.
+func (s *search) matching(p *witness.Probe) []*shape {
+	found := s.layer.All(s.facts(p, s.sides[1].Set()))
+	if s.wide { // the sets may read paths and tokens differently
+		found = append(found, s.layer.All(s.facts(p, s.sides[0].Set()))...)
+		slices.Sort(found)
+		found = slices.Compact(found)
+	}
+	s.budget.spend(len(found))
+	out := make([]*shape, len(found))
+	for i, n := range found {
+		out[i] = s.list[n]
+	}
+	return out
+}
+
+// try compares a probe on every port and from every peer for which a changed rule matches it. It reports whether the
+// probe is new.
+func (s *search) try(p witness.Probe) bool {
+	key := p.String()
+	if s.seen[key] || !s.budget.spend(4) {
+		return false
+	}
+	s.seen[key] = true
+	s.result.Tried += len(s.ports) * len(s.peers.ids)
+	matching := s.matching(&p)
+	var anyPort []span
+	byPort := map[uint16][]span{}
+	for _, h := range matching {
+		anyPort = append(anyPort, h.anyPort...)
+		for port, some := range h.byPort {
+			byPort[port] = append(byPort[port], some...)
+		}
+		s.budget.spend(len(h.anyPort) + len(h.byPort))
+	}
+	anyPort = union(anyPort)
+	ports := s.ports
+	if len(anyPort) == 0 {
+		ports = nil
+		for port := range byPort {
+			if _, ok := slices.BinarySearch(s.ports, port); ok {
+				ports = append(ports, port)
+			}
+		}
+		slices.Sort(ports)
+	}
+	for _, port := range ports {
+		for _, some := range union(append(byPort[port], anyPort...)) {
+			if s.budget.out() {
+				return true
+			}
+			s.decide(Change{Port: port, Capability: s.capability, Probe: p}, s.classes(some, matching))
+		}
+	}
+	return true
+}
+
+// classes divides a span of peers wherever a matching shape may tell them apart, and returns the boundaries.
+func (s *search) classes(some span, matching []*shape) []int {
+	cuts := []int{some.from, some.to}
+	if some.to-some.from == 1 {
+		return cuts
+	}
+	if some.from == 0 {
+		cuts = append(cuts, 1) // the mTLS mode tells plaintext apart
+	}
+	for _, h := range matching {
+		from, _ := slices.BinarySearch(h.cuts, some.from)
+		to, _ := slices.BinarySearch(h.cuts, some.to)
+		cuts = append(cuts, h.cuts[from:to]...)
+	}
+	s.budget.spend((len(matching) + len(cuts)) / 8)
+	slices.Sort(cuts)
+	return slices.Compact(cuts)
+}
+
+// decide compares the first peer of each class, on behalf of the whole class.
+func (s *search) decide(c Change, cuts []int) {
+	for i := 1; i < len(cuts) && s.budget.spend(1); i++ {
+		peer := s.peers.ids[cuts[i-1]]
+		c.Old = s.sides[0].Decide(c.Probe.Query(c.Capability, c.Port, peer, s.sides[0].Set().Requests))
+		c.New = s.sides[1].Decide(c.Probe.Query(c.Capability, c.Port, peer, s.sides[1].Set().Requests))
+		if c.Old.Outcome != c.New.Outcome {
+			s.record(c, s.peers.ids, span{cuts[i-1], cuts[i]})
+		}
+	}
+}

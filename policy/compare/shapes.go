@@ -1,0 +1,193 @@
+package compare
+
+import (
+	"slices"
+	"strconv"
+
+	"github.com/chancery-project/chancery/policy"
+)
+
+// way is one way in which a rule can match: one clause of from, one of to, and when.
+type way struct {
+	sides  [2]bool // it is in the old set, in the new set
+	allows bool
+	shape  *shape
+	peers  spans    // that it may match
+	ports  []uint16 // that it may match; nil: all
+}
+
+// shape is a condition on the request or connection, without identity and port. Many ways can share one.
+type shape struct {
+	clause policy.Clause
+	set    *policy.Set // one that has it
+	rule   policy.CompiledRules
+	// peers are those of all its ways, and allowed those of its ALLOW ways. Between two cuts, its ways treat all peers
+	// alike.
+	peers, allowed spans
+	cuts           []int
+	// changed are the peers of the ways that only one set has, and restricted those of the changed DENY and CUSTOM
+	// ways. anyPort and byPort divide changed by the ports that the ways name.
+	changed, restricted, anyPort spans
+	byPort                       map[uint16]spans
+}
+
+// shapes are the rules of both sets, as one kind of enforcer sees them.
+type shapes struct {
+	list  []*shape
+	layer policy.RuleLayer // of list
+	// allows reports for each set whether it has an ALLOW policy, which makes it deny by default.
+	allows [2]bool
+
+	peers  *peers
+	byKey  map[string]*shape
+	ways   map[string]*way
+	budget *budget
+}
+
+// newShapes groups the ways of both sets by shape. The first shape has no conditions.
+func newShapes(sides [2]*policy.Effective, c policy.Capability, peers *peers, b *budget) *shapes {
+	s := &shapes{peers: peers, byKey: map[string]*shape{}, ways: map[string]*way{}, budget: b}
+	s.shape(nil, sides[1].Set())
+	for side, e := range sides {
+		policies, _ := e.For(c)
+		for _, p := range policies {
+			if !p.DryRun && p.Action != policy.Audit {
+				s.allows[side] = s.allows[side] || p.Action == policy.Allow
+				s.addPolicy(side, e.Set(), p)
+			}
+		}
+	}
+	for _, w := range s.ways {
+		w.shape.add(w)
+	}
+	for i, h := range s.list {
+		h.seal()
+		h.rule = policy.CompileRules(i, 0, policy.Rule{When: h.clause})
+		s.layer.Add(h.rule)
+	}
+	s.layer.Build()
+	return s
+}
+
+func (s *shapes) addPolicy(side int, set *policy.Set, p *policy.Enforced) {
+	owner := p.Ref.String() + " " + string(p.Action) + " " + string(p.Authorization.Action) + " " + p.Provider + "\x00"
+	for _, r := range p.Rules {
+		for _, from := range orEmpty(r.From) {
+			for _, to := range orEmpty(r.To) {
+				clause := slices.Concat(from, to, r.When)
+				key := string(appendClause([]byte(owner), clause))
+				if !s.budget.spend(1 + len(key)/64) {
+					return
+				}
+				if s.ways[key] == nil {
+					s.ways[key] = s.way(clause, set)
+					s.ways[key].allows = p.Action == policy.Allow
+				}
+				s.ways[key].sides[side] = true
+			}
+		}
+	}
+}
+
+func orEmpty(c []policy.Clause) []policy.Clause {
+	if len(c) == 0 {
+		return []policy.Clause{nil}
+	}
+	return c
+}
+
+// way splits a clause into peers, ports and shape.
+func (s *shapes) way(clause policy.Clause, set *policy.Set) *way {
+	w := &way{peers: s.peers.all()}
+	var rest policy.Clause
+	var cuts []int
+	for _, m := range clause {
+		switch {
+		case s.peers.isIdentity(m.Field):
+			var selected []span
+			for i, v := range slices.Concat(m.Values, m.Not) {
+				one := s.peers.selectBy(m.Field, v)
+				if cuts = append(cuts, one.cuts...); i < len(m.Values) {
+					selected = append(selected, one.peers...)
+				}
+			}
+			if len(m.Values) > 0 {
+				w.peers = w.peers.intersect(union(selected))
+			}
+		case m.Field == policy.FieldPort:
+			for _, v := range m.Values {
+				w.ports = append(w.ports, v.Number)
+			}
+		default:
+			rest = append(rest, m)
+		}
+	}
+	s.budget.spend(len(cuts) / 8)
+	w.shape = s.shape(rest, set)
+	w.shape.cuts = append(w.shape.cuts, cuts...)
+	return w
+}
+
+func (s *shapes) shape(clause policy.Clause, set *policy.Set) *shape {
+	key := string(appendClause(nil, clause))
+	h := s.byKey[key]
+	if h == nil {
+		h = &shape{clause: clause, set: set}
+		s.byKey[key], s.list = h, append(s.list, h)
+	}
+	return h
+}
+
+// appendClause appends a key that is equal for equal conditions.
+func appendClause(b []byte, clause policy.Clause) []byte {
+	text := func(s string) { b = append(append(strconv.AppendInt(b, int64(len(s)), 10), ':'), s...) }
+	for _, m := range clause {
+		text(string(m.Field))
+		for _, name := range m.Key {
+			text(name)
+		}
+		for _, values := range [][]policy.Value{m.Values, m.Not} {
+			b = append(b, '[')
+			for _, v := range values {
+				text(v.Type)
+				text(v.Pattern())
+			}
+			b = append(b, ']')
+		}
+	}
+	return b
+}
+
+func (h *shape) add(w *way) {
+	h.peers = append(h.peers, w.peers...)
+	if w.allows {
+		h.allowed = append(h.allowed, w.peers...)
+	}
+	if w.sides[0] == w.sides[1] {
+		return
+	}
+	h.changed = append(h.changed, w.peers...)
+	if !w.allows {
+		h.restricted = append(h.restricted, w.peers...)
+	}
+	if w.ports == nil {
+		h.anyPort = append(h.anyPort, w.peers...)
+	}
+	for _, port := range w.ports {
+		if h.byPort == nil {
+			h.byPort = map[uint16]spans{}
+		}
+		h.byPort[port] = append(h.byPort[port], w.peers...)
+	}
+}
+
+func (h *shape) seal() {
+	for _, s := range []*spans{&h.peers, &h.allowed, &h.changed, &h.restricted, &h.anyPort} {
+		*s = union(*s)
+	}
+	for port, s := range h.byPort {
+		h.byPort[port] = union(s)
+	}
+	slices.Sort(h.cuts)
+	h.cuts = slices.Compact(h.cuts)
+}

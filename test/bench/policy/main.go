@@ -4,10 +4,13 @@
 //	policy decide shape=S policies=N time=Nns floor=Nns ratio=N allocations=N target=1000ns met|missed
 //	policy change loaded=Nms statuses=Nms policies=N workloads=N            (what all of it costs once)
 //	policy change scope=S policies=N workloads=N touched=N attach=Nms each=Nms time=Nms floor=Nms ratio=N all=Nms target=10ms met|missed
+//	policy scale layout=S command=S cpu1000=Nms cpu10000=Nms ratio=N target=15 met|missed
 //
 // The floor of a decision is one look-up in a map of as many callers. Of a change, "attach" is the time of working out the sets that it touches, all of them;
 // "each" is the median time of making one of those ready and compiling it for Envoy, which is what the workload's own agent does; "time" is both. "all" is
 // as if one machine compiled for all workloads that are touched, one after the other. The floor is a look at whom each policy selects.
+//
+// Scale runs `chancery policy check` and `diff`, with three policies edited or all, on 1,000 and on 10,000 policies.
 //
 //	go run ./test/bench/policy
 package main
@@ -42,6 +45,7 @@ var parts = []struct {
 }{
 	{"decide", decide},
 	{"change", change},
+	{"scale", scale},
 }
 
 func run(ctx context.Context, args []string, stdout io.Writer) error {

@@ -1,0 +1,107 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	harness "github.com/chancery-project/chancery/test/bench/parts"
+)
+
+// layout is a way of spreading n policies over workloads.
+type layout struct {
+	name      string
+	workloads func(n int) int
+	// namespaces divides the workloads. Without selectors, every policy applies to all workloads of its namespace.
+	namespaces func(n int) int
+	selectors  bool
+}
+
+var layouts = []layout{
+	{"spread", func(n int) int { return n / 2 }, func(n int) int { return n / 100 }, true},
+	{"one-namespace", func(n int) int { return n / 2 }, func(int) int { return 1 }, true},
+	{"one-workload", func(int) int { return 1 }, func(int) int { return 1 }, true},
+	{"namespace-wide", func(int) int { return 20 }, func(int) int { return 1 }, false},
+}
+
+// scaleRules are the rules of the policies, in turn. The arguments are the policy's number, a caller's namespace and
+// account, and a version that an edit changes.
+var scaleRules = []string{
+	`rules: [{from: [{source: {principals: [cluster.local/ns/n%[2]d/sa/w%[3]d]}}], ` +
+		`to: [{operation: {methods: [GET, POST], paths: ["/v%[4]d/a%[1]d/*"]}}]}]`,
+	`rules: [{to: [{operation: {methods: [GET], paths: ["/v%[4]d/{*}/b%[1]d"]}}]}]`,
+	`rules: [{from: [{source: {namespaces: [team%[1]d]}}], to: [{operation: {paths: [/v%[4]d/c%[1]d]}}]}]`,
+	`action: DENY, rules: [{to: [{operation: {ports: ["8080"], paths: ["/v%[4]d/a%[5]d/admin*"]}}]}]`,
+}
+
+// manifests returns the workloads and n policies, of which the last are edited.
+func (l layout) manifests(n, edited int) string {
+	var b strings.Builder
+	workloads, namespaces := l.workloads(n), l.namespaces(n)
+	for i := range workloads {
+		fmt.Fprintf(&b, "---\n{apiVersion: chancery.dev/v1, kind: Workload, metadata: {name: w%d, namespace: n%d, "+
+			"labels: {app: w%[1]d}}, serviceAccount: w%[1]d, ports: [{port: 8080, protocol: http}]}\n", i, i%namespaces)
+	}
+	for i := range n {
+		w, selector, version := i*workloads/n, "", 1
+		if l.selectors {
+			selector = fmt.Sprintf("selector: {matchLabels: {app: w%d}}, ", w)
+		}
+		if i >= n-edited {
+			version = 2
+		}
+		rules := fmt.Sprintf(scaleRules[i%len(scaleRules)], i, i/2%namespaces, i/2, version, i-3)
+		fmt.Fprintf(&b, "---\n{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: p%d, "+
+			"namespace: n%d}, spec: {%s%s}}\n", i, w%namespaces, selector, rules)
+	}
+	return b.String()
+}
+
+// scale measures the CPU time of check and diff with 1,000 and with 10,000 policies.
+func scale(ctx context.Context, out io.Writer) error {
+	dir, err := os.MkdirTemp("", "policy-scale")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	binary, err := harness.Binary(ctx, dir)
+	if err != nil {
+		return err
+	}
+	commands := []struct{ name, args, want string }{
+		{"check", "check old", " 0 errors"},
+		{"diff-few", "diff old few", "newly "},
+		{"diff-all", "diff old all", "newly "},
+	}
+	for _, l := range layouts {
+		times := map[string][]time.Duration{}
+		for _, n := range []int{1000, 10_000} {
+			for name, edited := range map[string]int{"old": 0, "few": 3, "all": n} {
+				if err := os.WriteFile(filepath.Join(dir, name), []byte(l.manifests(n, edited)), 0o600); err != nil {
+					return err
+				}
+			}
+			for _, c := range commands {
+				cmd := exec.CommandContext(ctx, binary, append([]string{"policy"}, strings.Fields(c.args)...)...)
+				cmd.Dir = dir
+				text, err := cmd.CombinedOutput()
+				if err != nil || !strings.Contains(string(text), c.want) {
+					return fmt.Errorf("%s, %s of %d: no %q (%v): %s", l.name, c.name, n, c.want, err, text[max(0, len(text)-500):])
+				}
+				times[c.name] = append(times[c.name], cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime())
+			}
+		}
+		for _, c := range commands {
+			small, large := times[c.name][0], times[c.name][1]
+			ratio := float64(large) / float64(small)
+			fmt.Fprintf(out, "policy scale layout=%s command=%s cpu1000=%dms cpu10000=%dms ratio=%.1f target=15 %s\n",
+				l.name, c.name, small.Milliseconds(), large.Milliseconds(), ratio, verdict(ratio <= 15))
+		}
+	}
+	return nil
+}

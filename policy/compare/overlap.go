@@ -14,13 +14,16 @@ type overlaps struct {
 	axes map[axis][]stem // sorted by text
 	// free caches the shapes that an axis does not constrain.
 	free map[axis][]int
+	// constrained counts the other shapes.
+	constrained map[axis]int
 }
 
-// axis is one field, read from its start or from its end.
+// axis is one field, read from its start or from its end, or one segment of the path.
 type axis struct {
 	field    policy.Field
 	key      string
 	backward bool
+	segment  int // from 1
 }
 
 // stem is how the text of a field must start on an axis. If closed, it is the whole text.
@@ -31,9 +34,10 @@ type stem struct {
 }
 
 func newOverlaps(list []*shape) *overlaps {
-	o := &overlaps{list: list, axes: map[axis][]stem{}, free: map[axis][]int{}}
+	o := &overlaps{list: list, axes: map[axis][]stem{}, free: map[axis][]int{}, constrained: map[axis]int{}}
 	for i, h := range list {
 		for a, stems := range stemsOf(h.clause) {
+			o.constrained[a]++
 			for _, s := range stems {
 				s.shape = i
 				o.axes[a] = append(o.axes[a], s)
@@ -58,13 +62,18 @@ func newOverlaps(list []*shape) *overlaps {
 func stemsOf(clause policy.Clause) map[axis][]stem {
 	out := map[axis][]stem{}
 	for _, m := range clause {
-		for _, backward := range []bool{false, true} {
+		key := strings.Join(m.Key, "\x00")
+		axes := []axis{{m.Field, key, false, 0}, {m.Field, key, true, 0}}
+		for i := 1; i <= maxSegments && m.Field == policy.FieldPath; i++ {
+			axes = append(axes, axis{field: m.Field, segment: i})
+		}
+		for _, a := range axes {
 			var stems []stem
 			for _, v := range m.Values {
-				stems = append(stems, stemOf(m.Field, v, backward))
+				stems = append(stems, stemOf(a, v))
 			}
 			if len(stems) > 0 && !slices.Contains(stems, stem{}) {
-				out[axis{m.Field, strings.Join(m.Key, "\x00"), backward}] = stems
+				out[a] = stems
 			}
 		}
 	}
@@ -72,9 +81,12 @@ func stemsOf(clause policy.Clause) map[axis][]stem {
 }
 
 // stemOf returns the zero stem if the value does not constrain the axis.
-func stemOf(f policy.Field, v policy.Value, backward bool) stem {
+func stemOf(a axis, v policy.Value) stem {
 	var s stem
+	backward := a.backward
 	switch {
+	case a.segment > 0:
+		return segmentOf(v, a.segment)
 	case v.Type == policy.Network && !backward:
 		bytes := v.Net.Addr().AsSlice()
 		bits := []byte{byte(len(bytes))}
@@ -91,7 +103,7 @@ func stemOf(f policy.Field, v policy.Value, backward bool) stem {
 	case v.Type == policy.Template:
 		s.text, _, _ = strings.Cut(v.Text, "{")
 	}
-	if f == policy.FieldHost {
+	if a.field == policy.FieldHost {
 		s.text = strings.ToLower(s.text)
 	}
 	if backward {
@@ -100,25 +112,44 @@ func stemOf(f policy.Field, v policy.Value, backward bool) stem {
 	return s
 }
 
+// maxSegments is how many segments of a path have an axis.
+const maxSegments = 6
+
+func segmentOf(v policy.Value, n int) stem {
+	if v.Type != policy.Exact && v.Type != policy.Prefix && v.Type != policy.Template {
+		return stem{}
+	}
+	for segment := range strings.SplitSeq(v.Text, "/") {
+		switch wild := v.Type == policy.Template && strings.Contains(segment, "{"); {
+		case wild && (n == 0 || strings.Contains(segment, "**")):
+			return stem{}
+		case n == 0:
+			return stem{text: segment} // open, because a prefix may end within it
+		}
+		n--
+	}
+	return stem{}
+}
+
 // with returns the shapes that are compatible with a clause on the axis where the fewest are.
 func (o *overlaps) with(clause policy.Clause) []*shape {
 	var best [][]stem
-	var free []int
+	var on axis
 	least := len(o.list)
 	for a, stems := range stemsOf(clause) {
 		found := o.compatible(a, stems)
-		n := len(o.unconstrained(a))
+		n := len(o.list) - o.constrained[a]
 		for _, some := range found {
 			n += len(some)
 		}
 		if n < least {
-			best, free, least = found, o.unconstrained(a), n
+			best, on, least = found, a, n
 		}
 	}
 	if least == len(o.list) {
 		return o.list
 	}
-	positions := slices.Clone(free)
+	positions := slices.Clone(o.unconstrained(on))
 	for _, some := range best {
 		for _, s := range some {
 			positions = append(positions, s.shape)
@@ -152,9 +183,6 @@ func (o *overlaps) compatible(a axis, stems []stem) [][]stem {
 }
 
 func (o *overlaps) unconstrained(a axis) []int {
-	if o.axes[a] == nil {
-		a = axis{} // all such axes have the same result
-	}
 	free, ok := o.free[a]
 	if !ok {
 		has := make([]bool, len(o.list))

@@ -1,0 +1,116 @@
+package linkerd
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/chancery-project/chancery/policy"
+)
+
+// Pod annotations that affect the ports without a Server.
+const (
+	annotationPolicy   = "config.linkerd.io/default-inbound-policy"
+	annotationOpaque   = "config.linkerd.io/opaque-ports"
+	annotationIdentity = "config.linkerd.io/proxy-require-identity-inbound-ports"
+)
+
+// defaultGrants returns the grants of each default policy.
+func (s Settings) defaultGrants() map[string][]*policy.Grant {
+	all := map[string][]*policy.Grant{}
+	for _, name := range defaultPolicies {
+		g := &policy.Grant{Ref: policy.Default(name), Clients: policy.ClientsAll}
+		if name == allAuthenticated || name == clusterAuthenticated {
+			g.Clients = policy.ClientsAuthenticated
+		}
+		if name == clusterUnauthenticated || name == clusterAuthenticated {
+			g.Networks = subnets(s.ClusterNetworks)
+		}
+		if name != deny {
+			all[name] = []*policy.Grant{g}
+		}
+	}
+	return all
+}
+
+// podDefaults is what a pod's annotations say.
+type podDefaults struct {
+	policy           string
+	opaque, identity []uint16
+	warnings         []string
+}
+
+// maxAnnotatedPorts limits the ports of one annotation, each of which takes an entry in the pod's policy set.
+const maxAnnotatedPorts = 4096
+
+func (s Settings) podDefaults(pod *policy.Pod) podDefaults {
+	d := podDefaults{policy: s.DefaultPolicy}
+	if name, ok := pod.Annotations[annotationPolicy]; slices.Contains(defaultPolicies, name) {
+		d.policy = name
+	} else if ok {
+		d.warnings = append(d.warnings,
+			fmt.Sprintf("annotation %s %s; using %s", annotationPolicy, notOneOf(name, defaultPolicies), d.policy))
+	}
+	var err error
+	if d.opaque, err = parsePorts(pod, annotationOpaque); err != nil {
+		d.warnings = append(d.warnings, fmt.Sprintf("%v; ignoring it", err))
+	}
+	if d.identity, err = parsePorts(pod, annotationIdentity); err != nil {
+		d.policy = requireIdentity(d.policy)
+		d.warnings = append(d.warnings, fmt.Sprintf("%v; requiring an identity on all ports", err))
+	}
+	return d
+}
+
+// Warnings describes a workload's invalid annotations.
+func (s Settings) Warnings(w *policy.Workload) []string {
+	if w.Pod == nil {
+		return nil
+	}
+	return s.podDefaults(w.Pod).warnings
+}
+
+// at returns the default policy and the protocol of a port.
+func (d *podDefaults) at(port uint16) (string, policy.Protocol) {
+	name, protocol := d.policy, policy.ProtocolDetect
+	if _, ok := slices.BinarySearch(d.identity, port); ok {
+		name = requireIdentity(name)
+	}
+	if _, ok := slices.BinarySearch(d.opaque, port); ok {
+		protocol = policy.ProtocolOpaque
+	}
+	return name, protocol
+}
+
+func requireIdentity(name string) string {
+	return strings.Replace(name, "unauthenticated", "authenticated", 1)
+}
+
+// parsePorts reads an annotation that lists numbers, ranges and port names, and returns the sorted ports.
+func parsePorts(pod *policy.Pod, annotation string) (ports []uint16, _ error) {
+	for item := range strings.SplitSeq(pod.Annotations[annotation], ",") {
+		item = strings.TrimSpace(item)
+		if named := pod.PortNames[item]; item == "" || named != nil {
+			ports = append(ports, named...)
+			continue
+		}
+		from, to, isRange := strings.Cut(item, "-")
+		if !isRange {
+			to = from
+		}
+		first, errFirst := strconv.ParseUint(strings.TrimSpace(from), 10, 16)
+		last, errLast := strconv.ParseUint(strings.TrimSpace(to), 10, 16)
+		if errFirst != nil || errLast != nil || first == 0 || last < first {
+			return nil, fmt.Errorf("annotation %s has the invalid port %q", annotation, clip(item))
+		}
+		if len(ports)+int(last-first) >= maxAnnotatedPorts {
+			return nil, fmt.Errorf("annotation %s has more than %d ports", annotation, maxAnnotatedPorts)
+		}
+		for p := first; p <= last; p++ {
+			ports = append(ports, uint16(p))
+		}
+	}
+	slices.Sort(ports)
+	return ports, nil
+}

@@ -1,0 +1,172 @@
+package linkerd
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/chancery-project/chancery/policy"
+)
+
+// grantsKey names the grants of a port.
+type grantsKey struct {
+	server         *boundServer // nil for a port without one
+	account, owner policy.Ref   // zero unless a policy targets them
+}
+
+// Ports implements attach.Resolver. It returns nothing if all ports are open by default, so that a workload which uses
+// none of Linkerd's features has the same set as without them.
+func (r *Resolver) Ports(w *policy.Workload) []policy.PortPolicy {
+	c := r.compiled(w.Namespace)
+	pod := cmp.Or(w.Pod, &policy.Pod{})
+	defaults := r.settings.podDefaults(pod)
+	key, covered := r.targets(c, w, pod)
+	servers, unknown := choose(c.selecting(w), w.Pod)
+	if len(servers) == 0 && !covered && defaults.policy == allUnauthenticated &&
+		len(defaults.opaque)+len(defaults.identity) == 0 {
+		return nil
+	}
+	numbers := slices.Concat([]uint16{0}, slices.Collect(maps.Keys(servers)), slices.Collect(maps.Keys(pod.Probes)),
+		defaults.opaque, defaults.identity)
+	slices.Sort(numbers)
+	numbers = slices.Compact(numbers)
+	out := make([]policy.PortPolicy, len(numbers))
+	for i, port := range numbers {
+		p := &out[i]
+		p.Port, key.server = port, servers[port]
+		switch s := cmp.Or(key.server, servers[0]); {
+		case s != nil && s.Broken != "":
+			p.Ref, p.Broken = s.Ref, s.Broken
+		case s != nil && s == servers[0]:
+			p.Ref, p.Broken = s.Ref, unknown
+		case s != nil:
+			p.Ref, p.Protocol, p.Broken = s.Ref, s.Protocol, s.broken
+			p.Grants, p.Routes = r.grants(c, w.Namespace, key), s.routes
+		default:
+			var name string
+			name, p.Protocol = defaults.at(port)
+			if p.Ref, p.Grants = policy.Default(name), r.defaults[name]; covered {
+				p.Ref, p.Grants = policy.Default(deny), r.grants(c, w.Namespace, key)
+			}
+		}
+		if p.Routes == nil {
+			p.Routes = r.defaultRoutes(p.Protocol, pod.Probes[port])
+		}
+	}
+	return out
+}
+
+// targets returns the workload's account and owner if policies target them, and whether policies cover its ports
+// without a Server.
+func (r *Resolver) targets(c *compiled, w *policy.Workload, pod *policy.Pod) (key grantsKey, covered bool) {
+	targeted := func(ref policy.Ref) policy.Ref {
+		if _, ok := c.byTarget[ref]; !ok {
+			return policy.Ref{}
+		}
+		covered = true
+		return ref
+	}
+	key.account = targeted(policy.Ref{Kind: kindServiceAccount.Kind, Namespace: w.Namespace, Name: w.ServiceAccount})
+	key.owner = targeted(policy.Ref{Group: "apps", Kind: pod.OwnerKind, Namespace: w.Namespace, Name: pod.OwnerName})
+	if r.settings.NamespaceWide {
+		targeted(namespaceRef(w.Namespace))
+	}
+	return key, covered
+}
+
+func namespaceRef(name string) policy.Ref {
+	return policy.Ref{Kind: kindNamespace.Kind, Namespace: name, Name: name}
+}
+
+// grants returns the explicit grants of a port, followed by that of its Server's access policy.
+func (r *Resolver) grants(c *compiled, namespace string, key grantsKey) []*policy.Grant {
+	all, ok := c.shared[key]
+	if ok {
+		return all
+	}
+	var lists [][]*policy.Grant
+	for _, target := range []policy.Ref{key.account, key.owner} {
+		if target != (policy.Ref{}) {
+			lists = append(lists, c.byTarget[target])
+		}
+	}
+	if key.server != nil || r.settings.NamespaceWide {
+		lists = append(lists, c.byTarget[namespaceRef(namespace)])
+	}
+	if key.server == nil {
+		all = sorted(lists...)
+	} else {
+		all = append(sorted(append(lists, key.server.own)...), r.defaults[key.server.AccessPolicy]...)
+	}
+	c.shared[key] = all
+	return all
+}
+
+// selecting returns the Servers that select a workload's labels, oldest first.
+func (c *compiled) selecting(w *policy.Workload) (out []*boundServer) {
+	add := func(key string) {
+		for _, s := range c.servers[key] {
+			if s.Pods.Matches(labels.Set(w.Labels)) {
+				out = append(out, s)
+			}
+		}
+	}
+	add("")
+	for k, v := range w.Labels {
+		add(k + "=" + v)
+	}
+	slices.SortFunc(out, func(x, y *boundServer) int {
+		return cmp.Or(x.Created.Compare(y.Created), strings.Compare(x.Ref.Name, y.Ref.Name))
+	})
+	return slices.Compact(out)
+}
+
+// choose returns the Server of each port: the first that names it. A Server whose port is unknown, because it is
+// invalid or the pod's port names are, is at port 0 and closes all ports that have no other.
+func choose(servers []*boundServer, pod *policy.Pod) (byPort map[uint16]*boundServer, unknown string) {
+	if len(servers) == 0 {
+		return nil, ""
+	}
+	byPort = map[uint16]*boundServer{}
+	for _, s := range servers {
+		for _, port := range s.ports(pod) {
+			if byPort[port] == nil {
+				byPort[port] = s
+			}
+		}
+	}
+	if s := byPort[0]; s != nil && s.Broken == "" {
+		unknown = fmt.Sprintf("it selects the port named %q, and the workload's port names are unknown", s.PortName)
+	}
+	return byPort, unknown
+}
+
+func (s *Server) ports(pod *policy.Pod) []uint16 {
+	if s.PortName != "" && pod != nil {
+		return pod.PortNames[s.PortName]
+	}
+	return []uint16{s.Port}
+}
+
+var onlyDefaultRoute = []*policy.Route{policy.DefaultRoute()}
+
+// defaultRoutes returns the routes of a port that has none attached.
+func (r *Resolver) defaultRoutes(protocol policy.Protocol, probes []string) []*policy.Route {
+	switch {
+	case protocol == policy.ProtocolOpaque || protocol == policy.ProtocolTLS:
+		return nil
+	case protocol == policy.ProtocolGRPC || len(probes) == 0:
+		return onlyDefaultRoute
+	}
+	var rule policy.RouteRule
+	for _, path := range probes {
+		rule.Matches = append(rule.Matches,
+			policy.RouteMatch{Method: "GET", Path: policy.Value{Type: policy.Exact, Text: path}})
+	}
+	probe := &policy.Route{Ref: policy.Default(policy.DefaultProbe), Rules: []policy.RouteRule{rule}, Grants: r.probe}
+	return []*policy.Route{policy.DefaultRoute(), probe}
+}

@@ -1,0 +1,103 @@
+package workloads
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/chancery-project/chancery/policy"
+)
+
+// podAnnotations are the annotations that policies depend on.
+var podAnnotations = []string{
+	"config.linkerd.io/default-inbound-policy", "config.linkerd.io/opaque-ports",
+	"config.linkerd.io/proxy-require-identity-inbound-ports",
+}
+
+type probedContainer struct {
+	Ports []struct {
+		Name, Protocol string
+		ContainerPort  uint16
+	}
+	LivenessProbe, ReadinessProbe, StartupProbe httpProbe
+}
+
+type httpProbe struct {
+	HTTPGet *struct {
+		Path string
+		Port intstr.IntOrString
+	}
+}
+
+// DescribePod returns what port policies depend on, from the JSON of a pod or a pod template. For a template, the
+// caller sets the owner.
+func DescribePod(data []byte) (*policy.Pod, error) {
+	var o struct {
+		Metadata struct {
+			Labels, Annotations map[string]string
+			OwnerReferences     []struct {
+				Kind, Name string
+				Controller bool
+			}
+		}
+		Spec struct{ Containers, InitContainers []probedContainer }
+	}
+	if err := json.Unmarshal(data, &o); err != nil {
+		return nil, err
+	}
+	pod := &policy.Pod{}
+	for _, owner := range o.Metadata.OwnerReferences {
+		if !owner.Controller && pod.OwnerKind != "" {
+			continue
+		}
+		pod.OwnerKind, pod.OwnerName = owner.Kind, owner.Name
+		name, ok := strings.CutSuffix(owner.Name, "-"+o.Metadata.Labels["pod-template-hash"])
+		if ok && owner.Kind == "ReplicaSet" {
+			pod.OwnerKind, pod.OwnerName = "Deployment", name
+		}
+	}
+	for _, key := range podAnnotations {
+		if value, ok := o.Metadata.Annotations[key]; ok {
+			pod.Annotations = with(pod.Annotations, key, value)
+		}
+	}
+	for _, c := range slices.Concat(o.Spec.Containers, o.Spec.InitContainers) {
+		c.describe(pod)
+	}
+	return pod, nil
+}
+
+func (c *probedContainer) describe(pod *policy.Pod) {
+	named := map[string]uint16{}
+	for _, p := range c.Ports {
+		if p.Name != "" && p.ContainerPort != 0 && cmp.Or(p.Protocol, "TCP") == "TCP" {
+			named[p.Name] = p.ContainerPort
+			pod.PortNames = with(pod.PortNames, p.Name, append(pod.PortNames[p.Name], p.ContainerPort))
+		}
+	}
+	for _, probe := range []httpProbe{c.LivenessProbe, c.ReadinessProbe, c.StartupProbe} {
+		get := probe.HTTPGet
+		if get == nil {
+			continue
+		}
+		port := cmp.Or(named[get.Port.StrVal], uint16(get.Port.IntVal))
+		path, _, _ := strings.Cut(get.Path, "?")
+		if path = "/" + strings.TrimPrefix(path, "/"); port != 0 {
+			paths := append(pod.Probes[port], path)
+			slices.Sort(paths)
+			pod.Probes = with(pod.Probes, port, slices.Compact(paths))
+		}
+	}
+}
+
+// with sets a key of a map that may be nil.
+func with[K comparable, V any](m map[K]V, key K, value V) map[K]V {
+	if m == nil {
+		m = map[K]V{}
+	}
+	m[key] = value
+	return m
+}

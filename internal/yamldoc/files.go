@@ -18,7 +18,10 @@ const MaxFiles = 10_000
 // one of these extensions is listed, so that reading it fails. Anything else that may have held objects is an error, so
 // that they are not treated as deleted: an unreadable directory, any other broken symlink, or a pipe or device with one
 // of these extensions.
-func Files(path string) ([]string, error) {
+func Files(path string) ([]string, error) { return FilesAnd(path) }
+
+// FilesAnd is like Files, but also lists the files with these base names.
+func FilesAnd(path string, names ...string) ([]string, error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return nil, err
@@ -26,7 +29,7 @@ func Files(path string) ([]string, error) {
 	if !info.IsDir() {
 		return []string{path}, nil
 	}
-	l := listing{top: path}
+	l := listing{top: path, also: names}
 	if err := l.add(path, []fs.FileInfo{info}); err != nil {
 		return nil, err
 	}
@@ -36,6 +39,7 @@ func Files(path string) ([]string, error) {
 // listing is what was found so far below top.
 type listing struct {
 	top     string
+	also    []string
 	files   []string
 	folders int
 }
@@ -52,7 +56,8 @@ func (l *listing) add(folder string, within []fs.FileInfo) error {
 			continue
 		}
 		name := filepath.Join(folder, e.Name())
-		counts := slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(name))
+		counts := slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(name))) ||
+			slices.Contains(l.also, e.Name())
 		switch info, err := os.Stat(name); {
 		case err != nil && e.IsDir():
 			return err

@@ -68,8 +68,9 @@ func Read(data []byte) ([]Document, error) {
 		return nil, fmt.Errorf("file is larger than %d bytes; split it", MaxFile)
 	}
 	var all []Document
+	var aliases expansion
 	for _, part := range split(data) {
-		docs, err := read(part)
+		docs, err := read(part, &aliases)
 		if err != nil {
 			return nil, err
 		}
@@ -86,10 +87,24 @@ func One(data []byte) ([]byte, error) {
 	case 0:
 		return []byte("null"), nil
 	case 1:
-		return parts[0].toJSON()
+		return parts[0].toJSON(new(expansion))
 	default:
 		return nil, &Error{parts[1].line, errors.New("unexpected second YAML document; the file must have only one")}
 	}
+}
+
+// Values returns each document of a file as JSON, whether or not it is an object. Each error is an *Error.
+func Values(data []byte) ([][]byte, error) {
+	var all [][]byte
+	var aliases expansion
+	for _, part := range split(data) {
+		text, err := part.toJSON(&aliases)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, text)
+	}
+	return all, nil
 }
 
 // plain returns a file as UTF-8 without a byte order mark, with line feeds alone between its lines (YAML 1.2, sections 5.2 and 5.4).
@@ -145,7 +160,10 @@ func split(data []byte) []part {
 
 // toJSON converts a part to JSON. The conversion silently stops at the end of the first document, and what follows
 // could be a DENY policy, so trailing content is an error.
-func (p part) toJSON() ([]byte, error) {
+func (p part) toJSON(aliases *expansion) ([]byte, error) {
+	if err := aliases.add(p); err != nil {
+		return nil, err
+	}
 	text, err := yaml.YAMLToJSONStrict(p.text)
 	if err != nil {
 		return nil, yamlError(p, err)
@@ -170,8 +188,8 @@ type head struct {
 	Items []jsontext.Value `json:"items"`
 }
 
-func read(p part) ([]Document, error) {
-	text, err := p.toJSON()
+func read(p part, aliases *expansion) ([]Document, error) {
+	text, err := p.toJSON(aliases)
 	if err != nil {
 		return nil, err
 	}
@@ -182,19 +200,41 @@ func read(p part) ([]Document, error) {
 	if err := json.Unmarshal(text, &h); err != nil {
 		return nil, &Error{p.line, DecodingError(err)}
 	}
+	all, err := h.expand(p.line, -1, text, 0)
+	if err != nil {
+		return nil, &Error{p.line, err}
+	}
+	return all, nil
+}
+
+// maxListDepth limits the nesting of lists, each level of which is parsed again.
+const maxListDepth = 8
+
+// expand returns an object, or the objects of a list. Those of a nested list get the index of the outermost item.
+func (h *head) expand(line, index int, text []byte, depth int) ([]Document, error) {
 	if !strings.HasSuffix(h.Kind, "List") || h.Items == nil {
-		return []Document{h.document(p.line, -1, text)}, nil
+		return []Document{h.document(line, index, text)}, nil
+	}
+	if depth == maxListDepth {
+		return nil, fmt.Errorf("lists are nested more than %d deep", maxListDepth)
 	}
 	var all []Document
 	for i, item := range h.Items {
 		var one head
 		if err := json.Unmarshal(item, &one); err != nil {
-			return nil, &Error{p.line, fmt.Errorf("items[%d]: %w", i, DecodingError(err))}
+			return nil, fmt.Errorf("items[%d]: %w", i, DecodingError(err))
 		}
 		if one.Kind == "" && h.Kind != "List" { // items of a typed list may omit their kind
 			one.Kind, one.APIVersion = strings.TrimSuffix(h.Kind, "List"), h.APIVersion
 		}
-		all = append(all, one.document(p.line, i, item))
+		if depth == 0 {
+			index = i
+		}
+		docs, err := one.expand(line, index, item, depth+1)
+		if err != nil {
+			return nil, fmt.Errorf("items[%d]: %w", i, err)
+		}
+		all = append(all, docs...)
 	}
 	return all, nil
 }

@@ -17,9 +17,9 @@ import (
 // Config lists the sources of policies and the settings that apply to all of them.
 type Config struct {
 	// Files lists up to 1,000 files or directories of Istio security policies; other objects are ignored. Directories
-	// are searched recursively for `*.yaml`, `*.yml` and `*.json`, following links and skipping hidden names. Changes
-	// are reloaded; a broken file or directory keeps its last good contents. Limits: 10,000 files, 8 MiB each, 64 MiB
-	// in total.
+	// are searched recursively for `*.yaml`, `*.yml` and `*.json`, following links and skipping hidden names. A
+	// directory with a kustomization is built. Changes are reloaded; a broken file or directory keeps its last good
+	// contents. Limits: 10,000 files, 16 MiB each, 256 MiB in total.
 	Files []string `json:"files,omitempty"`
 	// DefaultNamespace is the namespace of file objects that name none. Default "default".
 	DefaultNamespace string `json:"defaultNamespace,omitempty"`

@@ -3,19 +3,16 @@ package policies
 import (
 	"context"
 	"crypto/sha256"
-	"fmt"
-	"io"
-	"io/fs"
+	"errors"
 	"log/slog"
 	"maps"
 	"os"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/manifests"
 	"github.com/chancery-project/chancery/internal/sys"
-	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
 const (
@@ -23,16 +20,13 @@ const (
 	// rereadEvery is how often an apparently unchanged file is reread, because some file systems have coarse
 	// timestamps.
 	rereadEvery = 30 * time.Second
-	maxFile     = 8 << 20
-	maxFiles    = yamldoc.MaxFiles // over all paths
-	maxBytes    = 64 << 20         // over all files
 )
 
 // FilesConfig configures a Watcher.
 type FilesConfig struct {
-	// Paths are files, and directories that are searched with yamldoc.Files.
+	// Paths are files, and directories that are searched with manifests.List.
 	Paths []string
-	// Take receives a file's contents. If it fails, the file's previous contents stay in effect.
+	// Take receives a file's contents, after any kustomization. If it fails, the file's previous contents stay in effect.
 	Take func(file string, data []byte) error
 	// Gone is called when a loaded file has left its directory.
 	Gone   func(file string)
@@ -51,15 +45,30 @@ type Watcher struct {
 	synced  bool                // every file was loaded in one poll
 }
 
-// file is a file that has been read.
+// file is a file that has been read, or the kustomize directories of one path.
 type file struct {
-	path    string // of Config.Paths
-	print   fingerprint
+	path    string   // of Config.Paths
+	listed  []string // see manifests.Source.Listed
+	inputs  map[string]fingerprint
 	read    time.Time
-	sum     [sha256.Size]byte
+	parts   map[string]part // by the name that Take got
+	notes   []string
 	size    int64
 	taken   bool  // at least once
-	refused error // Take's result for these contents
+	refused error // the result for these inputs
+}
+
+// part is a text that was passed to Take.
+type part struct {
+	sum     [sha256.Size]byte
+	taken   bool // at least once
+	refused error
+}
+
+// found is a source and the configured path that leads to it.
+type found struct {
+	manifests.Source
+	path string
 }
 
 // fingerprint changes with most changes of a file.
@@ -67,6 +76,7 @@ type fingerprint struct {
 	inode, device uint64
 	size          int64
 	modified      time.Time
+	mode          os.FileMode
 }
 
 type trouble struct {
@@ -116,31 +126,36 @@ func (w *Watcher) Trouble(long time.Duration) (all []string) {
 func (w *Watcher) Look() (told bool) {
 	w.look.Lock()
 	defer w.look.Unlock()
-	found, bad := w.list()
+	sources, bad := w.list()
 	var bytes int64
 	for name, f := range w.files {
-		if !bad[f.path] && found[name] == "" {
-			w.forget(name, f.taken)
-			told = told || f.taken
-			continue
+		if _, exists := sources[name]; exists || bad[f.path] {
+			bytes += f.size
 		}
-		bytes += f.size
 	}
 	synced := len(bad) == 0
-	for _, name := range slices.Sorted(maps.Keys(found)) {
+	for _, name := range slices.Sorted(maps.Keys(sources)) {
 		f := w.files[name]
 		if f == nil {
-			f = &file{path: found[name]}
+			f = &file{path: sources[name].path, parts: map[string]part{}}
 		}
 		before := f.size
-		news, err := w.read(name, f, maxBytes-bytes+before)
+		news, err := w.read(sources[name].Source, f, manifests.MaxBytes-bytes+before)
 		bytes += f.size - before
 		told = told || news
 		w.note(name, err)
 		synced = synced && f.taken
+		if err != nil && sources[name].Builds() {
+			bad[f.path] = true // a new kustomization replaces the plain files only once it builds
+		}
 		w.mu.Lock()
 		w.files[name] = f
 		w.mu.Unlock()
+	}
+	for name, f := range w.files {
+		if _, exists := sources[name]; !exists && !bad[f.path] {
+			told = w.forget(name, f) || told
+		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -148,82 +163,82 @@ func (w *Watcher) Look() (told bool) {
 	return told
 }
 
-// list returns the existing files, each with its configured path, and the paths that could not be listed.
-func (w *Watcher) list() (found map[string]string, bad map[string]bool) {
-	found, bad = map[string]string{}, map[string]bool{}
+// list returns the existing sources by name, and the paths that could not be listed.
+func (w *Watcher) list() (sources map[string]found, bad map[string]bool) {
+	sources, bad = map[string]found{}, map[string]bool{}
+	count := 0
 	for _, path := range w.config.Paths {
-		names, err := yamldoc.Files(path)
-		if err == nil && len(found)+len(names) > maxFiles {
-			err = fmt.Errorf("%s: its files bring the total above %d; put several objects in one file", path, maxFiles)
+		all, err := manifests.List(path)
+		if err == nil {
+			count, err = manifests.Count(count, path, all)
 		}
-		if err != nil || !slices.Contains(names, path) { // reading the file reveals any error
+		if err != nil || len(all) != 1 || all[0].Name != path { // reading the file reveals any error
 			w.note(path, err)
 		}
 		if err != nil {
 			bad[path] = true
 			continue
 		}
-		for _, name := range names {
-			if found[name] == "" {
-				found[name] = path
+		for _, s := range all {
+			if _, twice := sources[s.Name]; !twice {
+				sources[s.Name] = found{s, path}
 			}
 		}
 	}
-	return found, bad
+	return sources, bad
 }
 
-// read reads a file that may have changed, and passes it on if it has.
-func (w *Watcher) read(name string, f *file, room int64) (told bool, err error) {
+// read reads a source that may have changed, and passes on the parts that have.
+func (w *Watcher) read(s manifests.Source, f *file, room int64) (told bool, err error) {
+	if time.Since(f.read) < rereadEvery && slices.Equal(f.listed, s.Listed()) && unchanged(f.inputs) {
+		return false, f.refused
+	}
+	f.listed, f.inputs, f.read = s.Listed(), map[string]fingerprint{}, time.Now()
+	c, err := s.Read(room, func(name string) { f.inputs[name] = printOf(name) })
+	if f.refused = err; err != nil {
+		return false, err
+	}
+	for _, note := range c.Notes {
+		if !slices.Contains(f.notes, note) {
+			w.config.Logger.Warn("a file in a kustomize directory is not in effect", "reason", note)
+		}
+	}
+	f.size, f.notes = c.Size, c.Notes
+	before := f.parts
+	f.parts = map[string]part{}
+	for _, one := range c.Files {
+		p := before[one.Name]
+		if sum := sha256.Sum256(one.Data); sum != p.sum {
+			p.sum, p.refused = sum, w.config.Take(one.Name, one.Data)
+			p.taken, told = p.taken || p.refused == nil, told || p.refused == nil
+		}
+		f.parts[one.Name], f.refused = p, errors.Join(f.refused, p.refused)
+		delete(before, one.Name)
+	}
+	f.taken = f.taken || f.refused == nil
+	return w.drop(before) || told, f.refused
+}
+
+func unchanged(inputs map[string]fingerprint) bool {
+	for name, was := range inputs {
+		if printOf(name) != was {
+			return false
+		}
+	}
+	return true
+}
+
+// printOf returns a file's fingerprint, which is zero if it does not exist.
+func printOf(name string) fingerprint {
 	info, err := os.Stat(name)
 	if err != nil {
-		return false, err
+		return fingerprint{}
 	}
-	print := printOf(info)
-	now := time.Now()
-	if print == f.print && now.Sub(f.read) < rereadEvery {
-		return false, f.refused
-	}
-	data, err := content(name, min(maxFile, room))
-	if err != nil {
-		return false, err
-	}
-	sum := sha256.Sum256(data)
-	if !f.read.IsZero() && sum == f.sum {
-		f.print, f.read = print, now
-		return false, f.refused
-	}
-	f.print, f.read, f.sum, f.size = print, now, sum, int64(len(data))
-	if f.refused = w.config.Take(name, data); f.refused != nil {
-		return false, f.refused
-	}
-	f.taken = true
-	return true, nil
-}
-
-func printOf(info fs.FileInfo) fingerprint {
-	p := fingerprint{size: info.Size(), modified: info.ModTime()}
+	p := fingerprint{size: info.Size(), modified: info.ModTime(), mode: info.Mode()}
 	if s, ok := sys.IDOf(info); ok {
 		p.inode, p.device = s.Inode, s.Device
 	}
 	return p
-}
-
-func content(name string, most int64) ([]byte, error) {
-	f, err := os.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a pipe would wait for a writer
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	if info, err := f.Stat(); err == nil && !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%s: not a regular file", name)
-	}
-	data, err := io.ReadAll(io.LimitReader(f, most+1))
-	if err == nil && int64(len(data)) > most {
-		err = fmt.Errorf(
-			"%s: larger than %d bytes, or all files together exceed %d; split it, or remove unneeded objects",
-			name, maxFile, maxBytes)
-	}
-	return data, err
 }
 
 // note records the error of a path, and logs changes.
@@ -260,12 +275,33 @@ func (w *Watcher) failureMessage(path string) string {
 	return "cannot load policy file at startup; no policy file takes effect until it is fixed or removed"
 }
 
-func (w *Watcher) forget(name string, taken bool) {
+// forget removes a source, and reports whether it passed on any change.
+func (w *Watcher) forget(name string, f *file) bool {
 	w.mu.Lock()
 	delete(w.files, name)
 	delete(w.trouble, name)
 	w.mu.Unlock()
-	if taken {
-		w.config.Gone(name)
+	return w.drop(f.parts)
+}
+
+// drop reports parts as gone. If another source has a part of the same name, as when a kustomization is added to a
+// directory, that one is passed on again instead.
+func (w *Watcher) drop(parts map[string]part) (told bool) {
+	for name, p := range parts {
+		if p.taken && !w.reclaim(name) {
+			w.config.Gone(name)
+		}
+		told = told || p.taken
 	}
+	return told
+}
+
+// reclaim makes the next poll pass on the part of this name again, and reports whether any source has one.
+func (w *Watcher) reclaim(name string) (has bool) {
+	for _, f := range w.files {
+		if _, ok := f.parts[name]; ok {
+			f.parts[name], f.read, has = part{taken: true}, time.Time{}, true
+		}
+	}
+	return has
 }

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/manifests"
 )
 
 // place is a folder with a watcher on it and on one file elsewhere.
@@ -106,7 +108,7 @@ func TestLastGood(t *testing.T) {
 	p.write(p.file, "x")
 	p.look(true, "", "a.yaml=1", "one=x")
 	p.write("a.yaml", "bad now")
-	p.write(p.file, strings.Repeat("y", maxFile+1))
+	p.write(p.file, strings.Repeat("y", manifests.MaxFile+1))
 	p.look(false, "larger than", "a.yaml=1", "one=x")
 	if err := os.Remove(p.file); err != nil {
 		t.Fatal(err)
@@ -207,4 +209,40 @@ func TestSaysWhatCounts(t *testing.T) {
 	said("its last good version stays in effect")
 	p.write("b.yaml", "bad")
 	said("ignoring it")
+}
+
+// TestKustomizeDirectory checks that the watcher passes on built objects, follows inputs outside its paths, and keeps
+// the last good build.
+func TestKustomizeDirectory(t *testing.T) {
+	p := newPlace(t)
+	base, err := filepath.Rel(p.dir, t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	object := func(name string) string { return "{apiVersion: v1, kind: A, metadata: {name: " + name + "}}" }
+	built := func(name string) string {
+		return name[:1] + `.yaml=--- {"apiVersion":"v1","kind":"A","metadata":{"name":"` + name + `","namespace":"shop"}}` + "\n"
+	}
+	p.write(p.file, "x")
+	p.write("a.yaml", object("a"))
+	p.write("unlisted.yaml", object("u"))
+	plain := []string{"a.yaml=" + object("a"), "one=x", "unlisted.yaml=" + object("u")}
+	p.look(true, "", plain...)
+	p.write("kustomization.yaml", "{namespace: shop, resources: [a.yaml, "+base+"]}")
+	p.look(false, "has 0 kustomization files", plain...)
+	p.write(base+"/b.yaml", object("b"))
+	p.write(base+"/kustomization.yaml", "resources: [b.yaml]")
+	p.look(true, "", built("a"), built("b"), "one=x")
+	p.w.Look()
+	p.look(false, "", built("a"), built("b"), "one=x")
+	p.write(base+"/b.yaml", object("b2"))
+	p.look(true, "", built("a"), built("b2"), "one=x")
+	p.write(base+"/b.yaml", "a: [")
+	p.look(false, "b.yaml:1: invalid YAML", built("a"), built("b2"), "one=x")
+	p.write("kustomization.yaml", "{namespace: shop, resources: [a.yaml]}")
+	p.look(true, "", built("a"), "one=x")
+	if err := os.Remove(filepath.Join(p.dir, "kustomization.yaml")); err != nil {
+		t.Fatal(err)
+	}
+	p.look(true, "", plain...)
 }

@@ -3,6 +3,7 @@ package compare
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
 	"reflect"
@@ -25,7 +26,7 @@ type Pair struct {
 type Options struct {
 	Own   trust.Domain
 	Peers []trust.ID
-	// Capability overrides every port's own capability, if set.
+	// Capability overrides every port's own capability, if set. Linkerd still sees only connections on a TCP port.
 	Capability policy.Capability
 	// Max limits the changes kept (default 10,000). MaxPair limits them per port and peer (default 100), so that one
 	// pair does not hide the others.
@@ -39,9 +40,12 @@ type Change struct {
 	Workload   *workloads.Workload
 	Port       uint16
 	Capability policy.Capability
-	Peer       trust.ID
-	Probe      witness.Probe
-	Old, New   policy.Decision
+	// Peer is zero for plaintext, for a client with only a DNS identity, and for TLS without a certificate.
+	Peer     trust.ID
+	DNS      string
+	TLS      bool
+	Probe    witness.Probe
+	Old, New policy.Decision
 }
 
 // Result is what was found.
@@ -93,7 +97,7 @@ func Run(ctx context.Context, pairs []Pair, o Options) (*Result, error) {
 		}
 		changed = append(changed, c)
 	}
-	peers := newPeers(witness.Peers(o.Own, o.Peers, sets...))
+	peers := newPeers(o, sets)
 	for _, c := range changed {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -128,7 +132,7 @@ type comparison struct {
 	Pair
 	// key is equal for workloads with the same policies and ports, which are searched once.
 	key string
-	// settings is set if something other than authorization policies differs, such as the mTLS mode.
+	// settings is set if something other than authorization and port policies differs, such as the mTLS mode.
 	settings bool
 }
 
@@ -142,14 +146,22 @@ func (c *comparison) run(ctx context.Context, o Options, peers *peers, limit int
 	}
 	ports := witness.Ports(known, c.Old.Set(), c.New.Set())
 	slices.Sort(ports)
-	t.result.Pairs = len(ports) * len(peers.ids)
+	t.result.Pairs = len(ports) * len(peers.list)
+	capability := func(port uint16) policy.Capability {
+		if o.Capability == "" || o.Capability == policy.Linkerd {
+			return c.Workload.Capability(port)
+		}
+		return o.Capability
+	}
 	for len(ports) > 0 {
-		capability := func(port uint16) policy.Capability { return cmp.Or(o.Capability, c.Workload.Capability(port)) }
-		s := &search{tally: t, capability: capability(ports[0]), seen: map[string]bool{}}
+		s := &search{tally: t, capability: capability(ports[0]), linkerd: o.Capability == policy.Linkerd,
+			seen: map[string]bool{}}
 		s.ports = slices.DeleteFunc(slices.Clone(ports), func(port uint16) bool { return capability(port) != s.capability })
 		ports = slices.DeleteFunc(ports, func(port uint16) bool { return capability(port) == s.capability })
-		s.shapes = newShapes(t.sides, s.capability, peers, b)
-		s.wide = c.settings || s.allows[0] != s.allows[1]
+		s.shapes = newShapes(s, peers, b)
+		s.wide = c.settings || s.allows[0] != s.allows[1] || slices.ContainsFunc(s.ports, func(port uint16) bool {
+			return reordered(c.Old.Set().Port(port), c.New.Set().Port(port))
+		})
 		s.run()
 	}
 	if b.out() {
@@ -188,7 +200,12 @@ func (v *versions) comparison(p Pair) (c comparison, same bool, err error) {
 		for _, a := range set.Authorizations {
 			b = binary.AppendUvarint(b, uint64(v.number(a)))
 		}
-		rules[side] = string(b)
+		ports, err := json.Marshal(set.Ports)
+		if err != nil {
+			return c, false, err
+		}
+		digest := sha256.Sum256(append(b, ports...))
+		rules[side] = string(digest[:])
 		if settings[side], err = settingsOf(set); err != nil {
 			return c, false, err
 		}
@@ -198,11 +215,11 @@ func (v *versions) comparison(p Pair) (c comparison, same bool, err error) {
 	return c, !c.settings && rules[0] == rules[1], err
 }
 
-// settingsOf encodes everything that affects a set's decisions, other than its authorization policies.
+// settingsOf encodes everything that affects a set's decisions, other than its authorization and port policies.
 func settingsOf(s *policy.Set) (string, error) {
 	c := *s
 	c.Generation, c.Workload = 0, policy.Workload{Gateway: s.Workload.Gateway}
-	c.Authorizations, c.Requests = nil, nil
+	c.Authorizations, c.Requests, c.Ports = nil, nil, nil
 	for _, r := range s.Requests {
 		copied := *r
 		copied.Created = time.Time{}

@@ -2,11 +2,13 @@ package compare
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sort"
 	"strings"
 
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/witness"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -67,9 +69,17 @@ func (a spans) size() (n int) {
 	return n
 }
 
-// peers are all callers, sorted by ID with plaintext first. In that order most identity values select a few spans.
+// Fields of identity that only grants test.
+const (
+	fieldDNS     policy.Field = "dns"
+	fieldClients policy.Field = "clients" // values are policy.Clients
+)
+
+// peers are all callers: plaintext, TLS without a certificate, DNS identities, and SPIFFE IDs. They are sorted, so that
+// most identity values select a few spans.
 type peers struct {
-	ids     []trust.ID
+	list    []policy.Peer
+	spiffe  int // the position of the first SPIFFE ID
 	columns map[policy.Field]*column
 	// odd are the IDs whose namespace and account an enforcer may read in several ways.
 	odd      []span
@@ -95,18 +105,60 @@ type entry struct {
 	peer int
 }
 
-func newPeers(ids []trust.ID) *peers {
-	ids = slices.DeleteFunc(slices.Clone(ids), trust.ID.IsZero)
+// withoutID returns the peers without a SPIFFE ID that the sets tell apart, in order.
+func withoutID(sets []*policy.Set) []policy.Peer {
+	tls, names := false, map[string]bool{}
+	for _, set := range sets {
+		for g := range witness.Grants(set) {
+			tls = tls || g.Clients == policy.ClientsTLS
+			accounts := map[string]bool{}
+			for _, a := range g.Accounts {
+				namespace, name, _ := strings.Cut(a, "/")
+				accounts[name+"."+namespace] = true
+			}
+			for _, name := range g.Names {
+				// The SPIFFE ID of a local account stands for its DNS name.
+				if account, _, _ := strings.Cut(name, ".serviceaccount.identity."); !accounts[account] {
+					names[strings.Replace(name, "*", "chancery-probe", 1)] = true
+				}
+			}
+		}
+	}
+	out := []policy.Peer{{}}
+	if tls {
+		out = append(out, policy.Peer{TLS: true})
+	}
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		out = append(out, policy.Peer{DNS: name})
+	}
+	return out
+}
+
+// newPeers returns the known peers and those that the sets name.
+func newPeers(o Options, sets []*policy.Set) *peers {
+	ids := slices.DeleteFunc(witness.Peers(o.Own, o.Peers, sets...), trust.ID.IsZero)
 	slices.SortFunc(ids, func(a, b trust.ID) int { return strings.Compare(a.String(), b.String()) })
-	p := &peers{ids: append([]trust.ID{{}}, slices.Compact(ids)...), selected: map[selector]*selection{},
+	p := &peers{list: withoutID(sets), selected: map[selector]*selection{},
 		columns: map[policy.Field]*column{policy.FieldPrincipal: {}, policy.FieldTrustDomain: {},
-			policy.FieldNamespace: {}, policy.FieldServiceAccount: {}}}
-	for i := 1; i < len(p.ids); i++ {
+			policy.FieldNamespace: {}, policy.FieldServiceAccount: {}, fieldDNS: {}, fieldClients: {}}}
+	p.spiffe = len(p.list)
+	for _, id := range ids {
+		p.list = append(p.list, policy.Peer{ID: id})
+	}
+	for i := 1; i < len(p.list); i++ {
 		add := func(f policy.Field, key string) {
 			c := p.columns[f]
 			c.forward, c.backward = append(c.forward, entry{key, i}), append(c.backward, entry{reverse(key), i})
 		}
-		id := p.ids[i]
+		id := p.list[i].ID
+		add(fieldClients, string(policy.ClientsTLS))
+		if p.list[i].TLS {
+			continue
+		}
+		if add(fieldClients, string(policy.ClientsAuthenticated)); id.IsZero() {
+			add(fieldDNS, p.list[i].DNS)
+			continue
+		}
 		add(policy.FieldPrincipal, strings.TrimPrefix(id.String(), "spiffe://"))
 		add(policy.FieldTrustDomain, id.Domain().String())
 		if namespace, account, ok := id.Workload(); ok && namespace != "ns" {
@@ -130,7 +182,7 @@ func reverse(s string) string {
 	return string(b)
 }
 
-func (p *peers) all() spans { return spans{{0, len(p.ids)}} }
+func (p *peers) all() spans { return spans{{0, len(p.list)}} }
 
 // isIdentity reports whether a field is of the peer's identity.
 func (p *peers) isIdentity(f policy.Field) bool { return p.columns[f] != nil }
@@ -152,7 +204,7 @@ func (p *peers) selectBy(f policy.Field, v policy.Value) *selection {
 			break
 		}
 		found = append(found, span{e.peer, e.peer + 1})
-		if f == policy.FieldTrustDomain && p.ids[e.peer-1].Domain() != p.ids[e.peer].Domain() {
+		if f == policy.FieldTrustDomain && p.list[e.peer-1].ID.Domain() != p.list[e.peer].ID.Domain() {
 			s.cuts = append(s.cuts, e.peer) // ztunnel matches a suffix only against the domains that it knows
 		}
 	}

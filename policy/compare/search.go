@@ -14,7 +14,9 @@ type search struct {
 	*tally
 	*shapes
 	capability policy.Capability
-	ports      []uint16 // sorted
+	// linkerd decides as Linkerd's proxy does.
+	linkerd bool
+	ports   []uint16 // sorted
 	// wide is set if decisions can differ where no changed rule matches.
 	wide bool
 	seen map[string]bool // probes
@@ -61,6 +63,7 @@ func (s *search) run() {
 // combine tries the changed rules together with the rules that overlap them.
 func (s *search) combine(allowing []*shape) {
 	var index *overlaps
+	granting := slices.DeleteFunc(slices.Clone(allowing), func(h *shape) bool { return !h.grants || h.clause == nil })
 	for _, h := range s.list {
 		if len(h.changed) == 0 || s.budget.out() {
 			continue
@@ -79,9 +82,16 @@ func (s *search) combine(allowing []*shape) {
 		others := index.with(h.clause)
 		s.budget.spend(len(others) / 32)
 		for _, other := range others {
-			if other != h && h.restricted.meets(other.allowed) && s.budget.spend(1) {
-				s.enter(own, h, other)
-				s.enter(s.inside(other), h, other)
+			if other == h || !h.restricted.meets(other.allowed) || !s.budget.spend(1) {
+				continue
+			}
+			for _, p := range slices.Concat(own, s.inside(other)) {
+				if !s.enter(p, h, other) || !other.route {
+					continue
+				}
+				for _, third := range granting { // a request on a route also needs a grant
+					s.enter(p, h, other, third)
+				}
 			}
 		}
 	}
@@ -89,10 +99,17 @@ func (s *search) combine(allowing []*shape) {
 
 func (s *search) variants(h *shape) iter.Seq[witness.Probe] {
 	return func(yield func(witness.Probe) bool) {
+		queries := h.queries
+		if queries == nil {
+			queries = []string{""}
+		}
 		for p := range witness.Variants(h.clause, h.set) {
-			if !s.budget.spend(1) || !yield(p) {
-				return
+			for _, p.Parameters = range queries {
+				if !s.budget.spend(1) || !yield(p) {
+					return
+				}
 			}
+			queries = queries[:1]
 		}
 	}
 }
@@ -113,24 +130,31 @@ func (s *search) inside(h *shape) []witness.Probe {
 	return all
 }
 
-// enter moves probes into both a changed restriction and an ALLOW rule, because a denial shows only on requests that
-// would otherwise be allowed.
-func (s *search) enter(probes []witness.Probe, changed, allowing *shape) {
-	for _, p := range probes {
-		p, ok := s.fit(p, changed)
-		if ok {
-			p, ok = s.fit(p, allowing)
-		}
-		if ok && s.matches(&p, changed) && s.try(p) {
-			s.escape(p, escapeDepth-1, changed, allowing)
+// enter moves a probe into a changed restriction and the rules that follow it, because a denial shows only on requests
+// that would otherwise be allowed. It reports whether it found such a request.
+func (s *search) enter(p witness.Probe, within ...*shape) bool {
+	for _, h := range within {
+		var ok bool
+		if p, ok = s.fit(p, h); !ok {
+			return false
 		}
 	}
+	if !s.matchesAll(&p, within) {
+		return false
+	}
+	if s.try(p) {
+		s.escape(p, escapeDepth-1, within...)
+	}
+	return true
 }
 
 // fit changes the fields of a probe that fail a shape's conditions.
 func (s *search) fit(p witness.Probe, h *shape) (witness.Probe, bool) {
 	if s.matches(&p, h) {
 		return p, true
+	}
+	if h.queries != nil {
+		p.Parameters = h.queries[0]
 	}
 	for i := range h.clause {
 		m := &h.clause[i]
@@ -171,11 +195,11 @@ func (s *search) escape(p witness.Probe, depth int, within ...*shape) {
 		return
 	}
 	for _, other := range s.matching(&p) {
-		if slices.Contains(within, other) || !other.peers.meets(within[0].changed) {
+		if slices.Contains(within, other) || !other.peers.meets(within[0].changed) || !s.matches(&p, other) {
 			continue
 		}
 		leaves := func(q witness.Probe) bool {
-			if s.matches(&q, other) || slices.ContainsFunc(within, func(h *shape) bool { return !s.matches(&q, h) }) {
+			if s.matches(&q, other) || !s.matchesAll(&q, within) {
 				return false
 			}
 			if s.try(q) || depth == escapeDepth {
@@ -201,13 +225,23 @@ func (s *search) facts(p *witness.Probe, set *policy.Set) *policy.Facts {
 	s.budget.spend(1)
 	q := p.Query(s.capability, 0, trust.ID{}, set.Requests)
 	f := new(policy.Facts)
-	f.Read(&q, policy.RuleScope{Paths: set.Mesh.Paths}) // a path that is rejected matches no value
+	scope := policy.RuleScope{Paths: set.Mesh.Paths}
+	if s.linkerd {
+		scope.Paths = policy.PathNone
+	}
+	f.Read(&q, scope) // a path that is rejected matches no value
 	return f
 }
 
-func (s *search) matches(p *witness.Probe, h *shape) bool { return h.rule.Matches(s.facts(p, h.set)) }
+func (s *search) matches(p *witness.Probe, h *shape) bool {
+	return (h.queries == nil || slices.Contains(h.queries, p.Parameters)) && h.rule.Matches(s.facts(p, h.set))
+}
 
-// matching returns the shapes that match a probe in either set.
+func (s *search) matchesAll(p *witness.Probe, all []*shape) bool {
+	return !slices.ContainsFunc(all, func(h *shape) bool { return !s.matches(p, h) })
+}
+
+// matching returns the shapes that may match a probe in either set.
 func (s *search) matching(p *witness.Probe) []*shape {
 	found := s.layer.All(s.facts(p, s.sides[1].Set()))
 	if s.wide { // the sets may read paths and tokens differently
@@ -231,7 +265,7 @@ func (s *search) try(p witness.Probe) bool {
 		return false
 	}
 	s.seen[key] = true
-	s.result.Tried += len(s.ports) * len(s.peers.ids)
+	s.result.Tried += len(s.ports) * len(s.peers.list)
 	matching := s.matching(&p)
 	var anyPort []span
 	byPort := map[uint16][]span{}
@@ -270,8 +304,10 @@ func (s *search) classes(some span, matching []*shape) []int {
 	if some.to-some.from == 1 {
 		return cuts
 	}
-	if some.from == 0 {
-		cuts = append(cuts, 1) // the mTLS mode tells plaintext apart
+	for _, cut := range []int{1, s.peers.spiffe} { // the mTLS mode tells these apart
+		if some.from < cut && cut < some.to {
+			cuts = append(cuts, cut)
+		}
 	}
 	for _, h := range matching {
 		from, _ := slices.BinarySearch(h.cuts, some.from)
@@ -285,12 +321,20 @@ func (s *search) classes(some span, matching []*shape) []int {
 
 // decide compares the first peer of each class, on behalf of the whole class.
 func (s *search) decide(c Change, cuts []int) {
-	for i := 1; i < len(cuts) && s.budget.spend(1); i++ {
-		peer := s.peers.ids[cuts[i-1]]
-		c.Old = s.sides[0].Decide(c.Probe.Query(c.Capability, c.Port, peer, s.sides[0].Set().Requests))
-		c.New = s.sides[1].Decide(c.Probe.Query(c.Capability, c.Port, peer, s.sides[1].Set().Requests))
-		if c.Old.Outcome != c.New.Outcome {
-			s.record(c, s.peers.ids, span{cuts[i-1], cuts[i]})
+	// Decide scans the grants and routes of a port.
+	port := s.sides[1].Set().Port(c.Port)
+	cost := 1 + (len(port.Grants)+len(port.Routes))/128
+	for i := 1; i < len(cuts) && s.budget.spend(cost); i++ {
+		peer := s.peers.list[cuts[i-1]]
+		decide := func(e *policy.Effective) policy.Decision {
+			q := c.Probe.Query(c.Capability, c.Port, peer.ID, e.Set().Requests)
+			if q.Peer.DNS, q.Peer.TLS = peer.DNS, peer.TLS; s.linkerd {
+				q.Capability = policy.Linkerd
+			}
+			return e.Decide(q)
+		}
+		if c.Old, c.New = decide(s.sides[0]), decide(s.sides[1]); c.Old.Outcome != c.New.Outcome {
+			s.record(c, s.peers.list, span{cuts[i-1], cuts[i]})
 		}
 	}
 }

@@ -9,24 +9,27 @@ import (
 
 // way is one way in which a rule can match: one clause of from, one of to, and when.
 type way struct {
-	sides  [2]bool // it is in the old set, in the new set
-	allows bool
-	shape  *shape
-	peers  spans    // that it may match
-	ports  []uint16 // that it may match; nil: all
+	sides [2]bool // it is in the old set, in the new set
+	// allows is set if it can let a request through, and restricts if a change of it shows only where others do.
+	allows, restricts bool
+	shape             *shape
+	peers             spans    // that it may match
+	ports             []uint16 // that it may match; nil: all
 }
 
 // shape is a condition on the request or connection, without identity and port. Many ways can share one.
 type shape struct {
-	clause policy.Clause
-	set    *policy.Set // one that has it
-	rule   policy.CompiledRules
-	// peers are those of all its ways, and allowed those of its ALLOW ways. Between two cuts, its ways treat all peers
+	request
+	set  *policy.Set          // one that has it
+	rule policy.CompiledRules // of clause
+	// route is set if a route has it, and grants if a port's grant does.
+	route, grants bool
+	// peers are those of all its ways, and allowed those of the ways that allow. Between two cuts, its ways treat all peers
 	// alike.
 	peers, allowed spans
 	cuts           []int
-	// changed are the peers of the ways that only one set has, and restricted those of the changed DENY and CUSTOM
-	// ways. anyPort and byPort divide changed by the ports that the ways name.
+	// changed are the peers of the ways that only one set has, and restricted those of them that restrict.
+	// anyPort and byPort divide changed by the ports that the ways name.
 	changed, restricted, anyPort spans
 	byPort                       map[uint16]spans
 }
@@ -44,16 +47,21 @@ type shapes struct {
 	budget *budget
 }
 
-// newShapes groups the ways of both sets by shape. The first shape has no conditions.
-func newShapes(sides [2]*policy.Effective, c policy.Capability, peers *peers, b *budget) *shapes {
+// newShapes groups the ways of both sets by shape, as far as they apply to a search. The first shape has no conditions.
+func newShapes(of *search, peers *peers, b *budget) *shapes {
 	s := &shapes{peers: peers, byKey: map[string]*shape{}, ways: map[string]*way{}, budget: b}
-	s.shape(nil, sides[1].Set())
-	for side, e := range sides {
-		policies, _ := e.For(c)
-		for _, p := range policies {
-			if !p.DryRun && p.Action != policy.Audit {
-				s.allows[side] = s.allows[side] || p.Action == policy.Allow
+	s.shape(request{}, of.sides[1].Set())
+	for side, e := range of.sides {
+		if !of.linkerd {
+			policies, _ := e.For(of.capability)
+			for _, p := range policies {
 				s.addPolicy(side, e.Set(), p)
+			}
+		}
+		// ztunnel has port policies as DENY policies.
+		if of.capability != policy.Ztunnel && len(of.sides[0].Set().Ports)+len(of.sides[1].Set().Ports) > 0 {
+			for _, port := range of.ports {
+				s.addPort(side, e.Set(), port, of.capability == policy.HTTP)
 			}
 		}
 	}
@@ -63,30 +71,49 @@ func newShapes(sides [2]*policy.Effective, c policy.Capability, peers *peers, b 
 	for i, h := range s.list {
 		h.seal()
 		h.rule = policy.CompileRules(i, 0, policy.Rule{When: h.clause})
-		s.layer.Add(h.rule)
+		if h.bound == nil {
+			s.layer.Add(h.rule)
+		} else {
+			s.layer.Add(policy.CompileRules(i, 0, policy.Rule{When: h.bound}))
+		}
 	}
 	s.layer.Build()
 	return s
 }
 
 func (s *shapes) addPolicy(side int, set *policy.Set, p *policy.Enforced) {
-	owner := p.Ref.String() + " " + string(p.Action) + " " + string(p.Authorization.Action) + " " + p.Provider + "\x00"
+	if p.DryRun || p.Action == policy.Audit {
+		return
+	}
+	allows := p.Action == policy.Allow
+	s.allows[side] = s.allows[side] || allows
+	owner := p.Ref.String() + " " + string(p.Action) + " " + string(p.Authorization.Action) + " " + p.Provider
 	for _, r := range p.Rules {
 		for _, from := range orEmpty(r.From) {
 			for _, to := range orEmpty(r.To) {
-				clause := slices.Concat(from, to, r.When)
-				key := string(appendClause([]byte(owner), clause))
-				if !s.budget.spend(1 + len(key)/64) {
+				w := s.add(side, set, owner, slices.Concat(from, to, r.When), request{})
+				if w == nil {
 					return
 				}
-				if s.ways[key] == nil {
-					s.ways[key] = s.way(clause, set)
-					s.ways[key].allows = p.Action == policy.Allow
-				}
-				s.ways[key].sides[side] = true
+				w.allows, w.restricts = allows, !allows
 			}
 		}
 	}
+}
+
+// add records that a set has a way with the conditions of a clause and of a route. It returns nil at the step limit.
+func (s *shapes) add(side int, set *policy.Set, owner string, clause policy.Clause, r request) *way {
+	key := string(appendClause(appendClause([]byte(owner+"\x00"+r.id+"\x00"), clause), r.clause))
+	if !s.budget.spend(1 + len(key)/64) {
+		return nil
+	}
+	w := s.ways[key]
+	if w == nil {
+		w = s.way(clause, r, set)
+		s.ways[key] = w
+	}
+	w.sides[side] = true
+	return w
 }
 
 func orEmpty(c []policy.Clause) []policy.Clause {
@@ -97,7 +124,7 @@ func orEmpty(c []policy.Clause) []policy.Clause {
 }
 
 // way splits a clause into peers, ports and shape.
-func (s *shapes) way(clause policy.Clause, set *policy.Set) *way {
+func (s *shapes) way(clause policy.Clause, r request, set *policy.Set) *way {
 	w := &way{peers: s.peers.all()}
 	var rest policy.Clause
 	var cuts []int
@@ -123,16 +150,19 @@ func (s *shapes) way(clause policy.Clause, set *policy.Set) *way {
 		}
 	}
 	s.budget.spend(len(cuts) / 8)
-	w.shape = s.shape(rest, set)
+	if r.clause = slices.Concat(r.clause, rest); r.bound != nil {
+		r.bound = append(slices.Clip(r.bound), rest...)
+	}
+	w.shape = s.shape(r, set)
 	w.shape.cuts = append(w.shape.cuts, cuts...)
 	return w
 }
 
-func (s *shapes) shape(clause policy.Clause, set *policy.Set) *shape {
-	key := string(appendClause(nil, clause))
+func (s *shapes) shape(r request, set *policy.Set) *shape {
+	key := string(appendClause(appendClause([]byte(r.id+"\x00"), r.clause), r.bound))
 	h := s.byKey[key]
 	if h == nil {
-		h = &shape{clause: clause, set: set}
+		h = &shape{request: r, set: set}
 		s.byKey[key], s.list = h, append(s.list, h)
 	}
 	return h
@@ -167,7 +197,7 @@ func (h *shape) add(w *way) {
 		return
 	}
 	h.changed = append(h.changed, w.peers...)
-	if !w.allows {
+	if w.restricts {
 		h.restricted = append(h.restricted, w.peers...)
 	}
 	if w.ports == nil {

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // budget limits the work for one workload. A step costs about as much as one decision.
@@ -48,7 +47,7 @@ type portOutcome struct {
 }
 
 // record counts a change for a span of peers, and lists it for as many as the limits allow.
-func (t *tally) record(c Change, ids []trust.ID, peers span) {
+func (t *tally) record(c Change, list []policy.Peer, peers span) {
 	key := portOutcome{c.Port, c.New.Outcome}
 	t.changed[key] = append(t.changed[key], peers)
 	t.result.count(c.New.Outcome, Count{Requests: peers.to - peers.from})
@@ -57,7 +56,7 @@ func (t *tally) record(c Change, ids []trust.ID, peers span) {
 		if pair := (portPeer{c.Port, i}); t.listed[pair] < t.maxPair {
 			t.listed[pair]++
 			t.result.Omitted--
-			c.Peer = ids[i]
+			c.Peer, c.DNS, c.TLS = list[i].ID, list[i].DNS, list[i].TLS
 			t.result.Changes = append(t.result.Changes, c)
 		}
 	}
@@ -69,7 +68,8 @@ func (t *tally) finish() *Result {
 		t.result.count(key.outcome, Count{Pairs: union(peers).size()})
 	}
 	slices.SortStableFunc(t.result.Changes, func(a, b Change) int {
-		return cmp.Or(cmp.Compare(a.Port, b.Port), strings.Compare(a.Peer.String(), b.Peer.String()))
+		return cmp.Or(cmp.Compare(a.Port, b.Port), strings.Compare(a.Peer.String(), b.Peer.String()),
+			strings.Compare(a.DNS, b.DNS))
 	})
 	return &t.result
 }

@@ -2,6 +2,7 @@ package witness
 
 import (
 	"fmt"
+	"iter"
 	"net/netip"
 	"slices"
 	"strings"
@@ -19,7 +20,9 @@ type Probe struct {
 	ServerName                  string
 	Metadata                    map[string]map[string]string
 	Method, Path, Host          string
-	Headers                     map[string][]string
+	// Parameters is the query string, without the question mark.
+	Parameters string
+	Headers    map[string][]string
 	// Claims of a token that is valid; nil: no token.
 	Claims map[string]any
 }
@@ -29,15 +32,23 @@ func (p *Probe) Query(capability policy.Capability, port uint16, peer trust.ID, 
 	q := policy.Query{Capability: capability, Destination: netip.AddrPortFrom(p.Destination, port),
 		Peer: policy.Peer{ID: peer, Source: p.Source, Remote: p.Remote, ServerName: p.ServerName, Metadata: p.Metadata}}
 	if capability == policy.HTTP {
-		q.Request = &policy.Request{Method: p.Method, Path: p.Path, Host: p.Host, Headers: p.Headers}
+		q.Request = &policy.Request{Method: p.Method, Path: p.target(), Host: p.Host, Headers: p.Headers}
 		q.Request.Claims, q.Request.BadToken = Authenticate(requests, p.Claims)
 	}
 	return q
 }
 
+// target returns the path with its query string.
+func (p *Probe) target() string {
+	if p.Parameters == "" {
+		return p.Path
+	}
+	return p.Path + "?" + p.Parameters
+}
+
 // String says what is special about the probe, for people.
 func (p *Probe) String() string {
-	s := p.Method + " " + p.Path
+	s := p.Method + " " + p.target()
 	add := func(what, v string) {
 		if v != "" {
 			s += " " + what + "=" + v
@@ -412,6 +423,11 @@ func Ports(known []uint16, sets ...*policy.Set) []uint16 {
 		for port := range set.Peer.Ports {
 			out = append(out, port)
 		}
+		for _, p := range set.Ports {
+			if p.Port != 0 {
+				out = append(out, p.Port)
+			}
+		}
 		for m := range matches(set) {
 			if m.Field == policy.FieldPort {
 				for _, v := range slices.Concat(m.Values, m.Not) {
@@ -451,6 +467,23 @@ func matches(set *policy.Set) func(func(*policy.Match) bool) {
 	}
 }
 
+// Grants returns the grants of a set's ports and routes.
+func Grants(set *policy.Set) iter.Seq[*policy.Grant] {
+	return func(yield func(*policy.Grant) bool) {
+		for _, p := range set.Ports {
+			grants := slices.Clip(p.Grants)
+			for _, r := range p.Routes {
+				grants = append(grants, r.Grants...)
+			}
+			for _, g := range grants {
+				if !yield(g) {
+					return
+				}
+			}
+		}
+	}
+}
+
 // Peers returns the possible callers: plaintext, the known ones, those that the sets name, an unknown one in the local
 // trust domain, and one in another.
 func Peers(own trust.Domain, known []trust.ID, sets ...*policy.Set) []trust.ID {
@@ -466,6 +499,12 @@ func Peers(own trust.Domain, known []trust.ID, sets ...*policy.Set) []trust.ID {
 		add(id, nil)
 	}
 	for _, set := range sets {
+		for g := range Grants(set) {
+			// One trust domain stands for its aliases.
+			for _, v := range g.Principals(&policy.Mesh{TrustDomains: []string{own.String()}}) {
+				add(principal(own, v))
+			}
+		}
 		for m := range matches(set) {
 			for _, v := range slices.Concat(m.Values, m.Not) {
 				switch m.Field {

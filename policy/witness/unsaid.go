@@ -45,5 +45,18 @@ func Unsaid(set *policy.Set, q *policy.Query) []string {
 				"policies check %s, which was not given: the result is for a request without it", what))
 		}
 	}
+	if !q.Peer.Source.IsValid() && !seen[policy.FieldSourceIP] && limitsNetworks(set.Port(q.Destination.Port())) {
+		out = append(out, "policies check the direct peer's address (--source-ip), which was not given: the result is "+
+			"for a request without it")
+	}
 	return out
+}
+
+func limitsNetworks(p *policy.PortPolicy) bool {
+	for g := range Grants(&policy.Set{Ports: []policy.PortPolicy{*p}}) {
+		if len(g.Networks) > 0 {
+			return true
+		}
+	}
+	return false
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/compare"
 	"github.com/chancery-project/chancery/policy/workloads"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // diffFlags holds the flags of diff.
@@ -22,6 +21,7 @@ type diffFlags struct {
 	source   SourceFlags
 	format   string
 	ztunnel  bool
+	linkerd  bool
 	exitCode bool
 	maxSteps int
 }
@@ -64,6 +64,8 @@ func diffCommand() *cobra.Command {
 	cmd.ValidArgsFunction = completeSide
 	d.source.Add(cmd)
 	cmd.Flags().BoolVar(&d.ztunnel, "ztunnel", false, "compare ztunnel's decisions on connections")
+	cmd.Flags().BoolVar(&d.linkerd, "linkerd", false, "compare the decisions of Linkerd's proxy instead of Envoy's")
+	cmd.MarkFlagsMutuallyExclusive("ztunnel", "linkerd")
 	cmd.Flags().BoolVar(&d.exitCode, "exit-code", false, "exit with 1 if any decision differs")
 	cmd.Flags().IntVar(&d.maxSteps, "max-steps", compare.DefaultMaxSteps,
 		"limit of the search per workload; a step costs about as much as one decision")
@@ -120,6 +122,9 @@ type changeJSON struct {
 	Request  string         `json:"request"`
 	Old      model.Decision `json:"old"`
 	New      model.Decision `json:"new"`
+	// OldLabels and NewLabels are Linkerd's metric labels, where a port policy took part in the decision.
+	OldLabels map[string]string `json:"oldLabels,omitempty"`
+	NewLabels map[string]string `json:"newLabels,omitempty"`
 }
 
 // results names a change by its new outcome.
@@ -154,6 +159,8 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 	o := compare.Options{Own: own, MaxSteps: d.maxSteps}
 	if d.ztunnel {
 		o.Capability = model.Ztunnel
+	} else if d.linkerd {
+		o.Capability = model.Linkerd
 	}
 	for _, w := range []*World{was, is} {
 		o.Peers = append(o.Peers, w.Peers(own)...)
@@ -176,21 +183,35 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 		}
 	}
 	for i := range r.Changes {
-		c := &r.Changes[i]
-		request := strings.TrimSpace(c.Probe.Connection())
-		if c.Capability == model.HTTP {
-			request = c.Probe.String()
-		}
-		out.Changes = append(out.Changes, changeJSON{results[c.New.Outcome], fmt.Sprintf("%s:%d", c.Workload, c.Port), peerName(c.Peer), string(c.Capability), request, c.Old, c.New})
+		out.Changes = append(out.Changes, changeOf(&r.Changes[i]))
 	}
 	return out, nil
 }
 
-func peerName(id trust.ID) string {
-	if id.IsZero() {
-		return assert.Plaintext
+func changeOf(c *compare.Change) changeJSON {
+	out := changeJSON{Result: results[c.New.Outcome], To: fmt.Sprintf("%s:%d", c.Workload, c.Port),
+		From: assert.Plaintext, Protocol: string(c.Capability), Request: strings.TrimSpace(c.Probe.Connection()),
+		Old: c.Old, New: c.New, OldLabels: labelsOf(c.Old.Scope), NewLabels: labelsOf(c.New.Scope)}
+	if c.Capability == model.HTTP {
+		out.Request = c.Probe.String()
 	}
-	return id.String()
+	switch {
+	case !c.Peer.IsZero():
+		out.From = c.Peer.String()
+	case c.DNS != "":
+		out.From = c.DNS
+	case c.TLS:
+		out.From = "TLS without a certificate"
+	}
+	return out
+}
+
+func labelsOf(s model.Scope) map[string]string {
+	out := map[string]string{}
+	for _, l := range s.Labels() {
+		out[l.Name] = l.Value
+	}
+	return out
 }
 
 // both loads both sides, a running server first, so that files are read with its mesh settings.

@@ -16,6 +16,7 @@ const shownRequests = 10
 // group holds one peer's requests to one port whose decisions change in the same way, by the same policies.
 type group struct {
 	result, head string
+	labels       [2]string // Linkerd's, before and after
 	requests     []string
 }
 
@@ -25,10 +26,12 @@ func (r *diffJSON) groups() []*group {
 	known := map[string]*group{}
 	for _, c := range r.Changes {
 		head := fmt.Sprintf("%s from %s: %s -> %s, %s (before: %s)", c.To, c.From, assert.Word(c.Old.Outcome), assert.Word(c.New.Outcome), because(c.New), because(c.Old))
-		g := known[head]
+		labels := [2]string{c.Old.Scope.String(), c.New.Scope.String()}
+		key := head + labels[0] + "\n" + labels[1]
+		g := known[key]
 		if g == nil {
-			g = &group{result: c.Result, head: head}
-			known[head] = g
+			g = &group{result: c.Result, head: head, labels: labels}
+			known[key] = g
 			all = append(all, g)
 		}
 		if c.Request != "" {
@@ -62,6 +65,11 @@ func (r *diffJSON) print(out io.Writer) {
 			p.Line("%s:", last)
 		}
 		p.Line("%s", g.head)
+		for side, when := range []string{"before", "after"} {
+			if g.labels[side] != "" {
+				p.Line("  labels %s: %s", when, g.labels[side])
+			}
+		}
 		for _, request := range g.requests[:min(len(g.requests), shownRequests)] {
 			p.Line("  %s", request)
 		}

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/istio"
 )
 
 // capabilities finds rules that an enforcer of one of the policy's workloads cannot express.
@@ -269,29 +268,4 @@ func (l *linter) listens(on []int) (known bool, ports map[uint16]bool) {
 		}
 	}
 	return len(on) > 0, ports
-}
-
-// statuses reports the warnings from parsing and attaching the objects.
-func (l *linter) statuses() {
-	read := map[policy.Ref][]policy.Problem{}
-	for _, o := range l.Objects {
-		read[o.Ref] = o.Warnings
-		for _, w := range o.Warnings {
-			if !heeded(o.Authorization, w) {
-				l.add(Reading, o.Ref, w.Field, w.Message)
-			}
-		}
-	}
-	for _, s := range l.Statuses {
-		for _, w := range s.Warnings {
-			// Unattached objects and inexpressible fields have their own lints.
-			own := s.Ref.Kind != istio.KindPeer && w.Field != "metadata.name" || s.Attached == 0 && w.Field == "" && strings.HasPrefix(w.Message, "attached to nothing")
-			if !own && !slices.Contains(read[s.Ref], w) {
-				l.add(Ignored, s.Ref, w.Field, w.Message)
-			}
-		}
-		if s.Attached == 0 && s.Accepted && len(l.Workloads) > 0 {
-			l.add(Unattached, s.Ref, "", "it selects no known workload")
-		}
-	}
 }

@@ -35,6 +35,7 @@ const (
 	HostEvades        = "host-evades"
 	PortOfNobody      = "port-of-nobody"
 	NotCompared       = "not-compared"
+	Unresolved        = "unresolved"
 )
 
 // Catalogue has all lints.
@@ -57,6 +58,7 @@ var Catalogue = []Lint{
 	{HostEvades, "a denial by host without its port"},
 	{PortOfNobody, "a port on which none of its workloads listens, such as a Service's"},
 	{NotCompared, "a rule that is too large to compare with other rules"},
+	{Unresolved, "a reference to an object that is missing or invalid"},
 }
 
 // Input is what is looked at.

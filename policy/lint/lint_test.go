@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"sigs.k8s.io/yaml"
+
+	"github.com/chancery-project/chancery/internal/linkerd"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -22,9 +25,21 @@ func workloadsHere() []*workloads.Workload {
 
 func run(t *testing.T, text string, mesh policy.Mesh, all []*workloads.Workload, ztunnel bool) []Finding {
 	t.Helper()
-	objects, _, err := istio.Options{}.ParseYAML([]byte(text), "f")
-	if err != nil {
-		t.Fatal(err)
+	var objects []policy.Object
+	for document := range strings.SplitSeq(strings.TrimPrefix(text, "---\n"), "---\n") {
+		data, err := yaml.YAMLToJSON([]byte(document))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(document, linkerd.Group) {
+			objects = append(objects, linkerd.Defaults().Parse(data, "f", "shop"))
+			continue
+		}
+		some, _, err := istio.Options{}.ParseYAML([]byte(document), "f")
+		if err != nil {
+			t.Fatal(err)
+		}
+		objects = append(objects, some...)
 	}
 	for _, o := range objects {
 		if len(o.Errors) > 0 {
@@ -40,7 +55,7 @@ func run(t *testing.T, text string, mesh policy.Mesh, all []*workloads.Workload,
 	for _, w := range all {
 		plain = append(plain, w.Workload)
 	}
-	sets, statuses := attach.Sets(mesh, objects, plain)
+	sets, statuses := attach.SetsWith(linkerd.NewResolver(linkerd.Defaults()), mesh, objects, plain)
 	in.Statuses = statuses
 	for _, s := range sets {
 		e, err := policy.NewEffective(s)
@@ -141,6 +156,8 @@ var cases = []struct {
 	{AllowDropped, authz("a", "", `rules: [{to: [{operation: {methods: [GET], ports: ["80"]}}]}]`), ""},
 	{NotCompared, authz("a", "web", "rules: [{from: ["+strings.Repeat("{source: {namespaces: [a]}},", 17)+"], to: ["+strings.Repeat("{operation: {methods: [GET]}},", 16)+"]}]"), "a spec.rules[0] it has more than 256 combinations"},
 	{NotCompared, authz("a", "web", `rules: [{}]`), ""},
+	{Unresolved, linkerdPolicy("web", "any") + anyClient, "a spec.targetRef Server.policy.linkerd.io shop/web does not exist"},
+	{Unresolved, linkerdPolicy("web", "any") + anyClient + webServer, ""},
 	{NeverMatches, doc("RequestAuthentication", "r", "web", `jwtRules: [{issuer: "https://y "}]`), "starts or ends with white space"},
 	{NeverMatches, doc("RequestAuthentication", "r", "web", `jwtRules: [{issuer: "https://y", audiences: [“a”]}]`), "typographic quotes"},
 	{Ignored, doc("PeerAuthentication", "p", "", "mtls: {mode: STRICT}") + doc("PeerAuthentication", "q", "", "mtls: {mode: DISABLE}"), "q "},

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/witness"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -202,17 +203,27 @@ func (l *linter) plaintext(a *policy.Authorization) {
 // workloads it reports false.
 func (l *linter) takesPlaintext(ref policy.Ref) (string, bool) {
 	for _, i := range l.on[ref] {
-		w := l.Workloads[i]
+		w, set := l.Workloads[i], l.Effectives[i].Set()
 		if len(w.Ports) == 0 {
-			if mode, _ := l.Effectives[i].Mode(0); mode != policy.Strict {
+			if mode, _ := l.Effectives[i].Mode(0); mode != policy.Strict && grantsPlaintext(set.Ports...) {
 				return fmt.Sprintf(" on %s, which accepts plaintext (%s)", w, mode), true
 			}
 		}
 		for _, p := range w.Ports {
-			if mode, _ := l.Effectives[i].Mode(p.Number); mode != policy.Strict {
+			if mode, _ := l.Effectives[i].Mode(p.Number); mode != policy.Strict && grantsPlaintext(*set.Port(p.Number)) {
 				return fmt.Sprintf(" on %s:%d, which accepts plaintext (%s)", w, p.Number, mode), true
 			}
 		}
 	}
 	return "", false
+}
+
+// grantsPlaintext reports whether one of the port policies admits some plaintext, or there are none.
+func grantsPlaintext(ports ...policy.PortPolicy) bool {
+	for g := range witness.Grants(&policy.Set{Ports: ports}) {
+		if g.Clients == policy.ClientsAll {
+			return true
+		}
+	}
+	return len(ports) == 0
 }

@@ -13,6 +13,7 @@ import (
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/compare"
+	"github.com/chancery-project/chancery/policy/lint"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
@@ -283,7 +284,7 @@ func pairsOf(was, is *World, all []*workloads.Workload) ([]compare.Pair, []strin
 	var unattached []string
 	for side, statuses := range map[string][]model.Status{"OLD": old, "NEW": now} {
 		for _, s := range statuses {
-			if s.Attached == 0 {
+			if lint.SelectsNothing(s) {
 				unattached = append(unattached, fmt.Sprintf("%s in %s (%s)", s.Ref, side, s.Source))
 			}
 		}

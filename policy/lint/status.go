@@ -1,0 +1,48 @@
+package lint
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/istio"
+)
+
+// statuses reports the warnings from parsing and attaching the objects.
+func (l *linter) statuses() {
+	read := map[policy.Ref][]policy.Problem{}
+	for _, o := range l.Objects {
+		read[o.Ref] = o.Warnings
+		for _, w := range o.Warnings {
+			if !heeded(o.Authorization, w) {
+				l.add(Reading, o.Ref, w.Field, w.Message)
+			}
+		}
+	}
+	for _, s := range l.Statuses {
+		for _, p := range s.Unresolved {
+			l.add(Unresolved, s.Ref, p.Field, p.Message)
+		}
+		for _, w := range s.Warnings {
+			if !hasOwnLint(s.Ref, w) && !slices.Contains(read[s.Ref], w) {
+				l.add(Ignored, s.Ref, w.Field, w.Message)
+			}
+		}
+		if s.Accepted && len(l.Workloads) > 0 && SelectsNothing(s) {
+			l.add(Unattached, s.Ref, "", "it selects no known workload")
+		}
+	}
+}
+
+// hasOwnLint reports whether a status warning is about an unattached Istio object or an inexpressible field.
+func hasOwnLint(ref policy.Ref, w policy.Problem) bool {
+	return ref.Group == "" && (ref.Kind != istio.KindPeer && w.Field != "metadata.name" ||
+		w.Field == "" && strings.HasPrefix(w.Message, "attached to nothing"))
+}
+
+// SelectsNothing reports whether an object applies to no workload for lack of a matching one. That excludes Linkerd's
+// authentications, which have no target, and objects whose status gives another reason.
+func SelectsNothing(s policy.Status) bool {
+	return s.Attached == 0 && (s.Ref.Group == "" ||
+		!strings.HasSuffix(s.Ref.Kind, "Authentication") && len(s.Unresolved)+len(s.Warnings) == 0)
+}

@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"fmt"
 	"slices"
 	"sort"
 	"strings"
@@ -8,7 +9,41 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// overlaps finds the shapes that may match the same request as another, without comparing every pair.
+// overlapIndex finds the shapes that may match the same request as another, without comparing every pair. It groups
+// them by the kinds of axes that they constrain, because each group may be told apart on a different one.
+type overlapIndex []*overlaps
+
+func newOverlapIndex(list []*shape) (index overlapIndex) {
+	groups := map[string]*overlaps{}
+	for _, h := range list {
+		stems := stemsOf(h.clause)
+		var kinds []string
+		for a := range stems {
+			kinds = append(kinds, fmt.Sprint(a.field, a.backward, a.segment))
+		}
+		slices.Sort(kinds)
+		key := strings.Join(kinds, ",")
+		if groups[key] == nil {
+			groups[key] = &overlaps{axes: map[axis][]stem{}, free: map[axis][]int{}, constrained: map[axis]int{}}
+			index = append(index, groups[key])
+		}
+		groups[key].add(h, stems)
+	}
+	for _, o := range index {
+		o.sort()
+	}
+	return index
+}
+
+func (index overlapIndex) with(clause policy.Clause) (out []*shape) {
+	stems := stemsOf(clause)
+	for _, o := range index {
+		out = append(out, o.with(stems)...)
+	}
+	return out
+}
+
+// overlaps is one group of an overlapIndex.
 type overlaps struct {
 	list []*shape
 	axes map[axis][]stem // sorted by text
@@ -33,29 +68,28 @@ type stem struct {
 	shape  int
 }
 
-func newOverlaps(list []*shape) *overlaps {
-	o := &overlaps{list: list, axes: map[axis][]stem{}, free: map[axis][]int{}, constrained: map[axis]int{}}
-	for i, h := range list {
-		for a, stems := range stemsOf(h.clause) {
-			o.constrained[a]++
-			for _, s := range stems {
-				s.shape = i
-				o.axes[a] = append(o.axes[a], s)
-			}
+func (o *overlaps) add(h *shape, axes map[axis][]stem) {
+	for a, stems := range axes {
+		o.constrained[a]++
+		for _, s := range stems {
+			s.shape = len(o.list)
+			o.axes[a] = append(o.axes[a], s)
 		}
 	}
+	o.list = append(o.list, h)
+}
+
+// sort orders each axis by text, with open stems before closed ones.
+func (o *overlaps) sort() {
+	rank := map[bool]int{true: 1}
 	for _, stems := range o.axes {
-		// Open stems come before closed ones with the same text.
 		slices.SortFunc(stems, func(a, b stem) int {
-			if c := strings.Compare(a.text, b.text); c != 0 || a.closed == b.closed {
-				return c
-			} else if a.closed {
-				return 1
+			if a.text == b.text {
+				return rank[a.closed] - rank[b.closed]
 			}
-			return -1
+			return strings.Compare(a.text, b.text)
 		})
 	}
-	return o
 }
 
 // stemsOf returns the stems of each axis that a clause constrains. A request needs one stem of each.
@@ -115,28 +149,30 @@ func stemOf(a axis, v policy.Value) stem {
 // maxSegments is how many segments of a path have an axis.
 const maxSegments = 6
 
-func segmentOf(v policy.Value, n int) stem {
+func segmentOf(v policy.Value, position int) stem {
 	if v.Type != policy.Exact && v.Type != policy.Prefix && v.Type != policy.Template {
 		return stem{}
 	}
+	n := position
 	for segment := range strings.SplitSeq(v.Text, "/") {
 		switch wild := v.Type == policy.Template && strings.Contains(segment, "{"); {
 		case wild && (n == 0 || strings.Contains(segment, "**")):
 			return stem{}
 		case n == 0:
-			return stem{text: segment} // open, because a prefix may end within it
+			// A prefix may end within its last segment.
+			return stem{text: segment, closed: v.Type != policy.Prefix || strings.Count(v.Text, "/") > position}
 		}
 		n--
 	}
 	return stem{}
 }
 
-// with returns the shapes that are compatible with a clause on the axis where the fewest are.
-func (o *overlaps) with(clause policy.Clause) []*shape {
+// with returns the shapes that are compatible with a clause's stems on the axis where the fewest are.
+func (o *overlaps) with(axes map[axis][]stem) []*shape {
 	var best [][]stem
 	var on axis
 	least := len(o.list)
-	for a, stems := range stemsOf(clause) {
+	for a, stems := range axes {
 		found := o.compatible(a, stems)
 		n := len(o.list) - o.constrained[a]
 		for _, some := range found {

@@ -62,7 +62,7 @@ func (s *search) run() {
 
 // combine tries the changed rules together with the rules that overlap them.
 func (s *search) combine(allowing []*shape) {
-	var index *overlaps
+	var index overlapIndex
 	granting := slices.DeleteFunc(slices.Clone(allowing), func(h *shape) bool { return !h.grants || h.clause == nil })
 	for _, h := range s.list {
 		if len(h.changed) == 0 || s.budget.out() {
@@ -77,7 +77,7 @@ func (s *search) combine(allowing []*shape) {
 			continue
 		}
 		if index == nil {
-			index = newOverlaps(allowing)
+			index = newOverlapIndex(allowing)
 		}
 		others := index.with(h.clause)
 		s.budget.spend(len(others) / 32)

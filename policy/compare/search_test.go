@@ -56,6 +56,23 @@ func TestOneChangeAmongThousands(t *testing.T) {
 	}
 }
 
+// Each DENY overlaps one ALLOW prefix and no template, although no single part of the path shows both.
+func TestStepsGrowLinearly(t *testing.T) {
+	const n = 200
+	policies := func(version int) string {
+		var allows, denials []string
+		for i := range n {
+			to := func(path string) string { return fmt.Sprintf(`{to: [{operation: {paths: ["`+path+`"]}}]}`, version, i) }
+			allows, denials = append(allows, to("/v%d/a%d/*"), to("/v%d/{*}/b%d")), append(denials, to("/v%d/a%d/admin*"))
+		}
+		return allow(strings.Join(allows, ",")) + document("d", "DENY", strings.Join(denials, ","))
+	}
+	r := diff(t, cart(), policies(1), policies(2), Options{MaxSteps: 400 * n})
+	if len(r.Incomplete) > 0 || r.Changed[policy.Denied].Requests < 2*n {
+		t.Errorf("incomplete: %v, changed: %v", r.Incomplete, r.Changed)
+	}
+}
+
 // TestHiddenChanges covers changes that the first value of each field does not show.
 func TestHiddenChanges(t *testing.T) {
 	to := func(fields string) string { return "{to: [{operation: {" + fields + "}}]}" }

@@ -63,9 +63,8 @@ func startEnvoys(t *testing.T) (all []*proxy) {
 		var namespace string
 		p.inside(func() { namespace = fmt.Sprintf("--net=/proc/%d/task/%d/ns/net", os.Getpid(), unix.Gettid()) })
 		p.process = process.Start(t, process.Config{Name: p.name, Path: "nsenter", Dir: p.dir, Args: []string{
-			namespace, path, "--config-yaml", config, "--concurrency", "1", "--disable-hot-restart", "--drain-time-s", "1",
+			namespace, path, "--config-yaml", config, "--concurrency", "1", "--disable-hot-restart", "-l", "warn",
 		}})
-		p.process.WaitLog(t, time.Minute, "starting main dispatch loop")
 		all = append(all, p)
 	}
 	return all
@@ -186,7 +185,7 @@ func (p *proxy) configure(t *testing.T, e *policy.Effective, q policy.Query) {
 	}
 	p.listeners, p.address = listeners, p.address.Next()
 	p.write(t, "lds.json", strings.ReplaceAll(listeners, "ADDRESS", p.address.String()))
-	p.process.WaitFor(t, 30*time.Second, "the new listener", func() error {
+	p.process.WaitFor(t, 5*time.Second, "the new listener", func() error {
 		conn, err := p.dial("127.0.0.1", q.Destination.Port())
 		if err == nil {
 			conn.Close()

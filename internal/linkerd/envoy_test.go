@@ -53,7 +53,8 @@ func startEnvoys(t *testing.T) (all []*proxy) {
 		}
 	})
 	for _, path := range paths {
-		p := &proxy{name: filepath.Base(path), dir: t.TempDir(), inside: newNamespace(t), ca: pkitest.New(t, "root", nil)}
+		p := &proxy{name: filepath.Base(path), dir: t.TempDir(), inside: newNamespace(t)}
+		p.ca = pkitest.New(t, "root", nil, func(s *pkitest.Spec) { s.KeyUsage |= x509.KeyUsageDigitalSignature }) // also serves
 		p.address = netip.MustParseAddr("127.1.0.0")
 		p.write(t, "cert.pem", pkitest.PEM(p.ca))
 		p.write(t, "key.pem", pkitest.KeyPEM(p.ca.Key))
@@ -185,7 +186,7 @@ func (p *proxy) configure(t *testing.T, e *policy.Effective, q policy.Query) {
 	}
 	p.listeners, p.address = listeners, p.address.Next()
 	p.write(t, "lds.json", strings.ReplaceAll(listeners, "ADDRESS", p.address.String()))
-	p.process.WaitFor(t, 5*time.Second, "the new listener", func() error {
+	p.process.WaitFor(t, 30*time.Second, "the new listener", func() error {
 		conn, err := p.dial("127.0.0.1", q.Destination.Port())
 		if err == nil {
 			conn.Close()

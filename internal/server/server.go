@@ -191,7 +191,12 @@ func (s *Server) openNaming() (err error) {
 		return err
 	}
 	c := s.settings
+	mesh, proxies, err := c.linkerdPolicies()
+	if err != nil {
+		return err
+	}
 	s.policies, err = c.policies.Open(policies.Env{
+		Linkerd: mesh, Proxies: proxies,
 		Document: s.authority.Document, Domain: c.domain, Aliases: c.aliases, Foreign: c.federation.Domains(),
 		ActorOf: adminsocket.ActorOf, Note: s.notes.Note,
 		Pods: s.naming.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Drives: s.authority.Drives,

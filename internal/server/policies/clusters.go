@@ -52,7 +52,7 @@ func (d *Controller) openClusters() error {
 		}
 		r := &reader{cluster: c, source: sourceOf(c.name), controller: d, read: map[string]bool{}}
 		r.Reader, err = kube.New(kube.Config{
-			REST: cfg, HTTP: client, Source: r.source, Options: d.parse, Logger: d.env.Logger.With("cluster", c.name),
+			REST: cfg, HTTP: client, Source: r.source, Options: d.istioOptions(), Logger: d.env.Logger.With("cluster", c.name),
 			Put:  func(o kube.Read) { d.intake.Put(r.source, ReadObjects{Object: o.Object, JSON: o.JSON}) },
 			Drop: func(ref policy.Ref) { d.intake.Drop(r.source, ref) }, Replace: r.replace,
 			Tell: d.revisions.Tell(c.name),

@@ -13,7 +13,11 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/internal/frontend"
+	"github.com/chancery-project/chancery/internal/linkerd"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/server/clusters"
+	"github.com/chancery-project/chancery/internal/server/pods"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -37,6 +41,10 @@ type Env struct {
 	Own      func() *trust.Identity
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer
+	// Linkerd is nil without the group `linkerd`. Linkerd's objects are then read only from files, with the defaults.
+	Linkerd *linkerd.Settings
+	// Proxies is the cluster of the Linkerd proxies; zero if none are served.
+	Proxies clusters.Config
 }
 
 // Controller keeps policies up to date and reports their status. It is nil if policies are not configured.
@@ -49,7 +57,9 @@ type Controller struct {
 	intake     *Intake
 	files      *Watcher // may be nil
 	meshFile   *Watcher // may be nil
-	parse      istio.Options
+	parse      frontend.Parser
+	pods       *pods.Index // nil without the group `linkerd`, or without clusters
+	podSources []*pods.Source
 	texts      map[string][]ReadObjects // by path; owned by followFiles
 	readers    []*reader
 	revisions  Readings
@@ -88,13 +98,18 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 	for _, c := range p.clusters {
 		sources = append(sources, sourceOf(c.name))
 	}
-	d.attacher = attach.New(d.meshNow(), sources...)
+	d.parse = frontend.Parser{
+		DefaultNamespace: p.config.DefaultNamespace, RootNamespace: d.mesh.root, Linkerd: env.Linkerd,
+	}
+	d.attacher = attach.NewWith(d.parse.Resolver(), d.meshNow(), sources...)
 	d.denyRevoked()
 	d.intake = NewIntake(d.attacher, d.fetcher)
-	d.parse = istio.Options{DefaultNamespace: p.config.DefaultNamespace, RootNamespace: d.mesh.root}
 	d.good = LastGood{File: env.GoodFile, Logger: env.Logger}
 	d.good.Restore(d.intake, d.parse.ParseJSON, sources)
 	if err := d.openClusters(); err != nil {
+		return nil, err
+	}
+	if err := d.openPods(); err != nil {
 		return nil, err
 	}
 	if err := d.openHook(); err != nil {
@@ -104,14 +119,16 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 	return d, nil
 }
 
+func (d *Controller) istioOptions() istio.Options {
+	return istio.Options{DefaultNamespace: d.parse.DefaultNamespace, RootNamespace: d.parse.RootNamespace}
+}
+
 // Follow returns the source from which agents get a workload's policies. It is zero if policies are not configured.
 func (d *Controller) Follow() agents.PolicySource {
 	if d == nil {
 		return agents.PolicySource{}
 	}
-	return agents.PolicySource{
-		Follow: func(w policy.Workload) agents.PolicySubscription { return d.attacher.Follow(w) }, At: d.revisions.At,
-	}
+	return agents.PolicySource{Follow: d.follow, At: d.revisions.At}
 }
 
 // Reported sets the source of the agents' policy reports. Call it before Run.
@@ -141,6 +158,9 @@ func (d *Controller) Run(ctx context.Context) error {
 	for _, r := range d.readers {
 		g.Go(func() error { return r.run(ctx) })
 	}
+	for _, s := range d.podSources {
+		g.Go(func() error { return s.Run(ctx) })
+	}
 	g.Go(func() error { return d.fetcher.Run(ctx) })
 	g.Go(func() error { return d.followKeys(ctx) })
 	g.Go(func() error { return d.good.Keep(ctx, d.intake) })
@@ -169,6 +189,11 @@ func (d *Controller) trouble(long time.Duration) (all []string) {
 	for _, r := range d.readers {
 		all = append(all, r.trouble(long)...)
 	}
+	for _, s := range d.podSources {
+		if why := s.Trouble(long); why != "" {
+			all = append(all, why)
+		}
+	}
 	var untold []string
 	for _, r := range d.reports() {
 		if r.Trouble != "" {
@@ -188,5 +213,5 @@ func (d *Controller) trouble(long time.Duration) (all []string) {
 
 // unread reports whether agents get no policies yet.
 func (d *Controller) unread() bool {
-	return !d.attacher.Known()
+	return !d.attacher.Known() || d.pods != nil && !d.pods.Listed()
 }

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/frontend"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/istio"
 )
 
 // pollInterval is how often files and the authority document are checked.
@@ -79,7 +79,7 @@ func (d *Controller) takeFile(path string, data []byte) error {
 	}
 	var all []ReadObjects
 	for _, doc := range docs {
-		if doc.Kind != "" && !istio.Known(doc) {
+		if doc.Kind != "" && !frontend.Known(doc) {
 			continue // such as a Deployment in the same file
 		}
 		r := ReadObjects{Object: d.parse.ParseJSON(doc.JSON, doc.At(path)), JSON: doc.JSON}

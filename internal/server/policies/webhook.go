@@ -37,7 +37,7 @@ func (d *Controller) openHook() error {
 	if err != nil {
 		return fmt.Errorf("policy.webhook: %w", err)
 	}
-	d.hook = &webhook{controller: d, handler: &kube.Webhook{Options: d.parse, Check: d.check, Logger: d.env.Logger}}
+	d.hook = &webhook{controller: d, handler: &kube.Webhook{Options: d.istioOptions(), Check: d.check, Logger: d.env.Logger}}
 	if d.hook.bundle, err = NewReader(cfg, client, c.Configuration); err != nil {
 		return fmt.Errorf("policy.webhook: %w", err)
 	}

@@ -1,0 +1,198 @@
+// Package pods tracks what port policies depend on in each pod (annotations, port names, probes and owner), and keeps
+// a pod's policy set current as the pod or the policies change.
+package pods
+
+import (
+	"context"
+	"reflect"
+	"slices"
+	"sync"
+
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/attach"
+)
+
+// Key names a pod in any cluster.
+type Key struct{ Namespace, Name string }
+
+// Index holds the pods of some clusters. It is safe for concurrent use.
+type Index struct {
+	clusters []string
+	ready    chan struct{} // closed once all have been listed
+
+	mu       sync.Mutex                          // guards the rest
+	pods     map[string]map[Key]*policy.Workload // by cluster; absent until it is listed
+	watchers map[Key]*watchers
+}
+
+type watchers struct {
+	notify.Signal
+	count int
+}
+
+// NewIndex returns an empty index of the named clusters.
+func NewIndex(clusters ...string) *Index {
+	x := &Index{
+		clusters: clusters, ready: make(chan struct{}),
+		pods: map[string]map[Key]*policy.Workload{}, watchers: map[Key]*watchers{},
+	}
+	if len(clusters) == 0 {
+		close(x.ready)
+	}
+	return x
+}
+
+func keyOf(w *policy.Workload) Key { return Key{w.Namespace, w.Name} }
+
+// Replace sets all pods of a cluster.
+func (x *Index) Replace(cluster string, all []*policy.Workload) {
+	next := make(map[Key]*policy.Workload, len(all))
+	for _, w := range all {
+		next[keyOf(w)] = w
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	before, listed := x.pods[cluster]
+	x.pods[cluster] = next
+	for key, w := range x.watchers {
+		if !reflect.DeepEqual(before[key], next[key]) {
+			w.Notify()
+		}
+	}
+	if !listed && len(x.pods) == len(x.clusters) {
+		close(x.ready)
+	}
+}
+
+// Put adds or updates a pod of a listed cluster. It returns false if nothing changed.
+func (x *Index) Put(cluster string, w *policy.Workload) bool { return x.set(cluster, keyOf(w), w) }
+
+// Drop removes a pod.
+func (x *Index) Drop(cluster string, key Key) { x.set(cluster, key, nil) }
+
+func (x *Index) set(cluster string, key Key, w *policy.Workload) bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	pods := x.pods[cluster]
+	if reflect.DeepEqual(pods[key], w) { // most updates change only the status
+		return false
+	}
+	if pods[key] = w; w == nil {
+		delete(pods, key)
+	}
+	if waiting := x.watchers[key]; waiting != nil {
+		waiting.Notify()
+	}
+	return true
+}
+
+// Listed reports whether all clusters have been listed.
+func (x *Index) Listed() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return len(x.pods) == len(x.clusters)
+}
+
+// Workloads returns all pods.
+func (x *Index) Workloads() (all []policy.Workload) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, pods := range x.pods {
+		for _, w := range pods {
+			all = append(all, *w)
+		}
+	}
+	return all
+}
+
+// Query selects a pod. An empty Cluster means any.
+type Query struct {
+	Key
+	Cluster, ServiceAccount string
+}
+
+// Watch follows the pod that a query selects.
+type Watch struct {
+	index   *Index
+	query   Query
+	changes *watchers
+}
+
+// Watch waits until all clusters are listed, and starts a Watch, which the caller must close.
+func (x *Index) Watch(ctx context.Context, q Query) (*Watch, error) {
+	select {
+	case <-x.ready:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.watchers[q.Key] == nil {
+		x.watchers[q.Key] = &watchers{}
+	}
+	x.watchers[q.Key].count++
+	return &Watch{x, q, x.watchers[q.Key]}, nil
+}
+
+// Close ends the watch.
+func (w *Watch) Close() {
+	w.index.mu.Lock()
+	defer w.index.mu.Unlock()
+	if w.changes.count--; w.changes.count == 0 {
+		delete(w.index.watchers, w.query.Key)
+	}
+}
+
+// Pod returns the pod, or nil, and a channel that is closed when that may have changed.
+func (w *Watch) Pod() (*policy.Workload, <-chan struct{}) {
+	x, q := w.index, &w.query
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	selects := func(cluster string) bool {
+		p := x.pods[cluster][q.Key]
+		return p != nil && p.ServiceAccount == q.ServiceAccount && (q.Cluster == "" || q.Cluster == cluster)
+	}
+	if i := slices.IndexFunc(x.clusters, selects); i >= 0 {
+		return x.pods[x.clusters[i]][q.Key], w.changes.Next()
+	}
+	return nil, w.changes.Next()
+}
+
+// Sets calls each with the workload's policy set whenever it may have changed, until ctx is canceled or a callback
+// fails. describe turns the pod, which may be nil, into the workload.
+func (w *Watch) Sets(
+	ctx context.Context, a *attach.Attacher,
+	describe func(pod *policy.Workload) (policy.Workload, error), each func(*policy.Set) error,
+) error {
+	for {
+		pod, podChanged := w.Pod()
+		workload, err := describe(pod)
+		if err == nil {
+			err = follow(ctx, a.Follow(workload), podChanged, each)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// follow returns nil when until is closed.
+func follow(ctx context.Context, s *attach.Subscription, until <-chan struct{}, each func(*policy.Set) error) error {
+	defer s.Close()
+	for {
+		set, _, changed := s.Set()
+		if set != nil {
+			if err := each(set); err != nil {
+				return err
+			}
+		}
+		select {
+		case <-changed:
+		case <-until:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}

@@ -1,0 +1,74 @@
+package policies
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	pb "github.com/linkerd/linkerd2-proxy-api/go/inbound"
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/internal/server/inbound"
+	"github.com/chancery-project/chancery/internal/server/pods"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// openPods prepares the pod watches that Linkerd's policies need: in the clusters with policies, and in the one with
+// Linkerd proxies.
+func (d *Controller) openPods() error {
+	clusters := slices.Clone(d.settings.clusters)
+	if own := d.env.Proxies; own.Name != "" &&
+		!slices.ContainsFunc(clusters, func(c cluster) bool { return c.name == own.Name }) {
+		clusters = append(clusters, cluster{name: own.Name, kubeconfig: own.Kubeconfig})
+	}
+	if d.env.Linkerd == nil || len(clusters) == 0 {
+		return nil
+	}
+	var names []string
+	for _, c := range clusters {
+		names = append(names, c.name)
+	}
+	d.pods = pods.NewIndex(names...)
+	for _, c := range clusters {
+		source, err := pods.NewSource(d.pods, c.name, c.kubeconfig, d.checkPod, d.env.Logger)
+		if err != nil {
+			return fmt.Errorf("linkerd: watching the pods of cluster %s: %w", c.name, err)
+		}
+		d.podSources = append(d.podSources, source)
+	}
+	known := d.env.Pods
+	d.env.Pods = func() []policy.Workload { return append(d.pods.Workloads(), known()...) }
+	return nil
+}
+
+func (d *Controller) checkPod(w *policy.Workload) {
+	for _, why := range d.env.Linkerd.Warnings(w) {
+		d.env.Logger.Warn("a pod has an invalid annotation", "pod", w.String(), "reason", why)
+	}
+}
+
+// follow subscribes to the policies of an agent's workload.
+func (d *Controller) follow(w policy.Workload) agents.PolicySubscription {
+	if d.pods == nil {
+		return d.attacher.Follow(w)
+	}
+	return d.pods.Follow(d.attacher, w)
+}
+
+// ServeLinkerd registers InboundServerPolicies, if policies are configured. caller authenticates a call.
+func (d *Controller) ServeLinkerd(
+	r grpc.ServiceRegistrar, caller func(context.Context) (namespace, account string, err error),
+) {
+	if d == nil || d.env.Proxies.Name == "" {
+		return
+	}
+	s := &inbound.Service{
+		Attacher: d.attacher, Pods: d.pods, Cluster: d.env.Proxies.Name, Settings: *d.env.Linkerd, Caller: caller,
+	}
+	pb.RegisterInboundServerPoliciesServer(r, s)
+	d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "chancery_policy_linkerd_watches", Help: "Ports whose policy a Linkerd proxy is watching.",
+	}, func() float64 { return float64(s.Watches()) }))
+}

@@ -25,8 +25,8 @@ func ParsePort(s string) (name string, port uint16, err error) {
 			"listens on", s)
 }
 
-// Find returns the workload for NAMESPACE/NAME. It matches by name, or else by service account or app label if that is
-// unique or all matches are equivalent.
+// Find returns the workload for NAMESPACE/NAME. It matches by name, or else by owner, pod name, service account or app
+// label, if that is unique or all matches are equivalent.
 func Find(all []*Workload, name string) (*Workload, error) {
 	namespace, short, ok := strings.Cut(name, "/")
 	if !ok || namespace == "" || short == "" || strings.Contains(short, "/") {
@@ -34,6 +34,10 @@ func Find(all []*Workload, name string) (*Workload, error) {
 	}
 	for _, by := range []func(*Workload) bool{
 		func(w *Workload) bool { return w.Name == short },
+		func(w *Workload) bool { return w.owner == short },
+		func(w *Workload) bool {
+			return slices.ContainsFunc(w.pods, func(p instance) bool { return p.name == short })
+		},
 		func(w *Workload) bool { return w.ServiceAccount == short },
 		func(w *Workload) bool { return w.Labels["app"] == short },
 	} {
@@ -47,7 +51,7 @@ func Find(all []*Workload, name string) (*Workload, error) {
 		case len(found) > 0 && !slices.ContainsFunc(found, func(w *Workload) bool { return !w.same(found[0]) }):
 			return found[0], nil // policies cannot distinguish it from the others
 		case len(found) > 1:
-			return nil, fmt.Errorf("workload %s is ambiguous: it matches %s; give its full name, or use --labels",
+			return nil, fmt.Errorf("workload %s is ambiguous: it matches %s; give its full name or a pod's, or use --labels",
 				name, describe(found))
 		}
 	}

@@ -1,8 +1,11 @@
 package workloads
 
 import (
+	"cmp"
+	"encoding/json/jsontext"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,6 +25,10 @@ type Workload struct {
 	policy.Workload
 	Ports  []Port `json:"ports,omitempty"`
 	Source string `json:"source,omitempty"` // file:line, or the cluster
+
+	pods     []instance // those that are known
+	owner    string     // Name, before Distinguish replaced it with a pod's
+	explicit bool       // from a Workload document, whose protocols override those of Services
 }
 
 // Port is one on which a workload listens.
@@ -68,13 +75,48 @@ type object struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
 	Metadata   struct {
-		Name      string            `json:"name"`
-		Namespace string            `json:"namespace"`
-		Labels    map[string]string `json:"labels"`
+		Name        string            `json:"name"`
+		Namespace   string            `json:"namespace"`
+		Labels      map[string]string `json:"labels"`
+		Annotations map[string]string `json:"annotations"`
 	} `json:"metadata"`
-	ServiceAccount string          `json:"serviceAccount"`
-	Ports          []Port          `json:"ports"`
-	Gateway        *policy.Gateway `json:"gateway"`
+	ServiceAccount string `json:"serviceAccount"`
+	Ports          []struct {
+		Port
+		Name   string   `json:"name"`
+		Probes []string `json:"probes"`
+	} `json:"ports"`
+	Gateway *policy.Gateway `json:"gateway"`
+}
+
+func (o *object) workload() (*Workload, error) {
+	w := &Workload{explicit: true, Workload: policy.Workload{
+		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Labels: o.Metadata.Labels,
+		ServiceAccount: o.ServiceAccount, Gateway: cmp.Or(o.Gateway, policy.GatewayOf(o.Metadata.Labels)),
+	}}
+	var pod policy.Pod
+	for _, key := range podAnnotations {
+		if value, ok := o.Metadata.Annotations[key]; ok {
+			pod.Annotations = with(pod.Annotations, key, value)
+		}
+	}
+	for i, p := range o.Ports {
+		w.Ports = append(w.Ports, p.Port)
+		if p.Name != "" {
+			pod.PortNames = with(pod.PortNames, p.Name, append(pod.PortNames[p.Name], p.Number))
+		}
+		for _, path := range p.Probes {
+			if !strings.HasPrefix(path, "/") || strings.Contains(path, "?") {
+				return nil, fmt.Errorf("ports[%d].probes has %q; it should be a path such as /ready", i, path)
+			}
+			paths := slices.Sorted(slices.Values(append(pod.Probes[p.Number], path)))
+			pod.Probes = with(pod.Probes, p.Number, slices.Compact(paths))
+		}
+	}
+	if !reflect.ValueOf(pod).IsZero() {
+		w.Pod = &pod
+	}
+	return w, nil
 }
 
 // meta and pod are the relevant parts of Kubernetes objects.
@@ -89,19 +131,48 @@ type meta struct {
 }
 
 type pod struct {
-	ServiceAccount string `json:"serviceAccountName"`
-	Containers     []struct {
-		Ports []struct {
-			Name     string `json:"name"`
-			Number   uint16 `json:"containerPort"`
-			Protocol string `json:"protocol"`
-		} `json:"ports"`
-	} `json:"containers"`
+	ServiceAccount string      `json:"serviceAccountName"`
+	OldAccount     string      `json:"serviceAccount"` // a deprecated alias
+	Containers     []container `json:"containers"`
+	InitContainers []container `json:"initContainers"`
 }
 
+type container struct {
+	Ports []struct {
+		Name     string `json:"name"`
+		Number   uint16 `json:"containerPort"`
+		Protocol string `json:"protocol"`
+	} `json:"ports"`
+}
+
+// template is a pod or a pod template.
 type template struct {
 	Metadata meta `json:"metadata"`
 	Spec     pod  `json:"spec"`
+}
+
+// controller is an object with a pod template of type T.
+type controller[T any] struct {
+	Metadata meta `json:"metadata"`
+	Spec     struct {
+		Template T   `json:"template"`
+		Replicas any `json:"replicas"`
+		Ordinals struct {
+			Start int `json:"start"`
+		} `json:"ordinals"`
+		Job struct {
+			Spec struct {
+				Template T `json:"template"`
+			} `json:"spec"`
+		} `json:"jobTemplate"`
+	} `json:"spec"`
+}
+
+func (c *controller[T]) template(kind string) T {
+	if kind == "CronJob" {
+		return c.Spec.Job.Spec.Template
+	}
+	return c.Spec.Template
 }
 
 // Known reports whether a document is a workload in a form that Read reads.
@@ -133,50 +204,53 @@ func read(d yamldoc.Document) (*Workload, error) {
 		if err := d.Decode(&o); err != nil {
 			return nil, err
 		}
-		w := policy.Workload{Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Labels: o.Metadata.Labels, ServiceAccount: o.ServiceAccount, Gateway: o.Gateway}
-		return &Workload{Workload: w, Ports: o.Ports}, nil
+		return o.workload()
 	case "Pod":
-		var o struct {
-			Metadata meta `json:"metadata"`
-			Spec     pod  `json:"spec"`
-		}
-		if err := d.DecodePart(&o); err != nil {
+		var o template
+		err := d.DecodePart(&o)
+		if err != nil {
 			return nil, err
 		}
-		return o.Spec.workload(ownerName(&o.Metadata), o.Metadata.Namespace, o.Metadata.Labels), nil
-	case "CronJob":
-		var o struct {
-			Metadata meta `json:"metadata"`
-			Spec     struct {
-				Job struct {
-					Spec struct {
-						Template template `json:"template"`
-					} `json:"spec"`
-				} `json:"jobTemplate"`
-			} `json:"spec"`
-		}
-		if err := d.DecodePart(&o); err != nil {
-			return nil, err
-		}
-		t := o.Spec.Job.Spec.Template
-		return t.Spec.workload(o.Metadata.Name, o.Metadata.Namespace, t.Metadata.Labels), nil
+		w := o.Spec.workload(ownerName(&o.Metadata), o.Metadata.Namespace, o.Metadata.Labels)
+		w.setAside(o.Metadata.Name)
+		w.Pod, err = DescribePod(d.JSON)
+		return w, err
 	}
-	var o struct {
-		Metadata meta `json:"metadata"`
-		Spec     struct {
-			Template template `json:"template"`
-		} `json:"spec"`
-	}
-	if err := d.DecodePart(&o); err != nil {
+	return readController(d)
+}
+
+func readController(d yamldoc.Document) (*Workload, error) {
+	var o controller[template]
+	var raw controller[jsontext.Value]
+	err := cmp.Or(d.DecodePart(&o), d.DecodePart(&raw))
+	if err != nil {
 		return nil, err
 	}
-	return o.Spec.Template.Spec.workload(o.Metadata.Name, o.Metadata.Namespace, o.Spec.Template.Metadata.Labels), nil
+	t := o.template(d.Kind)
+	w := t.Spec.workload(o.Metadata.Name, o.Metadata.Namespace, t.Metadata.Labels)
+	w.setAside("")
+	replicas, given := o.Spec.Replicas.(float64)
+	if !given {
+		replicas = 1
+	}
+	w.predictPods(d.Kind, o.Spec.Ordinals.Start, int(min(replicas, maxReplicas)))
+	w.Pod = &policy.Pod{}
+	if text := raw.template(d.Kind); text != nil {
+		if w.Pod, err = DescribePod(text); err != nil {
+			return nil, fmt.Errorf("pod template: %w", err)
+		}
+	}
+	w.Pod.OwnerKind, w.Pod.OwnerName = d.Kind, w.Name
+	if owners := o.Metadata.Owners; d.Kind == "ReplicaSet" && len(owners) > 0 && owners[0].Kind == "Deployment" {
+		w.Pod.OwnerKind, w.Pod.OwnerName = owners[0].Kind, owners[0].Name
+	}
+	return w, nil
 }
 
 // ownerName returns the name that users know a pod by: its Deployment's if a ReplicaSet created it, or else its
 // owner's.
 func ownerName(m *meta) string {
-	if len(m.Owners) == 0 {
+	if len(m.Owners) == 0 || m.Owners[0].Kind == "Node" {
 		return m.Name
 	}
 	o := m.Owners[0]
@@ -186,10 +260,6 @@ func ownerName(m *meta) string {
 	return o.Name
 }
 
-// volatile labels differ between the pods of one workload, so policies should not select on them.
-var volatile = []string{"pod-template-hash", "controller-revision-hash", "statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index",
-	"batch.kubernetes.io/controller-uid", "controller-uid", "batch.kubernetes.io/job-name", "job-name", "pod-template-generation"}
-
 // OfPod returns the workload that a pod belongs to, judging by its name and labels. Pods of one Deployment, StatefulSet
 // or DaemonSet get the same name.
 func OfPod(p policy.Workload, source string) *Workload {
@@ -198,6 +268,8 @@ func OfPod(p policy.Workload, source string) *Workload {
 	last := strings.LastIndexByte(p.Name, '-')
 	switch hash := p.Labels["pod-template-hash"]; {
 	case last < 0:
+	case p.Labels["job-name"] != "":
+		w.Name = p.Labels["job-name"]
 	case hash != "":
 		if before, ok := strings.CutSuffix(p.Name[:last], "-"+hash); ok {
 			w.Name = before
@@ -205,22 +277,16 @@ func OfPod(p policy.Workload, source string) *Workload {
 	case p.Labels["statefulset.kubernetes.io/pod-name"] == p.Name, p.Labels["controller-revision-hash"] != "":
 		w.Name = p.Name[:last]
 	}
-	for _, l := range volatile {
-		delete(w.Labels, l)
-	}
+	w.setAside(p.Name)
 	return w
 }
 
 func (p *pod) workload(name, namespace string, labels map[string]string) *Workload {
-	w := &Workload{Workload: policy.Workload{Namespace: namespace, Name: name, Labels: maps.Clone(labels), ServiceAccount: p.ServiceAccount}}
-	for _, l := range volatile {
-		delete(w.Labels, l)
-	}
-	if w.ServiceAccount == "" {
-		w.ServiceAccount = "default"
-	}
-	w.Gateway = policy.GatewayOf(labels)
-	for _, c := range p.Containers {
+	w := &Workload{Workload: policy.Workload{
+		Namespace: namespace, Name: name, Labels: maps.Clone(labels), Gateway: policy.GatewayOf(labels),
+		ServiceAccount: cmp.Or(p.ServiceAccount, p.OldAccount, "default"),
+	}}
+	for _, c := range slices.Concat(p.Containers, p.InitContainers) {
 		for _, port := range c.Ports {
 			if port.Protocol == "" || port.Protocol == "TCP" {
 				w.Ports = append(w.Ports, Port{port.Number, protocolOf(port.Name)})
@@ -232,9 +298,9 @@ func (p *pod) workload(name, namespace string, labels map[string]string) *Worklo
 
 // protocolOf reads the name of a port as Istio does: its first word is the protocol.
 func protocolOf(name string) string {
-	word, _, _ := strings.Cut(name, "-")
+	word, _, _ := strings.Cut(strings.ToLower(name), "-")
 	switch word {
-	case "http", "http2", "grpc":
+	case "http", "http2", "http_proxy", "grpc", "kubernetes.io/h2c":
 		return "http"
 	case "tcp", "tls", "https", "mongo", "mysql", "redis":
 		return "tcp"
@@ -285,11 +351,15 @@ next:
 						o.Ports = append(o.Ports, p)
 					}
 				}
+				o.pods, o.Pod = append(o.pods, w.pods...), cmp.Or(o.Pod, w.Pod)
+				if o.Gateway != nil && len(o.Gateway.Services) == 0 {
+					o.Gateway = w.Gateway
+				}
 				continue next
 			}
 		}
 		copied := *w
-		copied.Ports = slices.Clone(w.Ports)
+		copied.Ports, copied.pods = slices.Clone(w.Ports), slices.Clone(w.pods)
 		seen[key] = append(seen[key], &copied)
 		out = append(out, &copied)
 	}
@@ -297,7 +367,20 @@ next:
 	return out
 }
 
+// same reports whether policies treat two workloads alike. What only one of them describes is no difference.
 func (w *Workload) same(o *Workload) bool {
-	return w.ServiceAccount == o.ServiceAccount && maps.Equal(w.Labels, o.Labels) && (w.Gateway == nil) == (o.Gateway == nil) &&
-		(w.Gateway == nil || w.Gateway.Name == o.Gateway.Name)
+	return w.ServiceAccount == o.ServiceAccount && maps.Equal(w.Labels, o.Labels) &&
+		sameGateway(w.Gateway, o.Gateway) && samePod(w.Pod, o.Pod)
+}
+
+func sameGateway(a, b *policy.Gateway) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.Name == b.Name && a.Class == b.Class && a.Waypoint == b.Waypoint
+}
+
+func samePod(a, b *policy.Pod) bool {
+	return a == nil || b == nil || maps.Equal(a.Annotations, b.Annotations) &&
+		maps.EqualFunc(a.PortNames, b.PortNames, slices.Equal) && maps.EqualFunc(a.Probes, b.Probes, slices.Equal)
 }

@@ -1,0 +1,108 @@
+package workloads
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+	"strconv"
+)
+
+const (
+	podNameLabel  = "statefulset.kubernetes.io/pod-name"
+	podIndexLabel = "apps.kubernetes.io/pod-index"
+)
+
+// volatile labels are set by controllers, and differ between the pods of one workload. They are set aside, so that
+// those pods form one workload, unless a policy selects on them.
+var volatile = []string{
+	"pod-template-hash", "controller-revision-hash", podNameLabel, podIndexLabel, "batch.kubernetes.io/controller-uid",
+	"controller-uid", "batch.kubernetes.io/job-name", "job-name", "pod-template-generation",
+}
+
+// instance is a pod of a workload, with its volatile labels.
+type instance struct {
+	name   string
+	labels map[string]string
+	// A StatefulSet's manifest stands for this many pods, numbered from first.
+	first, replicas int
+}
+
+// setAside moves the volatile labels to a pod of this name.
+func (w *Workload) setAside(name string) {
+	p := instance{name: name, labels: map[string]string{}}
+	for _, key := range volatile {
+		if value, ok := w.Labels[key]; ok {
+			p.labels[key] = value
+			delete(w.Labels, key)
+		}
+	}
+	w.pods = []instance{p}
+}
+
+// maxReplicas is the most pods that Kubernetes supports in a cluster.
+const maxReplicas = 150_000
+
+// predictPods adds the volatile labels that follow from a controller's manifest.
+func (w *Workload) predictPods(kind string, first, replicas int) {
+	switch template := w.pods[0]; kind {
+	case "Job":
+		template.labels["job-name"], template.labels["batch.kubernetes.io/job-name"] = w.Name, w.Name
+	case "StatefulSet":
+		w.pods[0].first, w.pods[0].replicas = first, max(replicas, 1)
+	}
+}
+
+// instances returns the workload's pods, of which there is at least one.
+func (w *Workload) instances() (all []instance) {
+	for _, p := range w.pods {
+		if p.replicas == 0 {
+			all = append(all, p)
+		}
+		for i := range p.replicas {
+			index := strconv.Itoa(p.first + i)
+			one := instance{name: w.Name + "-" + index, labels: maps.Clone(p.labels)}
+			one.labels[podNameLabel], one.labels[podIndexLabel] = one.name, index
+			all = append(all, one)
+		}
+	}
+	if all == nil {
+		return []instance{{}}
+	}
+	return all
+}
+
+// VolatileIn returns the volatile labels that an object's JSON mentions, and that it may therefore select on.
+func VolatileIn(object []byte) (keys []string) {
+	for _, key := range volatile {
+		if bytes.Contains(object, []byte(`"`+key+`"`)) {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// Distinguish returns the workloads with these volatile labels restored, and joined. Pods that differ in them become
+// separate workloads; those of a StatefulSet get their own names.
+func Distinguish(all []*Workload, keys []string) []*Workload {
+	if len(keys) == 0 {
+		return Join(all)
+	}
+	var out []*Workload
+	for _, w := range all {
+		for _, p := range w.instances() {
+			one := *w
+			one.Labels, one.pods = maps.Clone(w.Labels), []instance{p}
+			for key, value := range p.labels {
+				if !slices.Contains(keys, key) {
+					continue
+				}
+				one.Labels = with(one.Labels, key, value)
+				if p.name != "" && (key == podNameLabel || key == podIndexLabel) {
+					one.Name, one.owner = p.name, w.Name
+				}
+			}
+			out = append(out, &one)
+		}
+	}
+	return Join(out)
+}

@@ -94,10 +94,19 @@ type entry struct {
 	Claims       *any           `json:"claims"`
 }
 
+// logFields tell an entry from other JSON, such as the proxy's own log, which would pass as an allowed connection.
+var logFields = []string{
+	"method", "response_code", "response_flags", "connection_termination_details", "downstream_peer_uri_san",
+	"downstream_local_address", "upstream_host",
+}
+
 func parseJSON(line []byte) (*Record, error) {
 	fields := map[string]any{}
 	if err := json.Unmarshal(line, &fields); err != nil {
 		return nil, errors.New("not a JSON object")
+	}
+	if !slices.ContainsFunc(logFields, func(name string) bool { _, has := fields[name]; return has }) {
+		return nil, errors.New("not an access log entry: it has none of the fields " + strings.Join(logFields, ", "))
 	}
 	for k, v := range fields { // Envoy writes null for what is not there; - is the same in text
 		if s, ok := v.(string); ok && s == "-" {
@@ -177,7 +186,10 @@ func (e *entry) record() (*Record, error) {
 		if !ok && v != nil {
 			return nil, fmt.Errorf("headers.%s should be a string", name)
 		}
-		r.header(name, strings.TrimPrefix(s, "-"))
+		if s == "-" {
+			s = ""
+		}
+		r.header(name, s)
 	}
 	if e.Claims != nil {
 		r.ClaimsKnown = true

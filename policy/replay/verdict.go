@@ -3,6 +3,7 @@ package replay
 import (
 	"fmt"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -24,9 +25,10 @@ type Judge struct {
 	identity       bool
 	tokens         bool
 	source, remote []netip.Addr
-	destination    bool
-	names          []string // of TLS
-	other          []string // what no log has, such as dynamic metadata
+	destination    []netip.Addr
+	names          []string                       // of TLS
+	metadata       []map[string]map[string]string // which no log has
+	partial        bool                           // the policies have more values than these
 }
 
 // NewJudge returns a Judge for a workload's policies. peers are the possible callers for lines that name none.
@@ -34,9 +36,7 @@ func NewJudge(e *policy.Effective, own trust.Domain, peers []trust.ID) *Judge {
 	set := e.Set()
 	j := &Judge{effective: e, headers: map[string][]string{}, claims: []map[string]any{nil}, peers: witness.Peers(own, peers, set), tokens: len(set.Requests) > 0}
 	probes, more := witness.Probes(set)
-	if more {
-		j.other = append(j.other, "more values than can be tried")
-	}
+	j.partial = more
 	for _, p := range probes {
 		j.see(&p)
 	}
@@ -63,14 +63,15 @@ func (j *Judge) see(p *witness.Probe) {
 	if p.Remote.IsValid() && !slices.Contains(j.remote, p.Remote) {
 		j.remote = append(j.remote, p.Remote)
 	}
-	if p.Destination.IsValid() {
-		j.destination = true
+	if p.Destination.IsValid() && !slices.Contains(j.destination, p.Destination) {
+		j.destination = append(j.destination, p.Destination)
 	}
 	if !slices.Contains(j.names, p.ServerName) {
 		j.names = append(j.names, p.ServerName)
 	}
-	if p.Metadata != nil && len(j.other) == 0 {
-		j.other = append(j.other, "Envoy's dynamic metadata")
+	same := func(m map[string]map[string]string) bool { return reflect.DeepEqual(m, p.Metadata) }
+	if p.Metadata != nil && !slices.ContainsFunc(j.metadata, same) {
+		j.metadata = append(j.metadata, p.Metadata)
 	}
 }
 
@@ -155,8 +156,15 @@ func (j *Judge) vary(base policy.Query, r *Record) (all []policy.Query, lacks []
 		all0 := append([]netip.Addr{netip.MustParseAddr("192.0.2.1")}, j.remote...)
 		by("the client's address (downstream_remote_address)", len(all0), func(q *policy.Query, i int) { q.Peer.Remote = all0[i] })
 	}
-	if j.destination && !r.Destination.IsValid() {
-		lacks = append(lacks, "the workload's address (downstream_local_address)")
+	if len(j.destination) > 0 && !r.Destination.IsValid() {
+		addresses := append([]netip.Addr{netip.MustParseAddr("192.0.2.1")}, j.destination...)
+		by("the workload's address (downstream_local_address)", len(addresses), func(q *policy.Query, i int) {
+			q.Destination = netip.AddrPortFrom(addresses[i], q.Destination.Port())
+		})
+	}
+	if len(j.metadata) > 0 {
+		values := append([]map[string]map[string]string{nil}, j.metadata...)
+		by("Envoy's dynamic metadata", len(values), func(q *policy.Query, i int) { q.Peer.Metadata = values[i] })
 	}
 	if len(j.names) > 1 && !r.ServerKnown {
 		by("the TLS server name (requested_server_name)",
@@ -165,7 +173,9 @@ func (j *Judge) vary(base policy.Query, r *Record) (all []policy.Query, lacks []
 	if base.Request != nil {
 		j.varyRequest(r, by)
 	}
-	lacks = append(lacks, j.other...)
+	if j.partial && len(lacks) > 0 {
+		return nil, append(lacks, "more values than can be tried")
+	}
 	return all, lacks
 }
 

@@ -23,7 +23,7 @@ type Test struct {
 	APIVersion string   `json:"apiVersion"`
 	Kind       string   `json:"kind"`
 	Metadata   Metadata `json:"metadata"`
-	// Files and directories with the policies and workloads, relative to this file. Default: this file.
+	// Files and directories with the policies and workloads, absolute or relative to this file. Default: this file.
 	Files []string `json:"files"`
 	// MeshConfig is a file with Istio's mesh config, for providers, path normalisation and aliases.
 	MeshConfig string `json:"meshConfig"`
@@ -34,6 +34,10 @@ type Test struct {
 	TrustDomainAliases []string `json:"trustDomainAliases"`
 	// RootNamespace is istio-system by default.
 	RootNamespace string `json:"rootNamespace"`
+	// DefaultNamespace is that of objects that name none: "default" unless set.
+	DefaultNamespace string `json:"defaultNamespace"`
+	// Linkerd has the keys of a server's `linkerd` group.
+	Linkerd jsontext.Value `json:"linkerd"`
 	// Defaults supply the fields that an assertion omits.
 	Defaults   *Assertion  `json:"defaults"`
 	Assertions []Assertion `json:"assertions"`

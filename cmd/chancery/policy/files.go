@@ -1,21 +1,22 @@
 package policy
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
+	"github.com/chancery-project/chancery/internal/frontend"
+	"github.com/chancery-project/chancery/internal/manifests"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
-	"github.com/chancery-project/chancery/policy/istio"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
-
-// maxRead limits the total size of all files, in bytes.
-const maxRead = 1 << 30
 
 // Kinds selects which documents to read from files.
 type Kinds int
@@ -27,21 +28,34 @@ const (
 	AllButTests
 )
 
-// Read reads a file, or the files in a directory that a server would read (see yamldoc.Files).
-func (w *World) Read(name string, kinds Kinds) error {
-	files, err := yamldoc.Files(name)
-	if err != nil {
+// Read reads a file, the files in a directory that a server would read (see manifests.List), or standard input for -.
+func (w *World) Read(name string, kinds Kinds) (err error) {
+	sources := []manifests.Source{{Name: name}}
+	if name != stdinName {
+		if sources, err = manifests.List(name); err != nil {
+			return fmt.Errorf("reading policies: %w", err)
+		}
+	}
+	if w.count, err = manifests.Count(w.count, name, sources); err != nil {
 		return fmt.Errorf("reading policies: %w", err)
 	}
-	if len(files) == 0 {
+	if len(sources) == 0 {
 		return fmt.Errorf("%s has no .yaml, .yml or .json files", name)
 	}
 	found := func() int { return len(w.Objects) + len(w.Workloads) + len(w.Tests) + len(w.Wrong) }
 	before, read := found(), len(w.seen)
-	for _, file := range files {
-		if err := w.read(file, kinds); err != nil {
-			return err
+	for _, s := range sources {
+		c, err := w.content(s, name)
+		if err != nil {
+			return fmt.Errorf("reading policies: %w", err)
 		}
+		if kinds != OnlyTests {
+			w.Notes = append(w.Notes, c.Notes...)
+		}
+		for _, file := range c.Files {
+			w.read(file, kinds)
+		}
+		w.size += c.Size
 	}
 	if kinds != OnlyTests && read < len(w.seen) && found() == before {
 		w.Notes = append(w.Notes, name+" has neither policies nor workloads")
@@ -63,66 +77,120 @@ func readFile(name string, most int) ([]byte, error) {
 	return data, err
 }
 
-func (w *World) read(file string, kinds Kinds) error {
-	clean := filepath.Clean(file)
-	if w.seen[clean] { // named twice, or inside a directory that is also named: read it once
-		return nil
+// content reads a source that was found under the argument name.
+func (w *World) content(s manifests.Source, name string) (manifests.Content, error) {
+	room := manifests.MaxBytes - w.size
+	if name == stdinName {
+		data, err := w.stdin.read()
+		if err != nil {
+			return manifests.Content{}, err
+		}
+		return manifests.Of(stdinSource, data, room)
+	}
+	if w.seen[absolute(s.Name)] {
+		return manifests.Content{}, nil
+	}
+	s.Stream = s.Name == name // such as <(helm template)
+	return s.Read(room, nil)
+}
+
+func absolute(file string) string {
+	if path, err := filepath.Abs(file); err == nil {
+		return path
+	}
+	return file
+}
+
+func (w *World) read(file manifests.File, kinds Kinds) {
+	key := absolute(file.Name)
+	if w.seen[key] { // named twice, or inside a directory that is also named: read it once
+		return
 	}
 	if w.seen == nil {
 		w.seen = map[string]bool{}
 	}
-	w.seen[clean] = true
-	data, err := readFile(file, yamldoc.MaxFile)
-	if err != nil {
-		return fmt.Errorf("reading policies: %w", err)
-	}
-	if w.size += len(data); w.size > maxRead {
-		return fmt.Errorf("reading policies: the files up to %s total more than %d bytes", file, maxRead)
-	}
-	docs, err := yamldoc.Read(data)
+	w.seen[key] = true
+	docs, err := yamldoc.Read(file.Data)
 	if e, ok := errors.AsType[*yamldoc.Error](err); ok {
-		w.Wrong = append(w.Wrong, Wrong{fmt.Sprintf("%s:%d", file, e.Line), e.Err.Error()})
-		return nil
+		w.Wrong = append(w.Wrong, Wrong{fmt.Sprintf("%s:%d", file.Name, e.Line), e.Err.Error()})
 	} else if err != nil {
-		w.Wrong = append(w.Wrong, Wrong{file, err.Error()})
-		return nil
+		w.Wrong = append(w.Wrong, Wrong{file.Name, err.Error()})
 	}
 	for _, d := range docs {
-		w.document(d, file, kinds)
+		if err := w.document(d, file.Name, kinds); err != nil {
+			w.Wrong = append(w.Wrong, Wrong{d.At(file.Name), about(d) + err.Error()})
+		}
+	}
+}
+
+func (w *World) document(d yamldoc.Document, file string, kinds Kinds) error {
+	namespace := cmp.Or(w.DefaultNamespace, "default")
+	switch {
+	case assert.Known(d):
+		if kinds == AllButTests {
+			return nil
+		}
+		t, err := assert.Read(d, file)
+		if err == nil {
+			w.Tests = append(w.Tests, t)
+		}
+		return err
+	case !workloads.Known(d) && !frontend.Known(d) && manifests.MeantAsOwn(d):
+		if d.APIVersion != assert.APIVersion {
+			return fmt.Errorf("apiVersion is %q; a %s or %s has %s",
+				d.APIVersion, assert.Kind, workloads.Kind, assert.APIVersion)
+		}
+		return fmt.Errorf("unknown kind %s in %s; known kinds are %s and %s",
+			d.Kind, d.APIVersion, assert.Kind, workloads.Kind)
+	case kinds == OnlyTests:
+		return nil
+	case frontend.Known(d):
+		w.mentions(d.JSON)
+		w.policy(w.Parser().ParseJSON(d.JSON, d.At(file)))
+		return nil
+	case workloads.Known(d):
+		if d.Kind == "Pod" && terminated(d) {
+			w.Passed = append(w.Passed, fmt.Sprintf("%s: Pod %s has terminated", d.At(file), d.Name))
+			return nil
+		}
+		one, err := workloads.Read(d, file, namespace)
+		if err == nil {
+			w.Workloads = append(w.Workloads, one)
+		}
+		return err
+	case d.Kind == "":
+		return errors.New("kind is missing; expected a Kubernetes object, or a " + assert.Kind + " or " + workloads.Kind)
+	}
+	w.Passed = append(w.Passed, fmt.Sprintf("%s: %s %s is neither a policy nor a workload", d.At(file), d.Kind, d.Name))
+	if known, err := w.services.Add(d, namespace); known {
+		return err
+	}
+	if why := suspect(d); why != "" {
+		w.Notes = append(w.Notes, fmt.Sprintf("%s: %s %s of %s is skipped: %s", d.At(file), d.Kind, d.Name, d.APIVersion, why))
 	}
 	return nil
 }
 
-func (w *World) document(d yamldoc.Document, file string, kinds Kinds) {
-	wrong := func(err error) { w.Wrong = append(w.Wrong, Wrong{d.At(file), about(d) + err.Error()}) }
-	switch {
-	case assert.Known(d):
-		if kinds == AllButTests {
-			return
+// suspect says why a skipped document may have been meant to count, or returns "".
+func suspect(d yamldoc.Document) string {
+	for _, k := range frontend.Kinds() {
+		exact := d.Group() == k.Group && d.Kind == k.Kind // such as a route of a Gateway
+		if !exact && manifests.Resembles(d.Group(), k.Group) && manifests.Resembles(d.Kind, k.Kind) {
+			return fmt.Sprintf("it resembles the policy kind %s of %s", k.Kind, k.Group)
 		}
-		t, err := assert.Read(d, file)
-		if err != nil {
-			wrong(err)
-			return
+	}
+	if strings.Contains(string(d.JSON), `"containers":[`) {
+		return "it has containers, but is not a known kind of workload"
+	}
+	return ""
+}
+
+// mentions records the volatile labels that a policy may select on.
+func (w *World) mentions(object []byte) {
+	for _, key := range workloads.VolatileIn(object) {
+		if !slices.Contains(w.volatile, key) {
+			w.volatile = append(w.volatile, key)
 		}
-		w.Tests = append(w.Tests, t)
-	case kinds == OnlyTests:
-	case istio.Known(d):
-		w.policy(istio.Options{RootNamespace: w.Mesh.RootNamespace}.ParseJSON(d.JSON, d.At(file)))
-	case workloads.Known(d):
-		one, err := workloads.Read(d, file, "default")
-		if err != nil {
-			wrong(err)
-			return
-		}
-		w.Workloads = append(w.Workloads, one)
-	case d.APIVersion == assert.APIVersion:
-		wrong(fmt.Errorf("unknown kind %s in %s; known kinds are %s and %s",
-			d.Kind, d.APIVersion, assert.Kind, workloads.Kind))
-	case d.Kind == "":
-		wrong(errors.New("kind is missing; expected a Kubernetes object, or a " + assert.Kind + " or " + workloads.Kind))
-	default:
-		w.Passed = append(w.Passed, fmt.Sprintf("%s: %s %s is neither a policy nor a workload", d.At(file), d.Kind, d.Name))
 	}
 }
 
@@ -149,12 +217,21 @@ func (w *World) policy(o policy.Object) {
 }
 
 // ForTest loads a test's policies and workloads, from the files that it names or from its own file.
-func ForTest(t *assert.Test) (*World, error) {
-	w := &World{}
-	dir := filepath.Dir(t.File)
+func ForTest(t *assert.Test) (*World, error) { return forTest(t, nil) }
+
+func forTest(t *assert.Test, stdin *input) (*World, error) {
+	w := &World{stdin: stdin}
 	if t.MeshConfig != "" {
-		if err := w.meshConfig(filepath.Join(dir, t.MeshConfig)); err != nil {
+		if err := w.meshConfig(beside(t.File, t.MeshConfig)); err != nil {
 			return nil, err
+		}
+	}
+	if err := w.setNamespace(t.DefaultNamespace); err != nil {
+		return nil, err
+	}
+	if t.Linkerd != nil {
+		if err := w.setLinkerd(t.Linkerd); err != nil {
+			return nil, fmt.Errorf("linkerd: %w", err)
 		}
 	}
 	if err := w.settle(t.TrustDomain, t.TrustDomainAliases, t.RootNamespace, ""); err != nil {
@@ -165,13 +242,13 @@ func ForTest(t *assert.Test) (*World, error) {
 			return nil, err
 		}
 	}
-	w.Workloads = workloads.Join(w.Workloads)
+	w.resolve(w.volatile)
 	if err := w.Invalid(); err != nil {
 		return nil, err
 	}
 	keys := map[string]string{}
 	for issuer, file := range t.JWKS {
-		keys[issuer] = filepath.Join(dir, file)
+		keys[issuer] = beside(t.File, file)
 	}
 	if err := w.keys(keys); err != nil {
 		return nil, fmt.Errorf("jwks: %w", err)
@@ -181,12 +258,23 @@ func ForTest(t *assert.Test) (*World, error) {
 
 // FilesOf returns the files and directories with a test's policies and workloads.
 func FilesOf(t *assert.Test) []string {
+	if len(t.Files) == 0 && t.File == stdinSource {
+		return []string{stdinName}
+	}
 	if len(t.Files) == 0 {
 		return []string{t.File}
 	}
 	var files []string
 	for _, f := range t.Files {
-		files = append(files, filepath.Join(filepath.Dir(t.File), f))
+		files = append(files, beside(t.File, f))
 	}
 	return files
+}
+
+// beside resolves a path that is written in a file.
+func beside(file, path string) string {
+	if filepath.IsAbs(path) {
+		return path
+	}
+	return filepath.Join(filepath.Dir(file), path)
 }

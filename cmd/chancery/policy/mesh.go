@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 
@@ -28,6 +29,9 @@ func (w *World) meshConfig(file string) error {
 		m.TrustDomains = slices.Clone(w.Mesh.TrustDomains)
 	}
 	m.Foreign, m.Compat = w.Mesh.Foreign, w.Mesh.Compat
+	if w.Mesh.RootNamespace != "" && !bytes.Contains(data, []byte("rootNamespace")) {
+		m.RootNamespace = w.Mesh.RootNamespace // the server's, rather than Istio's default
+	}
 	w.Mesh = m
 	for _, s := range c.Warnings {
 		w.Notes = append(w.Notes, fmt.Sprintf("mesh config %s: %s", file, s))

@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
@@ -25,14 +27,15 @@ import (
 
 // simulateFlags holds the flags of simulate.
 type simulateFlags struct {
-	source SourceFlags
-	chosen Chosen
-	log    string
-	to     string
-	port   uint16
-	format string
-	all    bool
-	exit   bool // exit with 1 if any decision changes
+	source  SourceFlags
+	chosen  Chosen
+	log     string
+	to      string
+	port    uint16
+	format  string
+	all     bool
+	exit    bool // exit with 1 if any decision changes
+	partial bool // accept lines without a result
 }
 
 // SimulateCommand returns `chancery policy simulate`.
@@ -47,9 +50,8 @@ func SimulateCommand() *cobra.Command {
 			"text format. A line counts as undetermined if the decision depends on something that it lacks, such " +
 			"as the caller.\n" +
 			"\n" +
-			"Exits with 1 if the policies or the log cannot be read, or no line can be parsed; with --exit-code, " +
-			"also if a\n" +
-			"decision changes.",
+			"Exits with 1 if the policies or any line of the log cannot be read; with --exit-code, also if a decision\n" +
+			"changes or is undetermined. --allow-incomplete accepts some unparsed or undetermined lines.",
 		Example: "  chancery policy simulate --access-log access.log --for foo/httpbin -f policies/ -f workloads.yaml",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			r, err := s.run(cmd.Context(), cmd.InOrStdin())
@@ -63,13 +65,7 @@ func SimulateCommand() *cobra.Command {
 			} else {
 				r.print(cmd.OutOrStdout())
 			}
-			if r.Lines > 0 && r.Unread == r.Lines {
-				return fmt.Errorf("policy simulate: --access-log: none of its %d lines could be parsed", r.Lines)
-			}
-			if n := r.NewlyDenied + r.NewlyAllowed; s.exit && n > 0 {
-				return &cli.ExitError{Code: 1, Err: fmt.Errorf("policy simulate: the decision differs for %d requests", n)}
-			}
-			return nil
+			return s.verdict(r)
 		},
 	}
 	s.source.Add(cmd)
@@ -80,8 +76,29 @@ func SimulateCommand() *cobra.Command {
 	fs.Uint16Var(&s.port, "port", 0, "workload port, if the lines lack upstream_host and downstream_local_address")
 	fs.BoolVar(&s.all, "all", false, "also print requests whose decision is unchanged")
 	fs.BoolVar(&s.exit, "exit-code", false, "exit with 1 if any request is newly denied or newly allowed")
+	fs.BoolVar(&s.partial, "allow-incomplete", false, "do not fail because some lines are unparsed or undetermined")
 	AddFormat(cmd, &s.format)
 	return cmd
+}
+
+// verdict returns the error that sets the exit code, if any.
+func (s *simulateFlags) verdict(r *simulation) error {
+	var why string
+	switch changed, open := r.NewlyDenied+r.NewlyAllowed, r.Untold+r.Unclear; {
+	case r.Lines > 0 && r.Unread == r.Lines:
+		why = fmt.Sprintf("--access-log: none of its %d lines could be parsed", r.Lines)
+	case s.exit && changed > 0:
+		why = fmt.Sprintf("the decision differs for %d requests", changed)
+	case s.partial:
+		return nil
+	case r.Unread > 0:
+		why = fmt.Sprintf("%d of %d lines could not be parsed; --allow-incomplete accepts that", r.Unread, r.Lines)
+	case s.exit && open > 0:
+		why = fmt.Sprintf("the decision may differ for %d requests; --allow-incomplete accepts that", open)
+	default:
+		return nil
+	}
+	return &cli.ExitError{Code: failed, Err: errors.New("policy simulate: " + why)}
 }
 
 // JSON output. Fields may be added but never changed.
@@ -133,6 +150,10 @@ type replayer struct {
 	// problems are keyed by parse error.
 	problems map[string]*problem
 	out      *simulation
+
+	number int            // of the current line, counting blank ones
+	kept   map[string]int // groups by result, so that one result cannot crowd out another
+	others int            // lines that name another workload than --for
 }
 
 // problem is the first line with a parse error, and the number of further ones.
@@ -175,7 +196,8 @@ func (s *simulateFlags) run(ctx context.Context, stdin io.Reader) (*simulation, 
 		return nil, err
 	}
 	r := &replayer{simulateFlags: s, world: w, own: own, peers: w.Peers(own), judges: map[string]*judged{},
-		groups: map[string]*replayGroup{}, problems: map[string]*problem{}, out: &simulation{Notes: w.Notes}}
+		groups: map[string]*replayGroup{}, problems: map[string]*problem{}, kept: map[string]int{},
+		out: &simulation{Notes: w.Notes}}
 	if s.to != "" {
 		if j := r.judge(s.to); j.err != nil {
 			return nil, fmt.Errorf("--for: %w", j.err)
@@ -193,23 +215,23 @@ func (s *simulateFlags) run(ctx context.Context, stdin io.Reader) (*simulation, 
 
 // read decides each line of a log.
 func (r *replayer) read(ctx context.Context, in io.Reader) error {
-	scan := bufio.NewScanner(in)
+	scan := bufio.NewScanner(transform.NewReader(in, unicode.BOMOverride(transform.Nop)))
 	scan.Buffer(make([]byte, 64<<10), replay.MaxLine)
 	for scan.Scan() {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if r.out.Lines++; len(strings.TrimSpace(scan.Text())) == 0 {
-			r.out.Lines--
+		if r.number++; len(strings.TrimSpace(scan.Text())) == 0 {
 			continue
 		}
+		r.out.Lines++
 		r.line(scan.Bytes())
 	}
 	if err := scan.Err(); errors.Is(err, bufio.ErrTooLong) {
 		return fmt.Errorf("--access-log: line %d is longer than %d bytes; expected one request per line",
-			r.out.Lines+1, replay.MaxLine)
+			r.number+1, replay.MaxLine)
 	} else if err != nil {
-		return fmt.Errorf("--access-log: line %d: %w", r.out.Lines+1, err)
+		return fmt.Errorf("--access-log: line %d: %w", r.number+1, err)
 	}
 	return nil
 }
@@ -240,6 +262,9 @@ func (r *replayer) line(text []byte) {
 	}
 	name := record.Workload
 	if r.to != "" {
+		if strings.Contains(name, "/") && r.judge(name).workload != r.judge(r.to).workload && r.chosen.labels == nil {
+			r.others++
+		}
 		name = r.to
 	}
 	if name == "" {
@@ -253,7 +278,7 @@ func (r *replayer) line(text []byte) {
 	}
 	port := r.port
 	v := j.judge.Decide(record, port)
-	g := &replayGroup{To: j.workload.String(), From: peerOf(record), Request: "connection", Then: record.Then, Decision: v.Decision, Lacks: v.Lacks, Line: r.out.Lines}
+	g := &replayGroup{To: j.workload.String(), From: peerOf(record), Request: "connection", Then: record.Then, Decision: v.Decision, Lacks: v.Lacks, Line: r.number}
 	if port == 0 {
 		port = record.Port
 	}
@@ -298,11 +323,12 @@ func (r *replayer) group(g *replayGroup) {
 	if g.Result == "same" && !r.all {
 		return
 	}
-	if len(r.groups) == maxGroups {
+	if r.kept[g.Result] == maxGroups {
 		r.out.Omitted++
 		return
 	}
 	g.Count = 1
+	r.kept[g.Result]++
 	r.groups[key] = g
 }
 
@@ -312,7 +338,7 @@ func (r *replayer) unread(err error) {
 	if known := r.problems[why]; known != nil {
 		known.more++
 	} else if len(r.problems) < maxProblems {
-		r.problems[why] = &problem{line: r.out.Lines}
+		r.problems[why] = &problem{line: r.number}
 	}
 }
 
@@ -330,6 +356,11 @@ func peerOf(r *replay.Record) string {
 var ranks = map[string]int{"newly denied": 0, "newly allowed": 1, "untold": 2, "unclear": 3, "same": 4}
 
 func (r *replayer) finish() *simulation {
+	if r.others > 0 {
+		r.out.Notes = append(r.out.Notes, fmt.Sprintf(
+			"%d lines name another workload, but were evaluated for %s; omit --for to use their own", r.others, r.to))
+	}
+	unlisted := r.out.Unread
 	r.out.Groups = []*replayGroup{}
 	for _, g := range r.groups {
 		r.out.Groups = append(r.out.Groups, g)
@@ -340,6 +371,10 @@ func (r *replayer) finish() *simulation {
 			said += fmt.Sprintf(" (and %d more lines)", n)
 		}
 		r.out.Problems = append(r.out.Problems, said)
+		unlisted -= 1 + r.problems[why].more
+	}
+	if unlisted > 0 {
+		r.out.Problems = append(r.out.Problems, fmt.Sprintf("%d more lines with other errors", unlisted))
 	}
 	slices.SortFunc(r.out.Groups, func(a, b *replayGroup) int {
 		return cmp.Or(cmp.Compare(ranks[a.Result], ranks[b.Result]), cmp.Compare(b.Count, a.Count), cmp.Compare(a.Line, b.Line))

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/source/kube"
+	"github.com/chancery-project/chancery/internal/frontend"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -47,12 +49,30 @@ type SourceFlags struct {
 
 	// Base holds the mesh settings that flags override; nil means the defaults.
 	Base *policy.Mesh
+
+	// DefaultNamespace and LinkerdConfig override the server's settings.
+	DefaultNamespace, LinkerdConfig string
+
+	shared *shared
+}
+
+// shared is common to all worlds that one command loads, even from copies of its flags.
+type shared struct {
+	stdin     *input
+	server    *admin.Flags // as given
+	namespace string       // the running server's default
+	worlds    []*World
 }
 
 // Add adds the flags to a command.
 func (f *SourceFlags) Add(cmd *cobra.Command) {
 	cmd.Flags().StringArrayVarP(&f.Files, "file", "f", nil,
-		"YAML file or directory with policies and workloads (repeatable)")
+		"YAML file or directory with policies and workloads; - is standard input (repeatable)")
+	cmd.Flags().StringVar(&f.DefaultNamespace, "default-namespace", "",
+		"namespace of objects that name none (default: the server's, else default)")
+	cmd.Flags().StringVar(&f.LinkerdConfig, "linkerd-config", "",
+		"YAML file with the policy keys of a server's linkerd group (default: from -c)")
+	f.shared = &shared{stdin: &input{cmd: cmd}, server: &f.Server}
 	AddAllowEmpty(cmd, &f.AllowEmpty)
 	f.AddMesh(cmd)
 	cmd.Flags().StringVar(&f.Kubeconfig, "kubeconfig", "",
@@ -92,12 +112,50 @@ func (f *SourceFlags) Load(ctx context.Context) (*World, error) {
 			"no policies given; use -f with files or directories, --kubeconfig with a cluster, or -c or --admin " +
 				"with a running server")
 	}
-	w := &World{}
+	all := cmp.Or(f.shared, &shared{server: &f.Server})
+	w := &World{stdin: all.stdin}
+	exported, err := f.settings(ctx, w, all)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range f.Files {
+		if err := w.Read(name, Everything); err != nil {
+			return nil, err
+		}
+	}
+	if f.Kubeconfig != "" {
+		if err := w.cluster(ctx, f.Kubeconfig); err != nil {
+			return nil, err
+		}
+	}
+	if exported != nil {
+		if err := w.export(exported); err != nil {
+			return nil, err
+		}
+	}
+	// A diff evaluates each side's workloads under both sides' policies, so both decide which pods differ.
+	all.worlds = append(all.worlds, w)
+	var volatile []string
+	for _, one := range all.worlds {
+		volatile = append(volatile, one.volatile...)
+	}
+	for _, one := range all.worlds {
+		one.resolve(volatile)
+	}
+	if f.Kubeconfig == "" && exported == nil && !f.AllowEmpty { // a cluster or server may have no policies
+		return w, w.Empty(f.Files)
+	}
+	return w, nil
+}
+
+// settings resolves the world's settings, and returns the server's export if a server is a source.
+func (f *SourceFlags) settings(
+	ctx context.Context, w *World, all *shared,
+) (exported *chanceryv1.ExportPoliciesResponse, err error) {
 	if f.Base != nil {
 		w.Mesh = *f.Base
 		w.Mesh.TrustDomains = slices.Clone(w.Mesh.TrustDomains)
 	}
-	var exported *chanceryv1.ExportPoliciesResponse
 	if f.Server.Config != "" || f.Server.Socket != "" {
 		err := f.Server.Call(ctx, serverTimeout, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
 			exported, err = c.ExportPolicies(ctx, &chanceryv1.ExportPoliciesRequest{})
@@ -109,37 +167,47 @@ func (f *SourceFlags) Load(ctx context.Context) (*World, error) {
 		if err := json.Unmarshal(exported.GetMesh(), &w.Mesh); err != nil {
 			return nil, fmt.Errorf("server response: mesh: %w", err)
 		}
+		all.namespace = exported.GetDefaultNamespace()
 	}
-	if err := f.mesh(w); err != nil {
+	if all.server.Config != "" {
+		if err := w.serverConfig(all.server.Config); err != nil {
+			return nil, err
+		}
+	}
+	if f.LinkerdConfig != "" {
+		if err := w.linkerdConfig(f.LinkerdConfig); err != nil {
+			return nil, err
+		}
+	}
+	if err := w.setNamespace(cmp.Or(f.DefaultNamespace, all.namespace)); err != nil {
 		return nil, err
 	}
-	for _, name := range f.Files {
-		if err := w.Read(name, Everything); err != nil {
-			return nil, err
-		}
+	return exported, f.mesh(w)
+}
+
+// cluster adds the policies, pods and Services of a cluster.
+func (w *World) cluster(ctx context.Context, kubeconfig string) error {
+	c, err := kube.List(ctx, kubeconfig)
+	if err != nil {
+		return err
 	}
-	if f.Kubeconfig != "" {
-		c, err := kube.List(ctx, f.Kubeconfig)
+	for _, o := range c.Policies {
+		w.object(o, sourceCluster)
+	}
+	for _, o := range c.Pods {
+		w.pod(o)
+	}
+	for _, o := range c.Services {
+		var head struct{ APIVersion, Kind string }
+		if err = json.Unmarshal(o, &head); err == nil {
+			_, err = w.services.Add(yamldoc.Document{APIVersion: head.APIVersion, Kind: head.Kind, JSON: o}, "")
+		}
 		if err != nil {
-			return nil, err
-		}
-		for _, o := range c.Policies {
-			w.object(o, sourceCluster)
-		}
-		for _, o := range c.Pods {
-			w.pod(o)
+			return fmt.Errorf("a %s of the cluster: %w", head.Kind, err)
 		}
 	}
-	if exported != nil {
-		if err := w.export(exported); err != nil {
-			return nil, err
-		}
-	}
-	w.Workloads = workloads.Join(w.Workloads)
-	if f.Kubeconfig == "" && exported == nil && !f.AllowEmpty { // a cluster or server may have no policies
-		return w, w.Empty(f.Files)
-	}
-	return w, nil
+	w.Notes = append(w.Notes, c.Notes...)
+	return nil
 }
 
 // mesh resolves the mesh settings. In order of precedence: flags, mesh config, server, defaults.
@@ -191,24 +259,34 @@ func (w *World) settle(domain string, aliases []string, root, compat string) err
 }
 
 // object adds an object from a cluster or server, unless a file overrides it.
-func (w *World) object(data []byte, source string) {
-	o := istio.Options{RootNamespace: w.Mesh.RootNamespace}.ParseJSON(data, source)
-	if file, has := w.first[o.Ref]; has && file != source {
-		w.Notes = append(w.Notes, fmt.Sprintf("%s from %s overrides the one from %s", o.Ref, file, source))
-		return
+func (w *World) object(data []byte, source string) { w.objectOf(w.Parser(), data, source) }
+
+func (w *World) objectOf(p frontend.Parser, data []byte, source string) {
+	o := p.ParseJSON(data, source)
+	switch first, has := w.first[o.Ref]; {
+	case has && first == source:
+		w.Notes = append(w.Notes, fmt.Sprintf("%s is in several sources of %s; the first is used", o.Ref, source))
+	case has:
+		w.Notes = append(w.Notes, fmt.Sprintf("%s from %s overrides the one from %s", o.Ref, first, source))
+	default:
+		w.mentions(data)
+		w.policy(o)
 	}
-	w.policy(o)
 }
 
-// pod adds a cluster's pod as a workload, unless it has terminated.
-func (w *World) pod(data []byte) {
+func terminated(pod yamldoc.Document) bool {
 	var p struct {
 		Status struct {
 			Phase string `json:"phase"`
 		} `json:"status"`
 	}
+	return pod.DecodePart(&p) == nil && (p.Status.Phase == "Succeeded" || p.Status.Phase == "Failed")
+}
+
+// pod adds a cluster's pod as a workload, unless it has terminated.
+func (w *World) pod(data []byte) {
 	d := yamldoc.Document{Item: -1, APIVersion: "v1", Kind: "Pod", JSON: data}
-	if err := json.Unmarshal(data, &p); err == nil && (p.Status.Phase == "Succeeded" || p.Status.Phase == "Failed") {
+	if terminated(d) {
 		return
 	}
 	one, err := workloads.Read(d, sourceCluster, "default")
@@ -221,8 +299,17 @@ func (w *World) pod(data []byte) {
 }
 
 func (w *World) export(e *chanceryv1.ExportPoliciesResponse) error {
+	p := w.Parser()
+	p.DefaultNamespace = cmp.Or(e.GetDefaultNamespace(), p.DefaultNamespace)
 	for _, o := range e.GetObjects() {
-		w.object(o, sourceServer)
+		w.objectOf(p, o, sourceServer)
+	}
+	for _, message := range e.GetSourceErrors() {
+		w.Notes = append(w.Notes, "the server's policies may be missing or out of date: "+message)
+	}
+	if w.Linkerd == nil && slices.ContainsFunc(w.Objects, func(o policy.Object) bool { return o.Ref.Group != "" }) {
+		w.Notes = append(w.Notes, "the server's linkerd settings are unknown, so the defaults are used; "+
+			"use -c or --linkerd-config")
 	}
 	for i, data := range e.GetWorkloads() {
 		var one policy.Workload

@@ -33,7 +33,7 @@ func testCommand() *cobra.Command {
 			if len(args) == 0 {
 				return fmt.Errorf("policy test: missing argument; usage: chancery policy test FILE|DIR... [-v]")
 			}
-			r, err := runTests(args, empty, time.Now())
+			r, err := runTests(args, &input{cmd: cmd}, empty, time.Now())
 			if err != nil {
 				return fmt.Errorf("policy test: %w", err)
 			}
@@ -64,6 +64,7 @@ type testJSON struct {
 	Passed  int          `json:"passed"`
 	Failed  int          `json:"failed"`
 	Results []resultJSON `json:"results"`
+	Notes   []string     `json:"notes,omitempty"`
 }
 
 type resultJSON struct {
@@ -76,8 +77,8 @@ type resultJSON struct {
 	Why       string         `json:"why"`
 }
 
-func runTests(args []string, empty bool, now time.Time) (*testsJSON, error) {
-	w := &World{}
+func runTests(args []string, stdin *input, empty bool, now time.Time) (*testsJSON, error) {
+	w := &World{stdin: stdin}
 	for _, name := range args {
 		if err := w.Read(name, OnlyTests); err != nil {
 			return nil, err
@@ -93,7 +94,7 @@ func runTests(args []string, empty bool, now time.Time) (*testsJSON, error) {
 	all := &testsJSON{Tests: []*testJSON{}}
 	for _, t := range w.Tests {
 		one := &testJSON{Name: t.Metadata.Name, Source: t.Source, Results: []resultJSON{}}
-		if err := all.run(one, t, empty, now); err != nil {
+		if err := all.run(one, t, stdin, empty, now); err != nil {
 			one.Error = err.Error()
 			all.Failed++
 		}
@@ -102,14 +103,15 @@ func runTests(args []string, empty bool, now time.Time) (*testsJSON, error) {
 	return all, nil
 }
 
-func (r *testsJSON) run(j *testJSON, t *assert.Test, empty bool, now time.Time) error {
-	w, err := ForTest(t)
+func (r *testsJSON) run(j *testJSON, t *assert.Test, stdin *input, empty bool, now time.Time) error {
+	w, err := forTest(t, stdin)
 	if err == nil && !empty {
 		err = w.Empty(FilesOf(t))
 	}
 	if err != nil {
 		return err
 	}
+	j.Notes = w.Notes
 	decided, err := Decided(w, t, now)
 	if err != nil {
 		return err
@@ -210,6 +212,7 @@ func (r *testsJSON) print(p Printer, verbose bool) {
 		default:
 			p.Line("passed  %s (%s): %d", t.Name, t.Source, t.Passed)
 		}
+		p.Notes(t.Notes)
 		shown := 0
 		for _, one := range t.Results {
 			if one.Passed && !verbose {
@@ -232,6 +235,9 @@ func (r *testsJSON) print(p Printer, verbose bool) {
 		if shown > Shown {
 			p.Line("  and %d more; see -o json", shown-Shown)
 		}
+	}
+	if r.Omitted > 0 && (verbose || r.Failed > maxListed) {
+		p.Line("%d results are counted but not listed", r.Omitted)
 	}
 	p.Line("%d passed, %d failed", r.Passed, r.Failed)
 }

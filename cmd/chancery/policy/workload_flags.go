@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
@@ -36,5 +37,7 @@ func (c *Chosen) Find(w *World, name string) (*workloads.Workload, error) {
 	}
 	one := &workloads.Workload{Source: "--labels"}
 	one.Namespace, one.Name, one.Labels, one.ServiceAccount = namespace, short, c.labels, c.account
+	one.Gateway = policy.GatewayOf(c.labels)
+	w.services.Apply([]*workloads.Workload{one})
 	return one, nil
 }

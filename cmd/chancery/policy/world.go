@@ -2,18 +2,25 @@ package policy
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 
+	"github.com/chancery-project/chancery/internal/frontend"
+	"github.com/chancery-project/chancery/internal/linkerd"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/attach"
-	"github.com/chancery-project/chancery/policy/istio"
 	"github.com/chancery-project/chancery/policy/workloads"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // World holds the policies, workloads, tests and mesh settings that a command works on.
 type World struct {
-	Mesh      policy.Mesh
+	Mesh policy.Mesh
+	// DefaultNamespace is that of objects that name none; empty means "default".
+	DefaultNamespace string
+	// Linkerd is nil for the default settings.
+	Linkerd   *linkerd.Settings
 	Objects   []policy.Object
 	Workloads []*workloads.Workload
 	Tests     []*assert.Test
@@ -24,14 +31,45 @@ type World struct {
 	// Notes are remarks for the user, such as ignored mesh config fields.
 	Notes []string
 
+	stdin *input
 	seen  map[string]bool       // files that were read
-	size  int                   // of them, in bytes
+	count int                   // of those that were listed
+	size  int64                 // of them, in bytes
 	first map[policy.Ref]string // where each object was first defined
+
+	services   workloads.Services
+	unresolved []*workloads.Workload // as they were read
+	volatile   []string              // the volatile labels that policies mention
 }
 
 // Wrong is an error in a document.
 type Wrong struct {
 	At, Message string
+}
+
+// Parser returns the parser for the world's settings.
+func (w *World) Parser() frontend.Parser {
+	return frontend.Parser{DefaultNamespace: w.DefaultNamespace, RootNamespace: w.Mesh.RootNamespace, Linkerd: w.Linkerd}
+}
+
+// resolve joins the pods of each workload, except where these volatile labels tell them apart, and applies Services.
+func (w *World) resolve(volatile []string) {
+	if w.unresolved == nil {
+		w.unresolved = w.Workloads
+	}
+	w.Workloads = workloads.Distinguish(w.unresolved, volatile)
+	notes := w.services.Apply(w.Workloads)
+	for _, key := range w.volatile {
+		if !slices.ContainsFunc(w.Workloads, func(one *workloads.Workload) bool { return one.Labels[key] != "" }) {
+			notes = append(notes, fmt.Sprintf("a policy mentions the label %s, which Kubernetes sets on pods, and no "+
+				"loaded workload has it; use --kubeconfig or --labels", key))
+		}
+	}
+	for _, note := range notes {
+		if !slices.Contains(w.Notes, note) {
+			w.Notes = append(w.Notes, note)
+		}
+	}
 }
 
 // Own returns the local trust domain.
@@ -57,7 +95,7 @@ func (w *World) Effectives(of []*workloads.Workload) ([]*policy.Effective, []pol
 	for i, one := range of {
 		plain[i] = one.Workload
 	}
-	sets, statuses := attach.Sets(w.Mesh, w.Objects, plain)
+	sets, statuses := attach.SetsWith(w.Parser().Resolver(), w.Mesh, w.Objects, plain)
 	out := make([]*policy.Effective, len(of))
 	for i, set := range sets {
 		e, err := policy.NewEffective(set)
@@ -95,9 +133,19 @@ func (w *World) Empty(names []string) error {
 	if n := len(w.Passed); n > 0 {
 		other = fmt.Sprintf(", the first being %s", w.Passed[0])
 	}
-	return fmt.Errorf("no policy found in %s: read %s with %s, %s and %s%s. A policy is a %s, %s or %s of %s; use "+
-		"--allow-empty to accept files without one", firstOf(names),
-		many(len(w.seen), "file"), many(len(w.Workloads), "workload"), many(len(w.Tests), "test"), many(len(w.Passed), "other object"), other, istio.KindPeer, istio.KindRequest, istio.KindAuthorization, istio.Group)
+	var kinds []string
+	for _, k := range frontend.Kinds() {
+		if !slices.Contains(kinds, k.Group) {
+			kinds = append(kinds, k.Group)
+		}
+	}
+	if len(w.Notes) > 0 {
+		other += " (" + w.Notes[0] + ")"
+	}
+	return fmt.Errorf("no policy found in %s: read %s with %s, %s and %s%s. Policies are in the API groups %s; use "+
+		"--allow-empty to accept files without one", firstOf(names), many(len(w.seen), "file"),
+		many(len(w.Workloads), "workload"), many(len(w.Tests), "test"), many(len(w.Passed), "other object"), other,
+		strings.Join(kinds, ", "))
 }
 
 // maxNamed bounds the files that an error names.
@@ -112,6 +160,9 @@ func many(n int, what string) string {
 
 // denying describes the effect of an invalid object. A server exports the last valid version if it has one.
 func denying(o policy.Object) string {
+	if o.Ref.Group != "" {
+		return fmt.Sprintf("%s from %s is invalid and allows nothing: %s", o.Ref, o.Source, o.Errors[0])
+	}
 	said := fmt.Sprintf("%s from %s is invalid and denies all traffic to its target: %s", o.Ref, o.Source, o.Errors[0])
 	if o.Source == sourceCluster {
 		said += " (a server that has an earlier valid version uses that instead)"

@@ -1,17 +1,20 @@
-// Package kube lists a cluster's policies and pods once, for `chancery policy`. A cluster without Istio's CRDs has no
-// policies, which is not an error.
+// Package kube lists a cluster's policies, pods and Services once, for `chancery policy`. A kind whose CRD is not
+// installed has no objects, which is not an error.
 package kube
 
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/frontend"
 	"github.com/chancery-project/chancery/internal/kube"
 )
 
@@ -25,10 +28,19 @@ const (
 // Cluster is what was read, each object as JSON.
 type Cluster struct {
 	Policies, Pods [][]byte
+	// Services are the Services, ServiceEntries and Namespaces.
+	Services [][]byte
+	// Notes name the kinds among those that the user may not list.
+	Notes []string
 }
 
-// kinds of policies that are read.
-var kinds = []string{"authorizationpolicies", "peerauthentications", "requestauthentications"}
+var serviceKinds = []frontend.Kind{
+	{Kind: "Service", Resource: "services", Versions: []string{"v1"}},
+	{Kind: "Namespace", Resource: "namespaces", Versions: []string{"v1"}},
+	{Group: "networking.istio.io", Kind: "ServiceEntry", Resource: "serviceentries", Versions: []string{"v1", "v1beta1"}},
+}
+
+var errForbidden = errors.New("the kubeconfig's user needs permission to list pods and policies")
 
 // List reads a cluster with a kubeconfig.
 func List(ctx context.Context, kubeconfig string) (*Cluster, error) {
@@ -58,14 +70,46 @@ func (r *reader) cluster(ctx context.Context) (out *Cluster, err error) {
 	if out.Pods, err = r.list(ctx, "/api/v1/pods", "Pod", "v1"); err != nil {
 		return nil, err
 	}
-	for _, k := range kinds {
-		objects, err := r.list(ctx, "/apis/security.istio.io/v1/"+k, "", "")
+	for _, k := range frontend.Kinds() {
+		objects, err := r.kind(ctx, k)
 		if err != nil {
 			return nil, err
 		}
-		out.Policies = append(out.Policies, objects...)
+		// a route is a policy only if its parent is a Server
+		out.Policies = append(out.Policies,
+			slices.DeleteFunc(objects, func(o []byte) bool { return !frontend.KnownJSON(o) })...)
+	}
+	for _, k := range serviceKinds {
+		objects, err := r.kind(ctx, k)
+		if errors.Is(err, errForbidden) {
+			out.Notes = append(out.Notes, "the kubeconfig's user may not list "+k.Resource+
+				": port protocols and the Services of waypoints may be missing")
+		} else if err != nil {
+			return nil, err
+		}
+		out.Services = append(out.Services, objects...)
 	}
 	return out, nil
+}
+
+// kind lists a kind in the first version that is served, if any. It asks discovery, which every user may read, because
+// a list is forbidden without permission even if the kind does not exist.
+func (r *reader) kind(ctx context.Context, k frontend.Kind) ([][]byte, error) {
+	for _, version := range k.Versions {
+		prefix := "/api/"
+		if k.Group != "" {
+			prefix, version = "/apis/", k.Group+"/"+version
+		}
+		type resource struct{ Name string }
+		var served struct{ Resources []resource }
+		if _, err := r.get(ctx, prefix+version, &served); err != nil {
+			return nil, err
+		}
+		if slices.Contains(served.Resources, resource{k.Resource}) {
+			return r.list(ctx, prefix+version+"/"+k.Resource, k.Kind, version)
+		}
+	}
+	return nil, nil
 }
 
 // list reads all pages of one kind. List items may omit their kind and version, so it fills them in.
@@ -79,13 +123,14 @@ func (r *reader) list(ctx context.Context, path, kind, version string) ([][]byte
 			Items []map[string]json.RawMessage `json:"items"`
 		}
 		found, err := r.get(ctx, fmt.Sprintf("%s?limit=%d&continue=%s", path, r.page, url.QueryEscape(next)), &answer)
-		if err != nil || !found {
+		if err != nil {
 			return nil, err
 		}
+		if !found {
+			return nil, fmt.Errorf("the API server returned 404 Not Found for %s; check the kubeconfig's server", path)
+		}
 		for _, item := range answer.Items {
-			if kind != "" {
-				item["kind"], item["apiVersion"] = json.RawMessage(`"`+kind+`"`), json.RawMessage(`"`+version+`"`)
-			}
+			item["kind"], item["apiVersion"] = json.RawMessage(`"`+kind+`"`), json.RawMessage(`"`+version+`"`)
 			text, err := json.Marshal(item)
 			if err != nil {
 				return nil, err
@@ -118,9 +163,7 @@ func (r *reader) get(ctx context.Context, address string, into any) (found bool,
 	case http.StatusNotFound:
 		return false, nil
 	case http.StatusForbidden, http.StatusUnauthorized:
-		return false, fmt.Errorf(
-			"the API server returned %s for %s; the kubeconfig's user needs permission to list pods and "+
-				"security.istio.io policies", resp.Status, path)
+		return false, fmt.Errorf("the API server returned %s for %s; %w", resp.Status, path, errForbidden)
 	default:
 		return false, fmt.Errorf("the API server returned %s for %s", resp.Status, path)
 	}

@@ -54,10 +54,11 @@ func define(t *testing.T, r *reader) {
 		}
 	}
 	deadline := time.Now().Add(time.Minute)
-	for _, k := range kinds {
+	for _, k := range []string{"authorizationpolicies", "peerauthentications", "requestauthentications"} {
 		for {
-			found, err := r.get(t.Context(), "/apis/security.istio.io/v1/"+k, &struct{}{})
-			if err == nil && found {
+			var served any
+			_, err := r.get(t.Context(), "/apis/security.istio.io/v1", &served)
+			if err == nil && strings.Contains(fmt.Sprint(served), k) {
 				break
 			}
 			if time.Now().After(deadline) {
@@ -98,6 +99,9 @@ func TestList(t *testing.T) {
 	}
 	if len(got.Pods) != 5 || len(got.Policies) != 6 {
 		t.Errorf("%d pods, %d policies", len(got.Pods), len(got.Policies))
+	}
+	if !bytes.Contains(bytes.Join(got.Services, nil), []byte(`"name":"shop"`)) {
+		t.Errorf("the Namespace is missing: %s", got.Services)
 	}
 	for _, p := range got.Pods {
 		if !bytes.Contains(p, []byte(`"kind":"Pod"`)) || !bytes.Contains(p, []byte(`"serviceAccountName":"cart"`)) {

@@ -19,6 +19,7 @@ const (
 // port policy, ALLOW. If several rules match, the first by policy namespace and name decides. CUSTOM sees the original
 // headers, because proxies call the provider before they read tokens.
 func (e *Effective) Decide(q Query) Decision {
+	e = e.ForService(q.Service)
 	normalize(&q)
 	if q.Capability == Linkerd {
 		return e.decideLinkerd(&q)

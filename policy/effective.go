@@ -19,6 +19,7 @@ type Effective struct {
 	expanded []*Authorization
 	views    [len(capabilities)]lazyView
 	ports    []portView // of set.Ports
+	services serviceViews
 }
 
 // capabilities, in the order of Effective.views.
@@ -43,6 +44,7 @@ func NewEffective(s *Set) (*Effective, error) {
 		return nil, err
 	}
 	e := &Effective{set: s, aliases: aliases, expanded: make([]*Authorization, len(s.Authorizations))}
+	e.services.limited = s.Services()
 	e.ports = make([]portView, len(s.Ports))
 	for i := range s.Ports {
 		e.ports[i].PortPolicy = &s.Ports[i]

@@ -45,6 +45,9 @@ type Tried struct {
 
 // Explain decides like Decide, and reports how.
 func (e *Effective) Explain(q Query) Trace {
+	if x := e.ForService(q.Service); x != e {
+		return e.explainService(x, q)
+	}
 	normalize(&q)
 	t := Trace{Decision: e.Decide(q)}
 	t.Mode, t.ModeFrom = e.Mode(q.Destination.Port())

@@ -1,5 +1,7 @@
 package policy
 
+import "slices"
+
 // Labels on the pods of Gateway API proxies.
 const (
 	gatewayName  = "gateway.networking.k8s.io/gateway-name"
@@ -14,4 +16,41 @@ func GatewayOf(labels map[string]string) *Gateway {
 		return nil
 	}
 	return &Gateway{Name: labels[gatewayName], Class: labels[gatewayClass], Waypoint: labels[managedBy] == waypoints}
+}
+
+// EffectiveGateway returns the workload's Gateway or, if that is not set, the one that its labels name. It is derived
+// and not stored, because an agent accepts only a set whose Workload is exactly the one it asked for.
+func (w *Workload) EffectiveGateway() *Gateway {
+	if w.Gateway != nil {
+		return w.Gateway
+	}
+	return GatewayOf(w.Labels)
+}
+
+// IsWaypoint reports whether the workload is a waypoint.
+func (w *Workload) IsWaypoint() bool {
+	g := w.EffectiveGateway()
+	return g != nil && g.Waypoint
+}
+
+// Reaches reports whether the reference of an object in a namespace names a workload's gateway or one of its Services.
+// root says that this is the root namespace.
+func (r TargetRef) Reaches(w *Workload, namespace string, root bool) bool {
+	g := w.EffectiveGateway()
+	if g == nil || r.Namespace != "" && r.Namespace != namespace { // a policy cannot target another namespace
+		return false
+	}
+	switch {
+	case r.Name == "":
+	case r.Kind == "Gateway":
+		return r.Name == g.Name && namespace == w.Namespace
+	case r.Kind == "GatewayClass":
+		return root && r.Name == g.Class
+	case r.isService():
+		return w.Serves(r.service(namespace))
+	}
+	// Only an invalid object has another kind or no name. Its target is unknown, so it applies to everything that it
+	// could mean.
+	return root || namespace == w.Namespace ||
+		slices.ContainsFunc(g.Services, func(s TargetRef) bool { return s.Namespace == namespace })
 }

@@ -9,15 +9,23 @@ import (
 // KindPort is the Ref.Kind of a DENY policy that stands in for a port policy.
 const KindPort = "PortPolicy"
 
-// Legacy returns the set for an agent that cannot read port policies, which become DENY policies. These never allow
-// more than the original. The string says where they allow less, and is empty if they are exact for clients with
-// SPIFFE IDs.
+// Legacy returns the set for an agent that cannot read port policies, which become DENY policies, and cannot tell a
+// waypoint's Services apart. It never allows more than the original. The string says where it allows less, and is
+// empty if it is exact for clients with SPIFFE IDs.
 func (s *Set) Legacy() (*Set, string) {
+	services := s.unknownService()
+	if services != "" {
+		s = s.ForService("")
+	}
 	if len(s.Ports) == 0 {
-		return s, ""
+		return s, services
 	}
 	out := *s
 	denials, loss := s.portDenials(true)
+	if loss != "" && services != "" {
+		loss += "; "
+	}
+	loss += services
 	out.Ports, out.Authorizations = nil, slices.Concat(s.Authorizations, denials)
 	return &out, loss
 }

@@ -197,7 +197,8 @@ type Workload struct {
 	ServiceAccount string            `json:"serviceAccount,omitempty"`
 	Name           string            `json:"name,omitempty"` // the pod's name, for display
 	Labels         map[string]string `json:"labels,omitempty"`
-	// Gateway is the Gateway object that this proxy implements, or nil. Only such workloads match Target.Refs.
+	// Gateway is the Gateway object that this proxy implements, or nil to go by Labels; see EffectiveGateway. Only
+	// gateways match Target.Refs.
 	Gateway *Gateway `json:"gateway,omitempty"`
 	// Pod is nil if the workload's pod is unknown. It is only an input: a Set's Workload never has it.
 	Pod *Pod `json:"pod,omitempty"`
@@ -220,7 +221,8 @@ type Pod struct {
 type Gateway struct {
 	Name  string `json:"name"` // in the workload's namespace
 	Class string `json:"class,omitempty"`
-	// A Waypoint gets policies only by Target.Refs, never by Labels. Services are those that it serves.
+	// A Waypoint gets policies only by Target.Refs, never by Labels. Services are those that it serves; see
+	// Workload.Serves.
 	Waypoint bool        `json:"waypoint,omitempty"`
 	Services []TargetRef `json:"services,omitempty"`
 }

@@ -96,8 +96,10 @@ type Query struct {
 	Capability Capability
 	// Destination is the workload's address and port; the address may be zero.
 	Destination netip.AddrPort
-	Peer        Peer
-	Request     *Request // nil unless HTTP or Linkerd
+	// Service is the waypoint's Service that the traffic is for; see Set.ForService. Empty if unknown.
+	Service string
+	Peer    Peer
+	Request *Request // nil unless HTTP or Linkerd
 	// External is the CUSTOM provider's answer.
 	External External
 }

@@ -29,7 +29,7 @@ type EnforcedRule struct {
 // express so that nothing changes silently. Decide and every compiler use it, which keeps them in agreement. Callers
 // must not change the result.
 func (e *Effective) For(c Capability) ([]*Enforced, []Problem) {
-	v := e.view(c)
+	v := e.ForService("").view(c)
 	return v.policies, v.problems
 }
 
@@ -50,6 +50,9 @@ func enforced(a *Authorization, c Capability, compat string) (*Enforced, []Probl
 		e.Action, e.Rules = Deny, []EnforcedRule{{}}
 		e.Instead = a.Ref.String() + " is invalid, with no earlier valid version: all traffic to its target is denied. " + a.Broken
 		return e, nil
+	}
+	if a.Ref.Kind == kindUnknownService {
+		e.Instead = whyUnknownService
 	}
 	d := dropper{capability: c, action: a.Action, noop: c == Ztunnel && compat == CompatIstio && a.Action == Deny}
 	for i, r := range a.Rules {

@@ -93,7 +93,7 @@ type Config struct {
 	// write it can change which policies apply. Default: none.
 	LabelsFile string `json:"labelsFile,omitempty"`
 	// Gateway names the Gateway whose proxy this workload is, for policies with targetRefs. It requires Labels or
-	// LabelsFile. Default: none.
+	// LabelsFile. Default: the Gateway that the labels name, if any.
 	Gateway *GatewayConfig `json:"gateway,omitempty"`
 	// DenialsNamePolicies makes ext_authz responses reveal to a denied client which policy denied it. Default: false.
 	DenialsNamePolicies bool `json:"denialsNamePolicies,omitempty"`
@@ -124,7 +124,8 @@ type GatewayConfig struct {
 	// Waypoint marks the gateway as a waypoint. Policies then apply if they target it, its class or one of its
 	// services, and never by its labels. Default: false.
 	Waypoint bool `json:"waypoint,omitempty"`
-	// Services lists the services that a waypoint serves. Default: none.
+	// Services lists the services that a waypoint serves. Default: any in its own namespace if it has a waypoint's
+	// labels, otherwise none.
 	Services []GatewayServiceConfig `json:"services,omitempty"`
 }
 

@@ -3,7 +3,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -16,7 +15,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/notify"
-	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 )
 
@@ -71,11 +69,6 @@ func (p *nodePolicies) of(peer sds.Peer) (*Rules, error) {
 	pod, err := p.node.podOf(context.Background(), peer)
 	if err != nil {
 		return nil, err
-	}
-	if g := policy.GatewayOf(pod.spec.Load().Labels); g != nil && g.Waypoint {
-		// Its policies depend on the Services that it serves, which the pod does not name.
-		return nil, fmt.Errorf("pod %s is a waypoint, whose policies need a sidecar agent with gateway.services",
-			pod.name)
 	}
 	r := p.subscribe(pod)
 	<-r.waiting.Done()

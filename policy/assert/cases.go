@@ -61,7 +61,7 @@ func (a *Assertion) cases(own trust.Domain, all []*workloads.Workload) ([]Case, 
 		}
 		for _, from := range a.From {
 			call := Call{From: from, Protocol: a.Protocol, Host: a.Host, SourceIP: a.SourceIP, RemoteIP: a.RemoteIP, DestinationIP: a.DestinationIP,
-				SNI: a.SNI, External: a.External, Headers: a.Headers}
+				SNI: a.SNI, Service: a.Service, External: a.External, Headers: a.Headers}
 			for _, call.Method = range or(a.Methods, "GET") {
 				for _, call.Path = range or(a.Paths, "/") {
 					q, err := call.Query(own, w, port)
@@ -92,6 +92,8 @@ func or(s Strings, def string) []string {
 type Call struct {
 	From, Protocol, Method, Path, Host, SourceIP, RemoteIP, DestinationIP, SNI, External string
 	Headers                                                                              map[string]Strings
+	// Service is the waypoint's Service. Default: the one that Host names, if any.
+	Service string
 }
 
 // Query converts the call to a query. Errors name the field.
@@ -103,6 +105,9 @@ func (c *Call) Query(own trust.Domain, w *workloads.Workload, port uint16) (poli
 	var err error
 	if q.Peer.ID, err = ParsePeer(own, c.From); err != nil {
 		return q, fmt.Errorf("from: %w", err)
+	}
+	if q.Service, err = c.ServiceOf(w); err != nil {
+		return q, err
 	}
 	destination := netip.Addr{}
 	for _, a := range []struct {
@@ -147,6 +152,26 @@ func (c *Call) Query(own trust.Domain, w *workloads.Workload, port uint16) (poli
 		q.Request.Headers[name] = append(q.Request.Headers[name], values...)
 	}
 	return q, nil
+}
+
+// ServiceOf returns the waypoint's Service that the call is for, or "" if it is unknown. Errors name the field.
+func (c *Call) ServiceOf(w *workloads.Workload) (string, error) {
+	service := c.Service
+	if service == "" {
+		return w.ServiceOfHost(c.Host), nil
+	}
+	if !strings.ContainsAny(service, "/:") {
+		service = w.Namespace + "/" + service
+	}
+	switch err := policy.CheckService(service); {
+	case err != nil:
+		return "", fmt.Errorf("service: %w", err)
+	case !w.IsWaypoint():
+		return "", fmt.Errorf("service: %s is not a waypoint, so its policies do not depend on the Service", w)
+	case !w.Serves(service):
+		return "", fmt.Errorf("service: waypoint %s does not serve %s; list it in gateway.services", w, service)
+	}
+	return service, nil
 }
 
 // Plaintext is the name of a peer without an identity.

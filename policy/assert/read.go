@@ -67,6 +67,8 @@ type Assertion struct {
 	Methods Strings `json:"methods"`
 	Paths   Strings `json:"paths"`
 	Host    string  `json:"host"`
+	// Service is the waypoint's Service, as [NAMESPACE/]NAME. Default: the one that Host names, if any.
+	Service string `json:"service"`
 	// Headers by name, in any case.
 	Headers map[string]Strings `json:"headers"`
 	// Claims simulate a valid token, provided that the workload's RequestAuthentications accept its issuer and
@@ -153,6 +155,7 @@ func (a *Assertion) inherit(d *Assertion) {
 	for _, f := range []struct{ own, from *string }{
 		{&a.Protocol, &d.Protocol}, {&a.Host, &d.Host}, {&a.SourceIP, &d.SourceIP}, {&a.RemoteIP, &d.RemoteIP}, {&a.DestinationIP, &d.DestinationIP},
 		{&a.SNI, &d.SNI}, {&a.External, &d.External}, {&a.Want, &d.Want}, {&a.By, &d.By}, {&a.Why, &d.Why},
+		{&a.Service, &d.Service},
 	} {
 		if *f.own == "" {
 			*f.own = *f.from

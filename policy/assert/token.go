@@ -22,6 +22,7 @@ func Present(set *policy.Set, q policy.Query, claims map[string]any, token strin
 	if q.Request == nil {
 		return q, nil
 	}
+	set = set.ForService(q.Service)
 	r := *q.Request
 	q.Request = &r
 	if claims != nil {

@@ -50,7 +50,7 @@ func (p *places) add(n *node) {
 		}
 		p.at[at][n] = true
 	}
-	if n.workload.Gateway != nil {
+	if n.workload.EffectiveGateway() != nil {
 		p.gateways[n] = true
 	}
 }
@@ -132,7 +132,7 @@ func (s shelf) remove(e *entry, at place) {
 // candidates returns the objects that may select a workload, sorted by name.
 func (s shelf) candidates(w *policy.Workload) []*entry {
 	at := of(w)
-	if g := w.Gateway; g != nil {
+	if g := w.EffectiveGateway(); g != nil {
 		at = append(at, place{label: refs}, place{w.Namespace, refs})
 		for _, service := range g.Services {
 			if p := (place{service.Namespace, refs}); service.Namespace != "" && !slices.Contains(at, p) {

@@ -1,7 +1,6 @@
 package attach
 
 import (
-	"cmp"
 	"maps"
 	"reflect"
 	"slices"
@@ -150,12 +149,12 @@ func attaches(o *policy.Object, w *policy.Workload, rootNamespace string) bool {
 	root := o.Ref.Namespace == rootNamespace
 	switch {
 	case len(t.Refs) > 0:
-		return w.Gateway != nil && slices.ContainsFunc(t.Refs, func(r policy.TargetRef) bool { return refers(r, o.Ref.Namespace, root, w) })
+		return slices.ContainsFunc(t.Refs, func(r policy.TargetRef) bool { return r.Reaches(w, o.Ref.Namespace, root) })
 	case !root && o.Ref.Namespace != w.Namespace:
 		return false
 	case ignored(o, root):
 		return false
-	case w.Gateway != nil && w.Gateway.Waypoint && o.Ref.Kind != peerKind:
+	case w.IsWaypoint() && o.Ref.Kind != peerKind:
 		return false
 	}
 	return t.Selects(w.Labels)
@@ -165,30 +164,6 @@ func attaches(o *policy.Object, w *policy.Workload, rootNamespace string) bool {
 // namespaces.
 func ignored(o *policy.Object, root bool) bool {
 	return o.Ref.Kind == peerKind && root && len(o.Target.Labels) > 0
-}
-
-// refers reports whether an object's target reference names the workload's gateway.
-func refers(r policy.TargetRef, namespace string, root bool, w *policy.Workload) bool {
-	if r.Namespace != "" && r.Namespace != namespace {
-		return false // a policy cannot target another namespace's gateways
-	}
-	g := w.Gateway
-	if r.Name == "" {
-		r.Kind = "" // invalid: it could mean any
-	}
-	switch r.Kind {
-	case "Gateway":
-		return r.Name == g.Name && namespace == w.Namespace
-	case "GatewayClass":
-		return root && r.Name == g.Class
-	case "Service", "ServiceEntry":
-		return g.Waypoint && slices.ContainsFunc(g.Services, func(s policy.TargetRef) bool {
-			return s.Kind == r.Kind && s.Name == r.Name && cmp.Or(s.Namespace, w.Namespace) == namespace
-		})
-	}
-	// Only an invalid object has another kind or no name. Its target is unknown, so it applies to everything that it
-	// could mean.
-	return root || namespace == w.Namespace || slices.ContainsFunc(g.Services, func(s policy.TargetRef) bool { return s.Namespace == namespace })
 }
 
 // PeerAuthentication scopes, from widest to narrowest.

@@ -195,11 +195,11 @@ func canonical(t testing.TB, m proto.Message) proto.Message {
 
 // asUpstream undoes what is written in another way than upstream's: presence of a claim, which may have line breaks; the prefix by which a provider
 // knows its policies, where upstream's also fits a provider whose name only begins like it; and the end of a namespace, which upstream also finds
-// behind it.
+// behind it. Upstream's "any principal" also matches certificates without a SPIFFE ID.
 func asUpstream(t testing.TB, m proto.Message) proto.Message {
 	return rewrite(t, m, func(_ protoreflect.FullName, s string) string {
 		switch s {
-		case "(?s).+":
+		case "(?s).+", "spiffe://.+":
 			return ".+"
 		case "istio-ext-authz-default-ns[":
 			return "istio-ext-authz-default"

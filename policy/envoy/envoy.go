@@ -15,6 +15,8 @@ type Options struct {
 	PeerInRBAC bool
 	// Port is the workload's port, if Envoy listens on a different one. Zero means the connection's destination port.
 	Port uint16
+	// Service is the waypoint's Service that the filters are for; see policy.Set.ForService.
+	Service string
 	// AgentCluster is the cluster of the node's agent, for providers of type agent. Default DefaultAgentCluster.
 	AgentCluster string
 }
@@ -43,6 +45,7 @@ func Compile(e *policy.Effective, o Options) (*Config, error) {
 	if o.AgentCluster == "" {
 		o.AgentCluster = DefaultAgentCluster
 	}
+	e = e.ForService(o.Service)
 	c := &Config{}
 	var err error
 	if c.http, err = compile(e, o, policy.HTTP, c); err != nil {

@@ -42,6 +42,8 @@ const (
 	MetadataProvider = "chancery-custom-provider"
 	// MetadataPort is the workload's port, if the proxy listens on a different one.
 	MetadataPort = "chancery-port"
+	// MetadataService is the waypoint's Service that the request is for, as NAMESPACE/NAME.
+	MetadataService = "chancery-service"
 	// MetadataRemote is the client's address as the proxy knows it: %DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%.
 	MetadataRemote = "chancery-remote-ip"
 )
@@ -50,6 +52,7 @@ const (
 type AgentProvider struct {
 	Cluster string
 	Port    uint16   // the workload's port; 0: the listener's
+	Service string   // the waypoint's Service, if any
 	Filters []string // filters whose metadata the policies match on
 }
 
@@ -195,6 +198,9 @@ func grpc(name string, p policy.Provider, agent AgentProvider) *corev3.GrpcServi
 	tell(MetadataRemote, "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%")
 	if agent.Port != 0 {
 		tell(MetadataPort, strconv.Itoa(int(agent.Port)))
+	}
+	if agent.Service != "" {
+		tell(MetadataService, agent.Service)
 	}
 	return g
 }

@@ -40,13 +40,13 @@ type ListenerOptions struct {
 	// client. So by default, a port with policies does not connect upstream until then. With ServerFirst, a denied
 	// client sees the greeting.
 	ServerFirst bool
-	// AgentCluster is as in Options.
-	AgentCluster string
+	// AgentCluster and Service are as in Options.
+	AgentCluster, Service string
 }
 
 // Listener returns the whole listener of a workload's port, and what was compiled for it.
 func Listener(e *policy.Effective, o ListenerOptions) (*listenerv3.Listener, *Config, error) {
-	compile := Options{Port: o.Port, AgentCluster: o.AgentCluster}
+	compile := Options{Port: o.Port, AgentCluster: o.AgentCluster, Service: o.Service}
 	port := o.Port
 	if port == 0 || port == o.Address.Port() {
 		port, compile.Port = o.Address.Port(), 0

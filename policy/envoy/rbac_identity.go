@@ -40,7 +40,7 @@ func all(of ...*matcherv3.StringMatcher) *rbacv3.Principal {
 }
 
 func wholeID(v policy.Value) (*rbacv3.Principal, error) {
-	s, err := text(v, scheme, anything)
+	s, err := text(v, scheme, scheme+anything) // Envoy also tries DNS SANs and the subject
 	if err != nil {
 		return nil, err
 	}

@@ -56,7 +56,7 @@ func newStack(agent AgentProvider) stack {
 // compile sorts the policies of a workload into a stack.
 func compile(e *policy.Effective, o Options, as policy.Capability, c *Config) (stack, error) {
 	policies, _ := e.For(as)
-	s := newStack(AgentProvider{Cluster: o.AgentCluster, Port: o.Port, Filters: metadata(policies)})
+	s := newStack(AgentProvider{Cluster: o.AgentCluster, Port: o.Port, Service: o.Service, Filters: metadata(policies)})
 	customs := map[string]*custom{}
 	for _, p := range policies {
 		if err := s.add(p, e, o, as, customs, c); err != nil {

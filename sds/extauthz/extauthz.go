@@ -29,6 +29,7 @@ import (
 const (
 	MetadataProvider = envoy.MetadataProvider // the agent is called as a CUSTOM provider
 	MetadataPort     = envoy.MetadataPort     // the workload's port, if the proxy's listener uses another
+	MetadataService  = envoy.MetadataService  // the waypoint's Service that the request is for
 	MetadataRemote   = envoy.MetadataRemote   // the client's address as determined by the proxy
 )
 
@@ -135,9 +136,12 @@ func (s *Server) judge(ctx context.Context, q asked) verdict {
 	case effective == nil:
 		return refused(resultUnknown, "no policies have been received yet")
 	}
-	r, err := s.ready.of(p, effective, s.cfg.Now())
+	r, err := s.ready.of(p, effective, q.service, s.cfg.Now())
 	if err != nil {
 		return refused(resultUnknown, err.Error())
+	}
+	if mode, _ := effective.Mode(q.Destination.Port()); mode == policy.Disable {
+		q.Peer.TLS = false // DISABLE is about mTLS; a gateway may still terminate its users' TLS
 	}
 	var tokens jwt.Outcome
 	if q.Request != nil {

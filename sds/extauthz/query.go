@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -20,6 +21,7 @@ import (
 type asked struct {
 	policy.Query
 	provider bool                // the agent is called as a CUSTOM provider
+	service  string              // the waypoint's Service, from the proxy's configuration and never from the request
 	joined   bool                // repeated headers were joined with commas
 	came     map[string][]string // the headers as received
 	blind    blind
@@ -80,6 +82,14 @@ func (q *asked) read(ctx context.Context) error {
 		return err
 	}
 	q.provider = provider != ""
+	if q.service, err = metadataOf(ctx, MetadataService); err != nil {
+		return err
+	}
+	if q.service != "" {
+		if err := policy.CheckService(q.service); err != nil {
+			return fmt.Errorf("metadata %s: %w", MetadataService, err)
+		}
+	}
 	port, err := metadataOf(ctx, MetadataPort)
 	if err != nil {
 		return err
@@ -104,12 +114,17 @@ func (q *asked) read(ctx context.Context) error {
 	return nil
 }
 
+var dnsName = regexp.MustCompile(`^[\w-]+(\.[\w-]+)*$`)
+
 func peerOf(a *authv3.AttributeContext) (policy.Peer, error) {
-	p := policy.Peer{ServerName: a.GetTlsSession().GetSni()}
-	if name := a.GetSource().GetPrincipal(); name != "" {
+	// A principal is a certificate's URI SAN, or else its DNS SAN, or else its subject. The proxy has one only on TLS.
+	p := policy.Peer{ServerName: a.GetTlsSession().GetSni(), TLS: a.GetDestination().GetPrincipal() != ""}
+	if name := a.GetSource().GetPrincipal(); dnsName.MatchString(name) {
+		p.DNS = name
+	} else if name != "" {
 		id, err := trust.ParseID(name)
 		if err != nil {
-			return p, fmt.Errorf("peer principal %.200q is not a SPIFFE ID", name)
+			return p, fmt.Errorf("peer principal %.200q is neither a SPIFFE ID nor a DNS name", name)
 		}
 		p.ID = id
 	}

@@ -19,7 +19,7 @@ const forgetAfter = 10 * time.Minute
 // cache holds the prepared policies of each calling process.
 type cache struct {
 	mu  sync.Mutex // guards all, and the used field of its entries
-	all map[process]*ready
+	all map[process]*prepared
 }
 
 type process struct {
@@ -27,49 +27,56 @@ type process struct {
 	start uint64
 }
 
-// of returns the prepared form of a process's policies, rebuilding it when they change.
-func (c *cache) of(p socket.Peer, d *policy.Effective, now time.Time) (*ready, error) {
-	key := process{p.PID, p.Start}
-	c.mu.Lock()
-	r := c.all[key]
-	if r != nil && r.of == d {
-		r.used = now
-		c.mu.Unlock()
-		return r, nil
+// prepared is one policy set of a process.
+type prepared struct {
+	of       *policy.Effective
+	used     time.Time
+	services sync.Map // *ready by the result of of.ForService
+}
+
+// of returns the prepared form of a process's policies for a Service, rebuilding it when they change.
+func (c *cache) of(p socket.Peer, d *policy.Effective, service string, now time.Time) (*ready, error) {
+	services, view := &c.entry(process{p.PID, p.Start}, d, now).services, d.ForService(service)
+	if r, ok := services.Load(view); ok {
+		return r.(*ready), nil
 	}
-	c.mu.Unlock()
-	r, err := newReady(d, now)
-	if err != nil {
-		return nil, err
+	r, err := newReady(view)
+	if err == nil {
+		services.Store(view, r)
 	}
+	return r, err
+}
+
+func (c *cache) entry(key process, d *policy.Effective, now time.Time) *prepared {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.all, func(_ process, r *ready) bool { return now.Sub(r.used) > forgetAfter })
-	if c.all == nil {
-		c.all = map[process]*ready{}
+	p := c.all[key]
+	if p == nil || p.of != d {
+		maps.DeleteFunc(c.all, func(_ process, p *prepared) bool { return now.Sub(p.used) > forgetAfter })
+		if c.all == nil {
+			c.all = map[process]*prepared{}
+		}
+		p = &prepared{of: d}
+		c.all[key] = p
 	}
-	c.all[key] = r
-	return r, nil
+	p.used = now
+	return p
 }
 
 // ready is a policy set prepared for checks.
 type ready struct {
-	of     *policy.Effective
 	set    *policy.Set
 	tokens *jwt.Verifier
 	uses   blind    // attributes that rules use
 	meta   []string // filters whose metadata rules use
 	names  []string // headers that rules use, in lower case
-	used   time.Time
 
 	mu       sync.Mutex // guards deciders
 	deciders map[blind]*policy.Effective
 }
 
-func newReady(d *policy.Effective, now time.Time) (*ready, error) {
-	r := &ready{
-		of: d, set: d.Set(), tokens: jwt.New(d.Set().Requests), used: now, deciders: map[blind]*policy.Effective{},
-	}
+func newReady(d *policy.Effective) (*ready, error) {
+	r := &ready{set: d.Set(), tokens: jwt.New(d.Set().Requests), deciders: map[blind]*policy.Effective{}}
 	for _, a := range r.set.Authorizations {
 		for _, rule := range a.Rules {
 			for _, c := range slices.Concat(rule.From, rule.To, []policy.Clause{rule.When}) {

@@ -5,7 +5,8 @@
 // previous ones stay in effect. A proxy that rejects a filter is sent a stricter one. An unknown name does not affect
 // the others.
 //
-// The resource names follow. Append @PORT if the listener's port is not the workload's.
+// The resource names follow. Append @PORT if the listener's port is not the workload's, and on a waypoint
+// then /NAMESPACE/NAME for the Service.
 //
 //	chancery.http.custom, .ext_authz, .jwt, .audit, .deny, .allow    HTTP filters, in this order
 //	chancery.tcp.custom, .ext_authz, .audit, .deny, .allow           network filters, in this order

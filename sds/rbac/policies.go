@@ -4,8 +4,8 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
-	"strconv"
-	"strings"
+	"maps"
+	"slices"
 	"sync"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -17,18 +17,22 @@ import (
 	"github.com/chancery-project/chancery/policy/envoy"
 )
 
-const maxPorts = 100 // limit of ports that one workload's policies are compiled for
+// Limits of the scopes that one workload's policies are compiled for.
+const (
+	maxPorts    = 100
+	maxServices = 1000 // pairs of a port and a Service
+)
 
-// policies is one policy set of a workload, compiled on demand for each requested port.
+// policies is one policy set of a workload, compiled on demand for each requested scope.
 type policies struct {
 	number    uint64
 	effective *policy.Effective // nil if no policies are known
 
-	mu    sync.Mutex // guards all below
-	ports map[uint16]map[string]*resource
-	// kept reserves slots for the ports in use under the previous set, so that their proxies get updates even if other
-	// clients request more ports.
-	kept map[uint16]bool
+	mu     sync.Mutex // guards all below
+	scopes map[scope]map[string]*resource
+	// kept reserves slots for the scopes in use under the previous set, so that their proxies get updates even if other
+	// clients request more scopes.
+	kept map[scope]bool
 }
 
 // resource is the configuration of one filter.
@@ -42,76 +46,80 @@ func nothing() map[string]*corev3.TypedExtensionConfig {
 	return all
 }
 
-// parse splits a resource name into a filter and a port. Port 0 means the listener's port.
-func parse(name string) (filter string, port uint16, ok bool) {
-	filter, text, has := strings.Cut(name, "@")
-	if has {
-		n, err := strconv.ParseUint(text, 10, 16)
-		if err != nil || n == 0 || strconv.FormatUint(n, 10) != text {
-			return "", 0, false
-		}
-		port = uint16(n)
-	}
-	_, ok = nothing()[filter]
-	return filter, port, ok
-}
-
 // resourceOf returns the resource for a valid name. On an error it also returns a deny-all resource.
 func (p *policies) resourceOf(name string) (*resource, error) {
-	filter, port, _ := parse(name)
-	r, err := p.get(filter, port)
+	filter, in, _ := parse(name)
+	r, err := p.get(filter, in)
 	if err == nil {
 		return r, nil
 	}
-	r, _ = deny(filter, port)
+	r, _ = deny(filter, in)
 	return r, err
 }
 
-// get returns one filter of a port.
-func (p *policies) get(filter string, port uint16) (*resource, error) {
-	all, err := p.chain(port)
+// get returns one filter of a scope.
+func (p *policies) get(filter string, in scope) (*resource, error) {
+	all, err := p.chain(in)
 	return all[filter], err
 }
 
-// chain returns all filters of a port.
-func (p *policies) chain(port uint16) (map[string]*resource, error) {
+// chain returns all filters of a scope.
+func (p *policies) chain(in scope) (map[string]*resource, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	all := p.ports[port]
+	all := p.scopes[in]
 	if all == nil {
-		if !p.kept[port] && len(p.ports)+len(p.kept) >= maxPorts {
-			return nil, fmt.Errorf("policies are already compiled for %d ports, which is the limit", maxPorts)
-		}
-		var err error
-		if all, err = p.compile(port); err != nil {
+		err := p.checkRoom(in)
+		if err != nil {
 			return nil, err
 		}
-		if p.ports == nil {
-			p.ports = map[uint16]map[string]*resource{}
+		if all, err = p.compile(in); err != nil {
+			return nil, err
 		}
-		p.ports[port] = all
-		delete(p.kept, port)
+		if p.scopes == nil {
+			p.scopes = map[scope]map[string]*resource{}
+		}
+		p.scopes[in] = all
+		delete(p.kept, in)
 	}
 	return all, nil
 }
 
-// keep reserves slots for the previous set's ports that are still requested. It is called before p is shared.
-func (p *policies) keep(before *policies, asked map[uint16]bool) {
+// checkRoom returns an error if there are too many scopes like this one. mu is held.
+func (p *policies) checkRoom(in scope) error {
+	limit, what := maxPorts, "ports"
+	if in.service != "" {
+		limit, what = maxServices, "Service ports"
+	}
+	n := 0
+	for _, s := range slices.AppendSeq(slices.Collect(maps.Keys(p.scopes)), maps.Keys(p.kept)) {
+		if (s.service == "") == (in.service == "") {
+			n++
+		}
+	}
+	if !p.kept[in] && n >= limit {
+		return fmt.Errorf("policies are already compiled for %d %s, which is the limit", limit, what)
+	}
+	return nil
+}
+
+// keep reserves slots for the previous set's scopes that are still requested. It is called before p is shared.
+func (p *policies) keep(before *policies, asked map[scope]bool) {
 	before.mu.Lock()
 	defer before.mu.Unlock()
-	p.kept = map[uint16]bool{}
-	for port := range asked {
-		if (before.ports[port] != nil || before.kept[port]) && p.ports[port] == nil {
-			p.kept[port] = true
+	p.kept = map[scope]bool{}
+	for in := range asked {
+		if (before.scopes[in] != nil || before.kept[in]) && p.scopes[in] == nil {
+			p.kept[in] = true
 		}
 	}
 }
 
-// compile builds the resources of a port.
-func (p *policies) compile(port uint16) (map[string]*resource, error) {
+// compile builds the resources of a scope.
+func (p *policies) compile(in scope) (map[string]*resource, error) {
 	filters := nothing()
 	if p.effective != nil {
-		c, err := envoy.Compile(p.effective, envoy.Options{Port: port, PeerInRBAC: true})
+		c, err := envoy.Compile(p.effective, envoy.Options{Port: in.port, Service: in.service, PeerInRBAC: true})
 		if err != nil {
 			return nil, err
 		}
@@ -121,7 +129,7 @@ func (p *policies) compile(port uint16) (map[string]*resource, error) {
 	}
 	out := make(map[string]*resource, len(filters))
 	for filter, f := range filters {
-		r, err := pack(filter, port, f)
+		r, err := pack(filter, in, f)
 		if err != nil {
 			return nil, err
 		}
@@ -131,11 +139,8 @@ func (p *policies) compile(port uint16) (map[string]*resource, error) {
 }
 
 // pack builds one resource. Its version is a hash of its content, so an agent restart changes nothing for proxies.
-func pack(filter string, port uint16, f *corev3.TypedExtensionConfig) (*resource, error) {
-	name := filter
-	if port != 0 {
-		name += "@" + strconv.Itoa(int(port))
-	}
+func pack(filter string, in scope, f *corev3.TypedExtensionConfig) (*resource, error) {
+	name := filter + in.suffix()
 	f = &corev3.TypedExtensionConfig{Name: name, TypedConfig: f.GetTypedConfig()}
 	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(f)
 	if err != nil {
@@ -147,6 +152,6 @@ func pack(filter string, port uint16, f *corev3.TypedExtensionConfig) (*resource
 }
 
 // deny returns the deny-all form of a filter.
-func deny(filter string, port uint16) (*resource, error) {
-	return pack(filter, port, nothing()[filter])
+func deny(filter string, in scope) (*resource, error) {
+	return pack(filter, in, nothing()[filter])
 }

@@ -486,12 +486,12 @@ func TestPortsStay(t *testing.T) {
 		next, err := policy.NewEffective(set)
 		must(t, err)
 		p := &policies{effective: next}
-		_, err = p.get("", 0)
+		_, err = p.get("", scope{})
 		must(t, err)
 		w.workload.mu.Lock()
 		w.workload.set(p)
 		for port := range 200 {
-			p.get("", uint16(port+1))
+			p.get("", scope{port: uint16(port + 1)})
 		}
 		w.workload.mu.Unlock()
 		eq(t, "what is new", strings.Contains(denies(t, served.next()["chancery.http.deny@8080"]), set.Authorizations[0].Ref.Name), true)

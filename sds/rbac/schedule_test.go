@@ -76,7 +76,7 @@ func TestSchedules(t *testing.T) {
 					taken++
 				}
 				for _, name := range httpChain {
-					if r, _ := newest.get(name, 0); held[name] != r.Version {
+					if r, _ := newest.get(name, scope{}); held[name] != r.Version {
 						t.Fatalf("seed %d, %s: %d is said to be taken, and %s is another one", seed, at, least, name)
 					}
 				}

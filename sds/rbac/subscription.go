@@ -173,7 +173,7 @@ func (sub *subscription) reportNACK(items []item, message string) {
 	names := make([]string, len(items))
 	for i, it := range items {
 		names[i] = it.name
-		filter, _, _ := strings.Cut(it.name, "@") // a bounded label: only known filters are sent
+		filter, _, _ := parse(it.name) // a bounded label: only known filters are sent
 		sub.server.nacks.WithLabelValues(filter).Inc()
 	}
 	sub.server.cfg.Logger.Warn("proxy rejected policies",

@@ -25,14 +25,14 @@ type substitutes struct {
 }
 
 func substitutesFor(rejected *resource) (s substitutes) {
-	filter, port, _ := parse(rejected.Name)
+	filter, in, _ := parse(rejected.Name)
 	if !slices.Contains(restricting, filter) {
 		return s
 	}
-	stricter := between(filter, port, rejected, rejected, func(_, f *anypb.Any) (*anypb.Any, error) {
+	stricter := between(filter, in, rejected, rejected, func(_, f *anypb.Any) (*anypb.Any, error) {
 		return envoy.Stricter(f)
 	})
-	closed, _ := deny(filter, port)
+	closed, _ := deny(filter, in)
 	s.left = slices.DeleteFunc([]*resource{stricter, closed}, func(r *resource) bool {
 		return r == nil || r.Version == rejected.Version
 	})

@@ -64,8 +64,8 @@ type transition struct {
 
 // chain identifies a filter chain.
 type chain struct {
-	tcp  bool
-	port uint16
+	tcp bool
+	in  scope
 }
 
 // plan gives the step in which each filter of a chain is replaced. The default is the first step.
@@ -186,17 +186,17 @@ func (g *transition) at(c chain) step {
 // as unchanged.
 func (g *transition) left() *policies {
 	g.to.mu.Lock()
-	p := &policies{number: g.from.number, effective: g.to.effective, ports: maps.Clone(g.to.ports)}
+	p := &policies{number: g.from.number, effective: g.to.effective, scopes: maps.Clone(g.to.scopes)}
 	g.to.mu.Unlock()
 	for c := range g.held {
-		from, err := g.from.chain(c.port)
-		if all := maps.Clone(p.ports[c.port]); all != nil && err == nil {
+		from, err := g.from.chain(c.in)
+		if all := maps.Clone(p.scopes[c.in]); all != nil && err == nil {
 			for filter, r := range from {
 				if isTCP(filter) == c.tcp {
 					all[filter] = r
 				}
 			}
-			p.ports[c.port] = all
+			p.scopes[c.in] = all
 		}
 	}
 	return p
@@ -205,8 +205,8 @@ func (g *transition) left() *policies {
 func isTCP(filter string) bool { return strings.HasPrefix(filter, "chancery.tcp.") }
 
 func chainOf(name string) chain {
-	filter, port, _ := parse(name)
-	return chain{isTCP(filter), port}
+	filter, in, _ := parse(name)
+	return chain{isTCP(filter), in}
 }
 
 // advance takes a transition as far as the proxy's answers allow. mu is held.
@@ -277,12 +277,12 @@ func (g *transition) resourceOf(name string) (*resource, *policies, error) {
 	if err != nil {
 		return to, g.to, err
 	}
-	filter, port, _ := parse(name)
-	from, err := g.from.get(filter, port)
+	filter, in, _ := parse(name)
+	from, err := g.from.get(filter, in)
 	if err != nil {
 		return to, g.to, nil
 	}
-	c := chain{isTCP(filter), port}
+	c := chain{isTCP(filter), in}
 	plan := g.plan(c)
 	between := plan.between[filter]
 	switch {
@@ -301,8 +301,8 @@ func (g *transition) plan(c chain) plan {
 		return p
 	}
 	p := plan{}
-	if from, err := g.from.chain(c.port); err == nil {
-		if to, err := g.to.chain(c.port); err == nil {
+	if from, err := g.from.chain(c.in); err == nil {
+		if to, err := g.to.chain(c.in); err == nil {
 			p = newPlan(c, from, to)
 		}
 	}
@@ -310,7 +310,7 @@ func (g *transition) plan(c chain) plan {
 	return p
 }
 
-// newPlan plans a chain's transition, given all filters of its port before and after.
+// newPlan plans a chain's transition, given all filters of its scope before and after.
 func newPlan(c chain, from, to map[string]*resource) plan {
 	custom, ask, jwt, deny, allow := envoy.HTTPCustom, envoy.HTTPExtAuthz, envoy.HTTPJWT, envoy.HTTPDeny,
 		envoy.HTTPAllow
@@ -321,7 +321,7 @@ func newPlan(c chain, from, to map[string]*resource) plan {
 	p, changes := plan{map[string]step{}, map[string]*resource{}}, 0
 	merge := map[string]func(before, after *anypb.Any) (*anypb.Any, error){}
 	if changed(custom) || changed(ask) {
-		s := appears(from[custom], to[custom], c.port)
+		s := appears(from[custom], to[custom], c.in)
 		p.steps[custom], p.steps[ask] = s, s
 		if changes++; s == middle {
 			p.steps[custom], merge[custom] = last, envoy.DenyBoth
@@ -339,7 +339,7 @@ func newPlan(c chain, from, to map[string]*resource) plan {
 		changes++
 	}
 	if changed(jwt) {
-		p.steps[jwt] = appears(from[jwt], to[jwt], c.port)
+		p.steps[jwt] = appears(from[jwt], to[jwt], c.in)
 		if changes++; p.steps[jwt] == first && readsTokens(from) || p.steps[jwt] == last && readsTokens(to) {
 			// The rules of the set that verifies no tokens would start to match the other set's tokens. The only safe
 			// intermediate form denies everything.
@@ -351,7 +351,7 @@ func newPlan(c chain, from, to map[string]*resource) plan {
 		return plan{}
 	}
 	for filter, f := range merge {
-		p.between[filter] = between(filter, c.port, from[filter], to[filter], f)
+		p.between[filter] = between(filter, c.in, from[filter], to[filter], f)
 	}
 	return p
 }
@@ -363,9 +363,9 @@ func readsTokens(all map[string]*resource) bool {
 }
 
 // appears returns the step for a filter: first if it was a no-op, last if it becomes one, otherwise middle.
-func appears(from, to *resource, port uint16) step {
-	filter, _, _ := strings.Cut(from.Name, "@")
-	nothing, err := pack(filter, port, noopFilters()[filter])
+func appears(from, to *resource, in scope) step {
+	filter, _, _ := parse(from.Name)
+	nothing, err := pack(filter, in, noopFilters()[filter])
 	switch {
 	case err != nil:
 	case from.Version == nothing.Version:
@@ -378,7 +378,7 @@ func appears(from, to *resource, port uint16) step {
 
 // between merges two versions of a filter with f. If that fails, the result denies everything.
 func between(
-	filter string, port uint16, from, to *resource, f func(before, after *anypb.Any) (*anypb.Any, error),
+	filter string, in scope, from, to *resource, f func(before, after *anypb.Any) (*anypb.Any, error),
 ) *resource {
 	r, err := func() (*resource, error) {
 		before, after := new(corev3.TypedExtensionConfig), new(corev3.TypedExtensionConfig)
@@ -390,10 +390,10 @@ func between(
 		if err != nil {
 			return nil, err
 		}
-		return pack(filter, port, &corev3.TypedExtensionConfig{TypedConfig: config})
+		return pack(filter, in, &corev3.TypedExtensionConfig{TypedConfig: config})
 	}()
 	if err != nil {
-		r, _ = deny(filter, port)
+		r, _ = deny(filter, in)
 	}
 	return r
 }

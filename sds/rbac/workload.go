@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/sds/consumers"
 )
 
@@ -75,11 +76,16 @@ func (w *Workload) Enforce(set *policy.Set) (number uint64, err error) {
 		return 0, err
 	}
 	next := &policies{effective: effective}
-	if _, err := next.chain(0); err != nil {
+	if _, err := next.chain(scope{}); err != nil {
 		return 0, err
 	}
-	for port := range w.askedNow() { // compile without holding the lock
-		_, _ = next.chain(port) // an error recurs for the stream that requests the port
+	for _, service := range set.Services() {
+		if _, err := envoy.Compile(effective.ForService(service), envoy.Options{}); err != nil {
+			return 0, err
+		}
+	}
+	for in := range w.askedNow() { // compile without holding the lock
+		_, _ = next.chain(in) // an error recurs for the stream that requests the scope
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -87,7 +93,7 @@ func (w *Workload) Enforce(set *policy.Set) (number uint64, err error) {
 	return next.number, nil
 }
 
-func (w *Workload) askedNow() map[uint16]bool {
+func (w *Workload) askedNow() map[scope]bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.asked()
@@ -114,19 +120,19 @@ func (w *Workload) wake() {
 	w.changed = make(chan struct{})
 }
 
-// asked returns the ports that are being served. mu is held.
-func (w *Workload) asked() map[uint16]bool {
-	ports := map[uint16]bool{}
+// asked returns the scopes that are being served. mu is held.
+func (w *Workload) asked() map[scope]bool {
+	scopes := map[scope]bool{}
 	for _, p := range w.processes {
 		for sub := range p.streams {
 			for name, e := range sub.Names {
-				if _, port, _ := parse(name); !e.unknown && e.Sent != nil && e.Sent.Packed != nil {
-					ports[port] = true
+				if _, in, _ := parse(name); !e.unknown && e.Sent != nil && e.Sent.Packed != nil {
+					scopes[in] = true
 				}
 			}
 		}
 	}
-	return ports
+	return scopes
 }
 
 // Effective returns the policies in effect. It returns nil if none are known, and the caller must then deny everything.

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/workloads"
 	"github.com/chancery-project/chancery/policy/ztunnel"
@@ -24,6 +25,7 @@ type compileFlags struct {
 	chosen      Chosen
 	keys        Keys
 	to          string
+	service     string
 	kind, out   string
 	ecds        bool
 	peerInRBAC  bool
@@ -49,6 +51,7 @@ func compileCommand() *cobra.Command {
 	c.keys.Add(cmd)
 	fs := cmd.Flags()
 	fs.StringVar(&c.to, "for", "", "NAMESPACE/WORKLOAD, or NAMESPACE/WORKLOAD:PORT for the whole listener of a port")
+	fs.StringVar(&c.service, "service", "", "the waypoint's Service to compile for, as [NAMESPACE/]NAME")
 	fs.StringVar(&c.kind, "format", "envoy", "proxy to compile for: envoy or ztunnel")
 	fs.BoolVar(&c.ecds, "ecds", false, "Envoy only: print the extension configs that the agent serves, by name")
 	fs.BoolVar(&c.peerInRBAC, "peer-in-rbac", false,
@@ -90,6 +93,13 @@ func (c *compileFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return fmt.Errorf("policy compile: %w", err)
 	}
+	if c.service, err = (&assert.Call{Service: c.service}).ServiceOf(one); err != nil {
+		return fmt.Errorf("policy compile: %w", flagError(err))
+	}
+	if c.service == "" && len(e.Set().Services()) > 0 {
+		w.Notes = append(w.Notes, "without --service, the policies of this waypoint's Services can only deny")
+	}
+	e = e.ForService(c.service)
 	var text []byte
 	var problems []model.Problem
 	if c.kind == "ztunnel" {
@@ -170,7 +180,7 @@ func (c *compileFlags) envoy(
 	out := map[string]any{}
 	switch {
 	case c.ecds:
-		config, err := envoy.Compile(e, envoy.Options{PeerInRBAC: true, Port: port})
+		config, err := envoy.Compile(e, envoy.Options{PeerInRBAC: true, Port: port, Service: c.service})
 		if err != nil {
 			return nil, nil, err
 		}
@@ -191,7 +201,7 @@ func (c *compileFlags) envoy(
 		}
 		l, config, err := envoy.Listener(e, envoy.ListenerOptions{
 			Address: netip.AddrPortFrom(netip.IPv4Unspecified(), port), Protocol: protocol, Upstream: "workload",
-			ServerFirst: c.serverFirst,
+			ServerFirst: c.serverFirst, Service: c.service,
 		})
 		if err != nil {
 			return nil, nil, err
@@ -199,7 +209,7 @@ func (c *compileFlags) envoy(
 		text, err := envoy.JSON(l)
 		return text, append(problems[:len(problems):len(problems)], config.Problems...), err
 	default:
-		config, err := envoy.Compile(e, envoy.Options{PeerInRBAC: c.peerInRBAC})
+		config, err := envoy.Compile(e, envoy.Options{PeerInRBAC: c.peerInRBAC, Service: c.service})
 		if err != nil {
 			return nil, nil, err
 		}

@@ -69,6 +69,8 @@ func explainCommand() *cobra.Command {
 	fs.StringVar(&q.call.Method, "method", "GET", "request method")
 	fs.StringVar(&q.call.Path, "path", "/", "request path, including the query string")
 	fs.StringVar(&q.call.Host, "host", "", "request host (default: WORKLOAD.NAMESPACE)")
+	fs.StringVar(&q.call.Service, "service", "",
+		"the waypoint's Service that is called, as [NAMESPACE/]NAME (default: the one that --host names)")
 	fs.StringArrayVar(&q.headers, "header", nil, "request header, as NAME: VALUE (repeatable)")
 	fs.StringVar(&q.jwt, "jwt", "", "file with a JWT to send where the workload expects it; - is standard input")
 	fs.StringArrayVar(&q.claims, "claim", nil,
@@ -90,6 +92,7 @@ func explainCommand() *cobra.Command {
 type explanation struct {
 	To       string       `json:"to"`
 	Workload string       `json:"workload"`
+	Service  string       `json:"service,omitempty"`
 	From     string       `json:"from"`
 	Protocol string       `json:"protocol"`
 	Request  *requestJSON `json:"request,omitempty"`
@@ -126,6 +129,10 @@ func (q *explainFlags) run(cmd *cobra.Command) error {
 	}
 	t := e.Explain(query)
 	x := explanation{To: q.to, Workload: one.String(), From: q.call.From, Protocol: string(query.Capability), Trace: t}
+	if x.Service = query.Service; x.Service == "" && len(e.Set().Services()) > 0 {
+		w.Notes = append(w.Notes, "this waypoint's policies depend on the Service; give --service or --host")
+	}
+	e = e.ForService(query.Service)
 	if !query.Peer.ID.IsZero() {
 		x.From = query.Peer.ID.String()
 	}

@@ -36,6 +36,9 @@ func (x *explanation) print(out io.Writer) {
 		from = "by " + x.ModeFrom.String()
 	}
 	p.Line("  mTLS %s, %s", x.Mode, from)
+	if x.Service != "" {
+		p.Line("  for  Service %s", x.Service)
+	}
 	if r := x.Request; r != nil {
 		switch {
 		case r.BadToken != "":

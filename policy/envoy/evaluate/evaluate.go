@@ -122,16 +122,20 @@ func Listener(l *listenerv3.Listener, q policy.Query, o Options) (Result, error)
 	return network(c.GetFilters(), q, o, plain)
 }
 
+func hasCertificate(p policy.Peer) bool { return !p.ID.IsZero() || p.DNS != "" }
+
+func (t *traffic) tls() bool { return t.Peer.TLS || hasCertificate(t.Peer) }
+
 // client returns what the inspectors learn from a client's first bytes.
 func client(q policy.Query, o Options) (transport string, alpn []string) {
 	switch {
 	case len(o.ALPN) > 0:
 		return "tls", o.ALPN
-	case !q.Peer.ID.IsZero() && q.Request != nil:
+	case hasCertificate(q.Peer) && q.Request != nil:
 		return "tls", []string{"istio-http/1.1", "istio", "http/1.1"}
-	case !q.Peer.ID.IsZero():
+	case hasCertificate(q.Peer):
 		return "tls", []string{"istio-peer-exchange", "istio"}
-	case o.TLS:
+	case o.TLS || q.Peer.TLS:
 		return "tls", nil
 	case q.Request != nil:
 		return "raw_buffer", []string{"http/1.1"} // as the HTTP inspector says
@@ -187,7 +191,7 @@ func handshake(c *listenerv3.FilterChain, q *policy.Query, o Options) (plain, ok
 	transport, _ := client(*q, o)
 	s := c.GetTransportSocket()
 	if s == nil {
-		q.Peer.ID = policy.Query{}.Peer.ID
+		q.Peer.ID, q.Peer.DNS, q.Peer.TLS = policy.Peer{}.ID, "", false
 		return true, transport == "raw_buffer" || q.Request == nil, nil
 	}
 	var t tlsv3.DownstreamTlsContext
@@ -201,9 +205,10 @@ func handshake(c *listenerv3.FilterChain, q *policy.Query, o Options) (plain, ok
 	if common.GetValidationContextType() == nil {
 		return false, false, errors.New("TLS without a validation context accepts any certificate")
 	}
-	if t.GetRequireClientCertificate().GetValue() && q.Peer.ID.IsZero() {
+	if t.GetRequireClientCertificate().GetValue() && !hasCertificate(q.Peer) {
 		return false, false, nil
 	}
+	q.Peer.TLS = true
 	return false, true, nil
 }
 

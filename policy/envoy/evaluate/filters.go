@@ -252,13 +252,7 @@ func (t *traffic) principal(p *rbacv3.Principal) (bool, error) {
 	case *rbacv3.Principal_Any:
 		return true, nil
 	case *rbacv3.Principal_Authenticated_:
-		if t.Peer.ID.IsZero() {
-			return false, nil
-		}
-		if r.Authenticated.GetPrincipalName() == nil {
-			return true, nil
-		}
-		return matchString(r.Authenticated.GetPrincipalName(), t.Peer.ID.String())
+		return t.authenticated(r.Authenticated.GetPrincipalName())
 	case *rbacv3.Principal_DirectRemoteIp:
 		return inRange(r.DirectRemoteIp, t.Peer.Source)
 	case *rbacv3.Principal_RemoteIp:
@@ -274,6 +268,19 @@ func (t *traffic) principal(p *rbacv3.Principal) (bool, error) {
 		return t.sourced(r.SourcedMetadata)
 	}
 	return false, fmt.Errorf("principal type %T is not supported", p.GetIdentifier())
+}
+
+// authenticated matches any TLS connection if there is no name. Otherwise it tries the URI SAN, the DNS SAN and the
+// subject, which is empty in SVIDs and without a certificate.
+func (t *traffic) authenticated(name *matcherv3.StringMatcher) (bool, error) {
+	if !t.tls() || name == nil {
+		return t.tls(), nil
+	}
+	names := []string{t.Peer.DNS, ""}
+	if !t.Peer.ID.IsZero() {
+		names = append(names, t.Peer.ID.String())
+	}
+	return some(names, func(s string) (bool, error) { return matchString(name, s) })
 }
 
 func (t *traffic) sourced(s *rbacv3.SourcedMetadata) (bool, error) {

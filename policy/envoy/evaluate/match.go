@@ -117,7 +117,7 @@ func (t *traffic) headerValues(name string) []string {
 	case ":path":
 		return []string{t.path}
 	case ":scheme":
-		if t.Peer.ID.IsZero() {
+		if !t.tls() {
 			return []string{"http"}
 		}
 		return []string{"https"}

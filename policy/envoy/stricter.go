@@ -12,9 +12,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// Stricter returns an RBAC filter without regular expressions and extensions, the matchers that a proxy may reject
-// because of its version or settings. Each is replaced by the constant that denies more, so the result allows nothing
-// that the filter denies.
+// Stricter returns an RBAC filter without regular expressions, which a proxy may reject because of its settings. Each
+// is replaced by the constant that denies more, so the result allows nothing that the filter denies.
 func Stricter(filter *anypb.Any) (*anypb.Any, error) {
 	m, err := filter.UnmarshalNew()
 	if err != nil {
@@ -47,7 +46,7 @@ func simplifyPermissions(match bool, all ...*rbacv3.Permission) {
 		case *rbacv3.Permission_NotRule:
 			simplifyPermissions(!match, r.NotRule)
 		default:
-			if rejectable(p) {
+			if hasRegex(p) {
 				p.Rule = anyPermission(match).Rule
 			}
 		}
@@ -64,20 +63,18 @@ func simplifyPrincipals(match bool, all ...*rbacv3.Principal) {
 		case *rbacv3.Principal_NotId:
 			simplifyPrincipals(!match, r.NotId)
 		default:
-			if rejectable(p) {
+			if hasRegex(p) {
 				p.Identifier = anyPrincipal(match).Identifier
 			}
 		}
 	}
 }
 
-// rejectable reports whether a matcher contains a regular expression or an extension.
-func rejectable(matcher proto.Message) (found bool) {
+// hasRegex reports whether a matcher contains a regular expression.
+func hasRegex(matcher proto.Message) (found bool) {
 	_ = protorange.Range(matcher.ProtoReflect(), func(v protopath.Values) error { // the callback cannot fail
 		if m, ok := v.Index(-1).Value.Interface().(protoreflect.Message); ok {
-			switch m.Interface().(type) {
-			case *matcherv3.RegexMatcher, *anypb.Any:
-				found = true
+			if _, found = m.Interface().(*matcherv3.RegexMatcher); found {
 				return protorange.Terminate
 			}
 		}

@@ -10,8 +10,8 @@ import (
 )
 
 // A proxy that rejects a filter keeps the previous one, which lacks any new denial. It is therefore sent a substitute
-// that allows nothing that the rejected filter denies: first one without the matchers that proxies may reject, and if
-// it rejects that too, one that denies everything. The rejection stays in the workload's State.
+// that allows nothing that the rejected filter denies: first one without regular expressions, and if it rejects that
+// too, one that denies everything. The rejection stays in the workload's State.
 
 // restricting are the filters that deny requests by their own rules.
 var restricting = []string{

@@ -26,8 +26,8 @@ var manifestLabels = map[string]string{
 		`gateway.istio.io/managed="istio.io-mesh-controller"`,
 }
 
-// manifests returns Deployments, Services, a Gateway and policies. None has a namespace.
-func manifests() string {
+// shopManifests returns Deployments, Services, a Gateway and policies. None has a namespace.
+func shopManifests() string {
 	var b strings.Builder
 	object := func(api, kind, name, spec string) {
 		fmt.Fprintf(&b, "---\n{apiVersion: %s, kind: %s, metadata: {name: %s}, spec: {%s}}\n", api, kind, name, spec)
@@ -114,7 +114,7 @@ type manifestMesh struct {
 func startManifestMesh(t *testing.T) *manifestMesh {
 	Tool(t, "envoy")
 	m := &manifestMesh{dir: t.TempDir(), echo: StartEcho(t), callers: map[string]*tls.Config{}}
-	writeFile(t, filepath.Join(m.dir, "all.yaml"), manifests(), 0o600)
+	writeFile(t, filepath.Join(m.dir, "all.yaml"), shopManifests(), 0o600)
 	k := SharedKube(t)
 	k.EnsureNamespace(t, "default")
 	m.server = NewServer(t, serverYAML{

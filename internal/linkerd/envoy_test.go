@@ -149,6 +149,7 @@ const (
 		"filter_chains": [{"filters": [%[2]s]}, {"filters": [%[2]s], "filter_chain_match": {"transport_protocol": "tls"},
 			"transport_socket": {"name": "tls", "typed_config": {
 				"@type": "` + extensions + `transport_sockets.tls.v3.DownstreamTlsContext",
+				"require_client_certificate": false,
 				"common_tls_context": {"validation_context": {"trusted_ca": {"filename": "cert.pem"}},
 					"tls_certificates": [
 						{"certificate_chain": {"filename": "cert.pem"}, "private_key": {"filename": "key.pem"}}]}}}}]}]}`

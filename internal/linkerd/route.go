@@ -35,7 +35,7 @@ type Parent struct {
 }
 
 type parentRef struct {
-	reference   `json:",inline"`
+	reference
 	Port        *int   `json:"port"`
 	SectionName string `json:"sectionName"`
 }

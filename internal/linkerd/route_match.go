@@ -126,8 +126,11 @@ type filter struct {
 		Remove []string     `json:"remove"`
 	} `json:"requestHeaderModifier"`
 	Redirect *redirect `json:"requestRedirect"`
-	// Other holds the settings of the other types.
-	Other map[string]jsontext.Value `json:",inline"`
+
+	Response  jsontext.Value `json:"responseHeaderModifier"`
+	Mirror    jsontext.Value `json:"requestMirror"`
+	Rewrite   jsontext.Value `json:"urlRewrite"`
+	Extension jsontext.Value `json:"extensionRef"`
 }
 
 type redirect struct {

@@ -237,7 +237,7 @@ func (w *world) onEnvoy(e *policy.Effective, c client) policy.Outcome {
 		if got != d.Outcome {
 			w.Errorf("%v, %q: %s says %s (%s), but Decide says %s", c, w.request, p.name, got, details, d.Outcome)
 		}
-		if d.Policy == d.Scope.Server && got == policy.Denied && q.Request != nil &&
+		if d.Policy != nil && d.Policy == d.Scope.Server && got == policy.Denied && q.Request != nil &&
 			!strings.Contains(details, "srv_name="+d.Scope.Server.Name+",") &&
 			!strings.Contains(details, "srv_name="+d.Scope.Server.Name+"]") {
 			w.Errorf("%s denies by %s; want the labels %s", p.name, details, d.Scope)

@@ -5,6 +5,7 @@
 //	policy change loaded=Nms statuses=Nms policies=N workloads=N            (what all of it costs once)
 //	policy change scope=S policies=N workloads=N touched=N attach=Nms each=Nms time=Nms floor=Nms ratio=N all=Nms target=10ms met|missed
 //	policy scale layout=S command=S cpu1000=Nms cpu10000=Nms ratio=N target=15 met|missed
+//	policy linkerd namespaces=N policies=N pods=N time=Nms max=Nms floor=Nms ratio=N index=NMB target=1000ms,100MB met|missed
 //
 // The floor of a decision is one look-up in a map of as many callers. Of a change, "attach" is the time of working out the sets that it touches, all of them;
 // "each" is the median time of making one of those ready and compiling it for Envoy, which is what the workload's own agent does; "time" is both. "all" is
@@ -46,6 +47,7 @@ var parts = []struct {
 	{"decide", decide},
 	{"change", change},
 	{"scale", scale},
+	{"linkerd", linkerdWatch},
 }
 
 func run(ctx context.Context, args []string, stdout io.Writer) error {

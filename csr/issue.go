@@ -244,6 +244,9 @@ func (s *Service) recordIssued(ctx context.Context, c caller, g grant, a certReq
 		leaf.Generation = 0 // stays behind until it has called on a new connection
 	}
 	who := c.client(g.id.String(), g.exact)
+	if a.linkerd != nil {
+		who.FixedRoots, who.PodName, leaf.Generation = true, c.PodName, 0 // the response has no roots
+	}
 	if c.shown != nil {
 		who.Shown = hex.EncodeToString(c.shown.SerialNumber.Bytes())
 	}

@@ -41,6 +41,9 @@ type LinkerdConfig struct {
 type LinkerdCluster interface {
 	// AuthenticateLinkerd is like Authenticate, but accepts only tokens for LinkerdAudience.
 	AuthenticateLinkerd(ctx context.Context, token string) (Caller, error)
+	// ShowsRoots reports whether the roots of the proxy in a pod, given by its PodHash, can be read from the API server.
+	// It does not block.
+	ShowsRoots(pod []byte) bool
 }
 
 // certifier serves io.linkerd.proxy.identity.Identity.

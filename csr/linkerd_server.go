@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/tap"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -44,6 +45,7 @@ func NewLinkerdServer(s *Service, own func() *trust.Identity, c LinkerdConfig) (
 	if !ok {
 		return nil, fmt.Errorf("cluster %q cannot verify the tokens of Linkerd proxies", c.Cluster)
 	}
+	s.ledger.WatchRoots(func(client evidence.Client) bool { return tokens.ShowsRoots(client.Pod) })
 	config := s.tlsConfig(own)
 	config.MinVersion, config.NextProtos = tls.VersionTLS13, []string{"h2"}
 	creds := observed{

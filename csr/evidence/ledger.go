@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -83,6 +84,7 @@ type Ledger struct {
 	ask        func()                             // see Ask
 	asked      time.Time                          // when it was called last
 	running    func(Client) (running, known bool) // see WatchPods
+	rootsShown func(Client) bool                  // see WatchRoots
 	cut        time.Time                          // when the store last failed to take what was announced in time
 	pointed    map[uint64]time.Time               // consumers that others have as behind, and since when we know it
 }
@@ -155,8 +157,11 @@ type Client struct {
 	Exact bool
 	// Renews is set for a client that calls from Remote, and is expected to renew for as long as it runs.
 	Renews bool
+	// FixedRoots is set for a Linkerd proxy, which reads its roots only at start.
+	FixedRoots bool `json:",omitempty"`
 
 	Caller, Place, Remote string // for people
+	PodName               string `json:",omitempty"` // likewise
 }
 
 // name says who a client is.
@@ -164,6 +169,9 @@ func (c *Client) name() string {
 	name := c.Identity
 	if c.Caller != c.Identity {
 		name += " for " + c.Caller
+	}
+	if c.PodName != "" {
+		name += " in pod " + c.PodName
 	}
 	if c.Place != "" {
 		name += " on " + c.Place
@@ -216,6 +224,9 @@ func (l *Ledger) same(identity string) string {
 func Agent(identity string, id []byte) uint64 { return hash("agent", identity, string(id)) }
 
 func (c *Client) consumer(identity string) uint64 {
+	if c.FixedRoots { // another client in its pod is a separate consumer
+		return hash("proxy", c.Cluster, string(c.Pod), identity)
+	}
 	return hash("client", c.Cluster, string(c.Pod), identity)
 }
 
@@ -395,10 +406,5 @@ func (e *entry) until(now int64) uint32 {
 	return end
 }
 
-// shorten bounds words that came from the network.
-func shorten(s string, most int) string {
-	if len(s) <= most {
-		return valid(s)
-	}
-	return valid(s[:most-3]) + "..."
-}
+// shorten bounds text from the network to most bytes, including the ellipsis.
+func shorten(s string, most int) string { return text.Shorten(s, most-len("...")) }

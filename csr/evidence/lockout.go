@@ -141,10 +141,7 @@ func (l *Ledger) prolong(e *entry, a *aim, v *verdict) {
 	if !l.goal.Live || e.client == nil || len(e.given) == 0 {
 		return
 	}
-	running, known := false, false
-	if l.running != nil {
-		running, known = l.running(*e.client)
-	}
+	running, known := l.isRunning(e.client)
 	failed := l.failures.of(e)
 	if !running && (known || failed == "") {
 		return

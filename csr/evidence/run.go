@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"runtime"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -335,5 +334,3 @@ func (l *Ledger) close() {
 	}
 	l.config.Board.Vouch(func(was *board.Evidence) { *was = e })
 }
-
-func valid(s string) string { return strings.ToValidUTF8(s, "?") }

@@ -174,8 +174,7 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 		s := &l.shards[i]
 		s.mu.Lock()
 		for consumer, e := range s.all {
-			v := e.judge(&a, false)
-			l.prolong(e, &a, &v)
+			v := l.judgeEntry(e, a)
 			switch {
 			case int64(v.last)*1000 <= a.now:
 				l.drop(s, consumer, e, &a)

@@ -55,7 +55,8 @@ func newClient(cfg *rest.Config) (*Client, error) {
 // kinds are the kinds of objects that we know.
 func kinds() *runtime.Scheme {
 	s := runtime.NewScheme()
-	s.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Pod{}, &corev1.PodList{}, &corev1.ServiceAccount{}, &corev1.ServiceAccountList{})
+	s.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Pod{}, &corev1.PodList{},
+		&corev1.ServiceAccount{}, &corev1.ServiceAccountList{}, &corev1.ConfigMap{}, &corev1.ConfigMapList{})
 	s.AddKnownTypes(authn.SchemeGroupVersion, &authn.TokenReview{})
 	metav1.AddToGroupVersion(s, corev1.SchemeGroupVersion)
 	metav1.AddToGroupVersion(s, authn.SchemeGroupVersion)

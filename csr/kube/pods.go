@@ -46,6 +46,7 @@ type pod struct {
 	running            bool              // Pending or Running
 	deletion           time.Time         // when it is or was to be gone; zero if nobody deleted it
 	labels             map[string]string // nil unless the cluster has node agents
+	proxies            []proxy           // nil unless Linkerd proxies are served
 }
 
 func (p *pod) place() place { return place{p.node, p.namespace, p.account} }
@@ -66,6 +67,9 @@ func (w *podWatch) podOf(o *corev1.Pod) *pod {
 	if w.keepLabels {
 		p.labels = o.Labels
 	}
+	if w.linkerd != nil {
+		p.proxies = w.linkerd.proxiesOf(o)
+	}
 	if o.DeletionTimestamp != nil {
 		p.deletion = o.DeletionTimestamp.Time
 	}
@@ -81,7 +85,8 @@ func (w *podWatch) hashOf(uid string) (h podHash) {
 type podWatch struct {
 	cluster    string
 	keepLabels bool
-	watch      interface { // a *kube.Watch
+	linkerd    *linkerdRoots // see Cluster.WatchLinkerd
+	watch      interface {   // a *kube.Watch
 		Run(context.Context)
 		Lag(now time.Time) (lag time.Duration, listed bool)
 	}

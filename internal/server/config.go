@@ -90,7 +90,8 @@ type Config struct {
 	// object in several sources is taken from the first: clusters by name, then files. Write access to a source gives
 	// control of authorization. The last valid objects are kept in policy-objects.json in `state.dir`.
 	Policy *policies.Config `json:"policy,omitempty"`
-	// Linkerd sets the names and defaults of Linkerd's policies, and serves Linkerd proxies.
+	// Linkerd sets the names and defaults of Linkerd's policies, and serves Linkerd proxies
+	// (docs/linkerd-identity.md).
 	Linkerd *proxies.Config `json:"linkerd,omitempty"`
 	// Profile sets the lifetimes and key types of workload certificates.
 	Profile ca.ProfileConfig `json:"profile,omitzero"`

@@ -11,7 +11,8 @@ func (s *Server) openPublishing() (err error) {
 	s.publisher, err = s.settings.publishing.Open(publishing.Env{
 		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
 		Drives: s.authority.Drives, Logger: s.logger, Metrics: s.registry,
-		Issuer: s.authority.Issuer, MaxTTL: s.settings.profile.MaxTTL(), Ledger: s.distributor.Consumers(),
+		LinkerdNamespace: s.settings.linkerd.Mesh.ControlNamespace,
+		Issuer:           s.authority.Issuer, MaxTTL: s.settings.profile.MaxTTL(), Ledger: s.distributor.Consumers(),
 		CRLs: func() (*trust.Bundle, siblings.Lists) {
 			b := s.distributor.CRLBundle() // first, so that the CRLs are never older than it
 			lists, _ := s.distributor.ProxyCRLs()

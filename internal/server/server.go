@@ -110,7 +110,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	if err := s.openPublishing(); err != nil {
 		return nil, settings.configError(err)
 	}
-	s.openRotation()
+	s.openRotation(byName)
 	if err := s.openFederation(); err != nil {
 		return nil, settings.configError(err)
 	}
@@ -212,13 +212,13 @@ func (s *Server) former(from trust.Domain) []staged.Use {
 }
 
 // openRotation follows the distributor: a rotation relies on what replicas report as published.
-func (s *Server) openRotation() {
+func (s *Server) openRotation(byName map[string]csr.ClusterConfig) {
 	c := s.settings
 	s.rotation = staged.New(staged.Config{
 		Domain: c.domain, Authority: s.authority, Notes: s.board.All, Changed: s.board.Changed,
 		Floor: c.rotation.Readers, Propagation: c.publishing.Floor(),
 		Unpublished: s.publisher.Unpublished, LeafTTL: c.profile.MaxTTL(), Typical: c.profile.DefaultTTL(),
-		RootMaxAge: c.rotation.RootMaxAge, Former: s.former,
+		RootMaxAge: c.rotation.RootMaxAge, Former: s.former, Holders: c.linkerd.WatchRoots(byName),
 		Blind:   func() []string { return s.distributor.Agents().NotEnforcing(time.Now()) },
 		Refuses: admin.RefusesMigration(c.aliases, c.federation.Domains()), Log: s.log, Logger: s.logger,
 		Metrics: s.registry,

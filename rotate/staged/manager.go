@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/publish"
 )
 
 // Config is what a Manager is made of.
@@ -30,8 +31,10 @@ type Config struct {
 	Propagation time.Duration
 	// Unpublished: see stages.Evidence; asked each second. May be nil.
 	Unpublished func() []string
-	LeafTTL     time.Duration // longest life of a leaf
-	Typical     time.Duration // life of most, for estimates; zero: LeafTTL
+	// Holders: see stages.Evidence. May be nil.
+	Holders func() ([]publish.Holder, error)
+	LeafTTL time.Duration // longest life of a leaf
+	Typical time.Duration // life of most, for estimates; zero: LeafTTL
 	// RootMaxAge is the age at which a root is rotated by itself; 0: never. An admin sets it (decision D11).
 	RootMaxAge time.Duration
 	// Refuses says why the config of this server does not let it become another trust domain; nil: it has nothing against any.
@@ -169,7 +172,10 @@ func (m *Manager) drive(ctx context.Context, now time.Time) error {
 
 // evidence is what is known now. Files are added by who follows them.
 func (m *Manager) evidence() stages.Evidence {
-	e := stages.Evidence{Notes: m.config.Notes(), Floor: m.floor(document.ReasonAsked), LeafTTL: m.config.LeafTTL}
+	e := stages.Evidence{
+		Notes: m.config.Notes(), Floor: m.floor(document.ReasonAsked), LeafTTL: m.config.LeafTTL,
+		Holders: m.config.Holders,
+	}
 	if r := m.config.Authority.Document().Rotating(m.config.Domain); r != nil {
 		e.Floor = m.floor(r.Reason)
 	}

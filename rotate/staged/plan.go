@@ -195,6 +195,10 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 		}
 		add("replace copies of roots.pem (serverRoots of new agents, CA_ROOT_CA of Istio's agents and ztunnel) once the phase is distribute, and %s; "+
 			"a client that cannot renew holds the rotation, by name. Running agents need no change", deadline)
+		if m.config.Holders != nil {
+			add("every pod with a Linkerd proxy must restart twice, in distribute and in retire; gate %s names the "+
+				"pods and waits for them, which the estimates do not include", stages.GateRestarts)
+		}
 	}
 	if root, err := doc.Active(m.config.Domain, document.KindRoot); err == nil && (kind == document.KindRoot || reason == document.ReasonCompromised) {
 		for _, x := range document.DownstreamUnder(doc.Of(m.config.Domain).Below, root.ID, now) {

@@ -24,6 +24,7 @@ const (
 	GateFiles      = "files"      // plugged-in files have left the predecessor out
 	GateShare      = "share"      // an admin has let all identities have certificates of the new domain
 	GateIssuers    = "issuers"    // issuers have ended that servers below have under the old root
+	GateRestarts   = "restarts"   // pods with Linkerd proxies have restarted with the roots of the phase
 )
 
 // maxWaiting bounds the words of a gate.
@@ -56,18 +57,18 @@ func (v *view) gates() []Gate {
 	case document.PhasePrepare:
 		all = []Gate{v.successor()}
 	case document.PhaseDistribute:
-		all = []Gate{v.successor(), v.replicas(), v.consumers(), v.readers(), v.stragglers(), v.issuers()}
+		all = []Gate{v.successor(), v.replicas(), v.restarts(), v.consumers(), v.readers(), v.stragglers(), v.issuers()}
 	case document.PhaseIssue:
 		all = []Gate{v.successor(), v.share()}
 		if v.goal.PinnedOnly {
-			all = append(all, v.consumers())
+			all = append(all, v.restarts(), v.consumers())
 		}
 	case document.PhaseActivate:
 		all = []Gate{v.successor(), v.replicas()}
 	case document.PhaseReissue:
-		all = []Gate{v.successor(), v.consumers(), v.stragglers(), v.wait(), v.files(), v.issuers()}
+		all = []Gate{v.successor(), v.restarts(), v.consumers(), v.stragglers(), v.wait(), v.files(), v.issuers()}
 	case document.PhaseRetire:
-		all = []Gate{v.replicas(), v.consumers(), v.stragglers()}
+		all = []Gate{v.replicas(), v.restarts(), v.consumers(), v.stragglers()}
 	default: // of a version to come
 		all = []Gate{{Name: GateSuccessor, Waiting: []string{fmt.Sprintf("phase %.40q is unknown to this version",
 			v.r.Phase)}}}
@@ -466,6 +467,7 @@ func (v *view) issuers() Gate {
 func Risk(p document.Phase, gate string) string {
 	retire := "some consumers keep trusting the old root; clients that cannot renew stay locked out, and are no " +
 		"longer reported"
+	restart := "Linkerd proxies without the new root cannot renew, and reject peers under it"
 	return map[document.Phase]map[string]string{
 		document.PhaseDistribute: {
 			GateReplicas: "lagging servers distribute bundles without the new root, and their consumers reject the new " +
@@ -474,17 +476,23 @@ func Risk(p document.Phase, gate string) string {
 			GateReaders:    "lagging readers reject certificates under the new root",
 			GateStragglers: "consumers known only to a dead server may reject certificates of the new root or issuer",
 			GateIssuers:    "workloads of downstream servers reject certificates under the new root until they trust it",
+			GateRestarts:   restart,
 		},
 		document.PhaseIssue: {
 			GateConsumers: "clients that ask for the old trust domain by name, such as ztunnel, cannot renew and lose all traffic",
+			GateRestarts:  restart,
 		},
 		document.PhaseActivate: {GateReplicas: "lagging servers keep signing with the old issuer; those certificates are rejected once it is retired"},
 		document.PhaseReissue: {
 			GateConsumers:  "lagging consumers present certificates that all peers reject",
 			GateStragglers: "consumers known only to a dead server may present certificates that all peers reject",
 			GateIssuers:    "all peers reject the certificates of downstream servers until those have a new issuer",
+			GateRestarts:   restart,
 		},
-		document.PhaseRetire: {GateReplicas: retire, GateConsumers: retire, GateStragglers: retire},
+		document.PhaseRetire: {
+			GateReplicas: retire, GateConsumers: retire, GateStragglers: retire,
+			GateRestarts: "Linkerd proxies keep trusting the old root until their pods restart",
+		},
 	}[p][gate]
 }
 

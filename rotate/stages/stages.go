@@ -7,6 +7,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/publish"
 )
 
 // Evidence is what is known beside the document.
@@ -22,6 +23,8 @@ type Evidence struct {
 	LeafTTL time.Duration
 	// Files are the IDs of the roots in plugged-in files, where a rotation comes from those.
 	Files []string
+	// Holders returns the roots of Linkerd proxies, or an error if they are not known. Nil if no proxies are served.
+	Holders func() ([]publish.Holder, error)
 }
 
 // Action is something to do beside the change of the document.

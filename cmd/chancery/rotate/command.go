@@ -211,7 +211,7 @@ func OverrideCommand(c *Asker) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "override GATE --because TEXT -c FILE|--admin SOCKET", Short: "Pass a gate without its evidence",
 		Args: cli.OneArg,
-		Long: "Passes a gate of the current phase: replicas, consumers, readers, stragglers or issuers, as\n" +
+		Long: "Passes a gate of the current phase: replicas, restarts, consumers, readers, stragglers or issuers, as\n" +
 			"`chancery " + c.name +
 			" status` shows them. Lagging consumers may reject peers, or be rejected. It applies to this\n" +
 			"phase only, and is recorded with its reason in the audit log and the authority document.\n" +

@@ -27,7 +27,10 @@ func page(t *testing.T) string {
 // rotate/stages, whose floor for readers (decision D3) is a gate of its own.
 func TestD3GatesAreDocumented(t *testing.T) {
 	text := page(t)
-	gates := []string{stages.GateSuccessor, stages.GateReplicas, stages.GateConsumers, stages.GateReaders, stages.GateStragglers, stages.GateWait, stages.GateFiles, stages.GateIssuers}
+	gates := []string{
+		stages.GateSuccessor, stages.GateReplicas, stages.GateConsumers, stages.GateReaders, stages.GateStragglers,
+		stages.GateWait, stages.GateFiles, stages.GateIssuers, stages.GateRestarts,
+	}
 	overridable := 0
 	for _, g := range gates {
 		if !strings.Contains(text, "\n| `"+g+"` | ") {

@@ -6,8 +6,10 @@ import (
 	"net"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/publish"
 )
 
 // Endpoint is the listener for Linkerd proxies. A nil Endpoint serves nothing.
@@ -29,6 +31,16 @@ func (s Settings) Open(service *csr.Service, own func() *trust.Identity) (*Endpo
 		return nil, fmt.Errorf("linkerd: %w", err)
 	}
 	return &Endpoint{Server: server, address: s.Listen}, nil
+}
+
+// WatchRoots makes the proxies' cluster track their roots, and returns the function that lists them. It returns nil if
+// no proxies are served or pods are not watched. Call it before the cluster runs.
+func (s Settings) WatchRoots(clusters map[string]csr.ClusterConfig) func() ([]publish.Holder, error) {
+	c, ok := clusters[s.Cluster].Cluster.(*kube.Cluster)
+	if !ok || !c.WatchLinkerd(s.Mesh.ControlNamespace) {
+		return nil
+	}
+	return c.LinkerdHolders
 }
 
 // Listen opens the address.

@@ -5,6 +5,7 @@ package publishing
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/signing"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/publish"
 )
 
 // Config selects where the roots are published in Kubernetes.
@@ -27,6 +29,9 @@ type Config struct {
 	ConfigMaps *MapsConfig `json:"configMaps,omitempty"`
 	// Istio replaces istiod's CA (docs/istio.md). Implies `configMaps`.
 	Istio *IstioConfig `json:"istio,omitempty"`
+	// Linkerd publishes the roots to the ConfigMap linkerd-identity-trust-roots in `linkerd.controlNamespace`, replacing
+	// its contents (docs/linkerd-identity.md).
+	Linkerd bool `json:"linkerd,omitempty"`
 	// FieldManager is the server-side apply manager; two CAs in one cluster need different ones. Default
 	// chancery-TRUSTDOMAIN.
 	FieldManager string `json:"fieldManager,omitempty"`
@@ -68,6 +73,7 @@ type Plan struct {
 	lead     time.Duration
 	maps     *MapsConfig  // nil for none; with defaults
 	istio    *IstioConfig // nil for none; with defaults
+	linkerd  bool
 	selector labels.Selector
 	manager  string
 	force    bool
@@ -89,11 +95,11 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
 	if c == nil {
 		return nil, nil
 	}
-	if c.ClusterTrustBundle == nil && c.ConfigMaps == nil && c.Istio == nil {
+	if c.ClusterTrustBundle == nil && c.ConfigMaps == nil && c.Istio == nil && !c.Linkerd {
 		return nil, fmt.Errorf(
-			"publishing: none of clusterTrustBundle, configMaps and istio is set; set one, or remove publishing")
+			"publishing: none of clusterTrustBundle, configMaps, istio and linkerd is set; set one, or remove publishing")
 	}
-	p := &Plan{force: c.Force, manager: c.FieldManager}
+	p := &Plan{force: c.Force, manager: c.FieldManager, linkerd: c.Linkerd, selector: labels.Nothing()}
 	process.SetDefault(&p.manager, "chancery-"+td.String())
 	var err error
 	if p.cluster, err = all.WithServer("publishing.cluster", c.Cluster); err != nil {
@@ -152,7 +158,8 @@ func (p *Plan) parseMaps(c *MapsConfig) (err error) {
 		return fmt.Errorf("publishing.configMaps.namespaceSelector: %.200q is not a valid label selector, such as "+
 			"istio-injection=enabled: %w", c.NamespaceSelector, err)
 	}
-	if len(validation.IsDNS1123Subdomain(own.Name)) > 0 || own.Name == IstioName || own.Name == "istio-ca-crl" {
+	if len(validation.IsDNS1123Subdomain(own.Name)) > 0 ||
+		slices.Contains([]string{IstioName, "istio-ca-crl", publish.LinkerdConfigMap}, own.Name) {
 		return fmt.Errorf(
 			"publishing.configMaps.name: %.80q must be a valid name for Chancery's own ConfigMap, such as "+
 				"chancery-roots; istio: true publishes %s", own.Name, IstioName)

@@ -24,6 +24,8 @@ type Env struct {
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
 
+	LinkerdNamespace string // used only with Config.Linkerd
+
 	// Used only with Config.Istio.
 	Issuer func() (*ca.Issuer, error)
 	MaxTTL time.Duration // of workload certificates
@@ -49,10 +51,15 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 		Signer: p.signer, Lead: p.lead,
 		Namespaces: p.selector, Required: p.neededByIstio, Hint: p.hint, Logger: e.Logger, Metrics: e.Metrics,
 	}
+	c.ConfigMaps = map[string][]kube.Key{}
+	roots := func(c publish.Contents) string { return c.Roots }
+	if p.linkerd {
+		c.ConfigMaps[publish.LinkerdConfigMap] = []kube.Key{{Name: publish.LinkerdKey, Of: roots}}
+		c.Only = map[string]string{publish.LinkerdConfigMap: e.LinkerdNamespace}
+	}
 	if p.maps != nil {
-		roots := func(c publish.Contents) string { return c.Roots }
-		c.ConfigMaps = map[string][]kube.Key{p.maps.Name: {{Name: "roots.pem", Of: roots},
-			{Name: "bundle.json", Of: func(c publish.Contents) string { return c.Bundle }}}}
+		c.ConfigMaps[p.maps.Name] = []kube.Key{{Name: "roots.pem", Of: roots},
+			{Name: "bundle.json", Of: func(c publish.Contents) string { return c.Bundle }}}
 		if p.maps.Istio {
 			c.ConfigMaps[IstioName] = []kube.Key{{Name: "root-cert.pem", Of: roots}}
 		}

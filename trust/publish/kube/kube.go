@@ -59,6 +59,8 @@ type Config struct {
 	// ConfigMaps says what each has, by name; Namespaces selects where.
 	ConfigMaps map[string][]Key
 	Namespaces labels.Selector
+	// Only confines some ConfigMaps, by name, to one namespace each, which need not be selected. Optional.
+	Only map[string]string
 	// Required selects more namespaces, by name and labels. Optional.
 	Required func(string, labels.Set) bool
 	// Istio replaces istiod's CA. Optional.

@@ -66,8 +66,8 @@ type configMaps struct {
 	watches []*kube.Watch
 	news    chan struct{}
 
-	mu         sync.Mutex // guards the rest
-	namespaces map[string]bool
+	mu         sync.Mutex      // guards the rest
+	namespaces map[string]bool // those that exist, and whether each is selected
 	objects    map[place]*object
 	queue      []place
 	crowded    bool // some did not fit
@@ -83,7 +83,8 @@ func newMaps(p *Publisher) *configMaps {
 	})
 	for name := range p.config.ConfigMaps {
 		m.watches = append(m.watches, &kube.Watch{
-			Client: p.core, Scheme: p.scheme, Resource: "configmaps", Fields: "metadata.name=" + name, Logger: p.config.Logger, Hint: m.hint,
+			Client: p.core, Scheme: p.scheme, Resource: "configmaps", Namespace: p.config.Only[name],
+			Fields: "metadata.name=" + name, Logger: p.config.Logger, Hint: m.hint,
 			Object: &corev1.ConfigMap{}, List: func() runtime.Object { return &corev1.ConfigMapList{} },
 			Put: m.put, Drop: m.gone, Replace: func(all []runtime.Object) { m.replace(name, all) },
 		})
@@ -139,18 +140,28 @@ func (m *configMaps) take(o runtime.Object) {
 	}
 	c := &m.p.config
 	selected := c.Namespaces.Matches(labels.Set(ns.Labels)) || c.Required != nil && c.Required(ns.Name, ns.Labels)
-	if ns.Status.Phase == corev1.NamespaceTerminating || ns.DeletionTimestamp != nil || !selected {
+	if ns.Status.Phase == corev1.NamespaceTerminating || ns.DeletionTimestamp != nil {
 		delete(m.namespaces, ns.Name) // what is published there stays
 		return
 	}
-	if m.namespaces[ns.Name] {
+	if was, known := m.namespaces[ns.Name]; known && was == selected {
 		return
 	}
-	m.namespaces[strings.Clone(ns.Name)] = true
+	m.namespaces[strings.Clone(ns.Name)] = selected
 	for name := range m.p.config.ConfigMaps {
-		at := place{ns.Name, name}
-		m.push(at, m.at(at))
+		if at := (place{ns.Name, name}); m.selects(at) {
+			m.push(at, m.at(at))
+		}
 	}
+}
+
+// selects reports whether a ConfigMap should exist. Caller holds mu.
+func (m *configMaps) selects(at place) bool {
+	selected, exists := m.namespaces[at.namespace]
+	if only, confined := m.p.config.Only[at.name]; confined {
+		return exists && at.namespace == only
+	}
+	return selected
 }
 
 func (m *configMaps) namespaceGone(o runtime.Object) {
@@ -261,7 +272,7 @@ func (m *configMaps) lost(at place) {
 	o := m.objects[at]
 	switch {
 	case o == nil:
-	case m.namespaces[at.namespace]:
+	case m.selects(at):
 		o.data, o.ours, o.other = nil, false, ""
 		o.told++
 		m.push(at, o)
@@ -356,7 +367,7 @@ func (m *configMaps) unknown() error {
 func (m *configMaps) settle(ctx context.Context, at place, o *object) (again bool) {
 	want := m.p.want.Load()
 	m.mu.Lock()
-	if want == nil || !m.namespaces[at.namespace] || m.mesh.yields(at.name) {
+	if want == nil || !m.selects(at) || m.mesh.yields(at.name) {
 		m.mu.Unlock()
 		return false
 	}
@@ -462,7 +473,7 @@ func (m *configMaps) hint(err error) error {
 func (m *configMaps) counts(want publish.Contents, each func(at place, o *object, state string)) {
 	for at, o := range m.objects {
 		switch {
-		case !m.namespaces[at.namespace]:
+		case !m.selects(at):
 		case maps.Equal(o.data, m.wanted(want, at)):
 			each(at, o, "current")
 		case m.mesh.yields(at.name):

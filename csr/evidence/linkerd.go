@@ -1,0 +1,37 @@
+package evidence
+
+import "github.com/chancery-project/chancery/ca/board"
+
+// WatchRoots sets the function that reports whether the roots of a client with FixedRoots can be read from its pod. A
+// rotation then waits for the pod, and not here. The function must not block.
+func (l *Ledger) WatchRoots(shown func(Client) bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.rootsShown = shown
+}
+
+// judgeEntry returns a consumer's verdict. A client with FixedRoots never gets a bundle, so it cannot reach a
+// generation. That holds up only a root rotation, and only if nothing else tracks its roots. The caller holds mu and
+// the shard.
+func (l *Ledger) judgeEntry(e *entry, a aim) verdict {
+	fixed := e.client != nil && e.client.FixedRoots
+	if fixed && (!l.goal.Live || l.rootsShown != nil && l.rootsShown(*e.client)) {
+		a.generation = 0
+	}
+	v := e.judge(&a, false)
+	l.prolong(e, &a, &v)
+	if fixed && a.generation > 0 && v.behind {
+		if running, known := l.isRunning(e.client); running || !known {
+			v.why = board.NeedsAction + "the roots of this Linkerd proxy cannot be read from its pod; restart it with " +
+				"the current roots, then override the gate"
+		}
+	}
+	return v
+}
+
+func (l *Ledger) isRunning(c *Client) (running, known bool) {
+	if l.running == nil {
+		return false, false
+	}
+	return l.running(*c)
+}

@@ -1,0 +1,167 @@
+package linkerd
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/publish"
+)
+
+// timeout bounds each wait. It is generous, for busy machines.
+const timeout = 2 * time.Minute
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func run(t *testing.T, program string, args ...string) []byte {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := exec.Command(program, args...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s %s: %v\n%s%s", program, strings.Join(args, " "), err, out, &stderr)
+	}
+	return out
+}
+
+// chancery returns $CHANCERY_BIN, or builds the program.
+func chancery(t *testing.T) string {
+	process.SkipShort(t)
+	bin := os.Getenv("CHANCERY_BIN")
+	if bin == "" {
+		bin = filepath.Join(t.TempDir(), "chancery")
+		run(t, "go", "build", "-o", bin, "github.com/chancery-project/chancery/cmd/chancery")
+	}
+	return bin
+}
+
+// mesh is one Linkerd installation with its CA. Several can share an API server.
+type mesh struct {
+	*testing.T
+	api          *apiserver.Server
+	bin, dir     string
+	control, app string // namespaces
+	host         string // that the servers' Linkerd listeners bind
+	replicas     []*replica
+}
+
+type replica struct {
+	*process.Process
+	config, linkerd, metrics string
+}
+
+func newMesh(t *testing.T, api *apiserver.Server, bin, name, host string) *mesh {
+	m := &mesh{T: t, api: api, bin: bin, dir: t.TempDir(), control: name, app: name + "-app", host: host}
+	for _, ns := range []string{m.control, m.app} {
+		must(api.Client.CoreV1().Namespaces().Create(t.Context(),
+			&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: ns}}, metav1.CreateOptions{}))
+	}
+	return m
+}
+
+// addReplica starts a server. The first one also creates the authority.
+func (m *mesh) addReplica(tokenReview, moreConfig string) *replica {
+	name := fmt.Sprint("server-", len(m.replicas))
+	dir := filepath.Join(m.dir, name)
+	r := &replica{
+		config: filepath.Join(dir, "server.yaml"), metrics: process.FreeAddr(m),
+		linkerd: fmt.Sprint(m.host, ":", must(process.FreePort())),
+	}
+	check(m.T, os.Mkdir(dir, 0o700))
+	check(m.T, os.WriteFile(r.config, fmt.Appendf(nil, `
+trustDomain: cluster.local
+listen: 127.0.0.1:0
+metrics: %s
+state: {kubernetes: {namespace: %s, kubeconfig: %s}, sealingKey: ../state.key, replica: %s}
+auditLog: audit.jsonl
+issuanceLog: log
+clusters: [{name: Kubernetes, issuer: %q, audiences: [chancery], kubeconfig: %[3]s, tokenReview: %[6]s}]
+linkerd: {listen: %q, controlNamespace: %[2]s}
+%[8]s
+`, r.metrics, m.control, m.api.AdminKubeconfig, name, m.api.Issuer, tokenReview, r.linkerd, moreConfig), 0o600))
+	if m.replicas = append(m.replicas, r); len(m.replicas) == 1 {
+		m.command("authority", "init")
+	}
+	m.start(r)
+	return r
+}
+
+func (m *mesh) start(r *replica) {
+	r.Process = process.Start(m, process.Config{Name: "chancery", Path: m.bin, Args: []string{"server", "-c", r.config}})
+	r.WaitHTTP(m, timeout, "http://"+r.metrics+"/readyz")
+}
+
+// command runs an admin command on the newest replica.
+func (m *mesh) command(args ...string) []byte {
+	m.Helper()
+	return run(m.T, m.bin, append(args, "-c", m.replicas[len(m.replicas)-1].config)...)
+}
+
+func (m *mesh) name(namespace, account string) string {
+	return fmt.Sprintf("%s.%s.serviceaccount.identity.%s.cluster.local", account, namespace, m.control)
+}
+
+// publishedRoots waits until Linkerd's ConfigMap has n roots, and returns them.
+func (m *mesh) publishedRoots(n int) (roots string) {
+	m.Helper()
+	process.Eventually(m, timeout, "the roots are published", func() error {
+		c, err := m.api.Client.CoreV1().ConfigMaps(m.control).Get(m.Context(), publish.LinkerdConfigMap, metav1.GetOptions{})
+		if err != nil {
+			return err
+		}
+		if roots = c.Data[publish.LinkerdKey]; strings.Count(roots, "BEGIN CERTIFICATE") != n {
+			return fmt.Errorf("want %d in %s", n, roots)
+		}
+		return nil
+	})
+	return roots
+}
+
+// progress returns the rotation's phase, or else its outcome, and what each gate that has not passed waits for.
+func (m *mesh) progress() (phase string, waiting map[string][]string) {
+	var status struct {
+		Rotation *struct {
+			Phase string
+			Gates []struct {
+				Name    string
+				Passed  bool
+				Waiting []string
+			}
+		}
+		Past []struct{ Outcome string }
+	}
+	check(m.T, json.Unmarshal(m.command("rotate", "status", "-o", "json"), &status))
+	if status.Rotation == nil {
+		return status.Past[0].Outcome, nil
+	}
+	waiting = map[string][]string{}
+	for _, g := range status.Rotation.Gates {
+		if !g.Passed {
+			waiting[g.Name] = g.Waiting
+		}
+	}
+	return status.Rotation.Phase, waiting
+}

@@ -146,6 +146,9 @@ func (e *entry) record() (*Record, error) {
 	case string:
 		code, _ = strconv.Atoi(c)
 	}
+	if strings.ContainsFunc(e.Method, func(c rune) bool { return c <= ' ' || c > '~' }) {
+		return nil, fmt.Errorf("method %.40q has spaces or characters outside ASCII", e.Method)
+	}
 	r.TCP = e.Method == ""
 	if r.TCP && code != 0 && e.Path != "" {
 		return nil, errors.New("it has a path but no method; check that the log format includes `method`")

@@ -69,6 +69,7 @@ func TestInput(t *testing.T) {
 	const entry = `{"method":"GET","path":"/","response_code":200,"upstream_host":"10.0.0.1:80"}` + "\n"
 	write(t, dir, "ok.log", "\ufeff"+entry)
 	write(t, dir, "mixed.log", entry+"\n"+`{"level":"info","msg":"started"}`)
+	write(t, dir, "method.log", strings.Replace(entry, "GET", " GET", 1))
 	simulate := "simulate -f - --for shop/cart --access-log "
 	for name, c := range map[string]struct {
 		stdin, line, want string
@@ -112,6 +113,7 @@ func TestInput(t *testing.T) {
 		"Workload's port name": {server + manifest("chancery.dev/v1", "Workload", cartMeta+", labels: {app: cart}",
 			"ports: [{port: 80, name: web, probes: [/ready]}]"), explainCart, "^denied", false},
 
+		"bad method":   {cart + closed, simulate + "method.log", "has spaces", true},
 		"log with BOM": {cart + closed, simulate + "ok.log", "1 newly denied", false},
 		"foreign line": {cart + closed, simulate + "mixed.log", "line 3: not an access log entry", true},
 		"partial log":  {cart + closed, simulate + "mixed.log --allow-incomplete", "1 not parsed", false},

@@ -26,6 +26,9 @@ import (
 // serverTimeout limits a call to the server.
 const serverTimeout = 30 * time.Second
 
+// maxServerPods is the number of watched pods at which a server cuts its export short.
+const maxServerPods = 20_000
+
 // defaultDomain is the default trust domain.
 const defaultDomain = "cluster.local"
 
@@ -306,6 +309,10 @@ func (w *World) export(e *chanceryv1.ExportPoliciesResponse) error {
 	}
 	for _, message := range e.GetSourceErrors() {
 		w.Notes = append(w.Notes, "the server's policies may be missing or out of date: "+message)
+	}
+	if len(e.GetWorkloads()) >= maxServerPods {
+		w.Notes = append(w.Notes, fmt.Sprintf("the server lists at most %d pods besides those of its agents, so "+
+			"workloads may be missing; add --kubeconfig", maxServerPods))
 	}
 	if w.Linkerd == nil && slices.ContainsFunc(w.Objects, func(o policy.Object) bool { return o.Ref.Group != "" }) {
 		w.Notes = append(w.Notes, "the server's linkerd settings are unknown, so the defaults are used; "+

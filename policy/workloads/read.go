@@ -264,7 +264,7 @@ func ownerName(m *meta) string {
 // or DaemonSet get the same name.
 func OfPod(p policy.Workload, source string) *Workload {
 	w := &Workload{Workload: p, Source: source}
-	w.Labels = maps.Clone(p.Labels)
+	w.Labels, w.Gateway = maps.Clone(p.Labels), cmp.Or(p.Gateway, policy.GatewayOf(p.Labels))
 	last := strings.LastIndexByte(p.Name, '-')
 	switch hash := p.Labels["pod-template-hash"]; {
 	case last < 0:

@@ -165,3 +165,11 @@ func TestFind(t *testing.T) {
 		t.Errorf("%s %d %v", name, port, err)
 	}
 }
+
+// TestGatewayOfServerPod checks that a pod from a server gets its gateway from its labels, as one from a file does.
+func TestGatewayOfServerPod(t *testing.T) {
+	w := OfPod(policy.Workload{Labels: map[string]string{"gateway.networking.k8s.io/gateway-name": "in"}}, "s")
+	if w.Gateway == nil || w.Gateway.Name != "in" {
+		t.Errorf("gateway: %+v", w.Gateway)
+	}
+}

@@ -2,7 +2,10 @@ package assert
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
+	"regexp"
+	"slices"
 	"strings"
 
 	"golang.org/x/net/http/httpguts"
@@ -61,7 +64,7 @@ func (a *Assertion) cases(own trust.Domain, all []*workloads.Workload) ([]Case, 
 		}
 		for _, from := range a.From {
 			call := Call{From: from, Protocol: a.Protocol, Host: a.Host, SourceIP: a.SourceIP, RemoteIP: a.RemoteIP, DestinationIP: a.DestinationIP,
-				SNI: a.SNI, Service: a.Service, External: a.External, Headers: a.Headers}
+				SNI: a.SNI, Service: a.Service, External: a.External, Headers: a.Headers, Linkerd: a.Linkerd}
 			for _, call.Method = range or(a.Methods, "GET") {
 				for _, call.Path = range or(a.Paths, "/") {
 					q, err := call.Query(own, w, port)
@@ -94,16 +97,26 @@ type Call struct {
 	Headers                                                                              map[string]Strings
 	// Service is the waypoint's Service. Default: the one that Host names, if any.
 	Service string
+	// Linkerd asks for the decision of Linkerd's proxy instead of Envoy's.
+	Linkerd bool
 }
 
 // Query converts the call to a query. Errors name the field.
 func (c *Call) Query(own trust.Domain, w *workloads.Workload, port uint16) (policy.Query, error) {
+	q, err := c.query(own, w, port)
+	if c.Linkerd {
+		q.Capability = policy.Linkerd
+	}
+	return q, err
+}
+
+func (c *Call) query(own trust.Domain, w *workloads.Workload, port uint16) (policy.Query, error) {
 	q := policy.Query{Capability: policy.Capability(c.Protocol)}
 	if q.Capability == "" {
 		q.Capability = w.Capability(port)
 	}
 	var err error
-	if q.Peer.ID, err = ParsePeer(own, c.From); err != nil {
+	if q.Peer, err = caller(own, c.From); err != nil {
 		return q, fmt.Errorf("from: %w", err)
 	}
 	if q.Service, err = c.ServiceOf(w); err != nil {
@@ -177,6 +190,37 @@ func (c *Call) ServiceOf(w *workloads.Workload) (string, error) {
 // Plaintext is the name of a peer without an identity.
 const Plaintext = "plaintext"
 
+// anonymousTLS is the name of a peer that uses TLS without a certificate.
+const anonymousTLS = "tls"
+
+var dnsIdentity = regexp.MustCompile(`^[a-z0-9-]+(\.[a-z0-9-]+)+$`)
+
+// caller is like ParsePeer, and also accepts tls and a DNS identity.
+func caller(own trust.Domain, s string) (p policy.Peer, err error) {
+	switch {
+	case s == anonymousTLS:
+		p.TLS = true
+	case dnsIdentity.MatchString(s):
+		p.DNS = s
+	default:
+		p.ID, err = ParsePeer(own, s)
+	}
+	return p, err
+}
+
+// PeerName is how a caller is written in assertions.
+func PeerName(p policy.Peer) string {
+	switch {
+	case !p.ID.IsZero():
+		return p.ID.String()
+	case p.DNS != "":
+		return p.DNS
+	case p.TLS:
+		return anonymousTLS
+	}
+	return Plaintext
+}
+
 // ParsePeer parses a caller: a SPIFFE ID with or without its scheme, NAMESPACE/ACCOUNT in the local trust domain, or
 // plaintext.
 func ParsePeer(own trust.Domain, s string) (trust.ID, error) {
@@ -195,7 +239,7 @@ func ParsePeer(own trust.Domain, s string) (trust.ID, error) {
 	}
 	return trust.ID{}, fmt.Errorf(
 		"invalid peer %q; it should be a SPIFFE ID such as spiffe://cluster.local/ns/shop/sa/cart, or "+
-			"NAMESPACE/ACCOUNT such as shop/cart, or %s", s, Plaintext)
+			"NAMESPACE/ACCOUNT such as shop/cart, a DNS identity, tls, or %s", s, Plaintext)
 }
 
 // Problem describes how a decision differs from the expected one, or returns "".
@@ -212,6 +256,11 @@ func (a *Assertion) Problem(d policy.Decision) string {
 	}
 	if !strings.Contains(d.Why, a.Why) {
 		return fmt.Sprintf("wanted a reason with %q, got %q", a.Why, d.Why)
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.Labels)) {
+		if !slices.Contains(d.Scope.Labels(), policy.Label{Name: name, Value: a.Labels[name]}) {
+			return fmt.Sprintf("wanted the label %s=%s, got %q", name, a.Labels[name], d.Scope)
+		}
 	}
 	return ""
 }
@@ -235,5 +284,5 @@ func names(by string, r *policy.Ref) bool {
 	if r == nil || by == "none" {
 		return r == nil && by == "none"
 	}
-	return by == r.String() || by == r.Namespace+"/"+r.Name
+	return by == r.String() || by == r.Kind+" "+r.Namespace+"/"+r.Name || by == r.Namespace+"/"+r.Name
 }

@@ -58,8 +58,8 @@ type Assertion struct {
 	Name string `json:"name"`
 	// To is NAMESPACE/NAME:PORT.
 	To Strings `json:"to"`
-	// From is a SPIFFE ID, with or without spiffe://; NAMESPACE/ACCOUNT in the local trust domain; or plaintext, for a
-	// peer without an identity.
+	// From is a SPIFFE ID, with or without spiffe://; NAMESPACE/ACCOUNT in the local trust domain; a DNS identity;
+	// tls, for TLS without a certificate; or plaintext.
 	From Strings `json:"from"`
 	// Protocol is http, tcp or ztunnel: what the enforcer sees. Default: what the port is, else http.
 	Protocol string `json:"protocol"`
@@ -84,6 +84,8 @@ type Assertion struct {
 	SNI string `json:"sni"`
 	// External is the CUSTOM provider's answer: allow or deny. If omitted, the provider has not been called.
 	External string `json:"external"`
+	// Linkerd asks for the decision of Linkerd's proxy instead of Envoy's.
+	Linkerd bool `json:"linkerd"`
 
 	// Want is allow, deny, or ask (allowed if the provider says so).
 	Want string `json:"want"`
@@ -93,6 +95,8 @@ type Assertion struct {
 	Rule *int `json:"rule"`
 	// Why is text that the reason should contain.
 	Why string `json:"why"`
+	// Labels are Linkerd metric labels that the decision should have, such as route_name.
+	Labels map[string]string `json:"labels"`
 }
 
 // Strings is a string or a list of strings.
@@ -166,6 +170,10 @@ func (a *Assertion) inherit(d *Assertion) {
 			*f.own = *f.from
 		}
 	}
+	a.Linkerd = a.Linkerd || d.Linkerd
+	if a.Labels == nil {
+		a.Labels = d.Labels
+	}
 	if a.Headers == nil {
 		a.Headers = d.Headers
 	}
@@ -187,6 +195,8 @@ func (a *Assertion) check() error {
 		return fmt.Errorf("external is %q; it should be allow or deny", a.External)
 	case a.Protocol != "" && a.Protocol != "http" && a.Protocol != "tcp" && a.Protocol != "ztunnel":
 		return fmt.Errorf("protocol is %q; it should be http, tcp or ztunnel", a.Protocol)
+	case a.Linkerd && (a.Protocol == "ztunnel" || a.Claims != nil || a.Token != ""):
+		return fmt.Errorf("linkerd cannot be combined with protocol ztunnel, claims or token")
 	case a.Claims != nil && a.Token != "":
 		return fmt.Errorf(
 			"claims and token are mutually exclusive; token is a complete JWT, claims simulate a valid one")

@@ -63,7 +63,8 @@ func explainCommand() *cobra.Command {
 	q.keys.Add(cmd)
 	AddFormat(cmd, &q.format)
 	fs := cmd.Flags()
-	fs.StringVar(&q.call.From, "from", "", "the caller: a SPIFFE ID, or NAMESPACE/ACCOUNT")
+	fs.StringVar(&q.call.From, "from", "",
+		"the caller: a SPIFFE ID, NAMESPACE/ACCOUNT, a Linkerd DNS identity, or tls (no certificate)")
 	fs.BoolVar(&q.plain, "plaintext", false, "the caller has no identity (instead of --from)")
 	fs.StringVar(&q.to, "to", "", "the target, as NAMESPACE/WORKLOAD:PORT, with the port that the workload listens on")
 	fs.StringVar(&q.call.Method, "method", "GET", "request method")
@@ -83,6 +84,10 @@ func explainCommand() *cobra.Command {
 	fs.StringVar(&q.call.External, "external", "", "answer of the CUSTOM policy's provider: allow or deny")
 	fs.BoolVar(&q.tcp, "tcp", false, "evaluate a TCP connection through Envoy instead of an HTTP request")
 	fs.BoolVar(&q.ztunnel, "ztunnel", false, "evaluate a connection as ztunnel sees it")
+	fs.BoolVar(&q.call.Linkerd, "linkerd", false, "evaluate as Linkerd's proxy instead of Envoy")
+	for _, other := range []string{"ztunnel", "jwt", "claim"} {
+		cmd.MarkFlagsMutuallyExclusive("linkerd", other)
+	}
 	completeFlag(cmd, "external", "allow", "deny")
 	completeFlag(cmd, "method", "GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS")
 	return cmd
@@ -97,6 +102,8 @@ type explanation struct {
 	Protocol string       `json:"protocol"`
 	Request  *requestJSON `json:"request,omitempty"`
 	model.Trace
+	// Labels are Linkerd's metric labels, where a port policy took part in the decision.
+	Labels map[string]string `json:"labels,omitempty"`
 	// Notes include the attributes that policies check but the flags did not give.
 	Notes []string `json:"notes,omitempty"`
 }
@@ -133,9 +140,17 @@ func (q *explainFlags) run(cmd *cobra.Command) error {
 		w.Notes = append(w.Notes, "this waypoint's policies depend on the Service; give --service or --host")
 	}
 	e = e.ForService(query.Service)
-	if !query.Peer.ID.IsZero() {
-		x.From = query.Peer.ID.String()
+	x.From = assert.PeerName(query.Peer)
+	if labels := t.Decision.Scope.Labels(); len(labels) > 0 {
+		x.Labels = map[string]string{}
+		for _, l := range labels {
+			x.Labels[l.Name] = l.Value
+		}
 	}
+	if n := len(e.Set().Authorizations) + len(e.Set().Requests); q.call.Linkerd && n > 0 {
+		w.Notes = append(w.Notes, "Istio policies select this workload, and Linkerd's proxy does not enforce them")
+	}
+	w.Notes = append(w.Notes, w.Parser().LinkerdSettings().Warnings(&one.Workload)...)
 	if r := query.Request; r != nil {
 		x.Request = &requestJSON{r.Method, r.Path, r.Host, r.Claims, r.BadToken}
 	}

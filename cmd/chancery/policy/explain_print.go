@@ -35,7 +35,12 @@ func (x *explanation) print(out io.Writer) {
 	if x.ModeFrom != nil {
 		from = "by " + x.ModeFrom.String()
 	}
-	p.Line("  mTLS %s, %s", x.Mode, from)
+	if x.Protocol != string(model.Linkerd) {
+		p.Line("  mTLS %s, %s", x.Mode, from)
+	}
+	if len(x.Labels) > 0 {
+		p.Line("  labels %s", x.Decision.Scope)
+	}
 	if x.Service != "" {
 		p.Line("  for  Service %s", x.Service)
 	}
@@ -66,7 +71,10 @@ func (x *explanation) print(out io.Writer) {
 }
 
 // enforcers are the printed names of enforcers.
-var enforcers = map[model.Capability]string{model.HTTP: "HTTP, by Envoy", model.TCP: "TCP, by Envoy", model.Ztunnel: "by ztunnel"}
+var enforcers = map[model.Capability]string{
+	model.HTTP: "HTTP, by Envoy", model.TCP: "TCP, by Envoy", model.Ztunnel: "by ztunnel",
+	model.Linkerd: "by Linkerd's proxy",
+}
 
 func tried(p Printer, t *model.Tried) {
 	mark := " "
@@ -84,5 +92,9 @@ func tried(p Printer, t *model.Tried) {
 	if t.DryRun {
 		dry = " (dry run)"
 	}
-	p.Line("%s %s %s/%s%s%s: %s", mark, t.Action, t.Policy.Namespace, t.Policy.Name, rule, dry, t.Why)
+	name := t.Policy.Namespace + "/" + t.Policy.Name
+	if t.Policy.Group != "" || t.Policy.Kind == model.KindDefault {
+		name = t.Policy.String()
+	}
+	p.Line("%s %s %s%s%s: %s", mark, t.Action, name, rule, dry, t.Why)
 }

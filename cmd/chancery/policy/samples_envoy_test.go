@@ -20,7 +20,7 @@ func TestSamplesOnEnvoy(t *testing.T) {
 		switch q.Capability {
 		case model.TCP:
 			protocol = envoy.ProtocolTCP
-		case model.Ztunnel:
+		case model.Ztunnel, model.Linkerd:
 			return
 		}
 		o := envoy.ListenerOptions{Address: netip.AddrPortFrom(netip.IPv4Unspecified(), q.Destination.Port()), Protocol: protocol, Upstream: "workload"}

@@ -177,10 +177,7 @@ func Decided(w *World, t *assert.Test, now time.Time) ([]Decision, error) {
 
 // describe formats a case for output.
 func describe(c assert.Case) string {
-	from := assert.Plaintext
-	if !c.Query.Peer.ID.IsZero() {
-		from = c.Query.Peer.ID.String()
-	}
+	from := assert.PeerName(c.Query.Peer)
 	what := string(c.Query.Capability) + " connection"
 	if r := c.Query.Request; r != nil {
 		what = r.Method + " " + r.Path

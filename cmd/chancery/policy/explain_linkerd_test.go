@@ -1,0 +1,56 @@
+package policy
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func runPolicy(args ...string) (string, error) {
+	var out bytes.Buffer
+	cmd := Command()
+	cmd.SetArgs(args)
+	cmd.SetOut(&out)
+	cmd.SetErr(&out)
+	err := cmd.Execute()
+	return out.String(), err
+}
+
+func TestExplainShowsLinkerdLabels(t *testing.T) {
+	for flags, want := range map[string][]string{
+		"--from viz/prometheus --path /metrics": {
+			"allowed: GET /metrics", "labels srv_group=policy.linkerd.io,srv_kind=server,srv_name=web-http,srv_port=8080," +
+				"route_group=policy.linkerd.io,route_kind=HTTPRoute,route_name=metrics," +
+				"authz_group=policy.linkerd.io,authz_kind=authorizationpolicy,authz_name=scrape\n",
+		},
+		"--from a.example --path /api -o json":         {`"outcome": "deny"`, `"from": "a.example"`, `"route_name": "api"`},
+		"--from emoji/vote --path /x/../api":           {"allowed:", "by Envoy"},
+		"--from emoji/vote --path /x/../api --linkerd": {"denied:", "by Linkerd's proxy", "no route of port 8080"},
+		"--from tls --tcp --linkerd":                   {"denied: a connection from tls", "it requires the identity"},
+	} {
+		out, err := runPolicy(append([]string{"explain", "-f", samples + "/linkerd", "--to", "emoji/web:8080"},
+			strings.Fields(flags)...)...)
+		for _, text := range want {
+			if err != nil || !strings.Contains(out, text) {
+				t.Errorf("%s: %v; want %q in:\n%s", flags, err, text, out)
+			}
+		}
+	}
+}
+
+func TestWrongLabelFailsAnAssertion(t *testing.T) {
+	sample, err := filepath.Abs(samples + "/linkerd")
+	file := filepath.Join(t.TempDir(), "test.yaml")
+	if err == nil {
+		err = os.WriteFile(file, []byte(`{apiVersion: chancery.dev/v1, kind: PolicyTest, files: ["`+sample+`"], assertions: [
+  {to: "emoji/web:8080", from: emoji/vote, paths: /api, want: allow, labels: {route_name: metrics}}]}`), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if out, err := runPolicy("test", file); err == nil || !strings.Contains(out, "wanted the label route_name=metrics") {
+		t.Errorf("%v:\n%s", err, out)
+	}
+}

@@ -99,12 +99,13 @@ func TestInput(t *testing.T) {
 		"server first":     {noDelete + service("port: 3306, targetPort: 80"), explainCart, "^denied", false},
 		"other port":       {noDelete + service("name: tcp, port: 80, targetPort: 81"), explainCart, "^allowed", false},
 
-		"selected pod":     {set + onePod, "explain -f - --from a/b --to shop/cart-1:80", "^denied", false},
-		"other pod":        {set + onePod, "explain -f - --from a/b --to shop/cart-0:80", "^allowed", false},
-		"pods differ":      {set + onePod, explainCart, "ambiguous", true},
-		"diff of one pod":  {onePod, "diff set.yaml -", "shop/cart-1:80", false},
-		"waypoint":         {waypoint + shop + service("port: 80"), "check -", "0 errors, 0 warnings", false},
-		"waypoint opt-out": {waypoint + shop + manifest("v1", "Service", cartMeta+", labels: {istio.io/use-waypoint: none}", "spec: {}"), "check -", "unattached", false},
+		"selected pod":    {set + onePod, "explain -f - --from a/b --to shop/cart-1:80", "^denied", false},
+		"other pod":       {set + onePod, "explain -f - --from a/b --to shop/cart-0:80", "^allowed", false},
+		"pods differ":     {set + onePod, explainCart, "ambiguous", true},
+		"diff of one pod": {onePod, "diff set.yaml -", "shop/cart-1:80", false},
+		"waypoint":        {waypoint + shop + service("port: 80"), "check -", "0 errors, 0 warnings", false},
+		"waypoint opt-out": {waypoint + shop + manifest("v1", "Service", "name: menu, namespace: shop", "spec: {}") +
+			manifest("v1", "Service", cartMeta+", labels: {istio.io/use-waypoint: none}", "spec: {}"), "check -", "unattached", false},
 
 		"Server":         {cart + server, explainCart, "^denied", false},
 		"probe":          {cart + server, explainCart + " --path /ready --source-ip 10.0.0.1", "^allowed", false},

@@ -3,6 +3,7 @@ package linkerd
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -27,6 +28,8 @@ type Conversion struct {
 	Err       error
 	// BySelector is set if the original would also apply to future Servers, which the result does not.
 	BySelector bool
+	// ClusterNetworks is set if the result admits exactly the cluster networks of the settings.
+	ClusterNetworks bool
 }
 
 // Convert expresses each ServerAuthorization among the objects as AuthorizationPolicies and authentications. Their
@@ -48,7 +51,8 @@ func (s Settings) Convert(objects []policy.Object) (out []Conversion) {
 		if a, ok := o.Spec.(*ServerAuthorization); ok {
 			c.from, c.made = o.Ref, nil
 			err := c.convert(a)
-			out = append(out, Conversion{From: o.Ref, Manifests: c.made, Err: err, BySelector: a.Servers != nil})
+			out = append(out, Conversion{From: o.Ref, Manifests: c.made, Err: err, BySelector: a.Servers != nil,
+				ClusterNetworks: err == nil && reflect.DeepEqual(a.Grant.Networks, subnets(s.ClusterNetworks))})
 		}
 	}
 	return out

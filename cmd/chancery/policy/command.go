@@ -20,6 +20,7 @@ func Command() *cobra.Command {
 			"Istio.",
 	}
 	cmd.AddCommand(checkCommand(), explainCommand(), compileCommand(), testCommand(), diffCommand(), SimulateCommand(), StatusCommand())
+	cmd.AddCommand(convertCommand())
 	return cmd
 }
 

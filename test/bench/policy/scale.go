@@ -23,10 +23,10 @@ type layout struct {
 }
 
 var layouts = []layout{
-	{"spread", func(n int) int { return n / 2 }, func(n int) int { return n / 100 }, true},
-	{"one-namespace", func(n int) int { return n / 2 }, func(int) int { return 1 }, true},
 	{"one-workload", func(int) int { return 1 }, func(int) int { return 1 }, true},
 	{"namespace-wide", func(int) int { return 20 }, func(int) int { return 1 }, false},
+	{"spread", func(n int) int { return n / 2 }, func(n int) int { return n / 100 }, true},
+	{"one-namespace", func(n int) int { return n / 2 }, func(int) int { return 1 }, true},
 }
 
 // scaleRules are the rules of the policies, in turn. The arguments are the policy's number, a caller's namespace and

@@ -1,0 +1,103 @@
+package policy
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+	"sigs.k8s.io/yaml"
+
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/linkerd"
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+func convertCommand() *cobra.Command {
+	f := new(SourceFlags)
+	var format string
+	cmd := &cobra.Command{
+		Use: "convert FILE|DIR...", Short: "Convert Linkerd ServerAuthorizations to AuthorizationPolicies",
+		Args: cobra.ArbitraryArgs,
+		Long: "Prints the AuthorizationPolicy, MeshTLSAuthentication and NetworkAuthentication objects that grant what\n" +
+			"each ServerAuthorization does. Apply them, then delete the original. Include the Servers that selectors\n" +
+			"match, and existing objects whose names the new ones must avoid.\n" +
+			"\n" +
+			"A ServerAuthorization without networks means the cluster networks, which come from --linkerd-config or\n" +
+			"-c. Exits with 1 if an object has no equivalent, such as one with unauthenticatedTLS.",
+		Example: "  chancery policy convert policies/ > converted.yaml",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			f.Files = append(f.Files, args...)
+			if err := convert(cmd, f, format); err != nil {
+				return fmt.Errorf("policy convert: %w", err)
+			}
+			return nil
+		},
+	}
+	f.Add(cmd)
+	cmd.Flags().StringVarP(&format, "output", "o", "yaml", "output format: yaml or json")
+	return cmd
+}
+
+func convert(cmd *cobra.Command, f *SourceFlags, format string) error {
+	if err := process.CheckFormat(format, "yaml", "json"); err != nil {
+		return err
+	}
+	w, err := f.Load(cmd.Context())
+	if err == nil {
+		err = w.Invalid()
+	}
+	if err != nil {
+		return err
+	}
+	settings := linkerd.Defaults()
+	if w.Linkerd != nil {
+		settings = *w.Linkerd
+	}
+	all := settings.Convert(w.Objects)
+	if len(all) == 0 && !f.AllowEmpty {
+		return errors.New("no ServerAuthorization found; use --allow-empty to accept that")
+	}
+	stderr, manifests, left := Printer{Out: cmd.ErrOrStderr()}, []linkerd.Manifest{}, 0
+	for _, note := range w.Notes {
+		stderr.Line("note: %s", note)
+	}
+	for _, c := range all {
+		manifests = append(manifests, c.Manifests...)
+		if c.Err != nil {
+			left++
+			stderr.Line("error: %s was not converted: %v", c.From, c.Err)
+			continue
+		}
+		if c.BySelector {
+			stderr.Line("note: %s has a selector, and its replacement covers only the Servers that match now", c.From)
+		}
+		if c.ClusterNetworks && w.Linkerd == nil {
+			stderr.Line("note: %s is limited to the default cluster networks; if yours differ, use --linkerd-config", c.From)
+		}
+	}
+	if err := writeManifests(cmd.OutOrStdout(), manifests, format); err != nil || left == 0 {
+		return err
+	}
+	return &cli.ExitError{Code: failed, Err: fmt.Errorf("%d of %d ServerAuthorizations were not converted", left, len(all))}
+}
+
+func writeManifests(out io.Writer, all []linkerd.Manifest, format string) error {
+	if format == "json" {
+		return process.WriteJSON(out, struct {
+			APIVersion string             `json:"apiVersion"`
+			Kind       string             `json:"kind"`
+			Items      []linkerd.Manifest `json:"items"`
+		}{"v1", "List", all})
+	}
+	for _, m := range all {
+		text, err := yaml.Marshal(m)
+		if err == nil {
+			_, err = fmt.Fprintf(out, "---\n%s", text)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -41,7 +41,8 @@ func diffCommand() *cobra.Command {
 		Long: "Evaluates requests from every known peer to every known workload under OLD and under NEW, and prints " +
 			"those whose\n" +
 			"decision differs. OLD and NEW are files or directories, " + cluster + " for the cluster of --kubeconfig, or " + running + " for a\n" +
-			"running server. Workloads come from both sides and from -f.\n" +
+			"running server. Workloads come from both sides and from -f; one that files of both sides define is\n" +
+			"compared with its own labels and annotations on each.\n" +
 			"\n" +
 			"The requests are generated from the changed rules and the rules that overlap them. Exits with 1 if the\n" +
 			"search of a workload reaches --max-steps, or with --exit-code if any decision differs.",
@@ -166,7 +167,8 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 	for _, w := range []*World{was, is} {
 		o.Peers = append(o.Peers, w.Peers(own)...)
 	}
-	pairs, unattached, err := pairsOf(was, is, all)
+	// A running pod differs from its manifest without any edit, so only files show an edited workload.
+	pairs, unattached, err := pairsOf(was, is, all, !strings.HasPrefix(before, "@") && !strings.HasPrefix(after, "@"))
 	if err != nil {
 		return nil, err
 	}
@@ -174,7 +176,7 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 	if err != nil {
 		return nil, err
 	}
-	out := &diffJSON{Workloads: len(all), Unchanged: r.Same, Pairs: r.Pairs, Tried: r.Tried, Changes: []changeJSON{}, Omitted: r.Omitted, Incomplete: r.Incomplete, Unattached: unattached,
+	out := &diffJSON{Workloads: len(pairs), Unchanged: r.Same, Pairs: r.Pairs, Tried: r.Tried, Changes: []changeJSON{}, Omitted: r.Omitted, Incomplete: r.Incomplete, Unattached: unattached,
 		NewlyDenied: countJSON(r.Changed[model.Denied]), NewlyAllowed: countJSON(r.Changed[model.Allowed]), NowAsked: countJSON(r.Changed[model.NeedsExternal])}
 	noted := map[string]bool{}
 	for _, n := range slices.Concat(was.Notes, is.Notes) {
@@ -267,18 +269,43 @@ func (d *diffFlags) load(ctx context.Context, name string) (*World, error) {
 	return w, nil
 }
 
+// versionsOf returns each workload as OLD and as NEW have it. They differ only if edits are allowed and each side has
+// one workload of that name.
+func versionsOf(was, is *World, all []*workloads.Workload, edits bool) (olds, news []*workloads.Workload) {
+	var named [2]map[string][]*workloads.Workload
+	for side, w := range []*World{was, is} {
+		named[side] = map[string][]*workloads.Workload{}
+		for _, one := range w.Workloads {
+			named[side][one.String()] = append(named[side][one.String()], one)
+		}
+	}
+	for i, one := range all {
+		switch old, now := named[0][one.String()], named[1][one.String()]; {
+		case !edits || len(old) != 1 || len(now) != 1:
+			olds, news = append(olds, one), append(news, one)
+		case i == 0 || all[i-1].String() != one.String():
+			edited := *now[0]
+			edited.Ports = slices.Concat(edited.Ports, slices.DeleteFunc(slices.Clone(old[0].Ports),
+				func(p workloads.Port) bool { return now[0].Listens(p.Number) }))
+			olds, news = append(olds, old[0]), append(news, &edited)
+		}
+	}
+	return olds, news
+}
+
 // pairsOf returns the policy sets to compare, and the policies that select no workload.
-func pairsOf(was, is *World, all []*workloads.Workload) ([]compare.Pair, []string, error) {
-	before, old, err := was.Effectives(all)
+func pairsOf(was, is *World, all []*workloads.Workload, edits bool) ([]compare.Pair, []string, error) {
+	olds, news := versionsOf(was, is, all, edits)
+	before, old, err := was.Effectives(olds)
 	if err != nil {
 		return nil, nil, err
 	}
-	after, now, err := is.Effectives(all)
+	after, now, err := is.Effectives(news)
 	if err != nil {
 		return nil, nil, err
 	}
-	pairs := make([]compare.Pair, len(all))
-	for i, w := range all {
+	pairs := make([]compare.Pair, len(news))
+	for i, w := range news {
 		pairs[i] = compare.Pair{Workload: w, Old: before[i], New: after[i]}
 	}
 	var unattached []string

@@ -51,3 +51,24 @@ func TestDiffOfManyPolicies(t *testing.T) {
 		}
 	}
 }
+
+func TestDiffOfEditedWorkload(t *testing.T) {
+	const manifests = `{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: p, namespace: shop},
+  spec: {selector: {matchLabels: {tier: closed}}}}
+---
+{apiVersion: v1, kind: Pod, metadata: {name: cart, namespace: shop, %s},
+  spec: {containers: [{name: app, ports: [{containerPort: 80}]}]}}
+`
+	dir := t.TempDir()
+	before := write(t, dir, "old.yaml", fmt.Sprintf(manifests, ""))
+	for metadata, want := range map[string]string{
+		"labels: {tier: closed}": "shop/cart:80 from plaintext: allow -> deny",
+		"annotations: {config.linkerd.io/default-inbound-policy: deny}": "srv_name=deny",
+		"labels: {tier: open}": "each of the 1 workloads",
+	} {
+		out, _ := outputAndCode("diff", before, write(t, dir, "new.yaml", fmt.Sprintf(manifests, metadata)))
+		if !strings.Contains(out, want) {
+			t.Errorf("%s: no %q in\n%s", metadata, want, out)
+		}
+	}
+}

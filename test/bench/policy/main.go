@@ -53,6 +53,7 @@ var parts = []struct {
 func run(ctx context.Context, args []string, stdout io.Writer) error {
 	flags := flag.NewFlagSet("policy", flag.ContinueOnError)
 	only := flags.String("only", "", "the part that is measured; empty: all")
+	flags.StringVar(&onlyLayouts, "layout", "", "scale measures the layouts whose names start with this")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}

@@ -20,14 +20,23 @@ type layout struct {
 	// namespaces divides the workloads. Without selectors, every policy applies to all workloads of its namespace.
 	namespaces func(n int) int
 	selectors  bool
+	linkerd    bool
 }
 
 var layouts = []layout{
-	{"one-workload", func(int) int { return 1 }, func(int) int { return 1 }, true},
-	{"namespace-wide", func(int) int { return 20 }, func(int) int { return 1 }, false},
-	{"spread", func(n int) int { return n / 2 }, func(n int) int { return n / 100 }, true},
-	{"one-namespace", func(n int) int { return n / 2 }, func(int) int { return 1 }, true},
+	{"one-workload", func(int) int { return 1 }, func(int) int { return 1 }, true, false},
+	{"namespace-wide", func(int) int { return 20 }, func(int) int { return 1 }, false, false},
+	{"spread", func(n int) int { return n / 2 }, func(n int) int { return n / 100 }, true, false},
+	{"one-namespace", func(n int) int { return n / 2 }, func(int) int { return 1 }, true, false},
+	{"linkerd-spread", func(n int) int { return n / 4 }, func(n int) int { return n / 100 }, true, true},
+	{"linkerd-one-workload", func(int) int { return 1 }, func(int) int { return 1 }, true, true},
 }
+
+// linkerdPolicy is a policy for a workload's Server that admits one account. The arguments are its number, namespace,
+// workload and version.
+const linkerdPolicy = "---\n{apiVersion: policy.linkerd.io/v1alpha1, kind: AuthorizationPolicy, metadata: {name: p%[1]d, " +
+	"namespace: n%[2]d}, spec: {targetRef: {group: policy.linkerd.io, kind: Server, name: w%[3]d}, " +
+	"requiredAuthenticationRefs: [{kind: ServiceAccount, name: v%[4]d-%[1]d}]}}\n"
 
 // scaleRules are the rules of the policies, in turn. The arguments are the policy's number, a caller's namespace and
 // account, and a version that an edit changes.
@@ -46,6 +55,10 @@ func (l layout) manifests(n, edited int) string {
 	for i := range workloads {
 		fmt.Fprintf(&b, "---\n{apiVersion: chancery.dev/v1, kind: Workload, metadata: {name: w%d, namespace: n%d, "+
 			"labels: {app: w%[1]d}}, serviceAccount: w%[1]d, ports: [{port: 8080, protocol: http}]}\n", i, i%namespaces)
+		if l.linkerd {
+			fmt.Fprintf(&b, "---\n{apiVersion: policy.linkerd.io/v1beta3, kind: Server, metadata: {name: w%d, "+
+				"namespace: n%d}, spec: {podSelector: {matchLabels: {app: w%[1]d}}, port: 8080}}\n", i, i%namespaces)
+		}
 	}
 	for i := range n {
 		w, selector, version := i*workloads/n, "", 1
@@ -55,12 +68,19 @@ func (l layout) manifests(n, edited int) string {
 		if i >= n-edited {
 			version = 2
 		}
+		if l.linkerd {
+			fmt.Fprintf(&b, linkerdPolicy, i, w%namespaces, w, version)
+			continue
+		}
 		rules := fmt.Sprintf(scaleRules[i%len(scaleRules)], i, i/2%namespaces, i/2, version, i-3)
 		fmt.Fprintf(&b, "---\n{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: p%d, "+
 			"namespace: n%d}, spec: {%s%s}}\n", i, w%namespaces, selector, rules)
 	}
 	return b.String()
 }
+
+// onlyLayouts is the start of the names of the layouts to measure.
+var onlyLayouts string
 
 // scale measures the CPU time of check and diff with 1,000 and with 10,000 policies.
 func scale(ctx context.Context, out io.Writer) error {
@@ -79,6 +99,9 @@ func scale(ctx context.Context, out io.Writer) error {
 		{"diff-all", "diff old all", "newly "},
 	}
 	for _, l := range layouts {
+		if !strings.HasPrefix(l.name, onlyLayouts) {
+			continue
+		}
 		times := map[string][]time.Duration{}
 		for _, n := range []int{1000, 10_000} {
 			for name, edited := range map[string]int{"old": 0, "few": 3, "all": n} {

@@ -108,6 +108,14 @@ func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 	if len(w.Workloads) == 0 && len(w.Objects) > 0 {
 		r.Notes = append(r.Notes, "no workloads were loaded: lints that need them were skipped (docs/policy.md#lints)")
 	}
+	settings := w.linkerdSettings()
+	for _, one := range w.Workloads {
+		for _, why := range settings.Warnings(&one.Workload) {
+			if !slices.Contains(ignore, lint.Reading) {
+				r.warn(problemJSON{Lint: lint.Reading, Source: one.Source, Message: fmt.Sprintf("workload %s: %s", one, why)})
+			}
+		}
+	}
 	for _, one := range w.Wrong {
 		r.fault(problemJSON{Source: one.At, Message: one.Message})
 	}

@@ -50,11 +50,7 @@ func convert(cmd *cobra.Command, f *SourceFlags, format string) error {
 	if err != nil {
 		return err
 	}
-	settings := linkerd.Defaults()
-	if w.Linkerd != nil {
-		settings = *w.Linkerd
-	}
-	all := settings.Convert(w.Objects)
+	all := w.linkerdSettings().Convert(w.Objects)
 	if len(all) == 0 && !f.AllowEmpty {
 		return errors.New("no ServerAuthorization found; use --allow-empty to accept that")
 	}
@@ -80,6 +76,13 @@ func convert(cmd *cobra.Command, f *SourceFlags, format string) error {
 		return err
 	}
 	return &cli.ExitError{Code: failed, Err: fmt.Errorf("%d of %d ServerAuthorizations were not converted", left, len(all))}
+}
+
+func (w *World) linkerdSettings() linkerd.Settings {
+	if w.Linkerd == nil {
+		return linkerd.Defaults()
+	}
+	return *w.Linkerd
 }
 
 func writeManifests(out io.Writer, all []linkerd.Manifest, format string) error {

@@ -95,3 +95,11 @@ func TestCheckNamesLinkerdObjectAndField(t *testing.T) {
 		t.Errorf("exit %d, want 1 and %q in\n%s", code, want, out)
 	}
 }
+
+func TestCheckWarnsOfInvalidAnnotation(t *testing.T) {
+	file := write(t, t.TempDir(), "in.yaml", legacyServer+"---\n{apiVersion: v1, kind: Pod, metadata: {name: db, "+
+		"namespace: shop, annotations: {config.linkerd.io/default-inbound-policy: Deny}}, spec: {containers: [{name: a}]}}")
+	if out, code := outputAndCode("check", "--strict", file); code != 1 || !strings.Contains(out, "shop/db: annotation") {
+		t.Errorf("exit %d, want 1 and a warning in\n%s", code, out)
+	}
+}

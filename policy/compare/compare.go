@@ -37,7 +37,9 @@ type Options struct {
 
 // Change is a request or connection whose decision differs.
 type Change struct {
-	Workload   *workloads.Workload
+	Workload *workloads.Workload
+	// Service is the waypoint's Service, if its policies depend on that.
+	Service    string
 	Port       uint16
 	Capability policy.Capability
 	// Peer is zero for plaintext, for a client with only a DNS identity, and for TLS without a certificate.
@@ -85,17 +87,23 @@ func Run(ctx context.Context, pairs []Pair, o Options) (*Result, error) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		c, same, err := v.comparison(p)
-		switch _, known := results[c.key]; {
-		case err != nil:
-			return nil, err
-		case same:
-			r.Same++
-			continue
-		case !known:
-			results[c.key], sets = nil, append(sets, p.Old.Set(), p.New.Set())
+		before := len(changed)
+		for _, service := range p.services() {
+			c, same, err := v.comparison(Pair{p.Workload, p.Old.ForService(service), p.New.ForService(service)})
+			switch _, known := results[c.key]; {
+			case err != nil:
+				return nil, err
+			case same:
+				continue
+			case !known:
+				results[c.key], sets = nil, append(sets, c.Old.Set(), c.New.Set())
+			}
+			c.service = service
+			changed = append(changed, c)
 		}
-		changed = append(changed, c)
+		if len(changed) == before {
+			r.Same++
+		}
 	}
 	peers := newPeers(o, sets)
 	for _, c := range changed {
@@ -105,16 +113,17 @@ func Run(ctx context.Context, pairs []Pair, o Options) (*Result, error) {
 		if results[c.key] == nil {
 			results[c.key] = c.run(ctx, o, peers, o.Max-len(r.Changes))
 		}
-		r.add(c.Workload, results[c.key], o.Max)
+		r.add(c.Workload, c.service, results[c.key], o.Max)
 	}
+	r.Incomplete = slices.Compact(r.Incomplete)
 	return r, ctx.Err()
 }
 
-// add adds the result of one workload.
-func (r *Result) add(w *workloads.Workload, one *Result, limit int) {
+// add adds the result of one workload or Service.
+func (r *Result) add(w *workloads.Workload, service string, one *Result, limit int) {
 	listed := one.Changes[:min(len(one.Changes), limit-len(r.Changes))]
 	for _, c := range listed {
-		c.Workload = w
+		c.Workload, c.Service = w, service
 		r.Changes = append(r.Changes, c)
 	}
 	r.Tried, r.Pairs = r.Tried+one.Tried, r.Pairs+one.Pairs
@@ -130,6 +139,7 @@ func (r *Result) add(w *workloads.Workload, one *Result, limit int) {
 // comparison is a workload whose policies differ.
 type comparison struct {
 	Pair
+	service string
 	// key is equal for workloads with the same policies and ports, which are searched once.
 	key string
 	// settings is set if something other than authorization and port policies differs, such as the mTLS mode.
@@ -171,7 +181,7 @@ func (c *comparison) run(ctx context.Context, o Options, peers *peers, limit int
 }
 
 // versions numbers authorization policies, so that each is compared once however many workloads it applies to. Policies
-// that differ only in creation time have the same number.
+// that differ only in creation time or target, whose effects are already resolved, have the same number.
 type versions struct {
 	numbers map[*policy.Authorization]uint32
 	byRef   map[policy.Ref][]*policy.Authorization
@@ -183,7 +193,7 @@ func (v *versions) number(a *policy.Authorization) uint32 {
 	}
 	for _, other := range v.byRef[a.Ref] {
 		aged := *a
-		if aged.Created = other.Created; reflect.DeepEqual(&aged, other) {
+		if aged.Created, aged.Target = other.Created, other.Target; reflect.DeepEqual(&aged, other) {
 			v.numbers[a] = v.numbers[other]
 			return v.numbers[a]
 		}
@@ -211,18 +221,19 @@ func (v *versions) comparison(p Pair) (c comparison, same bool, err error) {
 		}
 	}
 	ports, err := json.Marshal(p.Workload.Ports)
-	c = comparison{p, rules[0] + rules[1] + settings[0] + settings[1] + string(ports), settings[0] != settings[1]}
+	c = comparison{Pair: p, key: rules[0] + rules[1] + settings[0] + settings[1] + string(ports),
+		settings: settings[0] != settings[1]}
 	return c, !c.settings && rules[0] == rules[1], err
 }
 
 // settingsOf encodes everything that affects a set's decisions, other than its authorization and port policies.
 func settingsOf(s *policy.Set) (string, error) {
 	c := *s
-	c.Generation, c.Workload = 0, policy.Workload{Gateway: s.Workload.Gateway}
+	c.Generation, c.Workload = 0, policy.Workload{}
 	c.Authorizations, c.Requests, c.Ports = nil, nil, nil
 	for _, r := range s.Requests {
 		copied := *r
-		copied.Created = time.Time{}
+		copied.Created, copied.Target = time.Time{}, policy.Target{}
 		c.Requests = append(c.Requests, &copied)
 	}
 	b, err := json.Marshal(&c)

@@ -117,8 +117,9 @@ type countJSON struct {
 }
 
 type changeJSON struct {
-	Result   string         `json:"result"` // newly denied, newly allowed, now asked
-	To       string         `json:"to"`     // NAMESPACE/NAME:PORT
+	Result   string         `json:"result"`            // newly denied, newly allowed, now asked
+	To       string         `json:"to"`                // NAMESPACE/NAME:PORT
+	Service  string         `json:"service,omitempty"` // of a waypoint
 	From     string         `json:"from"`
 	Protocol string         `json:"protocol"`
 	Request  string         `json:"request"`
@@ -193,7 +194,7 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 
 func changeOf(c *compare.Change) changeJSON {
 	out := changeJSON{Result: results[c.New.Outcome], To: fmt.Sprintf("%s:%d", c.Workload, c.Port),
-		From: assert.Plaintext, Protocol: string(c.Capability), Request: strings.TrimSpace(c.Probe.Connection()),
+		Service: c.Service, From: assert.Plaintext, Protocol: string(c.Capability), Request: strings.TrimSpace(c.Probe.Connection()),
 		Old: c.Old, New: c.New, OldLabels: labelsOf(c.Old.Scope), NewLabels: labelsOf(c.New.Scope)}
 	if c.Capability == model.HTTP {
 		out.Request = c.Probe.String()

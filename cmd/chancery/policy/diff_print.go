@@ -25,7 +25,12 @@ func (r *diffJSON) groups() []*group {
 	var all []*group
 	known := map[string]*group{}
 	for _, c := range r.Changes {
-		head := fmt.Sprintf("%s from %s: %s -> %s, %s (before: %s)", c.To, c.From, assert.Word(c.Old.Outcome), assert.Word(c.New.Outcome), because(c.New), because(c.Old))
+		to := c.To
+		if c.Service != "" {
+			to += " for Service " + c.Service
+		}
+		head := fmt.Sprintf("%s from %s: %s -> %s, %s (before: %s)", to, c.From, assert.Word(c.Old.Outcome),
+			assert.Word(c.New.Outcome), because(c.New), because(c.Old))
 		labels := [2]string{c.Old.Scope.String(), c.New.Scope.String()}
 		key := head + labels[0] + "\n" + labels[1]
 		g := known[key]

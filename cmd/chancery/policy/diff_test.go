@@ -2,8 +2,10 @@ package policy
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -69,6 +71,41 @@ func TestDiffOfEditedWorkload(t *testing.T) {
 		out, _ := outputAndCode("diff", before, write(t, dir, "new.yaml", fmt.Sprintf(manifests, metadata)))
 		if !strings.Contains(out, want) {
 			t.Errorf("%s: no %q in\n%s", metadata, want, out)
+		}
+	}
+}
+
+func TestDiffOfEachServiceOfAWaypoint(t *testing.T) {
+	const listed = "{apiVersion: chancery.dev/v1, kind: Workload, metadata: {name: wp, namespace: shop}, gateway: " +
+		"{name: wp, waypoint: true, services: [{kind: Service, name: a}, {kind: Service, name: b}, {kind: Service, name: c}]}}\n"
+	const labeled = "{apiVersion: chancery.dev/v1, kind: Workload, metadata: {name: wp, namespace: shop, labels: " +
+		"{gateway.networking.k8s.io/gateway-name: wp, gateway.istio.io/managed: istio.io-mesh-controller}}}\n"
+	allow := func(name, target, path string) string {
+		return fmt.Sprintf("---\n{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: %s, "+
+			"namespace: shop}, spec: {targetRefs: [{%s}], rules: [{to: [{operation: {paths: ['%s']}}]}]}}\n", name, target, path)
+	}
+	const a, b = "kind: Service, name: a", "kind: Service, name: b"
+	const gateway = "group: gateway.networking.k8s.io, kind: Gateway, name: wp"
+	open := allow("open", a, "*")
+	for _, c := range []struct{ workload, before, after, want string }{
+		{listed, open + allow("p", b, "/x"), open + allow("p", b, "/y"), "shop/b"},
+		{listed, allow("p", a, "/x"), allow("p", b, "/x"), "shop/a shop/b"},
+		{listed, open, open + allow("p", gateway, "/x"), "shop/b shop/c"},
+		{labeled, open, open + allow("p", gateway, "/x"), "shop/chancery-probe"},
+	} {
+		dir := t.TempDir()
+		out, _ := outputAndCode("diff", write(t, dir, "old.yaml", c.before), write(t, dir, "new.yaml", c.after),
+			"-f", write(t, dir, "workload.yaml", c.workload), "-o", "json")
+		var r diffJSON
+		if err := json.Unmarshal([]byte(out), &r); err != nil {
+			t.Fatal(err, out)
+		}
+		var services []string
+		for _, change := range r.Changes {
+			services = append(services, change.Service)
+		}
+		if got := strings.Join(slices.Compact(services), " "); got != c.want || r.Workloads != 1 || r.Unchanged != 0 {
+			t.Errorf("changes for %q, want %q, from\n%sto\n%s", got, c.want, c.before, c.after)
 		}
 	}
 }

@@ -1,0 +1,37 @@
+package compare
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/chancery-project/chancery/policy"
+)
+
+// services returns the Services of a waypoint that are compared separately, or "" alone if the same policies apply to
+// all of a workload's traffic.
+func (p *Pair) services() []string {
+	sets := []*policy.Set{p.Old.Set(), p.New.Set()}
+	all := slices.Concat(sets[0].Services(), sets[1].Services())
+	if len(all) == 0 {
+		return []string{""}
+	}
+	for _, set := range sets {
+		w := &set.Workload
+		if !w.IsWaypoint() {
+			continue
+		}
+		listed := w.EffectiveGateway().Services
+		for _, r := range listed {
+			name := cmp.Or(r.Namespace, w.Namespace) + "/" + r.Name
+			if r.Kind == "ServiceEntry" {
+				name = "serviceentry:" + name
+			}
+			all = append(all, name)
+		}
+		if other := w.Namespace + "/chancery-probe"; w.Serves(other) { // it stands for the unknown ones
+			all = append(all, other)
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}

@@ -60,6 +60,7 @@ type serverYAML struct {
 	BundleEndpoint map[string]string `json:"bundleEndpoint,omitempty"`
 	Naming         any               `json:"naming,omitempty"` // a map
 	Policy         map[string]any    `json:"policy,omitempty"`
+	Linkerd        map[string]any    `json:"linkerd,omitempty"`
 }
 
 type clusterYAML struct {

@@ -323,7 +323,7 @@ func (s *search) classes(some span, matching []*shape) []int {
 func (s *search) decide(c Change, cuts []int) {
 	// Decide scans the grants and routes of a port.
 	port := s.sides[1].Set().Port(c.Port)
-	cost := 1 + (len(port.Grants)+len(port.Routes))/128
+	cost := 1 + (len(port.Grants)+len(port.Routes))/8
 	for i := 1; i < len(cuts) && s.budget.spend(cost); i++ {
 		peer := s.peers.list[cuts[i-1]]
 		decide := func(e *policy.Effective) policy.Decision {

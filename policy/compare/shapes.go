@@ -24,8 +24,8 @@ type shape struct {
 	rule policy.CompiledRules // of clause
 	// route is set if a route has it, and grants if a port's grant does.
 	route, grants bool
-	// peers are those of all its ways, and allowed those of the ways that allow. Between two cuts, its ways treat all peers
-	// alike.
+	// peers are those of all its ways, and allowed those of the ways that allow. Between two cuts, its ways treat
+	// all peers alike.
 	peers, allowed spans
 	cuts           []int
 	// changed are the peers of the ways that only one set has, and restricted those of them that restrict.

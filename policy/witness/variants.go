@@ -63,8 +63,8 @@ func (p *Probe) With(m *policy.Match, v policy.Value, set *policy.Set) Probe {
 	return c
 }
 
-// Joined returns a copy of the probe in which the field of m keeps its text and gains the prefix or suffix v, so that it
-// may match both v and the pattern that it matched before.
+// Joined returns a copy of the probe in which the field of m keeps its text and gains the prefix or suffix v, so that
+// it may match both v and the pattern that it matched before.
 func (p *Probe) Joined(m *policy.Match, v policy.Value, set *policy.Set) Probe {
 	switch v.Type {
 	case policy.Prefix:

@@ -75,7 +75,8 @@ func convert(cmd *cobra.Command, f *SourceFlags, format string) error {
 	if err := writeManifests(cmd.OutOrStdout(), manifests, format); err != nil || left == 0 {
 		return err
 	}
-	return &cli.ExitError{Code: failed, Err: fmt.Errorf("%d of %d ServerAuthorizations were not converted", left, len(all))}
+	err = fmt.Errorf("%d of %d ServerAuthorizations were not converted", left, len(all))
+	return &cli.ExitError{Code: failed, Err: err}
 }
 
 func (w *World) linkerdSettings() linkerd.Settings {

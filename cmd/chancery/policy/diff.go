@@ -177,7 +177,8 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 	if err != nil {
 		return nil, err
 	}
-	out := &diffJSON{Workloads: len(pairs), Unchanged: r.Same, Pairs: r.Pairs, Tried: r.Tried, Changes: []changeJSON{}, Omitted: r.Omitted, Incomplete: r.Incomplete, Unattached: unattached,
+	out := &diffJSON{Workloads: len(pairs), Unchanged: r.Same, Pairs: r.Pairs, Tried: r.Tried, Changes: []changeJSON{},
+		Omitted: r.Omitted, Incomplete: r.Incomplete, Unattached: unattached,
 		NewlyDenied: countJSON(r.Changed[model.Denied]), NewlyAllowed: countJSON(r.Changed[model.Allowed]), NowAsked: countJSON(r.Changed[model.NeedsExternal])}
 	noted := map[string]bool{}
 	for _, n := range slices.Concat(was.Notes, is.Notes) {
@@ -194,8 +195,9 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 
 func changeOf(c *compare.Change) changeJSON {
 	out := changeJSON{Result: results[c.New.Outcome], To: fmt.Sprintf("%s:%d", c.Workload, c.Port),
-		Service: c.Service, From: assert.Plaintext, Protocol: string(c.Capability), Request: strings.TrimSpace(c.Probe.Connection()),
-		Old: c.Old, New: c.New, OldLabels: labelsOf(c.Old.Scope), NewLabels: labelsOf(c.New.Scope)}
+		Service: c.Service, From: assert.Plaintext, Protocol: string(c.Capability),
+		Request: strings.TrimSpace(c.Probe.Connection()),
+		Old:     c.Old, New: c.New, OldLabels: labelsOf(c.Old.Scope), NewLabels: labelsOf(c.New.Scope)}
 	if c.Capability == model.HTTP {
 		out.Request = c.Probe.String()
 	}

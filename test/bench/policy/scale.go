@@ -34,8 +34,8 @@ var layouts = []layout{
 
 // linkerdPolicy is a policy for a workload's Server that admits one account. The arguments are its number, namespace,
 // workload and version.
-const linkerdPolicy = "---\n{apiVersion: policy.linkerd.io/v1alpha1, kind: AuthorizationPolicy, metadata: {name: p%[1]d, " +
-	"namespace: n%[2]d}, spec: {targetRef: {group: policy.linkerd.io, kind: Server, name: w%[3]d}, " +
+const linkerdPolicy = "---\n{apiVersion: policy.linkerd.io/v1alpha1, kind: AuthorizationPolicy, " +
+	"metadata: {name: p%[1]d, namespace: n%[2]d}, spec: {targetRef: {group: policy.linkerd.io, kind: Server, name: w%[3]d}, " +
 	"requiredAuthenticationRefs: [{kind: ServiceAccount, name: v%[4]d-%[1]d}]}}\n"
 
 // scaleRules are the rules of the policies, in turn. The arguments are the policy's number, a caller's namespace and
@@ -102,7 +102,7 @@ func scale(ctx context.Context, out io.Writer) error {
 		if !strings.HasPrefix(l.name, onlyLayouts) {
 			continue
 		}
-		times := map[string][]time.Duration{}
+		times, incomplete := map[string][]time.Duration{}, map[string]string{}
 		for _, n := range []int{1000, 10_000} {
 			for name, edited := range map[string]int{"old": 0, "few": 3, "all": n} {
 				if err := os.WriteFile(filepath.Join(dir, name), []byte(l.manifests(n, edited)), 0o600); err != nil {
@@ -113,7 +113,9 @@ func scale(ctx context.Context, out io.Writer) error {
 				cmd := exec.CommandContext(ctx, binary, append([]string{"policy"}, strings.Fields(c.args)...)...)
 				cmd.Dir = dir
 				text, err := cmd.CombinedOutput()
-				if err != nil || !strings.Contains(string(text), c.want) {
+				if strings.Contains(string(text), "INCOMPLETE") {
+					incomplete[c.name] = " (incomplete)"
+				} else if err != nil || !strings.Contains(string(text), c.want) {
 					return fmt.Errorf("%s, %s of %d: no %q (%v): %s", l.name, c.name, n, c.want, err, text[max(0, len(text)-500):])
 				}
 				times[c.name] = append(times[c.name], cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime())
@@ -122,8 +124,9 @@ func scale(ctx context.Context, out io.Writer) error {
 		for _, c := range commands {
 			small, large := times[c.name][0], times[c.name][1]
 			ratio := float64(large) / float64(small)
-			fmt.Fprintf(out, "policy scale layout=%s command=%s cpu1000=%dms cpu10000=%dms ratio=%.1f target=15 %s\n",
-				l.name, c.name, small.Milliseconds(), large.Milliseconds(), ratio, verdict(ratio <= 15))
+			fmt.Fprintf(out, "policy scale layout=%s command=%s cpu1000=%dms cpu10000=%dms ratio=%.1f target=15 %s%s\n",
+				l.name, c.name, small.Milliseconds(), large.Milliseconds(), ratio,
+				verdict(ratio <= 15 && incomplete[c.name] == ""), incomplete[c.name])
 		}
 	}
 	return nil

@@ -36,6 +36,15 @@ import (
 	"github.com/chancery-project/chancery/test/apiserver"
 )
 
+// Istio's versions and resources.
+var (
+	versions  = []schema.GroupVersion{{Group: istio.Group, Version: "v1"}, {Group: istio.Group, Version: "v1beta1"}}
+	resources = map[string]string{
+		istio.KindAuthorization: "authorizationpolicies", istio.KindPeer: "peerauthentications",
+		istio.KindRequest: "requestauthentications",
+	}
+)
+
 // bench is an API server, a reader of it, and what the reader tells.
 type bench struct {
 	t       *testing.T

@@ -6,18 +6,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/runtime/schema"
-
-	"github.com/chancery-project/chancery/policy/istio"
 )
-
-// versions are tried in this order. Istio has served the first since 1.22; the second is older and has the same fields.
-var versions = []schema.GroupVersion{{Group: istio.Group, Version: "v1"}, {Group: istio.Group, Version: "v1beta1"}}
-
-// resources are the kinds, by their names in URLs.
-var resources = map[string]string{
-	istio.KindAuthorization: "authorizationpolicies", istio.KindPeer: "peerauthentications", istio.KindRequest: "requestauthentications",
-}
 
 // lastApplied is kubectl's copy of the object within the object.
 const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
@@ -27,8 +16,8 @@ type object struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
 	Status            status `json:"-"`
-	// text is the object without its status, and without what changes when only that does.
-	text []byte
+	spec              json.RawMessage
+	typed             metav1.TypeMeta // the client clears the embedded one
 }
 
 // wire is an object in JSON.
@@ -41,10 +30,11 @@ type wire struct {
 
 // kept is what stays of one.
 type kept struct {
-	APIVersion string          `json:"apiVersion"`
-	Kind       string          `json:"kind"`
-	Metadata   meta            `json:"metadata"`
-	Spec       json.RawMessage `json:"spec,omitempty"`
+	APIVersion string                    `json:"apiVersion"`
+	Kind       string                    `json:"kind"`
+	Metadata   meta                      `json:"metadata"`
+	Spec       json.RawMessage           `json:"spec,omitempty"`
+	Status     map[string][]parentStatus `json:"status,omitempty"`
 }
 
 type meta struct {
@@ -57,14 +47,14 @@ type meta struct {
 	Annotations       map[string]string `json:"annotations,omitempty"`
 }
 
-// UnmarshalJSON keeps the JSON for policy/istio. An unparsable status matters only to its writer, and is treated as
+// UnmarshalJSON keeps the spec as JSON. An unparsable status matters only to its writer, and is treated as
 // empty.
 func (o *object) UnmarshalJSON(data []byte) error {
 	var w wire
 	if err := json.Unmarshal(data, &w); err != nil {
 		return fmt.Errorf("reading a policy from the API server: %w", err)
 	}
-	*o = object{TypeMeta: w.TypeMeta, ObjectMeta: w.ObjectMeta}
+	*o = object{TypeMeta: w.TypeMeta, ObjectMeta: w.ObjectMeta, spec: w.Spec, typed: w.TypeMeta}
 	if len(w.Status) > 0 {
 		if err := json.Unmarshal(w.Status, &o.Status); err != nil {
 			o.Status = status{}
@@ -72,19 +62,33 @@ func (o *object) UnmarshalJSON(data []byte) error {
 	}
 	delete(o.Annotations, lastApplied)
 	o.ManagedFields = nil
-	k := kept{
-		APIVersion: w.APIVersion, Kind: w.Kind, Spec: w.Spec,
-		Metadata: meta{Name: w.Name, Namespace: w.Namespace, UID: string(w.UID), Generation: w.Generation, Labels: w.Labels, Annotations: o.Annotations},
-	}
-	if !w.CreationTimestamp.IsZero() {
-		k.Metadata.CreationTimestamp = &w.CreationTimestamp
-	}
-	text, err := json.Marshal(k)
-	o.text = text
-	return err
+	return nil
 }
 
-// DeepCopyObject implements runtime.Object. Nobody changes text or status.
+// text returns the object without the fields that change along with its status. A route keeps its acceptance.
+func (o *object) text(kind *Kind) []byte {
+	k := kept{APIVersion: o.typed.APIVersion, Kind: o.typed.Kind, Spec: o.spec, Metadata: meta{
+		Name: o.Name, Namespace: o.Namespace, UID: string(o.UID), Generation: o.Generation, Labels: o.Labels,
+		Annotations: o.Annotations,
+	}}
+	if !o.CreationTimestamp.IsZero() {
+		k.Metadata.CreationTimestamp = &o.CreationTimestamp
+	}
+	if kind.isRoute() {
+		k.Status = map[string][]parentStatus{"parents": kind.acceptance(o.Status)}
+	}
+	text, _ := json.Marshal(k) // every part was decoded from JSON
+	return text
+}
+
+// parents returns a route's spec.parentRefs.
+func (o *object) parents() []json.RawMessage {
+	var spec struct{ ParentRefs []json.RawMessage }
+	_ = json.Unmarshal(o.spec, &spec) // the parser reports what is wrong
+	return spec.ParentRefs
+}
+
+// DeepCopyObject implements runtime.Object. Nobody changes spec or status.
 func (o *object) DeepCopyObject() runtime.Object {
 	out := *o
 	out.ObjectMeta = *o.ObjectMeta.DeepCopy()

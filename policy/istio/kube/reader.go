@@ -13,9 +13,11 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/backoff"
@@ -26,7 +28,7 @@ import (
 )
 
 const (
-	// crdPollInterval is how often to check whether a cluster has Istio's CRDs yet.
+	// crdPollInterval is how often to check whether a cluster has a kind's CRD yet.
 	crdPollInterval = 15 * time.Second
 	// crdRetryDelay is the delay after that check fails.
 	crdRetryDelay = 3 * time.Second
@@ -34,7 +36,7 @@ const (
 	requestTimeout = 10 * time.Second
 )
 
-// Read is a policy from a cluster, with its JSON minus the status.
+// Read is a policy from a cluster, with its JSON. That has no status, except for a route's acceptance.
 type Read struct {
 	policy.Object
 	JSON []byte
@@ -47,10 +49,14 @@ type Config struct {
 	// Source is the prefix of each object's Source, such as "cluster east".
 	Source  string
 	Options istio.Options
+	// Kinds are watched besides Istio's. Parse parses their objects, and returns false for one that is not a policy,
+	// such as a gateway's route. That is treated as absent.
+	Kinds []Kind
+	Parse func(data []byte, source string) (policy.Object, bool)
 
-	// Put is called for each new or changed object, but not for status changes. Drop is called for a deleted one.
-	// Replace is called with all objects of a kind, at the start and whenever changes may have been missed; a kind
-	// without a CRD has none.
+	// Put is called for each new or changed object, but not for status changes other than a route's acceptance. Drop
+	// is called for a deleted one. Replace is called with all objects of a kind, at the start and whenever changes may
+	// have been missed; a kind without a CRD has none.
 	Put     func(Read)
 	Drop    func(policy.Ref)
 	Replace func(kind string, all []Read)
@@ -58,6 +64,8 @@ type Config struct {
 	// resourceVersion (empty if unknown). If all is set, the previous version is void. It is also called when only the
 	// version advanced.
 	Tell func(kind, version string, all bool, tell func())
+	// Changed, if not nil, is called once Write and WriteRoutes can see a change that may outdate a status.
+	Changed func(kind string)
 
 	// StatusesPerSecond bounds what Write writes. Default 10.
 	StatusesPerSecond int
@@ -67,36 +75,50 @@ type Config struct {
 
 // Reader watches the policies of one cluster.
 type Reader struct {
-	config  Config
-	clients []*rest.RESTClient // of versions
-	params  runtime.ParameterCodec
-	feeds   []*feed
-	limit   *limiter
+	config            Config
+	feeds             []*feed
+	limit, routeLimit *rate.Limiter
 }
 
 // New returns a Reader. It does not contact the API server before Run.
 func New(c Config) (*Reader, error) {
-	scheme := runtime.NewScheme()
-	cfg := rest.CopyConfig(c.REST)
-	cfg.ContentType, cfg.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON // custom resources are served as JSON only
-	r := &Reader{config: c, limit: newLimiter(c.StatusesPerSecond)}
-	for _, v := range versions {
-		for kind := range resources {
-			scheme.AddKnownTypeWithName(v.WithKind(kind), &object{})
-			scheme.AddKnownTypeWithName(v.WithKind(kind+"List"), &objects{})
-		}
-		metav1.AddToGroupVersion(scheme, v)
-		client, err := kube.Group(cfg, c.HTTP, scheme, v)
-		if err != nil {
-			return nil, fmt.Errorf("creating a client for the policies of %s: %w", c.Source, err)
-		}
-		r.clients = append(r.clients, client)
+	if len(c.Kinds) > 0 && c.Parse == nil {
+		return nil, errors.New("Config.Kinds needs Config.Parse")
 	}
-	r.params = runtime.NewParameterCodec(scheme)
-	for _, kind := range []string{istio.KindAuthorization, istio.KindPeer, istio.KindRequest} {
-		r.feeds = append(r.feeds, &feed{r: r, kind: kind, resource: resources[kind], scheme: scheme, log: c.Logger.With("resource", resources[kind]), known: map[policy.Ref]*entry{}})
+	cfg := rest.CopyConfig(c.REST)
+	// Custom resources are served as JSON only.
+	cfg.ContentType, cfg.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
+	r := &Reader{config: c, limit: newLimiter(c.StatusesPerSecond), routeLimit: newLimiter(c.StatusesPerSecond)}
+	for _, k := range slices.Concat(istioKinds, c.Kinds) {
+		f := &feed{
+			r: r, kind: k, scheme: runtime.NewScheme(), log: c.Logger.With("resource", k.resourceName()),
+			known: map[policy.Ref]*entry{},
+		}
+		for _, version := range k.Versions {
+			v := schema.GroupVersion{Group: k.Group, Version: version}
+			f.scheme.AddKnownTypeWithName(v.WithKind(k.Kind), &object{})
+			f.scheme.AddKnownTypeWithName(v.WithKind(k.Kind+"List"), &objects{})
+			metav1.AddToGroupVersion(f.scheme, v)
+			client, err := kube.Group(cfg, c.HTTP, f.scheme, v)
+			if err != nil {
+				return nil, fmt.Errorf("creating a client for the policies of %s: %w", c.Source, err)
+			}
+			f.clients = append(f.clients, client)
+		}
+		if len(f.clients) == 0 {
+			return nil, fmt.Errorf("kind %s has no versions", k.Name())
+		}
+		r.feeds = append(r.feeds, f)
 	}
 	return r, nil
+}
+
+// Kinds names the watched kinds.
+func (r *Reader) Kinds() (kinds []string) {
+	for _, f := range r.feeds {
+		kinds = append(kinds, f.kind.Name())
+	}
+	return kinds
 }
 
 // Run watches until ctx is canceled.
@@ -134,7 +156,7 @@ func (r *Reader) Failing() (kinds []string) {
 		failing := f.trouble(0) != ""
 		f.mu.Lock()
 		if failing || !f.read {
-			kinds = append(kinds, f.kind)
+			kinds = append(kinds, f.kind.Name())
 		}
 		f.mu.Unlock()
 	}
@@ -146,7 +168,7 @@ func (r *Reader) Absent() (kinds []string) {
 	for _, f := range r.feeds {
 		f.mu.Lock()
 		if f.absent {
-			kinds = append(kinds, f.kind)
+			kinds = append(kinds, f.kind.Name())
 		}
 		f.mu.Unlock()
 	}
@@ -160,16 +182,25 @@ type entry struct {
 	resource   string // resourceVersion
 	generation int64
 	status     status
-	written    time.Time // when its status was last written by us
-	fits       *Outcome  // its status says this already
+	parents    []json.RawMessage // of a route's spec
+	last       lastWrite
+	fits       *Outcome // its status says this already
+}
+
+// lastWrite is the last status that this Reader wrote to an object.
+type lastWrite struct {
+	at         time.Time
+	generation int64
+	outcome    *Outcome
 }
 
 // feed follows the objects of one kind.
 type feed struct {
-	r              *Reader
-	kind, resource string
-	scheme         *runtime.Scheme
-	log            *slog.Logger
+	r       *Reader
+	kind    Kind
+	clients []*rest.RESTClient // by version
+	scheme  *runtime.Scheme
+	log     *slog.Logger
 
 	mu     sync.Mutex // guards the rest
 	failed error      // of the last list or watch; nil if it worked
@@ -193,7 +224,7 @@ func (f *feed) run(ctx context.Context) {
 			f.miss()
 			pause = crdPollInterval
 		case err != nil:
-			f.note(hint(err))
+			f.note(f.hint(err))
 			pause = crdRetryDelay
 		default:
 			f.follow(ctx, client)
@@ -205,61 +236,6 @@ func (f *feed) run(ctx context.Context) {
 	}
 }
 
-// errAbsent means that the API server serves a kind in no version.
-var errAbsent = errors.New("no such kind")
-
-// served returns a client for the first version that the cluster serves. It returns errAbsent only if there is none, so
-// that policies in another version are not missed.
-func (f *feed) served(ctx context.Context) (client *rest.RESTClient, err error) {
-	for _, client = range f.r.clients {
-		asking, cancel := context.WithTimeout(ctx, requestTimeout)
-		err = client.Get().Resource(f.resource).VersionedParams(&metav1.ListOptions{Limit: 1}, f.r.params).Do(asking).Error()
-		cancel()
-		if !apierrors.IsNotFound(err) {
-			return client, err
-		}
-	}
-	return nil, f.listed(ctx)
-}
-
-// listed returns errAbsent only if API discovery confirms that the kind is not served. A proxy in front of the API
-// server can also return 404, and that must not remove policies.
-func (f *feed) listed(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	discover := func(path string, kind string, into any) error {
-		body, err := f.r.clients[0].Get().AbsPath(path).SetHeader("Accept", runtime.ContentTypeJSON).Do(ctx).Raw()
-		if err != nil {
-			return fmt.Errorf("API discovery: %w", err)
-		}
-		var what metav1.TypeMeta
-		if err := errors.Join(json.Unmarshal(body, &what), json.Unmarshal(body, into)); err != nil || what.Kind != kind {
-			return fmt.Errorf("API discovery: the response from %s is not a valid %s", path, kind)
-		}
-		return nil
-	}
-	var groups metav1.APIGroupList
-	if err := discover("/apis", "APIGroupList", &groups); err != nil {
-		return err
-	}
-	for _, g := range groups.Groups {
-		if g.Name != istio.Group {
-			continue
-		}
-		for _, v := range g.Versions {
-			var all metav1.APIResourceList
-			if err := discover("/apis/"+v.GroupVersion, "APIResourceList", &all); err != nil {
-				return err
-			}
-			if slices.ContainsFunc(all.APIResources, func(r metav1.APIResource) bool { return r.Name == f.resource }) {
-				return fmt.Errorf("the API server advertises %s in %s but returns not found for them",
-					f.resource, v.GroupVersion)
-			}
-		}
-	}
-	return errAbsent
-}
-
 // miss records that the cluster has no CRD for the kind, and so no objects.
 func (f *feed) miss() {
 	f.mu.Lock()
@@ -267,7 +243,7 @@ func (f *feed) miss() {
 	f.absent, f.failed, f.upTo = true, nil, "" // there is nothing that could be older
 	f.mu.Unlock()
 	if first {
-		f.log.Info("the cluster has no CRD for this kind, so it has no such policies", "kind", f.kind)
+		f.log.Info("the cluster has no CRD for this kind, so it has no such policies", "kind", f.kind.Name())
 		f.replace(nil)
 	}
 }
@@ -277,15 +253,16 @@ func (f *feed) follow(ctx context.Context, client *rest.RESTClient) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	w := &kube.Watch{
-		Client: client, Scheme: f.scheme, Resource: f.resource, Object: &object{}, List: func() runtime.Object { return &objects{} }, Logger: f.log,
+		Client: client, Scheme: f.scheme, Resource: f.kind.Resource, Object: &object{},
+		List: func() runtime.Object { return &objects{} }, Logger: f.log,
 		Put: f.put, Drop: f.drop, Replace: f.replace, Version: f.version,
 		Hint: func(err error) error {
 			if apierrors.IsNotFound(err) {
 				stop()
 				return err
 			}
-			f.note(hint(err))
-			return hint(err)
+			f.note(f.hint(err))
+			return f.hint(err)
 		},
 	}
 	f.mu.Lock()
@@ -295,10 +272,10 @@ func (f *feed) follow(ctx context.Context, client *rest.RESTClient) {
 }
 
 // hint says what an operator can do about an error.
-func hint(err error) error {
+func (f *feed) hint(err error) error {
 	if apierrors.IsForbidden(err) {
-		return fmt.Errorf("%w; the server's service account needs get, list and watch on API group %s (see "+
-			"deploy/kubernetes/policy)", err, istio.Group)
+		return fmt.Errorf("%w; the server's service account needs get, list and watch on API group %s (see %s)",
+			err, f.kind.Group, f.kind.manifests())
 	}
 	return err
 }
@@ -322,17 +299,34 @@ func (f *feed) trouble(long time.Duration) string {
 		return ""
 	}
 	return fmt.Sprintf("cannot read %s from %s since %s: %.300s",
-		f.resource, f.r.config.Source, text.Time(f.since), strings.ToValidUTF8(f.failed.Error(), "?"))
+		f.kind.resourceName(), f.r.config.Source, text.Time(f.since), strings.ToValidUTF8(f.failed.Error(), "?"))
 }
 
-// parse reads an object by the same code as everybody does.
+// parse parses an object. The entry is nil if the object is not a policy.
 func (f *feed) parse(o *object) (Read, *entry) {
-	r := Read{f.r.config.Options.ParseJSON(o.text, f.r.config.Source), o.text}
-	r.Resource = o.ResourceVersion
-	if r.Ref.Name == "" { // cannot be, as the API server has names
-		r.Ref = policy.Ref{Kind: f.kind, Namespace: o.Namespace, Name: o.Name}
+	c := &f.r.config
+	r, ours := Read{JSON: o.text(&f.kind)}, true
+	if f.kind.isIstio() {
+		r.Object = c.Options.ParseJSON(r.JSON, c.Source)
+	} else if r.Object, ours = c.Parse(r.JSON, c.Source); !ours {
+		return Read{}, nil
 	}
-	return r, &entry{digest: sha256.Sum256(o.text), uid: string(o.UID), resource: o.ResourceVersion, generation: o.Generation, status: o.Status}
+	r.Ref, r.Resource = f.kind.ref(o.Namespace, o.Name), o.ResourceVersion
+	e := &entry{
+		digest: sha256.Sum256(r.JSON), uid: string(o.UID), resource: o.ResourceVersion, generation: o.Generation,
+		status: o.Status,
+	}
+	if f.kind.isRoute() {
+		e.parents = o.parents()
+	}
+	return r, e
+}
+
+// changed calls Config.Changed, if that is set.
+func (f *feed) changed() {
+	if f.r.config.Changed != nil {
+		f.r.config.Changed(f.kind.Name())
+	}
 }
 
 // version takes how far a watch has come, or what the list has that is told next.
@@ -352,7 +346,7 @@ func (f *feed) tell(version string, all bool, tell func()) {
 		tell()
 		return
 	}
-	f.r.config.Tell(f.kind, version, all, tell)
+	f.r.config.Tell(f.kind.Name(), version, all, tell)
 }
 
 func (f *feed) put(x runtime.Object) {
@@ -361,22 +355,30 @@ func (f *feed) put(x runtime.Object) {
 		return
 	}
 	r, e := f.parse(o)
+	if e == nil {
+		f.drop(o) // it may have been a policy before
+		return
+	}
 	f.mu.Lock()
-	f.failed = nil // a watch that tells works
+	f.failed = nil // the watch works
 	was := f.known[r.Ref]
 	f.mu.Unlock()
+	differs := was == nil || was.digest != e.digest
 	f.tell(o.ResourceVersion, false, func() {
-		if was == nil || was.digest != e.digest {
+		if differs {
 			f.r.config.Put(r)
 		}
 	})
 	// Record the version only now, so that anyone who sees it knows that the callbacks have run.
 	f.mu.Lock()
 	if was != nil {
-		e.written = was.written // not earlier: the write that made this version may have been noted meanwhile
+		e.last = was.last // not earlier: the write that made this version may have been noted meanwhile
 	}
 	f.known[r.Ref] = e
 	f.mu.Unlock()
+	if differs || !f.kind.isIstio() {
+		f.changed()
+	}
 }
 
 func (f *feed) drop(x runtime.Object) {
@@ -384,11 +386,19 @@ func (f *feed) drop(x runtime.Object) {
 	if !ok {
 		return
 	}
-	ref := policy.Ref{Kind: f.kind, Namespace: o.Namespace, Name: o.Name}
+	ref := f.kind.ref(o.Namespace, o.Name)
+	f.mu.Lock()
+	known := f.known[ref] != nil
+	f.mu.Unlock()
+	if !known {
+		f.version(o.ResourceVersion, false)
+		return
+	}
 	f.tell(o.ResourceVersion, false, func() { f.r.config.Drop(ref) }) // of the deletion
 	f.mu.Lock()
-	defer f.mu.Unlock()
 	delete(f.known, ref)
+	f.mu.Unlock()
+	f.changed()
 }
 
 func (f *feed) replace(list []runtime.Object) {
@@ -399,20 +409,21 @@ func (f *feed) replace(list []runtime.Object) {
 		if !ok {
 			continue
 		}
-		r, e := f.parse(o)
-		all = append(all, r)
-		next[r.Ref] = e
+		if r, e := f.parse(o); e != nil {
+			all, next[r.Ref] = append(all, r), e
+		}
 	}
 	f.mu.Lock()
 	upTo := f.upTo
 	f.mu.Unlock()
-	f.tell(upTo, true, func() { f.r.config.Replace(f.kind, all) })
+	f.tell(upTo, true, func() { f.r.config.Replace(f.kind.Name(), all) })
 	f.mu.Lock()
-	defer f.mu.Unlock()
 	for ref, e := range next {
-		if was := f.known[ref]; was != nil {
-			e.written = was.written
+		if was := f.known[ref]; was != nil && was.uid == e.uid {
+			e.last = was.last
 		}
 	}
 	f.known, f.read, f.failed = next, true, nil
+	f.mu.Unlock()
+	f.changed()
 }

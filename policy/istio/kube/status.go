@@ -2,18 +2,12 @@ package kube
 
 import (
 	"bytes"
-	"context"
+	"cmp"
 	"encoding/json"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 	"time"
-
-	"golang.org/x/time/rate"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
@@ -24,13 +18,12 @@ const (
 	Accepted   = "Accepted"   // it is valid
 	Attached   = "Attached"   // it applies to some workload
 	Programmed = "Programmed" // agents and their proxies applied it
+	// ResolvedRefs is true if the objects that it refers to exist and are valid. Istio's kinds do not have it.
+	ResolvedRefs = "ResolvedRefs"
 )
 
 const (
-	defaultRate = 10
-	// countsEvery limits how often a status is written when only its counts changed, since pods come and go constantly.
-	countsEvery = time.Minute
-	maxMessage  = 1024
+	maxMessage = 1024
 	// codePrefix marks Chancery's validation messages. Their schema has no text, so that goes in the conditions.
 	codePrefix = "CHANCERY-"
 )
@@ -42,12 +35,17 @@ type Outcome struct {
 	Took, Of int
 	// Rejections are a few of the errors from proxies and agents that rejected it.
 	Rejections []string
+	// NoFallback is that of the policy.Object.
+	NoFallback bool
+	// Parents are a route's references to parents that get a status.
+	Parents []Parent
 }
 
 // status holds the status fields that Chancery writes. Others are not in the patch, and so are preserved.
 type status struct {
 	Conditions []json.RawMessage `json:"conditions,omitempty"`
 	Messages   []json.RawMessage `json:"validationMessages,omitempty"`
+	Parents    []json.RawMessage `json:"parents,omitempty"`
 }
 
 // condition is one of ours.
@@ -69,92 +67,6 @@ type message struct {
 	Level string `json:"level"`
 }
 
-type limiter = rate.Limiter
-
-func newLimiter(perSecond int) *limiter {
-	if perSecond <= 0 {
-		perSecond = defaultRate
-	}
-	return rate.NewLimiter(rate.Limit(perSecond), perSecond)
-}
-
-// Write updates the outdated statuses of this cluster's objects, within the rate limit. Only the leader calls it,
-// periodically. It calls outcomes after recording each object's version, so that no status is written to a version that
-// it does not describe. Outcomes from other sources are skipped. It tries every object and returns the first error.
-func (r *Reader) Write(ctx context.Context, outcomes func() []Outcome) error {
-	noted := map[policy.Ref]entry{}
-	clients := map[string]*rest.RESTClient{}
-	for _, f := range r.feeds {
-		f.mu.Lock()
-		clients[f.kind] = f.client
-		for ref, e := range f.known {
-			noted[ref] = *e
-		}
-		f.mu.Unlock()
-	}
-	var first error
-	for _, o := range outcomes() {
-		e, ok := noted[o.Ref]
-		if !ok || e.fits != nil && reflect.DeepEqual(*e.fits, o) {
-			continue
-		}
-		next, change := e.status.with(o, e.generation, time.Now())
-		if change == same {
-			r.mark(o.Ref, &e, func(now *entry) {
-				if now.resource == e.resource {
-					now.fits = &o
-				}
-			})
-		}
-		if change == same || change == counts && time.Since(e.written) < countsEvery {
-			continue
-		}
-		if err := r.limit.Wait(ctx); err != nil {
-			return err
-		}
-		if err := r.patch(ctx, clients[o.Ref.Kind], o.Ref, &e, next); err != nil && first == nil {
-			first = fmt.Errorf("writing the status of %s: %w", o.Ref, err)
-		}
-	}
-	return first
-}
-
-// patch writes one status, if the object is still as it was noted.
-func (r *Reader) patch(ctx context.Context, client *rest.RESTClient, ref policy.Ref, e *entry, next status) error {
-	body, err := json.Marshal(map[string]any{
-		"metadata": map[string]any{"resourceVersion": e.resource, "uid": e.uid},
-		"status":   map[string]any{"conditions": next.Conditions, "validationMessages": next.Messages},
-	})
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	err = client.Patch(types.MergePatchType).Namespace(ref.Namespace).Resource(resources[ref.Kind]).Name(ref.Name).SubResource("status").Body(body).Do(ctx).Error()
-	switch {
-	case apierrors.IsConflict(err), apierrors.IsNotFound(err):
-		return nil // it changed meanwhile, or is gone; the watch tells, and the next call writes
-	case apierrors.IsForbidden(err):
-		return fmt.Errorf("%w; the server's service account needs patch on %s/status (see deploy/kubernetes/policy)",
-			err, resources[ref.Kind])
-	case err != nil:
-		return err
-	}
-	r.mark(ref, e, func(now *entry) { now.written = time.Now() })
-	return nil
-}
-
-// mark updates an object's entry if it still has the same UID, in any version.
-func (r *Reader) mark(ref policy.Ref, e *entry, note func(now *entry)) {
-	for _, f := range r.feeds {
-		f.mu.Lock()
-		if now := f.known[ref]; now != nil && now.uid == e.uid {
-			note(now)
-		}
-		f.mu.Unlock()
-	}
-}
-
 // What changes of a status.
 type change int
 
@@ -162,44 +74,61 @@ const (
 	same change = iota
 	counts
 	more
+	attachment // whether a route is accepted
 )
 
 // with returns the status with Chancery's part updated, and the kind of change. Other entries keep their order and come
 // first.
 func (s status) with(o Outcome, generation int64, now time.Time) (next status, c change) {
-	ours := map[string]condition{}
+	want := conditions(o)
+	var ours []condition
 	for _, raw := range s.Conditions {
 		var k condition
-		if json.Unmarshal(raw, &k) == nil && (k.Type == Accepted || k.Type == Attached || k.Type == Programmed) {
-			ours[k.Type] = k
-			continue
-		}
-		next.Conditions = append(next.Conditions, raw)
-	}
-	for _, want := range conditions(o) {
-		want.ObservedGeneration = generation
-		was, there := ours[want.Type]
-		want.LastTransitionTime = text.Time(now)
-		if there && was.Status == want.Status {
-			want.LastTransitionTime = was.LastTransitionTime
-		}
-		switch {
-		case want == was:
-		case there && was.Status == want.Status && was.Reason == want.Reason && was.ObservedGeneration == generation && want.Type != Accepted:
-			c = max(c, counts)
-		default:
-			c = more
-		}
-		raw, err := json.Marshal(want)
-		if err == nil {
+		err := json.Unmarshal(raw, &k)
+		if _, wanted := findCondition(want, k.Type); err == nil && wanted {
+			ours = append(ours, k)
+		} else {
 			next.Conditions = append(next.Conditions, raw)
 		}
+	}
+	c = stamp(want, ours, generation, now)
+	for _, k := range want {
+		if raw, err := json.Marshal(k); err == nil {
+			next.Conditions = append(next.Conditions, raw)
+		}
+	}
+	if o.Ref.Group != "" { // only Istio's kinds have validation messages
+		return next, c
 	}
 	next.Messages = messages(s.Messages, o)
 	if !slices.EqualFunc(next.Messages, s.Messages, sameJSON) {
 		c = more
 	}
 	return next, c
+}
+
+// stamp sets the generation and transition time of new conditions, and returns how they differ from the previous ones.
+func stamp(next, previous []condition, generation int64, now time.Time) (c change) {
+	if len(next) != len(previous) {
+		c = more
+	}
+	for i := range next {
+		want := &next[i]
+		was, there := findCondition(previous, want.Type)
+		want.ObservedGeneration, want.LastTransitionTime = cmp.Or(want.ObservedGeneration, generation), text.Time(now)
+		if there && was.Status == want.Status {
+			want.LastTransitionTime = was.LastTransitionTime
+		}
+		switch {
+		case *want == was:
+		case was.Status == want.Status && was.Reason == want.Reason && was.ObservedGeneration == generation &&
+			(want.Type == Attached || want.Type == Programmed):
+			c = max(c, counts)
+		default:
+			c = more
+		}
+	}
+	return c
 }
 
 func sameJSON(a, b json.RawMessage) bool {
@@ -213,6 +142,9 @@ func conditions(o Outcome) []condition {
 	case !o.Accepted && o.LastGood:
 		accepted.Status, accepted.Reason, accepted.Message = "False", "LastGoodCounts", words(
 			"invalid; the last valid version remains in effect: ", o.Errors)
+	case !o.Accepted && o.NoFallback:
+		accepted.Status, accepted.Reason, accepted.Message = "False", "Invalid", words(
+			"invalid, so it grants nothing until it is fixed: ", o.Errors)
 	case !o.Accepted:
 		accepted.Status, accepted.Reason, accepted.Message = "False", "Invalid", words(
 			"invalid, with no earlier valid version: all traffic to its target is denied until it is fixed: ", o.Errors)
@@ -241,7 +173,23 @@ func conditions(o Outcome) []condition {
 		programmed.Status, programmed.Reason, programmed.Message = "False", "Pending", fmt.Sprintf(
 			"applied by %d of %d agents so far", o.Took, o.Of)
 	}
-	return []condition{accepted, attached, programmed}
+	if o.Ref.Group == "" {
+		return []condition{accepted, attached, programmed}
+	}
+	if o.Attached == 0 {
+		attached.Message = "it applies to no port of a known workload"
+	}
+	return []condition{accepted, resolved(o), attached, programmed}
+}
+
+func resolved(o Outcome) condition {
+	switch {
+	case len(o.Unresolved) > 0:
+		return condition{Type: ResolvedRefs, Status: "False", Reason: "Unresolved", Message: words("", o.Unresolved)}
+	case !o.Accepted && !o.LastGood:
+		return condition{Type: ResolvedRefs, Status: "Unknown", Reason: "Invalid", Message: "the object is invalid"}
+	}
+	return condition{Type: ResolvedRefs, Status: "True", Reason: ResolvedRefs, Message: "all references are resolved"}
 }
 
 func words(head string, problems []policy.Problem) string {

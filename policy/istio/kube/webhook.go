@@ -30,6 +30,9 @@ const (
 // a policy.
 type Webhook struct {
 	Options istio.Options
+	// Parse, if set, parses the objects of other API groups than Istio's, given their default namespace. It returns
+	// false for one that is not a policy, which is admitted.
+	Parse func(data []byte, namespace string) (policy.Object, bool)
 	// Check, if set, returns additional errors and warnings for a valid object.
 	Check  func(policy.Object) (errors, warnings []policy.Problem)
 	Logger *slog.Logger
@@ -75,14 +78,13 @@ func (h *Webhook) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 
 func (h *Webhook) answer(q *admissionv1.AdmissionRequest) *admissionv1.AdmissionResponse {
 	changes := q.Operation == admissionv1.Create || q.Operation == admissionv1.Update
-	if !changes || q.SubResource != "" || q.Kind.Group != istio.Group {
+	if !changes || q.SubResource != "" {
 		return &admissionv1.AdmissionResponse{Allowed: true}
 	}
-	o := h.Options
-	if q.Namespace != "" {
-		o.DefaultNamespace = q.Namespace
+	object, ours := h.parse(q)
+	if !ours {
+		return &admissionv1.AdmissionResponse{Allowed: true}
 	}
-	object := o.ParseJSON(q.Object.Raw, "admission")
 	errors, warnings := object.Errors, object.Warnings
 	if q.Name == "" && generated(q.Object.Raw) { // the API server generates the name after admission
 		errors = nil
@@ -119,6 +121,20 @@ func (h *Webhook) answer(q *admissionv1.AdmissionRequest) *admissionv1.Admission
 	}
 	status.Message = fmt.Sprintf("%s is invalid: %s", name, strings.Join(all, "; "))
 	return &admissionv1.AdmissionResponse{Result: status, Warnings: lines(object.Ref, warnings)}
+}
+
+func (h *Webhook) parse(q *admissionv1.AdmissionRequest) (_ policy.Object, ours bool) {
+	o := h.Options
+	if q.Namespace != "" {
+		o.DefaultNamespace = q.Namespace
+	}
+	switch {
+	case q.Kind.Group == istio.Group:
+		return o.ParseJSON(q.Object.Raw, "admission"), true
+	case h.Parse != nil:
+		return h.Parse(q.Object.Raw, o.DefaultNamespace)
+	}
+	return policy.Object{}, false
 }
 
 func generated(raw []byte) bool {

@@ -163,7 +163,7 @@ func FuzzObject(f *testing.F) {
 		if json.Unmarshal(data, &o) != nil {
 			return
 		}
-		(istio.Options{}).ParseJSON(o.text, "fuzz")
+		(istio.Options{}).ParseJSON(o.text(&istioKinds[0]), "fuzz")
 		next, _ := o.Status.with(Outcome{Status: policy.Status{Accepted: true, Errors: []policy.Problem{{Message: "x"}}}}, 1, time.Unix(0, 0))
 		if _, c := next.with(Outcome{Status: policy.Status{Accepted: true, Errors: []policy.Problem{{Message: "x"}}}}, 1, time.Unix(0, 0)); c != same {
 			t.Fatalf("what was written is written again: %s", next.Conditions)

@@ -5845,7 +5845,9 @@ type ListPoliciesResponse struct {
 	// Each a source and what of it cannot be read now; what was last read of it counts.
 	Trouble []string `protobuf:"bytes,3,rep,name=trouble,proto3" json:"trouble,omitempty"`
 	// Of all policies together.
-	Generation    uint64 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
+	Generation uint64 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
+	// The first 20 workloads whose agents are too old for their policies and deny more.
+	Degraded      []string `protobuf:"bytes,5,rep,name=degraded,proto3" json:"degraded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5906,6 +5908,13 @@ func (x *ListPoliciesResponse) GetGeneration() uint64 {
 		return x.Generation
 	}
 	return 0
+}
+
+func (x *ListPoliciesResponse) GetDegraded() []string {
+	if x != nil {
+		return x.Degraded
+	}
+	return nil
 }
 
 type PolicyStatus struct {
@@ -6019,7 +6028,7 @@ type ExportPoliciesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// JSON of policy.Mesh.
 	Mesh []byte `protobuf:"bytes,1,opt,name=mesh,proto3" json:"mesh,omitempty"`
-	// Each object as JSON of Istio's, last good where the newest is not valid.
+	// Each object as JSON, in the version that is in effect.
 	Objects [][]byte `protobuf:"bytes,2,rep,name=objects,proto3" json:"objects,omitempty"`
 	// JSON of policy.Workload: those that are known (of naming, and of agents).
 	Workloads  [][]byte `protobuf:"bytes,3,rep,name=workloads,proto3" json:"workloads,omitempty"`
@@ -6120,8 +6129,14 @@ type GetStatusResponse_Policies struct {
 	// What keeps the server with the lease from writing statuses, or the webhook from being asked; empty if nothing does.
 	WriteError string `protobuf:"bytes,8,opt,name=write_error,json=writeError,proto3" json:"write_error,omitempty"`
 	// Workloads whose agents keep newer policies than this server has read, and refuse its own; the first of these, at most 20.
-	Older         uint32   `protobuf:"varint,9,opt,name=older,proto3" json:"older,omitempty"`
-	OlderNames    []string `protobuf:"bytes,10,rep,name=older_names,json=olderNames,proto3" json:"older_names,omitempty"`
+	Older      uint32   `protobuf:"varint,9,opt,name=older,proto3" json:"older,omitempty"`
+	OlderNames []string `protobuf:"bytes,10,rep,name=older_names,json=olderNames,proto3" json:"older_names,omitempty"`
+	// Objects that refer to missing or invalid ones, and the first 20 of them.
+	Unresolved      uint32   `protobuf:"varint,11,opt,name=unresolved,proto3" json:"unresolved,omitempty"`
+	UnresolvedNames []string `protobuf:"bytes,12,rep,name=unresolved_names,json=unresolvedNames,proto3" json:"unresolved_names,omitempty"`
+	// Workloads whose agents are too old for their policies and deny more, and the first 20 of them.
+	Degraded      uint32   `protobuf:"varint,13,opt,name=degraded,proto3" json:"degraded,omitempty"`
+	DegradedNames []string `protobuf:"bytes,14,rep,name=degraded_names,json=degradedNames,proto3" json:"degraded_names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6222,6 +6237,34 @@ func (x *GetStatusResponse_Policies) GetOlder() uint32 {
 func (x *GetStatusResponse_Policies) GetOlderNames() []string {
 	if x != nil {
 		return x.OlderNames
+	}
+	return nil
+}
+
+func (x *GetStatusResponse_Policies) GetUnresolved() uint32 {
+	if x != nil {
+		return x.Unresolved
+	}
+	return 0
+}
+
+func (x *GetStatusResponse_Policies) GetUnresolvedNames() []string {
+	if x != nil {
+		return x.UnresolvedNames
+	}
+	return nil
+}
+
+func (x *GetStatusResponse_Policies) GetDegraded() uint32 {
+	if x != nil {
+		return x.Degraded
+	}
+	return 0
+}
+
+func (x *GetStatusResponse_Policies) GetDegradedNames() []string {
+	if x != nil {
+		return x.DegradedNames
 	}
 	return nil
 }
@@ -7675,7 +7718,7 @@ const file_chancery_proto_rawDesc = "" +
 	"generation\x12 \n" +
 	"\vcertificate\x18\x05 \x01(\fR\vcertificate\x124\n" +
 	"\atainted\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\atainted\"\x12\n" +
-	"\x10GetStatusRequest\"\xdb!\n" +
+	"\x10GetStatusRequest\"\xe9\"\n" +
 	"\x11GetStatusResponse\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x124\n" +
 	"\astarted\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\astarted\x12!\n" +
@@ -7707,7 +7750,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05disks\x18< \x03(\v2#.chancery.v1.GetStatusResponse.DiskR\x05disks\x12#\n" +
 	"\rlog_retention\x18= \x01(\tR\flogRetention\x122\n" +
 	"\x15log_maintenance_error\x18> \x01(\tR\x13logMaintenanceError\x12,\n" +
-	"\x12issuer_files_error\x18? \x01(\tR\x10issuerFilesError\x1a\xa5\x02\n" +
+	"\x12issuer_files_error\x18? \x01(\tR\x10issuerFilesError\x1a\xb3\x03\n" +
 	"\bPolicies\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x16\n" +
 	"\x06unread\x18\x02 \x01(\bR\x06unread\x12\x18\n" +
@@ -7723,7 +7766,13 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05older\x18\t \x01(\rR\x05older\x12\x1f\n" +
 	"\volder_names\x18\n" +
 	" \x03(\tR\n" +
-	"olderNames\x1a\xb5\x01\n" +
+	"olderNames\x12\x1e\n" +
+	"\n" +
+	"unresolved\x18\v \x01(\rR\n" +
+	"unresolved\x12)\n" +
+	"\x10unresolved_names\x18\f \x03(\tR\x0funresolvedNames\x12\x1a\n" +
+	"\bdegraded\x18\r \x01(\rR\bdegraded\x12%\n" +
+	"\x0edegraded_names\x18\x0e \x03(\tR\rdegradedNames\x1a\xb5\x01\n" +
 	"\tFederated\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
@@ -7870,14 +7919,15 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"G\n" +
 	"\x13ListPoliciesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\xa1\x01\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xbd\x01\n" +
 	"\x14ListPoliciesResponse\x125\n" +
 	"\bpolicies\x18\x01 \x03(\v2\x19.chancery.v1.PolicyStatusR\bpolicies\x12\x18\n" +
 	"\aomitted\x18\x02 \x01(\x04R\aomitted\x12\x18\n" +
 	"\atrouble\x18\x03 \x03(\tR\atrouble\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x04 \x01(\x04R\n" +
-	"generation\"\xa0\x01\n" +
+	"generation\x12\x1a\n" +
+	"\bdegraded\x18\x05 \x03(\tR\bdegraded\"\xa0\x01\n" +
 	"\fPolicyStatus\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\fR\x06status\x12\x16\n" +
 	"\x06agents\x18\x02 \x01(\rR\x06agents\x12\"\n" +

@@ -122,11 +122,16 @@ var Catalogue = []Entry{
 			"replaced, agents accept its policies after 10 minutes (docs/policy.md)."},
 	{"policy.invalid", warns,
 		"A policy is invalid. Its last valid version applies; without one, it denies all requests to its " +
-			"target.",
+			"target. An invalid Linkerd authorization or authentication grants nothing.",
 		"`chancery policy check` and `chancery policy status` name the invalid field."},
+	{"policy.unresolved", warns,
+		"A Linkerd object refers to one that is missing or invalid, so that reference grants or attaches nothing.",
+		"`chancery policy status` names the field. Create or fix the object, or remove the reference."},
+	{"policy.degraded", warns,
+		"An agent is too old for a workload's policies, and denies what it cannot express.", "Upgrade the agent."},
 	{"policy.unwritten", warns,
-		"Policy statuses are not written, or the validating webhook is not configured. Enforcement is not " +
-			"affected.",
+		"Policy statuses are not written, or the validating webhook is not configured. New routes do not attach " +
+			"without a status; other policies are enforced.",
 		"Check the permissions (deploy/kubernetes/policy/rbac.yaml) and the name of the " +
 			"ValidatingWebhookConfiguration."},
 	{"requests.internal", warns, "Requests failed because of a fault in the server.",

@@ -234,6 +234,8 @@ func TestJudge(t *testing.T) {
 		{"an invalid policy", func(s *State) { s.Policies = &Policies{Objects: 3, Invalid: 1} }, "warning policy.invalid"},
 		{"a rejected policy", func(s *State) { s.Policies = &Policies{Rejected: 1, Rejections: []string{"no such filter"}} }, "critical policy.rejected"},
 		{"agents know newer policies", func(s *State) { s.Policies = &Policies{Older: 1, OlderNames: []string{"shop/web"}} }, "warning policy.older"},
+		{"an unresolved reference", func(s *State) { s.Policies = &Policies{Unresolved: 1} }, "warning policy.unresolved"},
+		{"an older agent denies more", func(s *State) { s.Policies = &Policies{Degraded: 1} }, "warning policy.degraded"},
 		{"statuses are not written", func(s *State) { s.Policies = &Policies{WriteError: "forbidden"} }, "warning policy.unwritten"},
 		{"cluster lost", func(s *State) { s.Clusters[0].NotReady = "no watch" }, "warning cluster.lost"},
 		{"the only cluster lost", func(s *State) { s.Clusters = s.Clusters[:1]; s.Clusters[0].NotReady = "no watch" }, "critical cluster.lost"},

@@ -14,6 +14,13 @@ type Policies struct {
 	Rejections   []string `json:"rejections,omitempty"`     // the first, in the proxies' words
 	Older        int      `json:"older"`                    // workloads whose agents keep newer policies than this server has read
 	OlderNames   []string `json:"olderNames,omitempty"`     // the first, each with what it knows
+
+	// Unresolved counts the objects that refer to missing or invalid ones.
+	Unresolved      int      `json:"unresolved,omitempty"`
+	UnresolvedNames []string `json:"unresolvedObjects,omitempty"`
+	// Degraded counts the workloads whose agents are too old for their policies, and deny more.
+	Degraded      int      `json:"degraded,omitempty"`
+	DegradedNames []string `json:"degradedNames,omitempty"`
 }
 
 func (s *State) judgePolicies() (all []Finding) {
@@ -39,6 +46,15 @@ func (s *State) judgePolicies() (all []Finding) {
 	if p.Invalid > 0 {
 		all = append(all, Found("policy.invalid", Warning, subject, "%d of %d objects are invalid: %s",
 			p.Invalid, p.Objects, strings.Join(p.InvalidNames, "; ")))
+	}
+	if p.Unresolved > 0 {
+		all = append(all, Found("policy.unresolved", Warning, subject, "%d objects have unresolved references: %s",
+			p.Unresolved, strings.Join(p.UnresolvedNames, "; ")))
+	}
+	if p.Degraded > 0 {
+		all = append(all, Found("policy.degraded", Warning, subject,
+			"%d workloads have older agents that deny more than their policies do: %s",
+			p.Degraded, strings.Join(p.DegradedNames, "; ")))
 	}
 	if p.WriteError != "" {
 		all = append(all, Found("policy.unwritten", Warning, subject, "%s", p.WriteError))

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/linkerd"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -27,9 +28,11 @@ func StatusCommand() *cobra.Command {
 		Args: cli.MaybeOneArg,
 		Long: "Prints each policy object: whether it is accepted, how many workloads it applies to, how many " +
 			"agents' proxies\n" +
-			"have applied it, and its errors and warnings. Exits with 1 if an object is invalid, a proxy rejects " +
-			"its compiled\n" +
-			"configuration, a source cannot be read, or the named object does not exist.",
+			"have applied it, and its errors and warnings. Exits with 1 if an object is invalid or has an " +
+			"unresolved\n" +
+			"reference, a proxy rejects its compiled configuration, an older agent denies more, a source cannot be " +
+			"read, or\n" +
+			"the named object does not exist.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return fmt.Errorf("policy status: %w", err)
@@ -82,6 +85,7 @@ type listJSON struct {
 	Policies   []policyJSON `json:"policies"`
 	Omitted    uint64       `json:"omitted,omitempty"`
 	Trouble    []string     `json:"trouble,omitempty"`
+	Degraded   []string     `json:"degraded,omitempty"`
 	Generation uint64       `json:"generation"`
 }
 
@@ -100,8 +104,11 @@ type rejectionJSON struct {
 }
 
 func showStatus(out io.Writer, format string, resp *chanceryv1.ListPoliciesResponse) error {
-	all := listJSON{Policies: []policyJSON{}, Omitted: resp.GetOmitted(), Trouble: resp.GetTrouble(), Generation: resp.GetGeneration()}
-	invalid, rejected := 0, 0
+	all := listJSON{
+		Policies: []policyJSON{}, Omitted: resp.GetOmitted(), Trouble: resp.GetTrouble(), Degraded: resp.GetDegraded(),
+		Generation: resp.GetGeneration(),
+	}
+	invalid, rejected, unresolved := 0, 0, 0
 	for _, p := range resp.GetPolicies() {
 		one := policyJSON{Agents: p.GetAgents(), Acknowledged: p.GetAcknowledged()}
 		if err := json.Unmarshal(p.GetStatus(), &one.Status); err != nil {
@@ -115,6 +122,9 @@ func showStatus(out io.Writer, format string, resp *chanceryv1.ListPoliciesRespo
 		}
 		if len(one.Rejections) > 0 {
 			rejected++
+		}
+		if len(one.Unresolved) > 0 {
+			unresolved++
 		}
 		all.Policies = append(all.Policies, one)
 	}
@@ -134,6 +144,10 @@ func showStatus(out io.Writer, format string, resp *chanceryv1.ListPoliciesRespo
 		return fmt.Errorf("proxies reject %d objects", rejected)
 	case len(all.Trouble) > 0:
 		return errors.New("some policy sources cannot be read; their last known policies remain in effect")
+	case unresolved > 0:
+		return fmt.Errorf("%d objects have unresolved references", unresolved)
+	case len(all.Degraded) > 0:
+		return errors.New("some agents are too old for their policies and deny more; upgrade them")
 	}
 	return nil
 }
@@ -152,6 +166,9 @@ func printStatus(out io.Writer, all *listJSON) {
 		for _, e := range p.Errors {
 			line("  error: %s", e)
 		}
+		for _, u := range p.Unresolved {
+			line("  unresolved: %s", u)
+		}
 		for _, w := range p.Warnings {
 			line("  warning: %s", w)
 		}
@@ -165,6 +182,9 @@ func printStatus(out io.Writer, all *listJSON) {
 	for _, t := range all.Trouble {
 		line("problem: %s", t)
 	}
+	for _, d := range all.Degraded {
+		line("degraded: %s; upgrade the agent", d)
+	}
 }
 
 func more(n int) string {
@@ -174,16 +194,26 @@ func more(n int) string {
 	return fmt.Sprintf(" and %d more", n)
 }
 
+// onlyGrants reports whether an object is a Linkerd authorization or authentication.
+func onlyGrants(r policy.Ref) bool {
+	return r.Group == linkerd.Group && r.Kind != linkerd.KindServer && r.Kind != linkerd.KindHTTPRoute
+}
+
 // state summarizes an object's status.
 func state(p *policyJSON) string {
 	var s string
 	switch {
 	case !p.Accepted && p.LastGood:
 		s = "INVALID, last valid version in effect"
+	case !p.Accepted && onlyGrants(p.Ref):
+		s = "INVALID, grants nothing"
 	case !p.Accepted:
 		s = "INVALID, denies all traffic to its target"
 	default:
 		s = "accepted"
+	}
+	if len(p.Unresolved) > 0 {
+		s += ", UNRESOLVED"
 	}
 	s += fmt.Sprintf(", %d workloads", p.Attached)
 	if p.Agents > 0 {

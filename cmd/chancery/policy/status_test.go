@@ -15,6 +15,9 @@ const (
 	fine   = `{"ref":{"kind":"AuthorizationPolicy","namespace":"shop","name":"web"},"source":"a.yaml:1","accepted":true,"attached":7,"examples":["shop/web-1","shop/web-2"]}`
 	broken = `{"ref":{"kind":"PeerAuthentication","namespace":"shop","name":"p"},"source":"cluster east","accepted":false,"attached":1,"errors":[{"field":"spec.mtls.mode","message":"is \u001b[2J"}]}`
 	former = `{"ref":{"kind":"PeerAuthentication","namespace":"shop","name":"q"},"accepted":false,"lastGood":true,"attached":0,"warnings":[{"message":"not attached"}]}`
+
+	linkerdRef = `{"ref":{"group":"policy.linkerd.io","kind":"AuthorizationPolicy","namespace":"shop","name":"a"},`
+	dangling   = linkerdRef + `"accepted":true,"unresolved":[{"field":"spec.targetRef","message":"is missing"}]}`
 )
 
 func one(status string, agents, acknowledged uint32, rejections ...string) *chanceryv1.PolicyStatus {
@@ -43,6 +46,16 @@ func TestShow(t *testing.T) {
 			"proxies reject 1 objects"},
 		{"both", "json", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(broken, 1, 0, "no")}}, `"why": "no"`, "1 objects are invalid, and proxies reject 1"},
 		{"json", "json", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(fine, 7, 6)}, Generation: 9}, `"acknowledged": 6`, ""},
+		{"unresolved", "text", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(dangling, 0, 0)}},
+			"AuthorizationPolicy.policy.linkerd.io shop/a: accepted, UNRESOLVED, 0 workloads ()\n" +
+				"  unresolved: spec.targetRef: is missing\n", "1 objects have unresolved references"},
+		{"group", "json", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one(dangling, 0, 0)}},
+			`"group": "policy.linkerd.io"`, "unresolved"},
+		{"revoked", "text", &chanceryv1.ListPoliciesResponse{
+			Policies: []*chanceryv1.PolicyStatus{one(linkerdRef+`"accepted":false}`, 0, 0)},
+		}, "AuthorizationPolicy.policy.linkerd.io shop/a: INVALID, grants nothing, 0 workloads ()\n", "invalid"},
+		{"degraded", "text", &chanceryv1.ListPoliciesResponse{Degraded: []string{"shop/web: port 80 is closed"}},
+			"no policies\ndegraded: shop/web: port 80 is closed; upgrade the agent\n", "upgrade them"},
 		{"no JSON", "text", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one("x", 7, 6)}}, "", "may be a different version"},
 	} {
 		var out bytes.Buffer

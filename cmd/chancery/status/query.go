@@ -126,6 +126,8 @@ func stateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 			Invalid: int(p.GetInvalid()), InvalidNames: p.GetInvalidNames(),
 			Rejected: int(p.GetRejected()), Rejections: p.GetRejections(),
 			Older: int(p.GetOlder()), OlderNames: p.GetOlderNames(),
+			Unresolved: int(p.GetUnresolved()), UnresolvedNames: p.GetUnresolvedNames(),
+			Degraded: int(p.GetDegraded()), DegradedNames: p.GetDegradedNames(),
 		}
 	}
 	s.IssuerFiles = r.GetIssuerFilesError()

@@ -13,7 +13,7 @@ import (
 // Limits on reported resource versions.
 const (
 	MaxReadings = 300
-	PolicyKinds = 3 // kinds of policy; MaxReadings thus covers 100 clusters
+	PolicyKinds = 3 // Istio's kinds; MaxReadings covers them in 100 clusters
 	maxKind     = 63
 )
 
@@ -22,7 +22,7 @@ const revisionPoll = time.Second
 
 // Reading is the last resourceVersion observed for one policy kind in one cluster.
 type Reading struct {
-	Cluster, Kind string
+	Cluster, Kind string // Kind is as policy.Ref.GroupKind returns it
 	Revision      uint64
 	Failing       bool // the watch is failing
 }

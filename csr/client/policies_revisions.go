@@ -249,11 +249,39 @@ func asOlder(err error) bool {
 // and go with the labels. mTLS modes do not record their selectors, so for them it is enough that no port stops being
 // STRICT.
 func alike(before, now *policy.Set, kind string) bool {
+	_, group, _ := strings.Cut(kind, ".")
+	if slices.Contains(portGroups, group) {
+		return samePorts(before, now)
+	}
+	if !slices.Contains(istioKinds, kind) && !samePorts(before, now) {
+		return false
+	}
 	x, y := objectsOf(before, kind, now.Workload.Labels), objectsOf(now, kind, before.Workload.Labels)
 	if !maps.Equal(before.Workload.Labels, now.Workload.Labels) && asStrict(x.peer, y.peer) {
 		y.peer = x.peer
 	}
 	return reflect.DeepEqual(x, y)
+}
+
+var (
+	istioKinds = []string{istio.KindPeer, istio.KindRequest, istio.KindAuthorization}
+	// portGroups are the API groups whose objects together make up a set's Ports.
+	portGroups = []string{"policy.linkerd.io", "gateway.networking.k8s.io"}
+)
+
+// samePorts reports whether two sets have the same port policies. These do not record their selectors, so if the
+// workload's labels changed, a port may pass to another Server, but not to a default.
+func samePorts(before, now *policy.Set) bool {
+	relabeled := !maps.Equal(before.Workload.Labels, now.Workload.Labels)
+	for _, p := range slices.Concat(before.Ports, now.Ports) {
+		was, is := *before.Port(p.Port), *now.Port(p.Port)
+		was.Port, is.Port = 0, 0
+		moved := relabeled && is.Ref != was.Ref && is.Ref.Kind != policy.KindDefault
+		if !moved && !reflect.DeepEqual(was, is) {
+			return false
+		}
+	}
+	return true
 }
 
 // asStrict reports whether each port that was STRICT before is so now.
@@ -278,7 +306,7 @@ type objects struct {
 
 // objectsOf returns the objects of a kind that also select the other labels.
 func objectsOf(s *policy.Set, kind string, other map[string]string) (o objects) {
-	all := !slices.Contains([]string{istio.KindPeer, istio.KindRequest, istio.KindAuthorization}, kind)
+	all := !slices.Contains(istioKinds, kind)
 	for _, a := range s.Authorizations {
 		if (all || a.Ref.Kind == kind) && a.Target.Selects(other) {
 			o.authorizations = append(o.authorizations, a)

@@ -158,6 +158,40 @@ func TestAlike(t *testing.T) {
 	eq(t, "another kind", alike(first, with(1), istio.KindAuthorization), true)
 }
 
+func TestOlderPortPoliciesAreRefused(t *testing.T) {
+	const kind = "MeshTLSAuthentication.policy.linkerd.io"
+	served := func(generation uint64, server string, grants ...*policy.Grant) *policy.Set {
+		s := setFor(web, generation, "a")
+		ref := policy.Ref{Group: "policy.linkerd.io", Kind: "Server", Namespace: "foo", Name: server}
+		s.Ports = []policy.PortPolicy{{Port: 80, Ref: ref, Grants: grants}}
+		return s
+	}
+	open := &policy.Grant{Ref: policy.Default("all-unauthenticated"), Clients: policy.ClientsAll}
+	var log strings.Builder
+	n := newProxies().open("", web, &log)
+	n.hear(t, served(5, "srv"), of(kind, 105))
+	n.Leave()
+	n.hear(t, served(6, "srv", open), of(kind, 104))
+	eq(t, "a revoked grant returns", n.Older(), true)
+	n.hear(t, setFor(web, 7, "a"), of("GRPCRoute.gateway.networking.k8s.io", 1), of(kind, 104))
+	eq(t, "the Server is gone", n.Older(), true)
+	istioChange := setFor(web, 8, "a", "b")
+	istioChange.Ports = served(8, "srv").Ports
+	n.hear(t, istioChange, of(kind, 104))
+	eq(t, "only Istio's policies differ", n.Older(), false)
+	n.hear(t, served(9, "srv", open), of(kind, 106))
+	eq(t, "newer", n.Older(), false)
+
+	relabeled := func(s *policy.Set) *policy.Set {
+		s.Workload.Labels = map[string]string{"quarantine": "true"}
+		return s
+	}
+	eq(t, "new labels select another Server", alike(served(1, "srv", open), relabeled(served(2, "jail")), kind), true)
+	eq(t, "new labels, and more grants", alike(served(1, "srv"), relabeled(served(2, "srv", open)), kind), false)
+	eq(t, "new labels, and no Server", alike(served(1, "srv"), relabeled(setFor(web, 2, "a")), kind), false)
+	eq(t, "Istio's kinds ignore ports", alike(served(1, "srv"), served(2, "srv", open), istio.KindAuthorization), true)
+}
+
 // lockedLog is read while the table runs.
 type lockedLog struct {
 	mu   sync.Mutex // guards text

@@ -43,7 +43,8 @@ func (d *Controller) ListPolicies(
 	resp := &chanceryv1.ListPoliciesResponse{
 		Trouble: append(d.trouble(0), older...), Generation: d.attacher.Generation(),
 	}
-	reached := RolloutOf(said)
+	_, resp.Degraded = Degraded(said)
+	reached := rolloutWith(said, d.intake.required())
 	for _, s := range d.attacher.Statuses(d.env.Pods()) {
 		if q.GetNamespace() != "" && s.Ref.Namespace != q.GetNamespace() || q.GetName() != "" &&
 			s.Ref.Name != q.GetName() {
@@ -146,7 +147,25 @@ func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
 	said := d.reports()
 	out.Rejected, out.Rejections = Rejected(said)
 	out.Older, out.OlderNames = Older(said)
+	out.Degraded, out.DegradedNames = Degraded(said)
+	out.Unresolved, out.UnresolvedNames = d.unresolved()
 	return out
+}
+
+// unresolved counts the objects with unresolved references, and describes the first few.
+func (d *Controller) unresolved() (n uint32, some []string) {
+	if d.unread() || !d.intake.hasReferences() {
+		return 0, nil
+	}
+	for _, s := range d.attacher.Statuses(nil) {
+		if len(s.Unresolved) == 0 {
+			continue
+		}
+		if n++; len(some) < maxNamed {
+			some = append(some, text.Shorten(fmt.Sprintf("%s: %s", s.Ref, s.Unresolved[0]), maxMessage))
+		}
+	}
+	return n, some
 }
 
 func (d *Controller) register() {

@@ -3,18 +3,16 @@ package policies
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
-	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/frontend"
+	"github.com/chancery-project/chancery/internal/linkerd"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio/kube"
 )
-
-// kinds is the number of policy kinds. A cluster is synced once each has been listed.
-const kinds = 3
 
 // reader watches the policies of one cluster.
 type reader struct {
@@ -23,9 +21,12 @@ type reader struct {
 	controller *Controller
 	*kube.Reader
 
-	mu     sync.Mutex // guards what follows
-	read   map[string]bool
-	failed failure // writing statuses
+	changes       atomic.Uint64 // that may outdate a status
+	routesChanged chan struct{}
+
+	mu              sync.Mutex // guards what follows
+	read            map[string]bool
+	objects, routes failure // writing their statuses
 }
 
 // failure is an error and the time when it began.
@@ -50,20 +51,59 @@ func (d *Controller) openClusters() error {
 		if err != nil {
 			return fmt.Errorf("policy.clusters[%d]: %w", i, err)
 		}
-		r := &reader{cluster: c, source: sourceOf(c.name), controller: d, read: map[string]bool{}}
+		r := &reader{
+			cluster: c, source: sourceOf(c.name), controller: d, read: map[string]bool{},
+			routesChanged: make(chan struct{}, 1),
+		}
 		r.Reader, err = kube.New(kube.Config{
-			REST: cfg, HTTP: client, Source: r.source, Options: d.istioOptions(), Logger: d.env.Logger.With("cluster", c.name),
-			Put:  func(o kube.Read) { d.intake.Put(r.source, ReadObjects{Object: o.Object, JSON: o.JSON}) },
-			Drop: func(ref policy.Ref) { d.intake.Drop(r.source, ref) }, Replace: r.replace,
-			Tell: d.revisions.Tell(c.name),
+			REST: cfg, HTTP: client, Source: r.source, Logger: d.env.Logger.With("cluster", c.name),
+			Options: d.istioOptions(), Kinds: d.linkerdKinds(),
+			Parse: func(data []byte, source string) (policy.Object, bool) { return parseKnown(d.parse, data, source) },
+			Put:   func(o kube.Read) { d.intake.Put(r.source, ReadObjects{Object: o.Object, JSON: o.JSON}) },
+			Drop:  func(ref policy.Ref) { d.intake.Drop(r.source, ref) }, Replace: r.replace,
+			Tell: d.revisions.Tell(c.name), Changed: r.changed,
 		})
 		if err != nil {
 			return fmt.Errorf("policy.clusters[%d]: %w", i, err)
 		}
+		r.dropUnwatched()
 		d.readers = append(d.readers, r)
 		d.revisions.Follow(c.name, r.Failing)
 	}
 	return nil
+}
+
+// linkerdKinds returns the kinds to watch besides Istio's. They need further permissions, so there are none without the
+// group `linkerd`.
+func (d *Controller) linkerdKinds() (all []kube.Kind) {
+	if d.env.Linkerd == nil {
+		return nil
+	}
+	for _, k := range linkerd.Kinds {
+		kind := kube.Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource, Versions: k.Versions}
+		if k.Kind == linkerd.KindHTTPRoute || k.Kind == linkerd.KindGRPCRoute {
+			kind.Controller, kind.ParentKind = linkerd.Controller, linkerd.KindServer
+		}
+		all = append(all, kind)
+	}
+	return all
+}
+
+// parseKnown parses an object from an API server, and returns false if it is not a policy.
+func parseKnown(p frontend.Parser, data []byte, source string) (policy.Object, bool) {
+	if !frontend.KnownJSON(data) {
+		return policy.Object{}, false
+	}
+	return p.ParseJSON(data, source), true
+}
+
+// dropUnwatched removes the restored objects of kinds that are no longer watched, which no list would replace.
+func (r *reader) dropUnwatched() {
+	for _, k := range linkerd.Kinds {
+		if kind := (policy.Ref{Group: k.Group, Kind: k.Kind}).GroupKind(); !slices.Contains(r.Kinds(), kind) {
+			r.controller.intake.Replace(r.source, kind, nil)
+		}
+	}
 }
 
 // replace replaces all objects of a kind, and marks the cluster as ready once every kind has been listed.
@@ -75,7 +115,7 @@ func (r *reader) replace(kind string, all []kube.Read) {
 	r.controller.intake.Replace(r.source, kind, objects)
 	r.mu.Lock()
 	r.read[kind] = true
-	synced := len(r.read) == kinds
+	synced := len(r.read) == len(r.Kinds())
 	r.mu.Unlock()
 	if synced {
 		r.controller.attacher.Ready(r.source)
@@ -86,68 +126,19 @@ func (r *reader) replace(kind string, all []kube.Read) {
 func (r *reader) synced() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.read) == kinds
+	return len(r.read) == len(r.Kinds())
 }
 
 func (r *reader) run(ctx context.Context) error {
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return r.Run(ctx) })
-	if r.status {
-		g.Go(func() error { r.write(ctx); return nil })
+	var g sync.WaitGroup
+	defer g.Wait()
+	if r.status || r.linkerdStatus {
+		g.Go(func() { r.keepStatuses(ctx, &r.objects, nil, r.synced, r.Write) })
 	}
-	return g.Wait()
-}
-
-// Statuses are written after a change, and periodically in case another writer has changed them.
-const (
-	writeEvery = 2 * time.Second
-	writeAgain = time.Minute
-)
-
-// write keeps the objects' statuses current while this server is the leader.
-func (r *reader) write(ctx context.Context) {
-	tick := time.NewTicker(writeEvery)
-	defer tick.Stop()
-	var seen string
-	var last time.Time
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		if !r.controller.env.Drives() || !r.synced() {
-			r.note(nil)
-			continue
-		}
-		if now := r.controller.state(); now != seen || time.Since(last) > writeAgain {
-			err := r.Write(ctx, func() []kube.Outcome { return r.controller.outcomes(r.source) })
-			if ctx.Err() != nil {
-				return
-			}
-			if r.note(err); err == nil {
-				seen, last = now, time.Now()
-			}
-		}
+	if r.linkerdStatus {
+		g.Go(func() { r.keepStatuses(ctx, &r.routes, r.routesChanged, r.knowsServers, r.WriteRoutes) })
 	}
-}
-
-func (r *reader) note(err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.failed.note(err, time.Now()) && err != nil {
-		r.controller.env.Logger.Warn("cannot write policy statuses; retrying", "cluster", r.name, "reason", err.Error())
-	}
-}
-
-// unwritten returns the error of status writes that have failed for at least long, or "".
-func (r *reader) unwritten(long time.Duration) string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.failed.err == nil || time.Since(r.failed.since) < long {
-		return ""
-	}
-	return fmt.Sprintf("cluster %s: %v", r.name, r.failed.err)
+	return r.Run(ctx)
 }
 
 // trouble lists the watches that have failed for at least long, or have not synced.
@@ -155,38 +146,6 @@ func (r *reader) trouble(long time.Duration) []string {
 	all := r.Trouble(long)
 	if len(all) == 0 && !r.synced() {
 		all = append(all, r.source+": not synced yet")
-	}
-	return all
-}
-
-// state returns a value that changes when any status would.
-func (d *Controller) state() string {
-	took, rejected := uint64(0), 0
-	all := d.reports()
-	for _, r := range all {
-		if r.Set != nil && r.Acknowledged >= r.Set.Generation {
-			took++
-		}
-		rejected += len(r.Rejections)
-	}
-	return fmt.Sprint(d.attacher.Generation(), len(all), took, rejected)
-}
-
-// outcomes returns the statuses of a source's objects.
-func (d *Controller) outcomes(source string) (all []kube.Outcome) {
-	reached := RolloutOf(d.reports())
-	for _, s := range d.attacher.Statuses(d.env.Pods()) {
-		if s.Source != source {
-			continue
-		}
-		o := kube.Outcome{Status: s}
-		if r := reached[s.Ref]; r != nil {
-			o.Took, o.Of = int(r.Acknowledged), int(r.Agents)
-			for _, j := range r.Rejections {
-				o.Rejections = append(o.Rejections, text.Shorten(j.GetResource()+": "+j.GetWhy(), maxMessage))
-			}
-		}
-		all = append(all, o)
 	}
 	return all
 }

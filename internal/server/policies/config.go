@@ -1,6 +1,7 @@
 package policies
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -56,6 +57,9 @@ type ClusterConfig struct {
 	Name string `json:"name"`
 	// Status is `write` (default) for the leader to write object statuses, or `none` if istiod does.
 	Status string `json:"status,omitempty"`
+	// LinkerdStatus is the same for Linkerd's kinds: `none` if Linkerd's policy controller writes them. A route attaches
+	// only once its status accepts it. Default: as `status`.
+	LinkerdStatus string `json:"linkerdStatus,omitempty"`
 }
 
 // ProviderConfig is an external authorizer.
@@ -158,8 +162,8 @@ type Settings struct {
 
 // cluster is a watched cluster.
 type cluster struct {
-	name, kubeconfig string // no kubeconfig: inCluster
-	status           bool
+	name, kubeconfig      string // no kubeconfig: inCluster
+	status, linkerdStatus bool
 }
 
 // Parse validates the group `policy`. It returns nil if the group is absent.
@@ -317,7 +321,12 @@ func (p *Settings) checkClusters(known *clusters.Clusters) error {
 		if c.Status != "" && c.Status != "write" && c.Status != "none" {
 			return fmt.Errorf("%s.status: %.80q must be write or none", field, c.Status)
 		}
-		p.clusters = append(p.clusters, cluster{c.Name, k.Kubeconfig, c.Status != "none"})
+		if c.LinkerdStatus != "" && c.LinkerdStatus != "write" && c.LinkerdStatus != "none" {
+			return fmt.Errorf("%s.linkerdStatus: %.80q must be write or none", field, c.LinkerdStatus)
+		}
+		p.clusters = append(p.clusters, cluster{
+			c.Name, k.Kubeconfig, c.Status != "none", cmp.Or(c.LinkerdStatus, c.Status) != "none",
+		})
 	}
 	return nil
 }

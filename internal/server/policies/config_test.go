@@ -100,7 +100,7 @@ func TestParsed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p.clusters[0] != (cluster{"here", "", true}) || p.clusters[1] != (cluster{"east", "/east", false}) || p.webhookOf != 1 || p.webhook.Configuration != "chancery-policy" ||
+	if p.clusters[0] != (cluster{"here", "", true, true}) || p.clusters[1] != (cluster{"east", "/east", false, false}) || p.webhookOf != 1 || p.webhook.Configuration != "chancery-policy" ||
 		p.config.DefaultNamespace != "default" || p.mesh.Paths != policy.PathMerge {
 		t.Errorf("%+v", p)
 	}

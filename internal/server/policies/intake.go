@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/chancery-project/chancery/internal/linkerd"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -16,7 +17,7 @@ import (
 // ReadObjects is the current version of one object in a source.
 type ReadObjects struct {
 	policy.Object
-	JSON []byte // in Istio's format
+	JSON []byte
 }
 
 // Intake passes objects, including invalid ones, from their sources to the attacher. It adds JWT keys as they are
@@ -27,13 +28,14 @@ type Intake struct {
 
 	mu      sync.Mutex // guards the rest; held while calling the attacher, to keep updates in order
 	objects map[string]map[policy.Ref]*kept
+	version uint64        // counts changes
 	changed chan struct{} // closed at the next change
 }
 
 // kept is one object of a source.
 type kept struct {
 	now    ReadObjects
-	raw    []byte // of the last valid version, or else of the latest
+	raw    []byte // of the version in effect
 	synced bool   // raw was valid
 	// good is the last valid RequestAuthentication.
 	good, filled *policy.RequestAuthentication
@@ -50,7 +52,7 @@ func (in *Intake) Put(source string, r ReadObjects) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.source(source)[r.Ref] = in.keep(source, r)
-	if r.Ref.Kind == istio.KindRequest {
+	if r.Ref.GroupKind() == istio.KindRequest {
 		in.want()
 	}
 	in.attacher.Put(source, in.filled(in.objects[source][r.Ref]))
@@ -62,14 +64,14 @@ func (in *Intake) Drop(source string, ref policy.Ref) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	delete(in.source(source), ref)
-	if ref.Kind == istio.KindRequest {
+	if ref.GroupKind() == istio.KindRequest {
 		in.want()
 	}
 	in.attacher.Drop(source, ref)
 	in.touched()
 }
 
-// Replace replaces all objects of a source, or only those of kind if it is not empty.
+// Replace replaces all objects of a source, or only those of kind, as Ref.GroupKind names it, if that is not empty.
 func (in *Intake) Replace(source string, kind string, all []ReadObjects) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -85,7 +87,7 @@ func (in *Intake) Replace(source string, kind string, all []ReadObjects) {
 	}
 	var gone []policy.Ref
 	for ref := range in.source(source) {
-		if next[ref] == nil && (kind == "" || ref.Kind == kind) {
+		if next[ref] == nil && (kind == "" || ref.GroupKind() == kind) {
 			delete(in.source(source), ref)
 			gone = append(gone, ref)
 		}
@@ -119,7 +121,7 @@ func (in *Intake) keep(source string, r ReadObjects) *kept {
 		if !k.synced {
 			k.good = was.good
 		}
-		if !k.synced && was.synced {
+		if !k.synced && was.synced && !r.NoFallback {
 			k.raw, k.synced = was.raw, true
 		}
 	}
@@ -184,6 +186,42 @@ func sameKeys(a, b *policy.RequestAuthentication) bool {
 		func(x, y policy.JWTRule) bool { return x.JWKS == y.JWKS })
 }
 
+// Version returns a number that increases with each change.
+func (in *Intake) Version() uint64 {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.version
+}
+
+// hasReferences reports whether any object is of a kind that refers to others.
+func (in *Intake) hasReferences() bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for _, objects := range in.objects {
+		for _, k := range objects {
+			if k.now.Spec != nil {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// required returns the authentications that each of Linkerd's policies requires.
+func (in *Intake) required() map[policy.Ref][]policy.Ref {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	all := map[policy.Ref][]policy.Ref{}
+	for _, objects := range in.objects {
+		for ref, k := range objects {
+			if a, ok := k.now.Spec.(*linkerd.Authorization); ok {
+				all[ref] = append(all[ref], a.Required...)
+			}
+		}
+	}
+	return all
+}
+
 // Counted returns the number of objects, and the invalid ones sorted by name.
 func (in *Intake) Counted() (n int, invalid []ReadObjects) {
 	in.mu.Lock()
@@ -200,7 +238,7 @@ func (in *Intake) Counted() (n int, invalid []ReadObjects) {
 	return n, invalid
 }
 
-// Raw returns the last valid JSON of each object, sorted by name.
+// Raw returns the JSON of each object's version in effect, sorted by name.
 func (in *Intake) Raw() (all [][]byte) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -214,7 +252,7 @@ func (in *Intake) Raw() (all [][]byte) {
 	return all
 }
 
-// Objects returns the version of each object that is in effect.
+// Objects returns the latest version of each object.
 func (in *Intake) Objects() (all []policy.Object) {
 	in.mu.Lock()
 	defer in.mu.Unlock()

@@ -116,7 +116,7 @@ func (g *LastGood) store(in *Intake) error {
 	return nil
 }
 
-// good returns the last valid version of each object that has one.
+// good returns the last valid version of each object that can fall back to one.
 func (in *Intake) good() []goodObject {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -125,7 +125,7 @@ func (in *Intake) good() []goodObject {
 		objects := in.objects[from]
 		for _, ref := range slices.SortedFunc(maps.Keys(objects),
 			func(a, b policy.Ref) int { return strings.Compare(a.String(), b.String()) }) {
-			if k := objects[ref]; k.synced {
+			if k := objects[ref]; k.synced && !k.now.NoFallback {
 				all = append(all, goodObject{from, k.now.Source, k.raw})
 			}
 		}
@@ -142,6 +142,7 @@ func (in *Intake) changes() <-chan struct{} {
 
 // touched signals a change. The caller holds mu.
 func (in *Intake) touched() {
+	in.version++
 	close(in.changed)
 	in.changed = make(chan struct{})
 }

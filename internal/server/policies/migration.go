@@ -1,8 +1,10 @@
 package policies
 
 import (
+	"cmp"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/linkerd"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
@@ -16,7 +18,7 @@ const MaxFormerUses = 20
 func FormerUses(objects []policy.Object, from trust.Domain) (uses []staged.Use) {
 	all := 0
 	for _, o := range objects {
-		detail := named(o.Authorization, from.String())
+		detail := cmp.Or(named(o.Authorization, from.String()), namedID(o.Spec, from.String()))
 		if detail == "" {
 			continue
 		}
@@ -28,6 +30,25 @@ func FormerUses(objects []policy.Object, from trust.Domain) (uses []staged.Use) 
 		uses = append(uses, staged.Use{Kind: "allows", Who: "policies", Detail: "in total", Count: uint64(all)})
 	}
 	return uses
+}
+
+// namedID returns the first SPIFFE ID in a trust domain that a Linkerd object names, or "".
+func namedID(spec any, domain string) string {
+	var ids []string
+	switch spec := spec.(type) {
+	case *linkerd.Authentication:
+		ids = spec.Identities
+	case *linkerd.ServerAuthorization:
+		if spec.Grant != nil {
+			ids = spec.Grant.IDs
+		}
+	}
+	for _, id := range ids {
+		if strings.HasPrefix(id+"/", "spiffe://"+domain+"/") {
+			return id
+		}
+	}
+	return ""
 }
 
 // named returns the first place where a policy names a trust domain, or "".

@@ -21,13 +21,16 @@ type Rollout struct {
 }
 
 // RolloutOf aggregates the agents' reports by object.
-func RolloutOf(reports []agents.PolicyReport) map[policy.Ref]*Rollout {
+func RolloutOf(reports []agents.PolicyReport) map[policy.Ref]*Rollout { return rolloutWith(reports, nil) }
+
+// rolloutWith is RolloutOf, and counts the objects that a policy requires along with it.
+func rolloutWith(reports []agents.PolicyReport, required map[policy.Ref][]policy.Ref) map[policy.Ref]*Rollout {
 	all := map[policy.Ref]*Rollout{}
 	for _, r := range reports {
 		if r.Set == nil {
 			continue
 		}
-		for ref := range refsOf(r.Set) {
+		for ref := range refsOf(r.Set, required) {
 			one := all[ref]
 			if one == nil {
 				one = &Rollout{}
@@ -56,7 +59,7 @@ func rejections(r *agents.PolicyReport) []*chanceryv1.PolicyRejection {
 }
 
 // refsOf returns the objects that a set is made of.
-func refsOf(s *policy.Set) map[policy.Ref]bool {
+func refsOf(s *policy.Set, required map[policy.Ref][]policy.Ref) map[policy.Ref]bool {
 	refs := map[policy.Ref]bool{}
 	for _, a := range s.Authorizations {
 		refs[a.Ref] = true
@@ -67,6 +70,22 @@ func refsOf(s *policy.Set) map[policy.Ref]bool {
 	for _, from := range []*policy.Ref{s.Peer.From, s.Peer.PortsFrom} {
 		if from != nil {
 			refs[*from] = true
+		}
+	}
+	add := func(grants []*policy.Grant) {
+		for _, g := range grants {
+			refs[g.Ref] = true
+			for _, ref := range required[g.Ref] {
+				refs[ref] = true
+			}
+		}
+	}
+	for _, p := range s.Ports {
+		refs[p.Ref] = true
+		add(p.Grants)
+		for _, route := range p.Routes {
+			refs[route.Ref] = true
+			add(route.Grants)
 		}
 	}
 	return refs
@@ -102,6 +121,11 @@ func Older(reports []agents.PolicyReport) (n uint32, some []string) {
 		}
 		return text
 	})
+}
+
+// Degraded counts the workloads whose agents are too old for their policies, and describes the first few.
+func Degraded(reports []agents.PolicyReport) (n uint32, some []string) {
+	return summarize(reports, func(r *agents.PolicyReport) string { return r.Degraded })
 }
 
 // summarize counts the workloads for which say is not empty, and returns the first few messages.

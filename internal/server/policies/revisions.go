@@ -4,14 +4,15 @@ import (
 	"cmp"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/chancery-project/chancery/csr/agents"
 )
 
-// Readings tracks the last resourceVersion applied for each cluster and kind, by which agents recognize stale updates.
-// Non-numeric versions are ignored. The zero value is ready for use. After the calls to Follow, its methods are safe
-// for concurrent use.
+// Readings tracks the last resourceVersion applied for each cluster and Ref.GroupKind, by which agents recognize stale
+// updates. Non-numeric versions are ignored. The zero value is ready for use. After the calls to Follow, its methods
+// are safe for concurrent use.
 type Readings struct {
 	failing map[string]func() []string // by cluster: kinds whose watch is failing
 	names   []string                   // in the order of the config
@@ -91,7 +92,17 @@ func (b *Readings) At(look func()) []agents.Reading {
 	slices.SortFunc(all, func(x, y agents.Reading) int {
 		return cmp.Or(cmp.Compare(x.Cluster, y.Cluster), cmp.Compare(x.Kind, y.Kind))
 	})
-	return b.last.shared(all)
+	return b.last.shared(withinLimit(all))
+}
+
+// withinLimit drops readings beyond what agents accept. Those of Istio's kinds always fit, and have no group.
+func withinLimit(all []agents.Reading) []agents.Reading {
+	for i := len(all) - 1; len(all) > agents.MaxReadings && i >= 0; i-- {
+		if strings.Contains(all[i].Kind, ".") {
+			all = slices.Delete(all, i, i+1)
+		}
+	}
+	return all
 }
 
 func (l *lastReadings) shared(all []agents.Reading) []agents.Reading {

@@ -89,6 +89,10 @@ func TestMostClusters(t *testing.T) {
 		for k := range agents.PolicyKinds {
 			b.Tell(name)(fmt.Sprint("k", k), "1", true, nothing)
 		}
+		b.Tell(name)("Server.policy.linkerd.io", "1", true, nothing)
+	}
+	if slices.ContainsFunc(b.At(nothing), func(r agents.Reading) bool { return r.Kind[0] != 'k' }) {
+		t.Error("Linkerd's kinds displace Istio's")
 	}
 	if n := len(b.At(nothing)); n != agents.MaxReadings {
 		t.Errorf("of %d kinds and clusters it is said how far they were read", n)

@@ -37,7 +37,15 @@ func (d *Controller) openHook() error {
 	if err != nil {
 		return fmt.Errorf("policy.webhook: %w", err)
 	}
-	d.hook = &webhook{controller: d, handler: &kube.Webhook{Options: d.istioOptions(), Check: d.check, Logger: d.env.Logger}}
+	handler := &kube.Webhook{Options: d.istioOptions(), Check: d.check, Logger: d.env.Logger}
+	if d.env.Linkerd != nil { // otherwise those objects are another controller's
+		handler.Parse = func(data []byte, namespace string) (policy.Object, bool) {
+			p := d.parse
+			p.DefaultNamespace = namespace
+			return parseKnown(p, data, "admission")
+		}
+	}
+	d.hook = &webhook{controller: d, handler: handler}
 	if d.hook.bundle, err = NewReader(cfg, client, c.Configuration); err != nil {
 		return fmt.Errorf("policy.webhook: %w", err)
 	}

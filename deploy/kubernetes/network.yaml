@@ -12,6 +12,8 @@ spec:
     - {protocol: TCP, port: 8443}
     # For policy/webhook.yaml; the API server has no pods' address, either, and what it is answered is no secret:
     # - {protocol: TCP, port: 9444}
+    # For linkerd/service.yaml:
+    # - {protocol: TCP, port: 8080}
   - from: # /metrics is not authenticated. The kubelet's probes are let through by the network itself.
     - namespaceSelector:
         matchLabels: {kubernetes.io/metadata.name: monitoring}

@@ -28,6 +28,21 @@ policy:
   enabled: true
   # Leave this off beside an istiod, which writes the same status.
   writeStatus: false
+  # Reject invalid policies at admission. linkerd.enabled implies it.
+  webhook: false
+
+# Linkerd's policies from the API server (docs/linkerd.md). Needs policy.enabled.
+linkerd:
+  enabled: false
+  # Install the CRDs of policy.linkerd.io. Leave this off if the cluster has Linkerd's. Uninstalling keeps them. The
+  # Gateway API's CRDs are never installed.
+  installCRDs: false
+  # Turn this off while Linkerd's policy controller runs. A route attaches only once one of the two has accepted it.
+  writeStatus: true
+  # Serve identities and policies to Linkerd proxies at chancery-linkerd:8080.
+  proxies: true
+  # Other keys of the group `linkerd` (docs/config.md), such as defaultPolicy.
+  config: {}
 
 # Replace istiod's CA (docs/istio.md). A running mesh also needs server.cacertsSecret.
 istio:

@@ -1,5 +1,5 @@
-# For `policy.webhook: {listen: 0.0.0.0:9444}` in the server's config, with chancery-policy.chancery.svc among `serverNames`, and port 9444 open for the
-# API server in network.yaml. caBundle is left out: the server with the lease keeps it right, also while the root is rotated.
+# For `policy.webhook: {listen: 0.0.0.0:9444}`. Add chancery-policy.chancery.svc to `serverNames`, and open port 9444
+# in ../network.yaml. The leader maintains caBundle, also during a root rotation.
 apiVersion: v1
 kind: Service
 metadata:
@@ -19,8 +19,7 @@ webhooks:
   admissionReviewVersions: [v1]
   sideEffects: None
   timeoutSeconds: 5
-  # Ignore: what is not valid is refused where a server answers, and denies, or counts as it was, where none does. Fail would keep everybody from changing a
-  # policy, also to close a hole, while no server runs.
+  # An invalid object fails closed anyway, and Fail would block urgent changes while no server runs.
   failurePolicy: Ignore
   clientConfig:
     service: {namespace: chancery, name: chancery-policy, path: /validate}
@@ -30,3 +29,25 @@ webhooks:
     operations: [CREATE, UPDATE]
     resources: [authorizationpolicies, peerauthentications, requestauthentications]
     scope: Namespaced
+  # Validated only if the server's config has the group `linkerd`.
+  - apiGroups: [policy.linkerd.io]
+    apiVersions: ["*"]
+    operations: [CREATE, UPDATE]
+    resources:
+    - servers
+    - authorizationpolicies
+    - meshtlsauthentications
+    - networkauthentications
+    - serverauthorizations
+    - httproutes
+    scope: Namespaced
+  - apiGroups: [gateway.networking.k8s.io]
+    apiVersions: ["*"]
+    operations: [CREATE, UPDATE]
+    resources: [httproutes, grpcroutes]
+    scope: Namespaced
+  matchConditions:
+  - name: routes-of-servers-only
+    expression: >-
+      !request.kind.kind.endsWith('Route') || has(object.spec.parentRefs) &&
+      object.spec.parentRefs.exists(p, has(p.kind) && p.kind.lowerAscii() == 'server')

@@ -21,6 +21,21 @@ nodeSelector: {{ toJson .nodeSelector }}
 tolerations: {{ toJson .tolerations }}
 {{- end }}
 
+{{/* These three are empty for false. With --reuse-values from an older chart, .Values.linkerd lacks its defaults. */}}
+{{- define "chancery.linkerdProxies" -}}
+{{- $linkerd := .Values.linkerd | default dict }}
+{{- if and $linkerd.enabled (dig "proxies" true $linkerd) }}true{{ end }}
+{{- end }}
+
+{{- define "chancery.linkerdStatus" -}}
+{{- $linkerd := .Values.linkerd | default dict }}
+{{- if and $linkerd.enabled (dig "writeStatus" true $linkerd) }}true{{ end }}
+{{- end }}
+
+{{- define "chancery.webhook" -}}
+{{- if and .Values.policy.enabled (or .Values.policy.webhook (.Values.linkerd).enabled) }}true{{ end }}
+{{- end }}
+
 {{- define "chancery.serverDefaults" -}}
 {{- $agents := .Values.cluster.nodeAgents }}
 {{- if .Values.agent.enabled }}
@@ -43,6 +58,9 @@ serverNames:
 {{- range list "chancery" "chancery-servers" }}
 - {{ . }}.{{ $.Release.Namespace }}.svc
 - {{ . }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}
+{{- end }}
+{{- if include "chancery.webhook" . }}
+- chancery-policy.{{ .Release.Namespace }}.svc
 {{- end }}
 state:
   kubernetes: {namespace: {{ .Values.stateNamespace | quote }}, inCluster: true}
@@ -69,7 +87,28 @@ naming:
 {{- end }}
 {{- if .Values.policy.enabled }}
 policy:
-  clusters: [{name: {{ .Values.cluster.name | quote }}, status: {{ ternary "write" "none" .Values.policy.writeStatus }}}]
+  clusters:
+  - name: {{ .Values.cluster.name | quote }}
+    status: {{ ternary "write" "none" .Values.policy.writeStatus }}
+    {{- if (.Values.linkerd).enabled }}
+    linkerdStatus: {{ if include "chancery.linkerdStatus" . }}write{{ else }}none{{ end }}
+    {{- end }}
+  {{- if include "chancery.webhook" . }}
+  webhook: {listen: ":9444"}
+  {{- end }}
+{{- end }}
+{{- if (.Values.linkerd).enabled }}
+{{- if not .Values.policy.enabled }}
+{{- fail "linkerd.enabled needs policy.enabled" }}
+{{- end }}
+{{- $group := deepCopy (.Values.linkerd.config | default dict) }}
+{{- if hasKey $group "listen" }}
+{{- fail "linkerd.config cannot set listen; use the value linkerd.proxies" }}
+{{- end }}
+{{- if include "chancery.linkerdProxies" . }}
+{{- $_ := set $group "listen" ":8080" }}
+{{- end }}
+linkerd: {{ toJson $group }}
 {{- end }}
 {{- end }}
 

@@ -10,6 +10,12 @@ spec:
   policyTypes: [Ingress, Egress]
   ingress:
   - ports: [{protocol: TCP, port: 8443}] # callers are authenticated
+  {{- if include "chancery.linkerdProxies" . }}
+  - ports: [{protocol: TCP, port: 8080}] # callers are authenticated
+  {{- end }}
+  {{- if include "chancery.webhook" . }}
+  - ports: [{protocol: TCP, port: 9444}] # no selector can name the API server, and the responses hold no secret
+  {{- end }}
   - from:
     - namespaceSelector:
         matchLabels: {kubernetes.io/metadata.name: {{ .Values.networkPolicy.metricsNamespace | quote }}}

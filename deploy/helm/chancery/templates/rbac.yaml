@@ -62,6 +62,36 @@ rules:
   verbs: [patch]
 {{- end }}
 {{- end }}
+{{- if (.Values.linkerd).enabled }}
+- apiGroups: [policy.linkerd.io]
+  resources:
+  - servers
+  - authorizationpolicies
+  - meshtlsauthentications
+  - networkauthentications
+  - serverauthorizations
+  - httproutes
+  verbs: [list, watch]
+- {apiGroups: [gateway.networking.k8s.io], resources: [httproutes, grpcroutes], verbs: [list, watch]}
+{{- end }}
+{{- if include "chancery.linkerdStatus" . }}
+- apiGroups: [policy.linkerd.io]
+  resources:
+  - servers/status
+  - authorizationpolicies/status
+  - meshtlsauthentications/status
+  - networkauthentications/status
+  - serverauthorizations/status
+  - httproutes/status
+  verbs: [patch]
+- {apiGroups: [gateway.networking.k8s.io], resources: [httproutes/status, grpcroutes/status], verbs: [patch]}
+{{- end }}
+{{- if include "chancery.webhook" . }}
+- apiGroups: [admissionregistration.k8s.io]
+  resources: [validatingwebhookconfigurations]
+  resourceNames: [chancery-policy]
+  verbs: [get, patch]
+{{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

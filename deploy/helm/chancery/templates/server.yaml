@@ -77,6 +77,12 @@ spec:
         ports:
         - {name: grpc, containerPort: 8443}
         - {name: metrics, containerPort: 9443}
+        {{- if include "chancery.webhook" . }}
+        - {name: webhook, containerPort: 9444}
+        {{- end }}
+        {{- if include "chancery.linkerdProxies" . }}
+        - {name: linkerd, containerPort: 8080}
+        {{- end }}
         startupProbe:
           httpGet: {path: /healthz, port: metrics}
           periodSeconds: 2

@@ -1,0 +1,54 @@
+{{- if include "chancery.webhook" . }}
+apiVersion: v1
+kind: Service
+metadata:
+  name: chancery-policy
+  namespace: {{ .Release.Namespace | quote }}
+spec:
+  selector: {app.kubernetes.io/name: chancery}
+  ports:
+  - {name: webhook, port: 443, targetPort: webhook}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingWebhookConfiguration
+metadata:
+  name: chancery-policy
+webhooks:
+- name: policy.chancery.dev
+  admissionReviewVersions: [v1]
+  sideEffects: None
+  timeoutSeconds: 5
+  # An invalid object fails closed anyway, and Fail would block urgent changes while no server runs.
+  failurePolicy: Ignore
+  clientConfig: # the leader maintains caBundle
+    service: {namespace: {{ .Release.Namespace | quote }}, name: chancery-policy, path: /validate}
+  rules:
+  - apiGroups: [security.istio.io]
+    apiVersions: [v1, v1beta1]
+    operations: [CREATE, UPDATE]
+    resources: [authorizationpolicies, peerauthentications, requestauthentications]
+    scope: Namespaced
+  {{- if (.Values.linkerd).enabled }}
+  - apiGroups: [policy.linkerd.io]
+    apiVersions: ["*"]
+    operations: [CREATE, UPDATE]
+    resources:
+    - servers
+    - authorizationpolicies
+    - meshtlsauthentications
+    - networkauthentications
+    - serverauthorizations
+    - httproutes
+    scope: Namespaced
+  - apiGroups: [gateway.networking.k8s.io]
+    apiVersions: ["*"]
+    operations: [CREATE, UPDATE]
+    resources: [httproutes, grpcroutes]
+    scope: Namespaced
+  matchConditions:
+  - name: routes-of-servers-only
+    expression: >-
+      !request.kind.kind.endsWith('Route') || has(object.spec.parentRefs) &&
+      object.spec.parentRefs.exists(p, has(p.kind) && p.kind.lowerAscii() == 'server')
+  {{- end }}
+{{- end }}

@@ -1,0 +1,36 @@
+# For the group `linkerd` (docs/linkerd.md), in addition to ../policy/rbac.yaml, in each cluster of `policy.clusters`.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: chancery-linkerd
+rules:
+- {apiGroups: [""], resources: [pods], verbs: [list, watch]}
+- apiGroups: [policy.linkerd.io]
+  resources:
+  - servers
+  - authorizationpolicies
+  - meshtlsauthentications
+  - networkauthentications
+  - serverauthorizations
+  - httproutes
+  verbs: [list, watch]
+- {apiGroups: [gateway.networking.k8s.io], resources: [httproutes, grpcroutes], verbs: [list, watch]}
+# Not needed with `linkerdStatus: none`.
+- apiGroups: [policy.linkerd.io]
+  resources:
+  - servers/status
+  - authorizationpolicies/status
+  - meshtlsauthentications/status
+  - networkauthentications/status
+  - serverauthorizations/status
+  - httproutes/status
+  verbs: [patch]
+- {apiGroups: [gateway.networking.k8s.io], resources: [httproutes/status, grpcroutes/status], verbs: [patch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: chancery-linkerd
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: chancery-linkerd}
+subjects:
+- {kind: ServiceAccount, name: chancery, namespace: chancery}

@@ -1,0 +1,62 @@
+package admission
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/test/process"
+)
+
+func TestChartValues(t *testing.T) {
+	for _, c := range []struct {
+		values      string
+		with, lacks []string
+	}{
+		{"naming.enabled=true", nil, []string{"linkerd", "webhook", "gateway.networking"}},
+		{"linkerd=null", nil, []string{"linkerd"}}, // as after --reuse-values from an older chart
+		{"policy.webhook=true", []string{"kind: ValidatingWebhookConfiguration", "- chancery-policy.chancery.svc"},
+			[]string{"linkerd"}},
+		{"linkerd.enabled=true,linkerd.config.defaultPolicy=deny",
+			[]string{"defaultPolicy: deny", "linkerdStatus: write", "name: chancery-linkerd", "port: 8080}"},
+			[]string{"CustomResourceDefinition"}},
+		{"linkerd.enabled=true,linkerd.proxies=false,linkerd.writeStatus=false",
+			[]string{"linkerd: {}", "linkerdStatus: none"}, []string{"8080", "/status"}},
+	} {
+		out, err := helmTemplate(t, c.values)
+		for _, text := range slices.Concat(c.with, c.lacks) {
+			if want := slices.Contains(c.with, text); err != nil || strings.Contains(out, text) != want {
+				t.Errorf("%s: contains %q should be %t; error: %v", c.values, text, want, err)
+			}
+		}
+	}
+	if out, err := helmTemplate(t, "linkerd.enabled=true,policy.enabled=false"); err == nil ||
+		!strings.Contains(out, "needs policy.enabled") {
+		t.Errorf("without policies: %v: %s", err, out)
+	}
+}
+
+// TestPlainManifestsMatchChart extends what TestCluster shows to deploy/kubernetes.
+func TestPlainManifestsMatchChart(t *testing.T) {
+	plain := func(file, name string) object {
+		data, err := os.ReadFile(filepath.Join(process.Root(t), "deploy/kubernetes", file))
+		must(t, err)
+		return documents(t, string(data))[name]
+	}
+	rendered := chart(t, "linkerd.enabled=true")
+	const hook = "ValidatingWebhookConfiguration chancery-policy"
+	if got := plain("policy/webhook.yaml", hook); !reflect.DeepEqual(got, rendered[hook]) {
+		t.Errorf("the webhooks differ:\n%v\n%v", got, rendered[hook])
+	}
+	rules := fmt.Sprint(plain("linkerd/rbac.yaml", "ClusterRole chancery-linkerd").Object["rules"])
+	for _, rule := range rendered["ClusterRole chancery-server"].Object["rules"].([]any) {
+		text := fmt.Sprint(rule)
+		if (strings.Contains(text, "linkerd") || strings.Contains(text, gatewayGroup)) && !strings.Contains(rules, text) {
+			t.Errorf("linkerd/rbac.yaml lacks %s", text)
+		}
+	}
+}

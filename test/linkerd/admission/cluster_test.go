@@ -1,0 +1,301 @@
+package admission
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	authenticationv1 "k8s.io/api/authentication/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/tools/clientcmd"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+	"sigs.k8s.io/yaml"
+
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+type object = *unstructured.Unstructured
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func parse(t testing.TB, text string) object {
+	t.Helper()
+	o := new(unstructured.Unstructured)
+	must(t, yaml.Unmarshal([]byte(text), o))
+	return o
+}
+
+// documents returns the objects of a manifest by "KIND NAME".
+func documents(t testing.TB, text string) map[string]object {
+	t.Helper()
+	all := map[string]object{}
+	for doc := range strings.SplitSeq(text, "\n---\n") {
+		if strings.Contains(doc, "apiVersion:") {
+			o := parse(t, doc)
+			all[o.GetKind()+" "+o.GetName()] = o
+		}
+	}
+	return all
+}
+
+func helmTemplate(t testing.TB, values string) (string, error) {
+	out, err := exec.CommandContext(t.Context(), filepath.Join(process.Tool(t, "kubernetes"), "bin/helm"), "template",
+		"chancery", filepath.Join(process.Root(t), "deploy/helm/chancery"), "-n", "chancery", "--no-hooks",
+		"--kube-version", "1.34.0", "--set", "image=chancery,"+values).CombinedOutput()
+	return string(out), err
+}
+
+func chart(t testing.TB, values string) map[string]object {
+	t.Helper()
+	out, err := helmTemplate(t, values)
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return documents(t, out)
+}
+
+func serverConfig(t testing.TB, chart map[string]object) (config map[string]any) {
+	t.Helper()
+	text, _, _ := unstructured.NestedString(chart["ConfigMap chancery"].Object, "data", "server.yaml")
+	must(t, yaml.Unmarshal([]byte(text), &config))
+	return config
+}
+
+// cluster is an API server, and a Chancery server with the chart's permissions.
+type cluster struct {
+	*apiserver.Server
+	api                dynamic.Interface
+	chart              map[string]object
+	bin, dir, hookAddr string
+	server             *process.Process
+}
+
+func newCluster(t *testing.T) *cluster {
+	process.SkipShort(t)
+	c := &cluster{
+		Server: apiserver.Start(t, ""), chart: chart(t, "linkerd.enabled=true,linkerd.installCRDs=true"),
+		bin: os.Getenv("CHANCERY_BIN"), hookAddr: process.FreeAddr(t),
+	}
+	cfg, err := clientcmd.BuildConfigFromFlags("", c.AdminKubeconfig)
+	must(t, err)
+	cfg.QPS = -1
+	c.api, err = dynamic.NewForConfig(cfg)
+	must(t, err)
+	c.dir, err = os.MkdirTemp("", "l5d") // short enough for the admin socket
+	must(t, err)
+	t.Cleanup(func() { os.RemoveAll(c.dir) })
+	if c.bin == "" {
+		c.bin = filepath.Join(c.dir, "chancery")
+		if out, err := exec.Command("go", "build", "-o", c.bin, process.Root(t)+"/cmd/chancery").CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+	}
+	c.defineKinds(t)
+	c.create(t, parse(t, "{apiVersion: v1, kind: Namespace, metadata: {name: chancery}}"))
+	for _, name := range []string{"ServiceAccount chancery", "ClusterRole chancery-server",
+		"ClusterRoleBinding chancery-server", "Service chancery-linkerd"} {
+		c.create(t, c.chart[name])
+	}
+	token, err := c.RequestToken(t.Context(), "chancery", "chancery", authenticationv1.TokenRequestSpec{})
+	must(t, err)
+	must(t, c.WriteKubeconfig(filepath.Join(c.dir, "kubeconfig"), &clientcmdapi.AuthInfo{Token: token}))
+	_, err = c.CreatePod(t.Context(), apiserver.NewPod("web-0", "web", "node-a"))
+	must(t, err)
+	c.configure(t, true)
+	if out, err := c.run("authority", "init"); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return c
+}
+
+// defineKinds installs the chart's CRDs, but ServerAuthorization without a status, like Linkerd's own. The Gateway
+// API's HTTPRoute is a renamed copy, and GRPCRoute is missing.
+func (c *cluster) defineKinds(t *testing.T) {
+	const crd = "CustomResourceDefinition "
+	text, err := yaml.Marshal(c.chart[crd+"httproutes.policy.linkerd.io"])
+	must(t, err)
+	gateway := parse(t, strings.NewReplacer("policy.linkerd.io", gatewayGroup, "v1beta3", "v1").Replace(string(text)))
+	gateway.SetAnnotations(map[string]string{"api-approved.kubernetes.io": "unapproved, for a test"})
+	c.chart[crd+gateway.GetName()] = gateway
+	spec := c.chart[crd+"serverauthorizations.policy.linkerd.io"].Object["spec"].(map[string]any)
+	for _, v := range spec["versions"].([]any) {
+		delete(v.(map[string]any), "subresources")
+	}
+	for name, o := range c.chart {
+		if strings.HasPrefix(name, crd) {
+			c.create(t, o)
+			defer c.awaitCondition(t, o, "Established", "True", "")
+		}
+	}
+}
+
+// configure writes the server's config, with the chart's groups `policy` and, optionally, `linkerd`.
+func (c *cluster) configure(t *testing.T, linkerd bool) {
+	rendered := serverConfig(t, c.chart)
+	rendered["policy"].(map[string]any)["webhook"] = map[string]any{"listen": c.hookAddr}
+	rendered["linkerd"].(map[string]any)["listen"] = "127.0.0.1:0"
+	config := map[string]any{
+		"trustDomain": "cluster.local", "listen": "127.0.0.1:0", "metrics": "127.0.0.1:0", "auditLog": "audit.jsonl",
+		"serverNames": []string{"localhost"}, "state": map[string]any{"sqlite": "state.db"}, "policy": rendered["policy"],
+		"clusters": []any{map[string]any{
+			"name": "Kubernetes", "issuer": c.Issuer, "audiences": []string{"chancery"}, "kubeconfig": "kubeconfig",
+		}},
+	}
+	if linkerd {
+		config["linkerd"] = rendered["linkerd"]
+	}
+	text, err := yaml.Marshal(config)
+	must(t, err)
+	must(t, os.WriteFile(filepath.Join(c.dir, "server.yaml"), text, 0o600))
+}
+
+// restart starts the server, after stopping any earlier one. It runs until t ends.
+func (c *cluster) restart(t *testing.T) {
+	if c.server != nil {
+		must(t, c.server.Stop(t, 30*time.Second))
+	}
+	c.server = process.Start(t, process.Config{
+		Name: "server", Path: c.bin, Args: []string{"server", "-c", "server.yaml"}, Dir: c.dir,
+	})
+	eventually(t, "the server has read all sources", func() error {
+		_, err := c.statuses()
+		return err
+	})
+}
+
+// run returns the standard output of a command. The error includes its standard error.
+func (c *cluster) run(args ...string) (string, error) {
+	var stderr strings.Builder
+	cmd := exec.Command(c.bin, append(args, "-c", filepath.Join(c.dir, "server.yaml"))...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		err = fmt.Errorf("%w: %s", err, &stderr)
+	}
+	return string(out), err
+}
+
+// statuses returns `policy status` by KIND.GROUP NAMESPACE/NAME, or an error if a source is failing.
+func (c *cluster) statuses() (map[string]policy.Status, error) {
+	out, failed := c.run("policy", "status", "-o", "json") // exits with 1 for invalid objects
+	var list struct {
+		Policies []policy.Status
+		Trouble  []string
+	}
+	if err := json.Unmarshal([]byte(out), &list); err != nil || len(list.Trouble) > 0 {
+		return nil, fmt.Errorf("%v: %s", cmp.Or(failed, err), out)
+	}
+	all := map[string]policy.Status{}
+	for _, s := range list.Policies {
+		all[s.Ref.String()] = s
+	}
+	return all, nil
+}
+
+func eventually(t *testing.T, what string, is func() error) {
+	t.Helper()
+	process.Eventually(t, 30*time.Second, what, is)
+}
+
+func (c *cluster) resource(o object) dynamic.ResourceInterface {
+	plural, _ := meta.UnsafeGuessKindToResource(o.GroupVersionKind())
+	return c.api.Resource(plural).Namespace(o.GetNamespace())
+}
+
+func (c *cluster) create(t *testing.T, o object) object {
+	t.Helper()
+	_, err := c.resource(o).Create(t.Context(), o, metav1.CreateOptions{FieldValidation: "Strict"})
+	must(t, err)
+	return o
+}
+
+func (c *cluster) delete(t *testing.T, all ...object) {
+	t.Helper()
+	for _, o := range all {
+		must(t, c.resource(o).Delete(t.Context(), o.GetName(), metav1.DeleteOptions{}))
+	}
+}
+
+func (c *cluster) get(t *testing.T, o object) object {
+	t.Helper()
+	got, err := c.resource(o).Get(t.Context(), o.GetName(), metav1.GetOptions{})
+	must(t, err)
+	return got
+}
+
+func (c *cluster) patch(t *testing.T, o object, patch string, subresource ...string) {
+	t.Helper()
+	data, err := yaml.YAMLToJSON([]byte(patch))
+	must(t, err)
+	_, err = c.resource(o).Patch(t.Context(), o.GetName(), types.MergePatchType, data, metav1.PatchOptions{},
+		subresource...)
+	must(t, err)
+}
+
+// awaitCondition waits until an object, or one of a route's parents, has a condition whose "REASON: MESSAGE" contains
+// text.
+func (c *cluster) awaitCondition(t *testing.T, o object, name, status, text string) {
+	t.Helper()
+	eventually(t, fmt.Sprintf("%s has %s=%s with %q", o.GetName(), name, status, text), func() error {
+		data, err := json.Marshal(c.get(t, o).Object["status"])
+		must(t, err)
+		type conditions struct{ Conditions []metav1.Condition }
+		var got struct {
+			conditions
+			Parents []conditions
+		}
+		must(t, json.Unmarshal(data, &got))
+		for _, p := range append(got.Parents, got.conditions) {
+			k := meta.FindStatusCondition(p.Conditions, name)
+			if k != nil && string(k.Status) == status && strings.Contains(k.Reason+": "+k.Message, text) {
+				return nil
+			}
+		}
+		return fmt.Errorf("its status is %s", data)
+	})
+}
+
+func refOf(o object) string {
+	return policy.Ref{Group: o.GroupVersionKind().Group, Kind: o.GetKind(), Namespace: "default", Name: o.GetName()}.String()
+}
+
+// awaitAttached waits until the server has an object in the policies of this many pods, or lacks it for -1.
+func (c *cluster) awaitAttached(t *testing.T, o object, pods int) {
+	t.Helper()
+	eventually(t, fmt.Sprintf("%s is attached to %d pods", refOf(o), pods), func() error {
+		all, err := c.statuses()
+		if s, known := all[refOf(o)]; err == nil && (known != (pods >= 0) || known && s.Attached != pods) {
+			err = fmt.Errorf("%+v", s)
+		}
+		return err
+	})
+}
+
+// awaitDecision waits until `policy explain`, from the server's export, decides so on a request from viz/prom.
+func (c *cluster) awaitDecision(t *testing.T, path, want string) {
+	t.Helper()
+	eventually(t, want+" for "+path, func() error {
+		out, err := c.run("policy", "explain", "--from", "viz/prom", "--to", "default/web-0:8080", "--path", path)
+		if !strings.HasPrefix(out, want) {
+			return fmt.Errorf("%v: %s", err, out)
+		}
+		return nil
+	})
+}

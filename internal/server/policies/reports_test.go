@@ -44,7 +44,9 @@ func TestRolloutOfPortPolicies(t *testing.T) {
 	ref := func(kind string) policy.Ref { return policy.Ref{Group: "policy.linkerd.io", Kind: kind, Name: "x"} }
 	route := &policy.Route{Ref: ref("HTTPRoute"), Grants: []*policy.Grant{{Ref: ref("AuthorizationPolicy")}}}
 	set := &policy.Set{Generation: 2, Ports: []policy.PortPolicy{{Ref: ref("Server"), Routes: []*policy.Route{route}}}}
-	reports := []agents.PolicyReport{{Set: set, Acknowledged: 2}, {Set: set, Agent: "old", Degraded: "port 80 is closed"}}
+	reports := []agents.PolicyReport{
+		{Set: set, Acknowledged: 2}, {Set: set, Agent: "old", Degraded: "port 80 is closed"},
+	}
 	all := rolloutWith(reports, map[policy.Ref][]policy.Ref{ref("AuthorizationPolicy"): {ref("NetworkAuthentication")}})
 	for _, kind := range []string{"Server", "HTTPRoute", "AuthorizationPolicy", "NetworkAuthentication"} {
 		if r := all[ref(kind)]; r == nil || r.Agents != 2 || r.Acknowledged != 1 {

@@ -103,7 +103,9 @@ func parentConditions(o Outcome, parent Parent, was []condition) []condition {
 		})
 	case !o.Accepted:
 	case parent.Unmatched != "":
-		return []condition{{Type: Accepted, Status: "False", Reason: "NoMatchingParent", Message: clip(parent.Unmatched)}}
+		return []condition{
+			{Type: Accepted, Status: "False", Reason: "NoMatchingParent", Message: clip(parent.Unmatched)},
+		}
 	default:
 		all[0].Reason, all[0].Message = "Accepted", strings.TrimSuffix(words("accepted; ", o.Warnings), "; ")
 	}

@@ -19,8 +19,8 @@ func linkerd(t *testing.T, kind, name, spec string) object {
 	if version == "" {
 		version = "v1alpha1"
 	}
-	return parse(t, fmt.Sprintf("{apiVersion: policy.linkerd.io/%s, kind: %s, metadata: {namespace: default, name: %s}, "+
-		"spec: {%s}}", version, kind, name, spec))
+	return parse(t, fmt.Sprintf("{apiVersion: policy.linkerd.io/%s, kind: %s, "+
+		"metadata: {namespace: default, name: %s}, spec: {%s}}", version, kind, name, spec))
 }
 
 func gatewayRoute(t *testing.T, name, spec string) object {
@@ -102,7 +102,8 @@ func admissionCases(t *testing.T) []admissionCase {
 func (c *cluster) testAdmission(t *testing.T) {
 	config := c.chart["ValidatingWebhookConfiguration chancery-policy"]
 	hook := config.Object["webhooks"].([]any)[0].(map[string]any)
-	url := "https://" + strings.Replace(c.hookAddr, "127.0.0.1", "localhost", 1) + "/validate" // Services do not route here
+	// Services do not route here.
+	url := "https://" + strings.Replace(c.hookAddr, "127.0.0.1", "localhost", 1) + "/validate"
 	hook["clientConfig"], hook["failurePolicy"] = map[string]any{"url": url}, "Fail"
 	defer c.delete(t, c.create(t, config))
 	try := func(o object) error {

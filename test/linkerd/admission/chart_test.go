@@ -55,7 +55,8 @@ func TestPlainManifestsMatchChart(t *testing.T) {
 	rules := fmt.Sprint(plain("linkerd/rbac.yaml", "ClusterRole chancery-linkerd").Object["rules"])
 	for _, rule := range rendered["ClusterRole chancery-server"].Object["rules"].([]any) {
 		text := fmt.Sprint(rule)
-		if (strings.Contains(text, "linkerd") || strings.Contains(text, gatewayGroup)) && !strings.Contains(rules, text) {
+		if (strings.Contains(text, "linkerd") || strings.Contains(text, gatewayGroup)) &&
+			!strings.Contains(rules, text) {
 			t.Errorf("linkerd/rbac.yaml lacks %s", text)
 		}
 	}

@@ -103,7 +103,8 @@ func newCluster(t *testing.T) *cluster {
 	t.Cleanup(func() { os.RemoveAll(c.dir) })
 	if c.bin == "" {
 		c.bin = filepath.Join(c.dir, "chancery")
-		if out, err := exec.Command("go", "build", "-o", c.bin, process.Root(t)+"/cmd/chancery").CombinedOutput(); err != nil {
+		build := exec.Command("go", "build", "-o", c.bin, process.Root(t)+"/cmd/chancery")
+		if out, err := build.CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
@@ -153,7 +154,8 @@ func (c *cluster) configure(t *testing.T, linkerd bool) {
 	rendered["linkerd"].(map[string]any)["listen"] = "127.0.0.1:0"
 	config := map[string]any{
 		"trustDomain": "cluster.local", "listen": "127.0.0.1:0", "metrics": "127.0.0.1:0", "auditLog": "audit.jsonl",
-		"serverNames": []string{"localhost"}, "state": map[string]any{"sqlite": "state.db"}, "policy": rendered["policy"],
+		"serverNames": []string{"localhost"}, "state": map[string]any{"sqlite": "state.db"},
+		"policy": rendered["policy"],
 		"clusters": []any{map[string]any{
 			"name": "Kubernetes", "issuer": c.Issuer, "audiences": []string{"chancery"}, "kubeconfig": "kubeconfig",
 		}},
@@ -273,7 +275,8 @@ func (c *cluster) awaitCondition(t *testing.T, o object, name, status, text stri
 }
 
 func refOf(o object) string {
-	return policy.Ref{Group: o.GroupVersionKind().Group, Kind: o.GetKind(), Namespace: "default", Name: o.GetName()}.String()
+	kind := o.GroupVersionKind()
+	return policy.Ref{Group: kind.Group, Kind: kind.Kind, Namespace: "default", Name: o.GetName()}.String()
 }
 
 // awaitAttached waits until the server has an object in the policies of this many pods, or lacks it for -1.

@@ -23,7 +23,8 @@ func TestCluster(t *testing.T) {
 	c.awaitCondition(t, server, "Programmed", "Unknown", "NoAgent")
 
 	policy := c.create(t, authorization(t, "viz", ref("Server", "srv"), ref("MeshTLSAuthentication", "prom")))
-	prom := linkerd(t, "MeshTLSAuthentication", "prom", "identityRefs: [{kind: ServiceAccount, name: prom, namespace: viz}]")
+	prom := linkerd(t, "MeshTLSAuthentication", "prom",
+		"identityRefs: [{kind: ServiceAccount, name: prom, namespace: viz}]")
 	t.Run("L19", func(t *testing.T) { c.testMissingReference(t, policy, prom) })
 	t.Run("L31", c.testOtherNamespace)
 	t.Run("L37", c.testRouteStatus)
@@ -33,6 +34,11 @@ func TestCluster(t *testing.T) {
 	if log := c.server.Log(); strings.Contains(log, "cannot write policy statuses") {
 		t.Errorf("a status was not written:\n%s", log)
 	}
+
+	c.chart = chart(t, "linkerd.enabled=true,linkerd.writeStatus=false")
+	c.configure(t, true)
+	restart()
+	t.Run("L37 with another status writer", c.testForeignStatus)
 
 	// Without the group, the server needs no further permissions, and forgets the objects that it had stored.
 	c.configure(t, false)
@@ -59,19 +65,22 @@ func (c *cluster) testMissingReference(t *testing.T, policy, prom object) {
 func (c *cluster) testOtherNamespace(t *testing.T) {
 	o := c.create(t, authorization(t, "other", "{kind: Namespace, name: other}"))
 	defer c.delete(t, o)
-	c.awaitCondition(t, o, "Accepted", "False", "Invalid: invalid, so it grants nothing until it is fixed: spec.targetRef.name")
+	c.awaitCondition(t, o, "Accepted", "False",
+		"Invalid: invalid, so it grants nothing until it is fixed: spec.targetRef.name")
 	c.awaitAttached(t, o, 0)
 }
 
 func routeSpec(parents ...string) string {
-	return "parentRefs: [" + strings.Join(parents, ", ") + "], rules: [{matches: [{path: {type: Exact, value: /metrics}}]}]"
+	return "parentRefs: [" + strings.Join(parents, ", ") +
+		"], rules: [{matches: [{path: {type: Exact, value: /metrics}}]}]"
 }
 
 func (c *cluster) testRouteStatus(t *testing.T) {
 	// Both groups have a route of this name.
 	missing := c.create(t, linkerd(t, "HTTPRoute", "r", routeSpec(ref("Server", "later"),
 		"{group: policy.linkerd.io, kind: Server, name: srv, port: 80}")))
-	c.awaitCondition(t, missing, "Accepted", "False", "NoMatchingParent: Server.policy.linkerd.io default/later does not")
+	c.awaitCondition(t, missing, "Accepted", "False",
+		"NoMatchingParent: Server.policy.linkerd.io default/later does not")
 	c.awaitCondition(t, missing, "Accepted", "False", "NoMatchingParent: spec.parentRefs[1]")
 	c.awaitAttached(t, missing, 0)
 	route := c.create(t, gatewayRoute(t, "r", routeSpec(ref("Server", "srv"))))
@@ -83,7 +92,8 @@ func (c *cluster) testRouteStatus(t *testing.T) {
 
 	// Another writer's refusal detaches the route. Accepting it again is a new outcome, so that is written at once.
 	entry := func(controller, parent, status string) string {
-		return fmt.Sprintf("{controllerName: %s, parentRef: %s, conditions: [{type: Accepted, status: '%s', reason: Other}]}",
+		return fmt.Sprintf(
+			"{controllerName: %s, parentRef: %s, conditions: [{type: Accepted, status: '%s', reason: Other}]}",
 			controller, parent, status)
 	}
 	const ours = "linkerd.io/policy-controller"
@@ -94,7 +104,8 @@ func (c *cluster) testRouteStatus(t *testing.T) {
 	c.awaitCondition(t, route, "Attached", "True", "")
 	got := c.get(t, route)
 	parents, _, _ := unstructured.NestedSlice(got.Object, "status", "parents")
-	if text := fmt.Sprint(parents); len(parents) != 3 || strings.Count(text, "reason:Other") != 2 || got.GetGeneration() != before {
+	if text := fmt.Sprint(parents); len(parents) != 3 || strings.Count(text, "reason:Other") != 2 ||
+		got.GetGeneration() != before {
 		t.Errorf("the other entries were changed: %s", text)
 	}
 
@@ -104,6 +115,19 @@ func (c *cluster) testRouteStatus(t *testing.T) {
 	c.awaitCondition(t, missing, "Accepted", "False", "default/later does not exist")
 	if now := c.get(t, route); now.GetResourceVersion() != got.GetResourceVersion() {
 		t.Errorf("an up-to-date status was rewritten: %v", now.Object["status"])
+	}
+}
+
+func (c *cluster) testForeignStatus(t *testing.T) {
+	route := c.create(t, gatewayRoute(t, "theirs", routeSpec(ref("Server", "srv"))))
+	c.awaitAttached(t, route, 0)
+	for _, step := range []struct {
+		status string
+		pods   int
+	}{{"True", 1}, {"False", 0}} {
+		c.patch(t, route, fmt.Sprintf("status: {parents: [{controllerName: linkerd.io/policy-controller, parentRef: %s, "+
+			"conditions: [{type: Accepted, status: '%s'}]}]}", ref("Server", "srv"), step.status), "status")
+		c.awaitAttached(t, route, step.pods)
 	}
 }
 

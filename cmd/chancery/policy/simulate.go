@@ -35,7 +35,6 @@ type simulateFlags struct {
 	format  string
 	all     bool
 	exit    bool // exit with 1 if any decision changes
-	partial bool // accept lines without a result
 }
 
 // SimulateCommand returns `chancery policy simulate`.
@@ -76,7 +75,6 @@ func SimulateCommand() *cobra.Command {
 	fs.Uint16Var(&s.port, "port", 0, "workload port, if the lines lack upstream_host and downstream_local_address")
 	fs.BoolVar(&s.all, "all", false, "also print requests whose decision is unchanged")
 	fs.BoolVar(&s.exit, "exit-code", false, "exit with 1 if any request is newly denied or newly allowed")
-	fs.BoolVar(&s.partial, "allow-incomplete", false, "do not fail because some lines are unparsed or undetermined")
 	AddFormat(cmd, &s.format)
 	return cmd
 }
@@ -89,7 +87,7 @@ func (s *simulateFlags) verdict(r *simulation) error {
 		why = fmt.Sprintf("--access-log: none of its %d lines could be parsed", r.Lines)
 	case s.exit && changed > 0:
 		why = fmt.Sprintf("the decision differs for %d requests", changed)
-	case s.partial:
+	case s.source.AllowIncomplete:
 		return nil
 	case r.Unread > 0:
 		why = fmt.Sprintf("%d of %d lines could not be parsed; --allow-incomplete accepts that", r.Unread, r.Lines)

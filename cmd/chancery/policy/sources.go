@@ -50,6 +50,9 @@ type SourceFlags struct {
 	// AllowEmpty accepts files without any policy. By default that is an error, so that a mistyped path does not pass.
 	AllowEmpty bool
 
+	// AllowIncomplete accepts a cluster or server that could not be read in full, with a note.
+	AllowIncomplete bool
+
 	// Base holds the mesh settings that flags override; nil means the defaults.
 	Base *policy.Mesh
 
@@ -77,6 +80,8 @@ func (f *SourceFlags) Add(cmd *cobra.Command) {
 		"YAML file with the policy keys of a server's linkerd group (default: from -c)")
 	f.shared = &shared{stdin: &input{cmd: cmd}, server: &f.Server}
 	AddAllowEmpty(cmd, &f.AllowEmpty)
+	cmd.Flags().BoolVar(&f.AllowIncomplete, "allow-incomplete", false,
+		"answer even if part of the input cannot be read or evaluated")
 	f.AddMesh(cmd)
 	cmd.Flags().StringVar(&f.Kubeconfig, "kubeconfig", "",
 		"also read policies and pods from the cluster of this kubeconfig")
@@ -135,7 +140,15 @@ func (f *SourceFlags) Load(ctx context.Context) (*World, error) {
 		if err := w.export(exported); err != nil {
 			return nil, err
 		}
+		if len(exported.GetWorkloads()) >= maxServerPods && f.Kubeconfig == "" {
+			w.gaps = append(w.gaps, fmt.Sprintf("the server lists at most %d pods besides those of its agents, so "+
+				"workloads may be missing; add --kubeconfig", maxServerPods))
+		}
 	}
+	if len(w.gaps) > 0 && !f.AllowIncomplete {
+		return nil, fmt.Errorf("%s; --allow-incomplete accepts that", w.gaps[0])
+	}
+	w.Notes = append(w.Notes, w.gaps...)
 	// A diff evaluates each side's workloads under both sides' policies, so both decide which pods differ.
 	all.worlds = append(all.worlds, w)
 	var volatile []string
@@ -209,7 +222,7 @@ func (w *World) cluster(ctx context.Context, kubeconfig string) error {
 			return fmt.Errorf("a %s of the cluster: %w", head.Kind, err)
 		}
 	}
-	w.Notes = append(w.Notes, c.Notes...)
+	w.gaps = append(w.gaps, c.Notes...)
 	return nil
 }
 
@@ -309,10 +322,6 @@ func (w *World) export(e *chanceryv1.ExportPoliciesResponse) error {
 	}
 	for _, message := range e.GetSourceErrors() {
 		w.Notes = append(w.Notes, "the server's policies may be missing or out of date: "+message)
-	}
-	if len(e.GetWorkloads()) >= maxServerPods {
-		w.Notes = append(w.Notes, fmt.Sprintf("the server lists at most %d pods besides those of its agents, so "+
-			"workloads may be missing; add --kubeconfig", maxServerPods))
 	}
 	if w.Linkerd == nil && slices.ContainsFunc(w.Objects, func(o policy.Object) bool { return o.Ref.Group != "" }) {
 		w.Notes = append(w.Notes, "the server's linkerd settings are unknown, so the defaults are used; "+

@@ -31,6 +31,8 @@ type World struct {
 	// Notes are remarks for the user, such as ignored mesh config fields.
 	Notes []string
 
+	gaps []string // what a cluster or server did not supply
+
 	stdin *input
 	seen  map[string]bool       // files that were read
 	count int                   // of those that were listed

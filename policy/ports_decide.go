@@ -65,6 +65,10 @@ type portView struct {
 	envoy, linkerd []Selector
 	patterns       patterns
 	principals     map[*Grant]*valueSet
+	// named has the positions in Grants of those that list only exact identities, by DNS name and by SPIFFE ID.
+	// scanned has the others'.
+	named   map[string][]int
+	scanned []int
 }
 
 func (v *portView) prepare(m *Mesh) *portView {
@@ -83,8 +87,56 @@ func (v *portView) prepare(m *Mesh) *portView {
 				v.principals[g] = new(compileValues(FieldPrincipal, g.Principals(m)))
 			}
 		}
+		v.index(m)
 	})
 	return v
+}
+
+func (v *portView) index(m *Mesh) {
+	v.named = map[string][]int{}
+	for i, g := range v.Grants {
+		keys, exact := slices.Clone(g.Names), g.Clients == ClientsListed
+		for _, p := range g.Principals(m) {
+			keys, exact = append(keys, scheme+p.Text), exact && p.Type == Exact
+		}
+		if !exact || slices.ContainsFunc(g.Names, func(name string) bool { return name[0] == '*' }) {
+			v.scanned = append(v.scanned, i)
+			continue
+		}
+		for _, key := range keys {
+			v.named[key] = append(v.named[key], i)
+		}
+	}
+}
+
+// PortCost returns how many grants and routes a decision on the port may have to scan.
+func (e *Effective) PortCost(port uint16) int {
+	v := e.port(port)
+	return len(v.scanned) + len(v.Routes)
+}
+
+// first returns the first grant that admits the client: of the route, of the port, or localhost.
+func (v *portView) first(route []*Grant, f *Facts) *Grant {
+	admits := func(g *Grant) bool { return g.Covers(f.source) && v.authenticates(g, f) }
+	if i := slices.IndexFunc(route, admits); i >= 0 {
+		return route[i]
+	}
+	best := len(v.Grants)
+	for _, positions := range [][]int{v.named[f.dns], v.named[f.query.Peer.ID.String()], v.scanned} {
+		for _, i := range positions {
+			if i >= best || admits(v.Grants[i]) {
+				best = min(best, i)
+				break
+			}
+		}
+	}
+	switch {
+	case best < len(v.Grants):
+		return v.Grants[best]
+	case admits(localhost):
+		return localhost
+	}
+	return nil
 }
 
 var openView = &portView{PortPolicy: openPort}
@@ -146,13 +198,8 @@ func (v *portView) decide(f *Facts) Decision {
 			return d
 		}
 	}
-	for _, grants := range [][]*Grant{own, v.Grants, {localhost}} {
-		for _, g := range grants {
-			if g.Covers(f.source) && v.authenticates(g, f) {
-				d.Outcome, d.Policy, d.Why, d.Scope.Grant = Allowed, &g.Ref, whyGrant, &g.Ref
-				return d
-			}
-		}
+	if g := v.first(own, f); g != nil {
+		d.Outcome, d.Policy, d.Why, d.Scope.Grant = Allowed, &g.Ref, whyGrant, &g.Ref
 	}
 	return d
 }

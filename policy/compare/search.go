@@ -321,9 +321,7 @@ func (s *search) classes(some span, matching []*shape) []int {
 
 // decide compares the first peer of each class, on behalf of the whole class.
 func (s *search) decide(c Change, cuts []int) {
-	// Decide scans the grants and routes of a port.
-	port := s.sides[1].Set().Port(c.Port)
-	cost := 1 + (len(port.Grants)+len(port.Routes))/8
+	cost := 1 + s.sides[1].PortCost(c.Port)/8
 	for i := 1; i < len(cuts) && s.budget.spend(cost); i++ {
 		peer := s.peers.list[cuts[i-1]]
 		decide := func(e *policy.Effective) policy.Decision {

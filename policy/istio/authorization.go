@@ -191,12 +191,21 @@ func onlyConnection(r *reader, c policy.Clause) {
 func warnTCP(n node, r policy.Rule) {
 	when := []policy.Clause{r.When}
 	switch {
+	case limitedByPort(r):
 	case !slices.ContainsFunc(slices.Concat(r.From, r.To, when), func(c policy.Clause) bool { return slices.ContainsFunc(c, onHTTPOnly) }):
 	case blind(r.From) && blind(r.To) && blind(when):
 		n.r.warn(n.at, "has only HTTP fields, so it denies everything on TCP ports; add ports to limit it")
 	default:
 		n.r.warn(n.at, "has HTTP fields, which are ignored on TCP ports, so it denies more there; add ports to limit it")
 	}
+}
+
+// limitedByPort reports whether every way in which a rule can match has a condition on ports.
+func limitedByPort(r policy.Rule) bool {
+	ports := func(c policy.Clause) bool {
+		return slices.ContainsFunc(c, func(m policy.Match) bool { return m.Field == policy.FieldPort })
+	}
+	return ports(r.When) || len(r.To) > 0 && !slices.ContainsFunc(r.To, func(c policy.Clause) bool { return !ports(c) })
 }
 
 // blind reports whether clauses match everything when HTTP is not visible: there are none, or one has only HTTP fields.

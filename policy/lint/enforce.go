@@ -58,24 +58,6 @@ func reaches(r policy.Rule, port uint16) bool {
 	return admits(r.When) && (len(r.To) == 0 || slices.ContainsFunc(r.To, admits))
 }
 
-// limitedByPort reports whether every way in which a rule can match has a condition on ports.
-func limitedByPort(r policy.Rule) bool {
-	ports := func(c policy.Clause) bool {
-		return slices.ContainsFunc(c, func(m policy.Match) bool { return m.Field == policy.FieldPort })
-	}
-	return ports(r.When) || len(r.To) > 0 && !slices.ContainsFunc(r.To, func(c policy.Clause) bool { return !ports(c) })
-}
-
-// heeded reports whether a parser warning asks for ports that the rule already has. If one of those is a TCP port,
-// DenyWidened reports it.
-func heeded(a *policy.Authorization, w policy.Problem) bool {
-	var i int
-	if _, err := fmt.Sscanf(w.Field, "spec.rules[%d]", &i); err != nil || a == nil || i >= len(a.Rules) {
-		return false
-	}
-	return strings.Contains(w.Message, "add ports") && limitedByPort(a.Rules[i])
-}
-
 // evasions finds denials by path or host that another spelling of the request may bypass.
 func (l *linter) evasions(a *policy.Authorization) {
 	eachMatch(a, func(_ int, m *policy.Match) {

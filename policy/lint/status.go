@@ -14,9 +14,7 @@ func (l *linter) statuses() {
 	for _, o := range l.Objects {
 		read[o.Ref] = o.Warnings
 		for _, w := range o.Warnings {
-			if !heeded(o.Authorization, w) {
-				l.add(Reading, o.Ref, w.Field, w.Message)
-			}
+			l.add(Reading, o.Ref, w.Field, w.Message)
 		}
 	}
 	for _, s := range l.Statuses {

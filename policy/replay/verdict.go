@@ -40,7 +40,8 @@ func NewJudge(e *policy.Effective, own trust.Domain, peers []trust.ID) *Judge {
 	for _, p := range probes {
 		j.see(&p)
 	}
-	j.identity = len(set.Authorizations) > 0 || set.Peer.Mode == policy.Strict || set.Peer.Mode == policy.Disable || len(set.Peer.Ports) > 0
+	j.identity = len(set.Authorizations)+len(set.Ports)+len(set.Peer.Ports) > 0 ||
+		set.Peer.Mode == policy.Strict || set.Peer.Mode == policy.Disable
 	return j
 }
 
@@ -92,6 +93,9 @@ func (j *Judge) Decide(r *Record, port uint16) Verdict {
 		Peer: policy.Peer{ID: r.Peer, Source: r.Source, Remote: r.Remote, ServerName: r.ServerName}}
 	if r.TCP {
 		base.Capability = policy.TCP
+	}
+	if base.Request != nil {
+		base.Service = j.effective.Set().Workload.ServiceOfHost(base.Request.Host)
 	}
 	if base.Request != nil && r.ClaimsKnown {
 		base.Request.Claims = r.Claims

@@ -37,7 +37,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 		for _, w := range words[1:] {
 			if name, long := strings.CutPrefix(w, "--"); long && cmd.Flags().Lookup(name) == nil {
 				t.Errorf("%s: there is no flag --%s", line[0], name)
-			} else if !long && strings.HasPrefix(w, "-") && cmd.Flags().ShorthandLookup(w[1:]) == nil {
+			} else if !long && w != "-" && strings.HasPrefix(w, "-") && cmd.Flags().ShorthandLookup(w[1:]) == nil {
 				t.Errorf("%s: there is no flag %s", line[0], w)
 			}
 		}

@@ -54,3 +54,34 @@ func TestWrongLabelFailsAnAssertion(t *testing.T) {
 		t.Errorf("%v:\n%s", err, out)
 	}
 }
+
+func TestSimulateKnowsPortsAndServices(t *testing.T) {
+	waypoint := filepath.Join(t.TempDir(), "waypoint.yaml")
+	if err := os.WriteFile(waypoint, []byte(`
+{apiVersion: chancery.dev/v1, kind: Workload, metadata: {name: web, namespace: emoji}, serviceAccount: web,
+ gateway: {name: web, waypoint: true, services: [{kind: Service, name: menu}, {kind: Service, name: ledger}]}}
+---
+{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: closed, namespace: emoji},
+ spec: {targetRefs: [{kind: Service, name: ledger}], action: DENY, rules: [{}]}}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		policies, fields string
+		fails            bool
+	}{
+		{samples + "/linkerd", `"downstream_peer_uri_san": "spiffe://cluster.local/ns/emoji/sa/vote"`, false},
+		{samples + "/linkerd", `"authority": "web"`, true}, // the caller is unknown, and decides
+		{waypoint, `"authority": "menu.emoji.svc.cluster.local"`, false},
+		{waypoint, `"authority": "ledger.emoji.svc.cluster.local"`, true},
+	} {
+		log := filepath.Join(t.TempDir(), "access.log")
+		if err := os.WriteFile(log, []byte(`{"method": "GET", "path": "/api", "response_code": 200, `+
+			`"downstream_local_address": "10.0.0.1:8080", `+c.fields+"}\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		out, err := runPolicy("simulate", "--access-log", log, "--for", "emoji/web", "-f", c.policies, "--exit-code")
+		if (err != nil) != c.fails || c.fails && c.policies != waypoint && !strings.Contains(out, "identity") {
+			t.Errorf("%s: %v:\n%s", c.fields, err, out)
+		}
+	}
+}

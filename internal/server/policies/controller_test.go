@@ -13,12 +13,14 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/internal/linkerd"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
@@ -463,6 +465,8 @@ func TestMigrating(t *testing.T) {
 // TestMetricsAreDocumented: docs/metrics.md has each policy metric that is registered, and no other.
 func TestMetricsAreDocumented(t *testing.T) {
 	w := newWorld(t, &Config{}, nil)
+	w.env.Proxies.Name, w.env.Linkerd = "east", new(linkerd.Defaults())
+	w.ServeLinkerd(grpc.NewServer(), nil)
 	data, err := os.ReadFile("../../../docs/metrics.md")
 	if err != nil {
 		t.Fatal(err)

@@ -21,7 +21,9 @@ type Rollout struct {
 }
 
 // RolloutOf aggregates the agents' reports by object.
-func RolloutOf(reports []agents.PolicyReport) map[policy.Ref]*Rollout { return rolloutWith(reports, nil) }
+func RolloutOf(reports []agents.PolicyReport) map[policy.Ref]*Rollout {
+	return rolloutWith(reports, nil)
+}
 
 // rolloutWith is RolloutOf, and counts the objects that a policy requires along with it.
 func rolloutWith(reports []agents.PolicyReport, required map[policy.Ref][]policy.Ref) map[policy.Ref]*Rollout {

@@ -1,10 +1,8 @@
 package sds
 
 import (
-	"bytes"
 	"crypto/x509"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
@@ -95,7 +93,7 @@ func WorkloadVersion(id *trust.Identity) string {
 
 // HasRoot reports whether a bundle has a root with this subject key identifier, in any of the CA's trust domains.
 func HasRoot(b *trust.Bundle, id []byte) bool {
-	return b != nil && hasRoot(b.All(), id)
+	return b != nil && pki.HasID(b.All(), id)
 }
 
 // StillWorks reports whether peers with bundle b accept an SVID and will for some time. Only the roots of the SVID's
@@ -108,9 +106,5 @@ func StillWorks(chain []*x509.Certificate, b *trust.Bundle, now time.Time) bool 
 	}
 	margin := leaf.NotAfter.Sub(leaf.NotBefore) / expiryDivisor
 	return now.Before(leaf.NotAfter.Add(-margin)) &&
-		hasRoot(b.Of(id.Domain()).Roots(), pki.ParentID(chain[len(chain)-1], b.All())) && b.CRLs().Check(leaf) == nil
-}
-
-func hasRoot(roots []*x509.Certificate, id []byte) bool {
-	return slices.ContainsFunc(roots, func(r *x509.Certificate) bool { return bytes.Equal(pki.KeyID(r), id) })
+		pki.HasID(b.Of(id.Domain()).Roots(), pki.ParentID(chain[len(chain)-1], b.All())) && b.CRLs().Check(leaf) == nil
 }

@@ -37,6 +37,10 @@ func TestRealProxy(t *testing.T) {
 		return
 	}
 	api := apiserver.Start(t, "")
+	t.Run("policy", func(t *testing.T) {
+		t.Parallel()
+		newMesh(t, api, bin, "linkerd", serverIP).enforcePolicies()
+	})
 	t.Run("rotation", func(t *testing.T) {
 		t.Parallel()
 		m := newMesh(t, api, bin, "rotating", serverIP)

@@ -48,9 +48,10 @@ func TestLinkerdProfile(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, i := range map[string]*Issuer{
-		"URI name constraints": constrainedIssuer(t, P256, x509.Certificate{PermittedURIDomains: []string{"cluster.local"}}),
-		"cannot certify":       constrainedIssuer(t, P256, x509.Certificate{PermittedDNSDomains: []string{"example"}}),
-		"ML-DSA":               constrainedIssuer(t, MLDSA65, x509.Certificate{}),
+		"URI name constraints": constrainedIssuer(t, P256,
+			x509.Certificate{PermittedURIDomains: []string{"cluster.local"}}),
+		"cannot certify": constrainedIssuer(t, P256, x509.Certificate{PermittedDNSDomains: []string{"example"}}),
+		"ML-DSA":         constrainedIssuer(t, MLDSA65, x509.Certificate{}),
 	} {
 		if err := i.SelfCheck(p); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)

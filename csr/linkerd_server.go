@@ -52,7 +52,8 @@ func NewLinkerdServer(s *Service, own func() *trust.Identity, c LinkerdConfig) (
 		optionalALPN{credentials.NewTLS(config), config}, s.ledger.Failed, "restart its pod with the current roots",
 	}
 	g := grpc.NewServer(append(s.serverOptions(creds),
-		grpc.MaxRecvMsgSize(maxLinkerdMessage), grpc.InTapHandle(limitCertify), grpc.UnaryInterceptor(s.recoverUnary))...)
+		grpc.MaxRecvMsgSize(maxLinkerdMessage), grpc.InTapHandle(limitCertify),
+		grpc.UnaryInterceptor(s.recoverUnary))...)
 	g.RegisterService((&certifier{s, c, tokens}).desc(), nil)
 	return &LinkerdServer{s, g}, nil
 }

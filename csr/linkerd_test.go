@@ -43,7 +43,9 @@ type peerService struct {
 	last   atomic.Pointer[csr.LinkerdPeer]
 }
 
-func (s *peerService) Check(ctx context.Context, _ *healthpb.HealthCheckRequest) (*healthpb.HealthCheckResponse, error) {
+func (s *peerService) Check(
+	ctx context.Context, _ *healthpb.HealthCheckRequest,
+) (*healthpb.HealthCheckResponse, error) {
 	p, err := s.server.Peer(ctx)
 	s.last.Store(&p)
 	return &healthpb.HealthCheckResponse{}, err
@@ -91,12 +93,14 @@ func certifyRequest(
 func TestCertify(t *testing.T) {
 	w, key := newWorld(t), newKey()
 	conn, _ := w.dialLinkerd(nil)
-	got, err := identity.NewIdentityClient(conn).Certify(t.Context(), certifyRequest(claims{uid: "uid-web"}, webName, key,
-		func(r *x509.CertificateRequest) { r.Subject.Organization = []string{"system:masters"} }))
+	request := certifyRequest(claims{uid: "uid-web"}, webName, key,
+		func(r *x509.CertificateRequest) { r.Subject.Organization = []string{"system:masters"} })
+	got, err := identity.NewIdentityClient(conn).Certify(t.Context(), request)
 	if err != nil {
 		t.Fatal(err)
 	}
-	chain := must(x509.ParseCertificates(slices.Concat(got.LeafCertificate, slices.Concat(got.IntermediateCertificates...))))
+	intermediates := slices.Concat(got.IntermediateCertificates...)
+	chain := must(x509.ParseCertificates(slices.Concat(got.LeafCertificate, intermediates)))
 	id, _, err := trust.Verify(chain, trust.Only(w.own.Bundle), time.Now())
 	leaf := chain[0]
 	if err != nil || id.String() != webURI || len(chain) != 2 || !trust.SameKey(leaf.PublicKey, key.Public()) {
@@ -165,11 +169,13 @@ func TestCertifyRefusals(t *testing.T) {
 			precondition, csr.ReasonCSRNames, "common name"},
 		{"malformed token", edit(func(r *identity.CertifyRequest) { r.Token = []byte("abc") }),
 			invalid, csr.ReasonTokenMalformed, ""},
-		{"forged token", as(claims{key: "wrong"}, webName), precondition, csr.ReasonTokenSignature, "not be authenticated"},
+		{"forged token", as(claims{key: "wrong"}, webName),
+			precondition, csr.ReasonTokenSignature, "not be authenticated"},
 		{"expired token", as(claims{expires: -time.Minute}, webName), precondition, csr.ReasonTokenExpired, ""},
 		{"token for another API", as(claims{audience: "istio-ca"}, webName), precondition, csr.ReasonTokenAudience, ""},
 		{"default token", as(claims{audience: tokenIssuer}, webName), precondition, csr.ReasonTokenAudience, ""},
-		{"another identity", as(claims{}, linkerdName("foo", "api")), precondition, csr.ReasonIdentity, "found=" + webName},
+		{"another identity", as(claims{}, linkerdName("foo", "api")),
+			precondition, csr.ReasonIdentity, "found=" + webName},
 		{"another mesh", as(claims{}, webName+".example"), precondition, csr.ReasonIdentity, "did not match"},
 		{"account with a dot", as(claims{namespace: "bar", account: "web.foo"}, linkerdName("bar", "web.foo")),
 			invalid, csr.ReasonIdentity, "without dots"},

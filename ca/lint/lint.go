@@ -43,7 +43,7 @@ type Subject struct {
 	AskedID            string            // the URI: of a workload, or of the trust domain
 	AskedSPKI          []byte            // DER, the public key
 	AskedDNS, AskedIPs int               // how many
-	AskedFirstDNS      string            // the DNS identity, which Linkerd proxies read from the first SAN; empty for none
+	AskedFirstDNS      string            // the DNS identity, which must be the first SAN; empty for none
 	Existing           *x509.Certificate // that this one is a cross-certificate of; nil for others
 }
 

@@ -173,7 +173,9 @@ func (c *Cluster) LinkerdHolders() ([]publish.Holder, error) {
 		return nil, err
 	}
 	roots, changed := w.linkerd.configMap()
-	all := []publish.Holder{{Namespace: w.linkerd.namespace, Name: publish.LinkerdConfigMap, ConfigMap: true, Roots: roots}}
+	all := []publish.Holder{
+		{Namespace: w.linkerd.namespace, Name: publish.LinkerdConfigMap, ConfigMap: true, Roots: roots},
+	}
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	for _, p := range w.byName {

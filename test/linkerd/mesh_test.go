@@ -128,7 +128,8 @@ func (m *mesh) name(namespace, account string) string {
 func (m *mesh) publishedRoots(n int) (roots string) {
 	m.Helper()
 	process.Eventually(m, timeout, "the roots are published", func() error {
-		c, err := m.api.Client.CoreV1().ConfigMaps(m.control).Get(m.Context(), publish.LinkerdConfigMap, metav1.GetOptions{})
+		c, err := m.api.Client.CoreV1().ConfigMaps(m.control).Get(m.Context(),
+			publish.LinkerdConfigMap, metav1.GetOptions{})
 		if err != nil {
 			return err
 		}

@@ -46,7 +46,8 @@ func TestRealProxy(t *testing.T) {
 		m := newMesh(t, api, bin, "rotating", serverIP)
 		m.addReplica("never", quickRotations)
 		m.rotateRoot(func(w *workload) *proxy {
-			return m.startProxy(w, "LINKERD2_PROXY_IDENTITY_MIN_REFRESH=1s", "LINKERD2_PROXY_IDENTITY_MAX_REFRESH=3s").proxy
+			return m.startProxy(w,
+				"LINKERD2_PROXY_IDENTITY_MIN_REFRESH=1s", "LINKERD2_PROXY_IDENTITY_MAX_REFRESH=3s").proxy
 		}, nil)
 	})
 }

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -120,6 +122,18 @@ func TestInvariant4RotationsWaitForRestarts(t *testing.T) {
 		leaf := must(m.certify(t.Context(), web.workload, server.linkerd)).Leaf
 		if id := leaf.URIs[0].String(); id != "spiffe://mesh.example/ns/moving-app/sa/web" {
 			t.Errorf("after the migration the proxy is %s", id)
+		}
+
+		serial := fmt.Sprintf("%x", leaf.SerialNumber.Bytes())
+		process.Eventually(t, timeout, "the issuance log has the certificate", func() error {
+			if found := m.command("log", "search", "--since", "1h"); !strings.Contains(string(found), serial) {
+				return fmt.Errorf("%s is not in:\n%s", serial, found)
+			}
+			return nil
+		})
+		m.command("revoke", leaf.URIs[0].String())
+		if _, err := m.certify(t.Context(), web.workload, server.linkerd); status.Code(err) != codes.PermissionDenied {
+			t.Errorf("after the revocation: %v", err)
 		}
 	})
 }

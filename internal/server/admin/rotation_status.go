@@ -108,8 +108,8 @@ func (e *estimate) index(p document.Phase) int {
 	return slices.IndexFunc(e.plan, func(x staged.PlannedPhase) bool { return x.Phase == p })
 }
 
-// latest returns the latest time at which the rotation finishes. That is unknown while it is paused, while pods have yet
-// to be restarted, or while a phase is overdue and no gate has a deadline.
+// latest returns the latest time at which the rotation finishes. That is unknown while it is paused, while pods have
+// yet to be restarted, or while a phase is overdue and no gate has a deadline.
 func (e *estimate) latest() (time.Time, bool) {
 	r := e.status.Rotation
 	i := e.index(r.Phase)

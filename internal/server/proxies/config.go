@@ -76,7 +76,8 @@ func pickCluster(name string, all []clusters.Config) (string, error) {
 	case name == "" && len(all) == 1:
 		return all[0].Name, nil
 	case name == "":
-		return "", fmt.Errorf("linkerd.cluster is missing: there are %d clusters; name the one with the proxies", len(all))
+		return "", fmt.Errorf("linkerd.cluster is missing: there are %d clusters; name the one with the proxies",
+			len(all))
 	case !slices.ContainsFunc(all, func(c clusters.Config) bool { return c.Name == name }):
 		return "", fmt.Errorf("linkerd.cluster: %.80q is not in clusters", name)
 	}

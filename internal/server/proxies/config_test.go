@@ -19,7 +19,8 @@ func TestParse(t *testing.T) {
 	for yaml, want := range map[string]string{
 		two + "linkerd: {defaultPolicy: deny}": "cluster= []",
 		one + "linkerd: {controlNamespace: l5d, identityDomain: mesh, " + listen + "}": "cluster=a " +
-			"[linkerd-identity.l5d.serviceaccount.identity.l5d.mesh linkerd-destination.l5d.serviceaccount.identity.l5d.mesh]",
+			"[linkerd-identity.l5d.serviceaccount.identity.l5d.mesh " +
+			"linkerd-destination.l5d.serviceaccount.identity.l5d.mesh]",
 		two + "linkerd: {cluster: b, " + listen + "}":                           "cluster=b",
 		two + "linkerd: {" + listen + "}":                                       "linkerd.cluster is missing",
 		one + "linkerd: {cluster: b, " + listen + "}":                           `"b" is not in clusters`,

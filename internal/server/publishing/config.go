@@ -96,8 +96,8 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
 		return nil, nil
 	}
 	if c.ClusterTrustBundle == nil && c.ConfigMaps == nil && c.Istio == nil && !c.Linkerd {
-		return nil, fmt.Errorf(
-			"publishing: none of clusterTrustBundle, configMaps, istio and linkerd is set; set one, or remove publishing")
+		return nil, fmt.Errorf("publishing: none of clusterTrustBundle, configMaps, istio and linkerd is set; " +
+			"set one, or remove publishing")
 	}
 	p := &Plan{force: c.Force, manager: c.FieldManager, linkerd: c.Linkerd, selector: labels.Nothing()}
 	process.SetDefault(&p.manager, "chancery-"+td.String())

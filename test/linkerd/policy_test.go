@@ -10,6 +10,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/binary"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -101,12 +102,13 @@ func (m *mesh) enforcePolicies() {
 	m.awaitStatus(alice, "/books/1", http.StatusForbidden)
 
 	var open net.Conn
+	tunnel := m.client("bob", roots, web, transportProtocol)
 	process.Eventually(m, timeout, "bob may use the opaque port", func() (err error) {
-		if open, err = bob(m.Context(), "tcp", echoAddr); err != nil {
+		if open, err = tunnel(m.Context(), "tcp", net.JoinHostPort(podIP, web.inboundPort())); err != nil {
 			return err
 		}
 		open.SetDeadline(time.Now().Add(timeout))
-		if _, err = open.Write([]byte("x")); err == nil {
+		if _, err = open.Write(append(transportHeader(9000), 'x')); err == nil {
 			_, err = open.Read(make([]byte, 1))
 		}
 		if err != nil {
@@ -162,9 +164,8 @@ func (m *mesh) apply(objects string) {
 
 // serveBehind starts the pod's application, and redirects the client's connections to its proxy as linkerd-init would.
 func (m *mesh) serveBehind(p *realProxy) {
-	_, port, _ := net.SplitHostPort(p.inbound)
 	run(m.T, "chroot", process.Tool(m, "node"), "iptables", "-t", "nat", "-A", "OUTPUT", "-p", "tcp",
-		"-s", clientIP, "-d", podIP, "-j", "REDIRECT", "--to-ports", port)
+		"-s", clientIP, "-d", podIP, "-j", "REDIRECT", "--to-ports", p.inboundPort())
 	web, echo := must(net.Listen("tcp", httpAddr)), must(net.Listen("tcp", echoAddr))
 	m.Cleanup(func() { web.Close(); echo.Close() })
 	go http.Serve(web, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
@@ -180,12 +181,23 @@ type dialer = func(ctx context.Context, network, addr string) (net.Conn, error)
 var fromClient = &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(clientIP)}}
 
 // client returns a dialer that uses mutual TLS towards a proxy, with a certificate from Certify.
-func (m *mesh) client(account, roots string, to *realProxy) dialer {
-	w := m.inject(account, account, roots)
+func (m *mesh) client(account, roots string, to *realProxy, alpn ...string) dialer {
+	w := m.inject(fmt.Sprint(account, len(alpn)), account, roots)
 	own := must(m.certify(m.Context(), w, m.replicas[0].linkerd))
-	config := &tls.Config{RootCAs: w.pool(), ServerName: to.name, Certificates: []tls.Certificate{*own}}
+	config := &tls.Config{RootCAs: w.pool(), ServerName: to.name, Certificates: []tls.Certificate{*own}, NextProtos: alpn}
 	return (&tls.Dialer{NetDialer: fromClient, Config: config}).DialContext
 }
+
+// A proxy detects no TLS on an opaque port. Meshed clients connect to its own port, and name theirs in a header.
+const transportProtocol = "transport.l5d.io/v1"
+
+func transportHeader(port uint64) []byte {
+	message := binary.AppendUvarint([]byte{1 << 3}, port) // protobuf field 1
+	preface := []byte(transportProtocol + "\r\n\r\n")
+	return append(binary.BigEndian.AppendUint32(preface, uint32(len(message))), message...)
+}
+
+func (p *realProxy) inboundPort() string { return strings.TrimPrefix(p.inbound, "127.0.0.1:") }
 
 func (m *mesh) awaitStatus(dial dialer, path string, want int) {
 	m.Helper()

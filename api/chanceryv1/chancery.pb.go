@@ -6036,7 +6036,9 @@ type ExportPoliciesResponse struct {
 	// The namespace of objects that name none. Empty from older servers.
 	DefaultNamespace string `protobuf:"bytes,5,opt,name=default_namespace,json=defaultNamespace,proto3" json:"default_namespace,omitempty"`
 	// Errors of the server's sources: objects may be missing or out of date.
-	SourceErrors  []string `protobuf:"bytes,6,rep,name=source_errors,json=sourceErrors,proto3" json:"source_errors,omitempty"`
+	SourceErrors []string `protobuf:"bytes,6,rep,name=source_errors,json=sourceErrors,proto3" json:"source_errors,omitempty"`
+	// JSON of the settings of Linkerd's policies. Empty from older servers, which have none.
+	Linkerd       []byte `protobuf:"bytes,7,opt,name=linkerd,proto3" json:"linkerd,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6109,6 +6111,13 @@ func (x *ExportPoliciesResponse) GetDefaultNamespace() string {
 func (x *ExportPoliciesResponse) GetSourceErrors() []string {
 	if x != nil {
 		return x.SourceErrors
+	}
+	return nil
+}
+
+func (x *ExportPoliciesResponse) GetLinkerd() []byte {
+	if x != nil {
+		return x.Linkerd
 	}
 	return nil
 }
@@ -7935,7 +7944,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\n" +
 	"rejections\x18\x04 \x03(\v2\x1c.chancery.v1.PolicyRejectionR\n" +
 	"rejections\"\x17\n" +
-	"\x15ExportPoliciesRequest\"\xd6\x01\n" +
+	"\x15ExportPoliciesRequest\"\xf0\x01\n" +
 	"\x16ExportPoliciesResponse\x12\x12\n" +
 	"\x04mesh\x18\x01 \x01(\fR\x04mesh\x12\x18\n" +
 	"\aobjects\x18\x02 \x03(\fR\aobjects\x12\x1c\n" +
@@ -7944,7 +7953,8 @@ const file_chancery_proto_rawDesc = "" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\x12+\n" +
 	"\x11default_namespace\x18\x05 \x01(\tR\x10defaultNamespace\x12#\n" +
-	"\rsource_errors\x18\x06 \x03(\tR\fsourceErrors2\xd0\x01\n" +
+	"\rsource_errors\x18\x06 \x03(\tR\fsourceErrors\x12\x18\n" +
+	"\alinkerd\x18\a \x01(\fR\alinkerd2\xd0\x01\n" +
 	"\bIssuance\x12>\n" +
 	"\x05Issue\x12\x19.chancery.v1.IssueRequest\x1a\x1a.chancery.v1.IssueResponse\x12=\n" +
 	"\x04Sync\x12\x18.chancery.v1.SyncRequest\x1a\x17.chancery.v1.SyncUpdate(\x010\x01\x12E\n" +

@@ -52,7 +52,7 @@ func TestLinkerdPoliciesOnEnvoy(t *testing.T) {
 	m.server = NewServer(t, serverYAML{
 		Clusters: []clusterYAML{k.Cluster(k.ServerKubeconfig(t))},
 		Policy:   map[string]any{"files": []string{m.dir}, "defaultNamespace": "linkerd-envoy"},
-		Linkerd:  map[string]any{"listen": "127.0.0.1:0"},
+		Linkerd:  map[string]any{"listen": "127.0.0.1:0", "identityDomain": "mesh.example"},
 	})
 	m.server.Start(t)
 	m.server.WaitReady(t)
@@ -90,6 +90,10 @@ func TestLinkerdPoliciesOnEnvoy(t *testing.T) {
 	writeFile(t, filepath.Join(m.dir, "a.yaml"), linkerdObjects+"---"+second.Replace(linkerdObjects), 0o600)
 	m.expectRemote(t, all, "linkerd-clerk", "/", http.StatusOK)
 	m.expectRemote(t, all, "linkerd-guest", "/", http.StatusForbidden)
+	if out := MustRun(t, "policy", "explain", "--admin", filepath.Join(m.server.Dir, "state", "admin.sock"), "--to", "linkerd-envoy/web:8080", "--from",
+		"linkerd-clerk.linkerd-envoy.serviceaccount.identity.linkerd.mesh.example"); !strings.HasPrefix(out, "allowed") {
+		t.Errorf("explain does not use the server's settings:\n%s", out)
+	}
 
 	writeFile(t, filepath.Join(m.dir, "b.yaml"),
 		strings.Replace(linkerdRoute, "name: web}", "name: web}, {kind: Server, name: web2}", 1), 0o600)

@@ -27,14 +27,14 @@ import (
 
 // simulateFlags holds the flags of simulate.
 type simulateFlags struct {
-	source  SourceFlags
-	chosen  Chosen
-	log     string
-	to      string
-	port    uint16
-	format  string
-	all     bool
-	exit    bool // exit with 1 if any decision changes
+	source SourceFlags
+	chosen Chosen
+	log    string
+	to     string
+	port   uint16
+	format string
+	all    bool
+	exit   bool // exit with 1 if any decision changes
 }
 
 // SimulateCommand returns `chancery policy simulate`.

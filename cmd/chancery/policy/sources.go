@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/policy/source/kube"
 	"github.com/chancery-project/chancery/internal/frontend"
+	"github.com/chancery-project/chancery/internal/linkerd"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -65,8 +66,9 @@ type SourceFlags struct {
 // shared is common to all worlds that one command loads, even from copies of its flags.
 type shared struct {
 	stdin     *input
-	server    *admin.Flags // as given
-	namespace string       // the running server's default
+	server    *admin.Flags      // as given
+	namespace string            // the running server's default
+	linkerd   *linkerd.Settings // the running server's
 	worlds    []*World
 }
 
@@ -77,7 +79,7 @@ func (f *SourceFlags) Add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.DefaultNamespace, "default-namespace", "",
 		"namespace of objects that name none (default: the server's, else default)")
 	cmd.Flags().StringVar(&f.LinkerdConfig, "linkerd-config", "",
-		"YAML file with the policy keys of a server's linkerd group (default: from -c)")
+		"YAML file with the policy keys of a server's linkerd group (default: the server's)")
 	f.shared = &shared{stdin: &input{cmd: cmd}, server: &f.Server}
 	AddAllowEmpty(cmd, &f.AllowEmpty)
 	cmd.Flags().BoolVar(&f.AllowIncomplete, "allow-incomplete", false,
@@ -184,7 +186,13 @@ func (f *SourceFlags) settings(
 			return nil, fmt.Errorf("server response: mesh: %w", err)
 		}
 		all.namespace = exported.GetDefaultNamespace()
+		if data := exported.GetLinkerd(); len(data) > 0 {
+			if err := json.Unmarshal(data, &all.linkerd); err != nil {
+				return nil, fmt.Errorf("server response: linkerd: %w", err)
+			}
+		}
 	}
+	w.Linkerd = all.linkerd
 	if all.server.Config != "" {
 		if err := w.serverConfig(all.server.Config); err != nil {
 			return nil, err
@@ -322,10 +330,6 @@ func (w *World) export(e *chanceryv1.ExportPoliciesResponse) error {
 	}
 	for _, message := range e.GetSourceErrors() {
 		w.Notes = append(w.Notes, "the server's policies may be missing or out of date: "+message)
-	}
-	if w.Linkerd == nil && slices.ContainsFunc(w.Objects, func(o policy.Object) bool { return o.Ref.Group != "" }) {
-		w.Notes = append(w.Notes, "the server's linkerd settings are unknown, so the defaults are used; "+
-			"use -c or --linkerd-config")
 	}
 	for i, data := range e.GetWorkloads() {
 		var one policy.Workload

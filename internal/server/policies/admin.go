@@ -85,6 +85,9 @@ func (d *Controller) ExportPolicies(
 		Mesh: text, Generation: d.attacher.Generation(), Objects: d.intake.Raw(),
 		DefaultNamespace: d.settings.config.DefaultNamespace, SourceErrors: d.trouble(0),
 	}
+	if resp.Linkerd, err = json.Marshal(d.parse.LinkerdSettings()); err != nil {
+		return nil, status.Error(codes.Internal, err.Error())
+	}
 	size := len(text)
 	for _, o := range resp.Objects {
 		size += len(o)

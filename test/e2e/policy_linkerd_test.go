@@ -90,7 +90,7 @@ func TestLinkerdPoliciesOnEnvoy(t *testing.T) {
 	writeFile(t, filepath.Join(m.dir, "a.yaml"), linkerdObjects+"---"+second.Replace(linkerdObjects), 0o600)
 	m.expectRemote(t, all, "linkerd-clerk", "/", http.StatusOK)
 	m.expectRemote(t, all, "linkerd-guest", "/", http.StatusForbidden)
-	if out := MustRun(t, "policy", "explain", "--admin", filepath.Join(m.server.Dir, "state", "admin.sock"), "--to", "linkerd-envoy/web:8080", "--from",
+	if out := MustRun(t, "policy", "explain", "--admin", filepath.Join(m.server.Dir, "admin.sock"), "--to", "linkerd-envoy/web:8080", "--from",
 		"linkerd-clerk.linkerd-envoy.serviceaccount.identity.linkerd.mesh.example"); !strings.HasPrefix(out, "allowed") {
 		t.Errorf("explain does not use the server's settings:\n%s", out)
 	}

@@ -124,13 +124,14 @@ func linkerdMesh(namespaces int) (*inbound.Service, []watched) {
 func linkerdFanOut(
 	ctx context.Context, s pb.InboundServerPoliciesServer, specs []watched, edit func(int),
 ) (took []time.Duration) {
-	server, listener := grpc.NewServer(grpc.ReadBufferSize(0)), bench.Must(net.Listen("tcp", "127.0.0.1:0"))
+	server, listener := grpc.NewServer(grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(4<<10)), bench.Must(net.Listen("tcp", "127.0.0.1:0"))
 	pb.RegisterInboundServerPoliciesServer(server, s)
 	go server.Serve(listener)
 	defer server.Stop()
 	var received sync.WaitGroup
 	for _, spec := range specs {
-		conn := bench.Must(grpc.NewClient(listener.Addr().String(), grpc.WithReadBufferSize(0),
+		conn := bench.Must(grpc.NewClient(listener.Addr().String(), grpc.WithStaticStreamWindowSize(1<<20),
+			grpc.WithReadBufferSize(4<<10), grpc.WithWriteBufferSize(4<<10),
 			grpc.WithTransportCredentials(insecure.NewCredentials())))
 		defer conn.Close()
 		stream := bench.Must(pb.NewInboundServerPoliciesClient(conn).WatchPort(
@@ -138,7 +139,9 @@ func linkerdFanOut(
 		bench.Must(stream.Recv())
 		go func() {
 			for range linkerdEdits {
-				bench.Must(stream.Recv())
+				if _, err := stream.Recv(); ctx.Err() == nil {
+					bench.Check(err)
+				}
 				received.Done()
 			}
 		}()

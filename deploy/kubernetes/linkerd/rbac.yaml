@@ -15,6 +15,8 @@ rules:
   - httproutes
   verbs: [list, watch]
 - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes, grpcroutes], verbs: [list, watch]}
+# With `linkerd.listen`: a root rotation reads which roots the proxies have.
+- {apiGroups: [""], resources: [configmaps], resourceNames: [linkerd-identity-trust-roots], verbs: [list, watch]}
 # Not needed with `linkerdStatus: none`.
 - apiGroups: [policy.linkerd.io]
   resources:

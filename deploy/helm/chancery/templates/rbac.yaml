@@ -74,6 +74,9 @@ rules:
   verbs: [list, watch]
 - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes, grpcroutes], verbs: [list, watch]}
 {{- end }}
+{{- if include "chancery.linkerdProxies" . }}
+- {apiGroups: [""], resources: [configmaps], resourceNames: [linkerd-identity-trust-roots], verbs: [list, watch]}
+{{- end }}
 {{- if include "chancery.linkerdStatus" . }}
 - apiGroups: [policy.linkerd.io]
   resources:

@@ -77,7 +77,7 @@ var layers = map[string][]string{
 
 // shared are the internal packages that import no other layer.
 var shared = []string{
-	"internal/backoff", "internal/kube", "internal/notify", "internal/pki", "internal/re2", "internal/strictjson",
+	"internal/backoff", "internal/feed", "internal/kube", "internal/notify", "internal/pki", "internal/re2", "internal/strictjson",
 	"internal/sys", "internal/text", "internal/xds", "internal/yamldoc",
 }
 
@@ -129,8 +129,9 @@ func TestRestrictedLibraries(t *testing.T) {
 		{"k8s.io/client-go", usesKubernetes, "it is not listed in usesKubernetes"},
 		{"k8s.io/api/", usesKubernetes, "it is not listed in usesKubernetes"},
 		{"github.com/envoyproxy/go-control-plane", func(r string) bool {
-			return r == "sds" || strings.HasPrefix(r, "sds/") || r == "internal/xds" || r == "policy/envoy" || strings.HasPrefix(r, "policy/envoy/")
-		}, "Envoy's API is known in sds, internal/xds and policy/envoy only"},
+			return r == "sds" || strings.HasPrefix(r, "sds/") || r == "internal/xds" || r == "policy/envoy" ||
+				strings.HasPrefix(r, "internal/ads") || strings.Contains(r, "/wds") || strings.HasPrefix(r, "policy/envoy/")
+		}, "Envoy's API is known only in the packages that serve or compile xDS"},
 		{"github.com/jackc/", func(r string) bool { return r == "ca/store/postgres" || r == "ca/store/postgres/pgtest" }, "only the store knows its engine"},
 		{"modernc.org/sqlite", func(r string) bool { return r == "ca/store" }, "only the store knows its engine"},
 		{"github.com/zmap/", func(r string) bool { return r == "ca/zlint" }, "only ca/zlint lints"},

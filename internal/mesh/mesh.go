@@ -1,0 +1,155 @@
+// Package mesh defines what a client's proxy needs to know about the services that it may call: their addresses, how to
+// secure a connection, and who may serve them. Servers derive it from the service registry and send it to agents, which
+// turn it into proxy configuration.
+package mesh
+
+import (
+	"net/netip"
+
+	"github.com/chancery-project/chancery/internal/feed"
+)
+
+// Table holds the Settings under SettingsKey, and each Destination under its name.
+type Table = feed.Table[*Resource]
+
+// SettingsKey is the key of the Settings.
+const SettingsKey = "settings"
+
+// Resource is a value of a Table. One field is set, unless it comes from a newer server.
+type Resource struct {
+	Settings    *Settings    `json:"settings,omitempty"`
+	Destination *Destination `json:"destination,omitempty"`
+}
+
+// Settings apply to all proxies.
+type Settings struct {
+	// Passthrough lets connections to unknown addresses leave the proxy unchanged. Otherwise they are closed.
+	Passthrough bool `json:"passthrough,omitempty"`
+}
+
+// ProxyLabel marks a pod or an EndpointSlice whose endpoints accept mesh mTLS, if its value is ProxyLabelValue. It is
+// Istio's, so that both meshes' proxies recognize each other.
+const (
+	ProxyLabel      = "security.istio.io/tlsMode"
+	ProxyLabelValue = "istio"
+)
+
+// Destination is a service, merged over all clusters.
+type Destination struct {
+	// Name is NAMESPACE/NAME, as in secure naming.
+	Name string `json:"name"`
+	// Hosts are its DNS names, the full one first.
+	Hosts []string `json:"hosts,omitempty"`
+	// Addresses are those that clients dial, by the client's cluster; under "" for clients of every cluster.
+	Addresses map[string][]netip.Addr `json:"addresses,omitempty"`
+	// Headless marks a service whose clients dial the endpoints' own addresses.
+	Headless bool `json:"headless,omitempty"`
+	// Identities are the SPIFFE IDs that may serve it, sorted. They cover every endpoint that is marked MTLS.
+	Identities []string `json:"identities,omitempty"`
+	Ports      []Port   `json:"ports,omitempty"`
+	// Rules are its DestinationRules in order of precedence. For applies them.
+	Rules []Rule `json:"rules,omitempty"`
+}
+
+// Protocol is what a port is declared to speak.
+type Protocol string
+
+// Protocols.
+const (
+	Unknown Protocol = ""
+	HTTP    Protocol = "http"
+	HTTP2   Protocol = "http2" // also gRPC
+	TCP     Protocol = "tcp"   // including protocols in which the server speaks first
+)
+
+// Port is a port that clients dial.
+type Port struct {
+	Number    uint16     `json:"number"`
+	Protocol  Protocol   `json:"protocol,omitempty"`
+	TLS       TLS        `json:"tls,omitzero"`
+	Endpoints []Endpoint `json:"endpoints,omitempty"`
+}
+
+// Endpoint is a backend of a port.
+type Endpoint struct {
+	// Address is an IP address or, for an external service, also a DNS name.
+	Address string `json:"address"`
+	Port    uint16 `json:"port"`
+	// Cluster is empty for an endpoint that clients of every cluster may use.
+	Cluster string `json:"cluster,omitempty"`
+	// NotReady endpoints get no new connections through the service's address.
+	NotReady bool `json:"notReady,omitempty"`
+	// MTLS marks an endpoint that has a proxy, on a port whose mode is not DISABLE.
+	MTLS bool `json:"mtls,omitempty"`
+}
+
+// TLSMode is how a client secures connections, as in Istio's DestinationRule.
+type TLSMode string
+
+// TLS modes. Auto uses mesh mTLS for the endpoints marked MTLS, and plaintext for the others.
+const (
+	Auto       TLSMode = ""
+	Disable    TLSMode = "DISABLE"
+	Simple     TLSMode = "SIMPLE"
+	Mutual     TLSMode = "MUTUAL"
+	MeshMutual TLSMode = "ISTIO_MUTUAL"
+)
+
+// TLS holds a client's TLS settings.
+type TLS struct {
+	Mode TLSMode `json:"mode,omitempty"`
+	SNI  string  `json:"sni,omitempty"`
+	// SANs are the accepted server names. With mesh mTLS they replace the Identities.
+	SANs []string `json:"sans,omitempty"`
+	// Files on the proxy's file system, for Simple and Mutual. Without CAFile, the system's roots apply.
+	CAFile   string `json:"caFile,omitempty"`
+	CertFile string `json:"certFile,omitempty"`
+	KeyFile  string `json:"keyFile,omitempty"`
+	// SkipVerify accepts any server certificate, for Simple and Mutual.
+	SkipVerify bool `json:"skipVerify,omitempty"`
+}
+
+// Client is the workload that a proxy runs beside.
+type Client struct {
+	Cluster, Namespace, ServiceAccount string
+	Labels                             map[string]string
+}
+
+// For returns the destination as a client sees it: with its rule applied, and only the endpoints that it may use. It
+// returns d itself if nothing differs, so that proxies can share what is derived from it.
+func (d *Destination) For(c Client) *Destination {
+	return d.withRule(c).inCluster(c.Cluster)
+}
+
+// filter returns the destination with only the endpoints that keep accepts, or d itself if that is all of them.
+func (d *Destination) filter(keep func(*Endpoint) bool) *Destination {
+	out, same := *d, true
+	out.Ports = make([]Port, len(d.Ports))
+	for i, p := range d.Ports {
+		out.Ports[i] = p
+		out.Ports[i].Endpoints = nil
+		for j := range p.Endpoints {
+			if keep(&p.Endpoints[j]) {
+				out.Ports[i].Endpoints = append(out.Ports[i].Endpoints, p.Endpoints[j])
+			} else {
+				same = false
+			}
+		}
+	}
+	if same {
+		return d
+	}
+	return &out
+}
+
+func (d *Destination) inCluster(cluster string) *Destination {
+	usable := func(e *Endpoint) bool { return e.Cluster == "" || e.Cluster == cluster }
+	for _, p := range d.Ports {
+		for i := range p.Endpoints {
+			if !usable(&p.Endpoints[i]) {
+				return d.filter(usable)
+			}
+		}
+	}
+	return d
+}

@@ -1,0 +1,41 @@
+package mesh
+
+import "slices"
+
+// Rule is the TLS part of a DestinationRule.
+type Rule struct {
+	// Namespaces limits the rule to their clients, unless it is empty. Labels must all be on the client.
+	Namespaces []string          `json:"namespaces,omitempty"`
+	Labels     map[string]string `json:"labels,omitempty"`
+	TLS        TLS               `json:"tls,omitzero"`
+	Ports      map[uint16]TLS    `json:"ports,omitempty"`
+}
+
+func (r *Rule) applies(c Client) bool {
+	for k, v := range r.Labels {
+		if got, ok := c.Labels[k]; !ok || got != v {
+			return false
+		}
+	}
+	return len(r.Namespaces) == 0 || slices.Contains(r.Namespaces, c.Namespace)
+}
+
+// withRule applies the first rule for the client.
+func (d *Destination) withRule(c Client) *Destination {
+	for _, r := range d.Rules {
+		if !r.applies(c) {
+			continue
+		}
+		out := *d
+		out.Rules, out.Ports = nil, slices.Clone(d.Ports)
+		for i := range out.Ports {
+			tls, own := r.Ports[out.Ports[i].Number]
+			if !own {
+				tls = r.TLS
+			}
+			out.Ports[i].TLS = tls
+		}
+		return &out
+	}
+	return d
+}

@@ -1,0 +1,314 @@
+package registry
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// Kind describes a kind of object.
+type Kind struct {
+	Group, Kind, Resource string
+	// Versions are in order of preference.
+	Versions []string
+	// ClusterScoped kinds have no namespace.
+	ClusterScoped bool
+	// Parse returns the object's Value from its JSON, or the errors that make it invalid. Optional.
+	Parse func(o *Object, data []byte) (any, []policy.Problem)
+}
+
+// Built-in kinds. Namespaces and Nodes have only metadata.
+var (
+	Pods       = &Kind{Kind: "Pod", Resource: "pods", Versions: []string{"v1"}, Parse: parsePod}
+	Services   = &Kind{Kind: "Service", Resource: "services", Versions: []string{"v1"}, Parse: parseService}
+	Namespaces = &Kind{Kind: "Namespace", Resource: "namespaces", Versions: []string{"v1"}, ClusterScoped: true}
+	Nodes      = &Kind{Kind: "Node", Resource: "nodes", Versions: []string{"v1"}, ClusterScoped: true}
+	Slices     = &Kind{
+		Group: "discovery.k8s.io", Kind: "EndpointSlice", Resource: "endpointslices", Versions: []string{"v1"},
+		Parse: parseSlice,
+	}
+)
+
+// Name is an object's namespace and name.
+type Name struct{ Namespace, Name string }
+
+// String returns NAMESPACE/NAME, or the name alone.
+func (n Name) String() string { return strings.TrimPrefix(n.Namespace+"/"+n.Name, "/") }
+
+// Key identifies an object.
+type Key struct {
+	Cluster string
+	Kind    *Kind
+	Name
+}
+
+// Object is what is kept of an object. It is immutable once it is in a Registry.
+type Object struct {
+	Key
+	UID     string
+	Created time.Time
+	// Source is the file and line, or empty for an object from an API server.
+	Source string
+	// Annotations are only those of meshes and of Kubernetes' topology.
+	Labels, Annotations map[string]string
+	// Value is the result of Kind.Parse.
+	Value any
+	// Errors make the object invalid.
+	Errors []policy.Problem
+}
+
+// Decode parses an object. namespace is the default namespace. A document in Kuma's universal format, with its name at
+// the top, gets its mesh as namespace.
+func Decode(cluster string, kind *Kind, data []byte, namespace string) *Object {
+	var head struct {
+		Metadata struct {
+			Name, Namespace, UID string
+			Labels, Annotations  map[string]string
+			CreationTimestamp    time.Time
+		}
+		Name, Mesh string
+	}
+	err := json.Unmarshal(data, &head)
+	m := &head.Metadata
+	o := &Object{
+		Key: Key{cluster, kind, Name{cmp.Or(m.Namespace, namespace), m.Name}}, UID: m.UID, Created: m.CreationTimestamp,
+		Labels: m.Labels,
+	}
+	if m.Name == "" {
+		o.Name = Name{cmp.Or(head.Mesh, "default"), head.Name}
+	} else if kind.ClusterScoped {
+		o.Namespace = ""
+	}
+	maps.DeleteFunc(m.Annotations, func(key, _ string) bool {
+		return !slices.ContainsFunc(annotationDomains, func(d string) bool { return strings.Contains(key, d) })
+	})
+	if len(m.Annotations) > 0 {
+		o.Annotations = m.Annotations
+	}
+	if err != nil {
+		o.Errors = Problems(err)
+	} else if kind.Parse != nil {
+		o.Value, o.Errors = kind.Parse(o, data)
+	}
+	return o
+}
+
+var annotationDomains = []string{"istio.io/", "kuma.io/", "chancery.dev/", "service.kubernetes.io/"}
+
+// Problems converts an error of encoding/json, keeping the field.
+func Problems(err error) []policy.Problem {
+	if e, ok := err.(*json.UnmarshalTypeError); ok {
+		return []policy.Problem{{Field: e.Field, Message: fmt.Sprintf("invalid value: %.80s", e.Value)}}
+	}
+	return []policy.Problem{{Message: fmt.Sprintf("%.300s", err)}}
+}
+
+// Pod is the Value of a pod.
+type Pod struct {
+	Account, Node      string
+	Addresses          []netip.Addr
+	Ready, HostNetwork bool
+	// OwnerKind and OwnerName identify its controller, such as a Deployment.
+	OwnerKind, OwnerName string
+}
+
+func parsePod(o *Object, data []byte) (any, []policy.Problem) {
+	var in struct {
+		Metadata struct {
+			DeletionTimestamp *string
+			OwnerReferences   []struct{ Kind, Name string }
+		}
+		Spec struct {
+			ServiceAccountName, NodeName string
+			HostNetwork                  bool
+		}
+		Status struct {
+			PodIP      string
+			PodIPs     []struct{ IP string }
+			Conditions []struct{ Type, Status string }
+		}
+	}
+	if err := json.Unmarshal(data, &in); err != nil {
+		return nil, Problems(err)
+	}
+	p := &Pod{Account: cmp.Or(in.Spec.ServiceAccountName, "default"), Node: in.Spec.NodeName, HostNetwork: in.Spec.HostNetwork}
+	texts := []string{in.Status.PodIP}
+	for _, ip := range in.Status.PodIPs {
+		texts = append(texts, ip.IP)
+	}
+	for _, c := range in.Status.Conditions {
+		p.Ready = p.Ready || c.Type == "Ready" && c.Status == "True" && in.Metadata.DeletionTimestamp == nil
+	}
+	if owners := in.Metadata.OwnerReferences; len(owners) > 0 {
+		p.OwnerKind, p.OwnerName = owners[0].Kind, owners[0].Name
+		if name, ok := strings.CutSuffix(p.OwnerName, "-"+o.Labels["pod-template-hash"]); ok && p.OwnerKind == "ReplicaSet" {
+			p.OwnerKind, p.OwnerName = "Deployment", name
+		}
+	}
+	var problems []policy.Problem
+	p.Addresses, problems = addresses("status.podIPs", texts)
+	return p, problems
+}
+
+// addresses parses IP addresses, without empty and repeated ones.
+func addresses(field string, texts []string) (all []netip.Addr, _ []policy.Problem) {
+	for _, text := range texts {
+		a, err := netip.ParseAddr(text)
+		switch {
+		case text == "":
+		case err != nil || a.Zone() != "":
+			return nil, []policy.Problem{{Field: field, Message: fmt.Sprintf("invalid IP address %.80q", text)}}
+		case !slices.Contains(all, a.Unmap()):
+			all = append(all, a.Unmap())
+		}
+	}
+	return all, nil
+}
+
+// Service is the Value of a Service.
+type Service struct {
+	Addresses []netip.Addr
+	Headless  bool
+	// External marks type ExternalName.
+	External bool
+	// Ports are the TCP ports.
+	Ports []ServicePort
+	// TrafficDistribution, NodeLocal and PublishNotReady reflect the spec's fields; NodeLocal is internalTrafficPolicy.
+	TrafficDistribution        string
+	NodeLocal, PublishNotReady bool
+}
+
+// ServicePort is a port of a Service.
+type ServicePort struct {
+	Name   string
+	Number uint16
+	// Target is 0 if it is a name, which each endpoint resolves.
+	Target   uint16
+	Protocol mesh.Protocol
+}
+
+func parseService(_ *Object, data []byte) (any, []policy.Problem) {
+	var in struct {
+		Spec struct {
+			Type, ClusterIP, TrafficDistribution, InternalTrafficPolicy string
+			ClusterIPs                                                  []string
+			PublishNotReadyAddresses                                    bool
+			Ports                                                       []struct {
+				Name, Protocol, AppProtocol string
+				Port                        uint16
+				TargetPort                  any
+			}
+		}
+	}
+	if err := json.Unmarshal(data, &in); err != nil {
+		return nil, Problems(err)
+	}
+	spec := &in.Spec
+	s := &Service{
+		Headless: spec.ClusterIP == "None", External: spec.Type == "ExternalName", TrafficDistribution: spec.TrafficDistribution,
+		NodeLocal: spec.InternalTrafficPolicy == "Local", PublishNotReady: spec.PublishNotReadyAddresses,
+	}
+	for i, p := range spec.Ports {
+		port := ServicePort{Name: p.Name, Number: p.Port, Protocol: protocolOf(cmp.Or(p.AppProtocol, p.Name), p.Port)}
+		if _, named := p.TargetPort.(string); !named {
+			number, _ := p.TargetPort.(float64)
+			port.Target = cmp.Or(uint16(number), p.Port)
+		}
+		switch {
+		case cmp.Or(p.Protocol, "TCP") != "TCP":
+		case p.Port == 0 || slices.ContainsFunc(s.Ports, func(q ServicePort) bool { return q.Number == p.Port }):
+			return nil, []policy.Problem{{Field: fmt.Sprintf("spec.ports[%d].port", i), Message: "is missing or repeated"}}
+		default:
+			s.Ports = append(s.Ports, port)
+		}
+	}
+	var problems []policy.Problem
+	if !s.Headless {
+		s.Addresses, problems = addresses("spec.clusterIP", append([]string{spec.ClusterIP}, spec.ClusterIPs...))
+	}
+	return s, problems
+}
+
+// protocolOf reads a port's appProtocol or name as Istio does.
+func protocolOf(name string, port uint16) mesh.Protocol {
+	switch word, _, _ := strings.Cut(strings.ToLower(name), "-"); word {
+	case "http", "kubernetes.io/ws":
+		return mesh.HTTP
+	case "http2", "grpc", "kubernetes.io/h2c":
+		return mesh.HTTP2
+	case "tcp", "tls", "https", "mongo", "mysql", "redis":
+		return mesh.TCP
+	}
+	if slices.Contains([]uint16{25, 53, 3306, 27017}, port) { // the server may speak first, so nothing can be detected
+		return mesh.TCP
+	}
+	return mesh.Unknown
+}
+
+// Slice is the Value of an EndpointSlice.
+type Slice struct {
+	Service string
+	// Ports are the TCP ports by the name of the Service's port.
+	Ports     map[string]uint16
+	Endpoints []SliceEndpoint
+}
+
+// SliceEndpoint is an endpoint of a Slice.
+type SliceEndpoint struct {
+	Address netip.Addr
+	Ready   bool
+	// Pod is the name of its pod in the slice's namespace, or empty.
+	Pod        string
+	Node, Zone string
+}
+
+func parseSlice(o *Object, data []byte) (any, []policy.Problem) {
+	var in struct {
+		AddressType string
+		Ports       []struct {
+			Name, Protocol string
+			Port           uint16
+		}
+		Endpoints []struct {
+			Addresses      []string
+			Conditions     struct{ Ready *bool }
+			TargetRef      struct{ Kind, Namespace, Name string }
+			NodeName, Zone string
+		}
+	}
+	if err := json.Unmarshal(data, &in); err != nil {
+		return nil, Problems(err)
+	}
+	s := &Slice{Service: o.Labels["kubernetes.io/service-name"], Ports: map[string]uint16{}}
+	if in.AddressType == "FQDN" {
+		return s, nil // as kube-proxy ignores them
+	}
+	for _, p := range in.Ports {
+		if cmp.Or(p.Protocol, "TCP") == "TCP" && p.Port != 0 {
+			s.Ports[p.Name] = p.Port
+		}
+	}
+	for i, e := range in.Endpoints {
+		all, problems := addresses(fmt.Sprintf("endpoints[%d].addresses", i), e.Addresses)
+		if problems != nil {
+			return nil, problems
+		}
+		if len(all) == 0 {
+			continue
+		}
+		one := SliceEndpoint{Address: all[0], Ready: e.Conditions.Ready == nil || *e.Conditions.Ready, Node: e.NodeName, Zone: e.Zone}
+		if t := e.TargetRef; t.Kind == "Pod" && cmp.Or(t.Namespace, o.Namespace) == o.Namespace {
+			one.Pod = t.Name
+		}
+		s.Endpoints = append(s.Endpoints, one)
+	}
+	return s, nil
+}

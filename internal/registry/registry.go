@@ -1,0 +1,263 @@
+// Package registry holds the services, endpoints and pods of several clusters and of files, and the objects that
+// configure their clients. Secure naming, Envoy's endpoints and ztunnel's workloads are all derived from it.
+//
+// An invalid object keeps its last valid version. The package uses no files, network or clock.
+package registry
+
+import (
+	"cmp"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/chancery-project/chancery/policy"
+)
+
+// Files is the name of the cluster that files form. Its services are local to every cluster.
+const Files = "(files)"
+
+// Registry is safe for concurrent use.
+type Registry struct {
+	clusters []string
+	kinds    []*Kind
+
+	mu       sync.RWMutex // guards the rest
+	objects  map[part]map[Name]*Object
+	invalid  map[Key]*Object
+	slices   map[Key]map[Name]*Object // by Service
+	services map[Key]map[Name]int     // by pod: the Services whose slices name it
+	watches  map[*Watch]bool
+}
+
+// part is what one watch supplies.
+type part struct {
+	cluster string
+	kind    *Kind
+}
+
+// New returns an empty registry of the built-in kinds and the given ones.
+func New(clusters []string, kinds ...*Kind) *Registry {
+	return &Registry{
+		clusters: clusters, kinds: append([]*Kind{Pods, Services, Slices, Namespaces, Nodes}, kinds...),
+		objects: map[part]map[Name]*Object{}, invalid: map[Key]*Object{}, slices: map[Key]map[Name]*Object{},
+		services: map[Key]map[Name]int{}, watches: map[*Watch]bool{},
+	}
+}
+
+// Clusters returns the names of the clusters.
+func (r *Registry) Clusters() []string { return r.clusters }
+
+// Kinds returns the kinds that a source must supply.
+func (r *Registry) Kinds() []*Kind { return r.kinds }
+
+// Replace sets all objects of a kind in a cluster. It must precede Put and Drop.
+func (r *Registry) Replace(cluster string, kind *Kind, all []*Object) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	at := part{cluster, kind}
+	if r.objects[at] == nil {
+		r.objects[at] = make(map[Name]*Object, len(all))
+		for w := range r.watches {
+			w.wake()
+		}
+	}
+	listed := make(map[Name]bool, len(all))
+	for _, o := range all {
+		listed[o.Name] = true
+		r.put(o)
+	}
+	for name := range r.objects[at] {
+		if !listed[name] {
+			r.set(Key{cluster, kind, name}, nil)
+		}
+	}
+	maps.DeleteFunc(r.invalid, func(k Key, _ *Object) bool { return k.Cluster == cluster && k.Kind == kind && !listed[k.Name] })
+}
+
+// Put adds or updates an object.
+func (r *Registry) Put(o *Object) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.put(o)
+}
+
+// Drop removes an object.
+func (r *Registry) Drop(key Key) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.invalid, key)
+	r.set(key, nil)
+}
+
+func (r *Registry) put(o *Object) {
+	if len(o.Errors) > 0 {
+		r.invalid[o.Key] = o
+		return
+	}
+	delete(r.invalid, o.Key)
+	r.set(o.Key, o)
+}
+
+func (r *Registry) set(key Key, o *Object) {
+	objects := r.objects[part{key.Cluster, key.Kind}]
+	before := objects[key.Name]
+	if before == o || before != nil && o != nil && before.same(o) {
+		return
+	}
+	if objects[key.Name] = o; o == nil {
+		delete(objects, key.Name)
+	}
+	var services []Name
+	switch key.Kind {
+	case Services:
+		services = []Name{key.Name}
+	case Pods:
+		services = slices.Collect(maps.Keys(r.services[key]))
+	case Slices:
+		services = append(r.index(before, -1), r.index(o, 1)...)
+	}
+	for w := range r.watches {
+		w.add(key, services)
+	}
+}
+
+func (o *Object) same(p *Object) bool {
+	return o.UID == p.UID && o.Created.Equal(p.Created) && o.Source == p.Source && maps.Equal(o.Labels, p.Labels) &&
+		maps.Equal(o.Annotations, p.Annotations) && reflect.DeepEqual(o.Value, p.Value)
+}
+
+// index adds or removes a slice, and returns its Service.
+func (r *Registry) index(o *Object, n int) []Name {
+	if o == nil {
+		return nil
+	}
+	slice := o.Value.(*Slice)
+	service := Key{o.Cluster, Services, Name{o.Namespace, slice.Service}}
+	if r.slices[service] == nil {
+		r.slices[service] = map[Name]*Object{}
+	}
+	if r.slices[service][o.Name] = o; n < 0 {
+		if delete(r.slices[service], o.Name); len(r.slices[service]) == 0 {
+			delete(r.slices, service)
+		}
+	}
+	for _, e := range slice.Endpoints {
+		if e.Pod == "" {
+			continue
+		}
+		pod := Key{o.Cluster, Pods, Name{o.Namespace, e.Pod}}
+		if r.services[pod] == nil {
+			r.services[pod] = map[Name]int{}
+		}
+		if r.services[pod][service.Name] += n; r.services[pod][service.Name] == 0 {
+			if delete(r.services[pod], service.Name); len(r.services[pod]) == 0 {
+				delete(r.services, pod)
+			}
+		}
+		for w := range r.watches {
+			w.add(pod, nil)
+		}
+	}
+	return []Name{service.Name}
+}
+
+// Synced reports whether every kind of every cluster has been listed. Nothing may be published before.
+func (r *Registry) Synced() bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return len(r.objects) == len(r.clusters)*len(r.kinds)
+}
+
+// Get returns an object, or nil.
+func (r *Registry) Get(key Key) *Object {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.objects[part{key.Cluster, key.Kind}][key.Name]
+}
+
+// List returns the objects of a kind in all clusters, sorted by name and then in the order of the clusters.
+func (r *Registry) List(kind *Kind) (all []*Object) {
+	r.mu.RLock()
+	for _, cluster := range r.clusters {
+		all = slices.AppendSeq(all, maps.Values(r.objects[part{cluster, kind}]))
+	}
+	r.mu.RUnlock()
+	slices.SortStableFunc(all, func(x, y *Object) int { return x.Name.compare(y.Name) })
+	return all
+}
+
+func (n Name) compare(o Name) int {
+	return cmp.Or(strings.Compare(n.Namespace, o.Namespace), strings.Compare(n.Name, o.Name))
+}
+
+// Instance is a Service in one cluster.
+type Instance struct {
+	*Object
+	*Service
+	// Endpoints are in the order of their slices' names.
+	Endpoints []Endpoint
+}
+
+// Endpoint is a backend of an Instance.
+type Endpoint struct {
+	*SliceEndpoint
+	// Slice has the ports, in its Value.
+	Slice *Object
+	// Owner is its pod; nil if it has none, or if that has not been seen.
+	Owner *Object
+}
+
+// Port returns the endpoint's port for a port of the Service, or 0.
+func (e Endpoint) Port(p ServicePort) uint16 { return e.Slice.Value.(*Slice).Ports[p.Name] }
+
+// Service returns a Service in each cluster that has it.
+func (r *Registry) Service(name Name) (all []Instance) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	for _, cluster := range r.clusters {
+		o := r.objects[part{cluster, Services}][name]
+		if o == nil {
+			continue
+		}
+		in := Instance{Object: o, Service: o.Value.(*Service)}
+		owned, pods := r.slices[o.Key], r.objects[part{cluster, Pods}]
+		for _, slice := range slices.SortedFunc(maps.Keys(owned), Name.compare) {
+			endpoints := owned[slice].Value.(*Slice).Endpoints
+			for i := range endpoints {
+				in.Endpoints = append(in.Endpoints, Endpoint{&endpoints[i], owned[slice], pods[Name{name.Namespace, endpoints[i].Pod}]})
+			}
+		}
+		all = append(all, in)
+	}
+	return all
+}
+
+// ServicesOf returns the sorted names of the Services in a pod's cluster that have it as an endpoint.
+func (r *Registry) ServicesOf(pod Key) []Name {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return slices.SortedFunc(maps.Keys(r.services[pod]), Name.compare)
+}
+
+// Status describes an invalid object.
+type Status struct {
+	Key
+	Source   string
+	Errors   []policy.Problem
+	LastGood bool // an earlier version stays in effect
+}
+
+// Invalid returns the objects whose newest version is invalid, sorted by name.
+func (r *Registry) Invalid() (all []Status) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	for key, o := range r.invalid {
+		all = append(all, Status{key, o.Source, o.Errors, r.objects[part{key.Cluster, key.Kind}][key.Name] != nil})
+	}
+	slices.SortFunc(all, func(x, y Status) int {
+		return cmp.Or(x.Name.compare(y.Name), strings.Compare(x.Kind.Kind, y.Kind.Kind), strings.Compare(x.Cluster, y.Cluster))
+	})
+	return all
+}

@@ -1,0 +1,78 @@
+package registry
+
+// Watch collects the changes of a Registry for one consumer.
+type Watch struct {
+	// Wake receives a value when there may be changes, or the registry may have synced.
+	Wake <-chan struct{}
+
+	registry *Registry
+	signal   chan struct{}
+	changes  Changes // guarded by the registry's lock
+}
+
+// Changes names what has changed, been added or been removed.
+type Changes struct {
+	// Objects also has the pods that joined or left a Service.
+	Objects map[Key]bool
+	// Services are those whose result of Registry.Service may differ.
+	Services map[Name]bool
+}
+
+// Has reports whether an object of one of the kinds has changed.
+func (c Changes) Has(kinds ...*Kind) bool {
+	for key := range c.Objects {
+		for _, k := range kinds {
+			if key.Kind == k {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// Watch starts collecting changes. It does not report earlier ones, so start it before the sources.
+func (r *Registry) Watch() *Watch {
+	signal := make(chan struct{}, 1)
+	w := &Watch{Wake: signal, registry: r, signal: signal}
+	w.reset()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.watches[w] = true
+	w.wake()
+	return w
+}
+
+func (w *Watch) reset() { w.changes = Changes{map[Key]bool{}, map[Name]bool{}} }
+
+// Take returns the changes since the last call.
+func (w *Watch) Take() Changes {
+	w.registry.mu.Lock()
+	defer w.registry.mu.Unlock()
+	defer w.reset()
+	return w.changes
+}
+
+// Touch reports Services as changed, for a change outside the registry that affects them.
+func (w *Watch) Touch(services ...Name) {
+	w.registry.mu.Lock()
+	defer w.registry.mu.Unlock()
+	for _, name := range services {
+		w.changes.Services[name] = true
+	}
+	w.wake()
+}
+
+func (w *Watch) add(key Key, services []Name) {
+	w.changes.Objects[key] = true
+	for _, name := range services {
+		w.changes.Services[name] = true
+	}
+	w.wake()
+}
+
+func (w *Watch) wake() {
+	select {
+	case w.signal <- struct{}{}:
+	default:
+	}
+}

@@ -1,0 +1,125 @@
+package capture
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// hostSysctl is a global setting, which the kernel offers for writing only in its initial network namespace.
+var hostSysctl = "/proc/sys/net/core/netdev_max_backlog"
+
+// Apply installs the rules in the current network namespace, and atomically replaces those of an earlier call. It
+// refuses to change the node's namespace, which it recognizes by the node's addresses.
+func Apply(node []netip.Addr, e Exclusions) error {
+	local, err := localAddresses()
+	if err != nil {
+		return fmt.Errorf("listing the network namespace's addresses: %w", err)
+	}
+	if err := refuseHost(node, local); err != nil {
+		return err
+	}
+	if err := install(e); err != nil {
+		return explain("installing the nftables rules", err)
+	}
+	if slices.Contains(local, netip.IPv6Loopback()) {
+		return explain("adding the address "+proxySource6.String(), addProxySource())
+	}
+	return nil
+}
+
+func explain(operation string, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, os.ErrPermission):
+		return fmt.Errorf("%s: permission denied; run as root with the capability NET_ADMIN", operation)
+	case errors.Is(err, unix.ENOENT), errors.Is(err, errors.ErrUnsupported), errors.Is(err, unix.EPROTONOSUPPORT):
+		return fmt.Errorf("%s: the kernel must be Linux 5.2 or later with nf_tables, nft_chain_nat and nft_redir: %w",
+			operation, err)
+	}
+	return fmt.Errorf("%s: %w", operation, err)
+}
+
+func localAddresses() ([]netip.Addr, error) {
+	all, err := net.InterfaceAddrs()
+	var local []netip.Addr
+	for _, a := range all {
+		if p, err := netip.ParsePrefix(a.String()); err == nil {
+			local = append(local, p.Addr())
+		}
+	}
+	return local, err
+}
+
+func refuseHost(node, local []netip.Addr) error {
+	const refusal = "refusing to capture the node's traffic: %s; a pod with hostNetwork cannot have a proxy"
+	if len(node) == 0 {
+		return errors.New("the node's IP address is required, to verify that this is not its network namespace")
+	}
+	for _, a := range node {
+		if slices.Contains(local, a) {
+			return fmt.Errorf(refusal, "this network namespace has the node's address "+a.String())
+		}
+	}
+	if info, err := os.Stat(hostSysctl); err == nil && info.Mode()&0o200 != 0 {
+		return fmt.Errorf(refusal, "this is the host's network namespace")
+	}
+	return nil
+}
+
+func install(e Exclusions) error {
+	c, err := nftables.New(nftables.WithSockOptions(func(c *netlink.Conn) error {
+		// Each rule is echoed and acknowledged before any reply is read. This overrides rmem_max, given NET_ADMIN.
+		return c.SetReadBuffer(4 << 20)
+	}))
+	if err != nil {
+		return err
+	}
+	table := &nftables.Table{Family: nftables.TableFamilyINet, Name: "chancery"}
+	c.AddTable(table) // so that the deletion cannot fail
+	c.DelTable(table)
+	c.AddTable(table)
+	add := func(name string, hook *nftables.ChainHook, rules []rule) {
+		chain := c.AddChain(&nftables.Chain{
+			Table: table, Name: name, Type: nftables.ChainTypeNAT, Hooknum: hook,
+			Priority: nftables.ChainPriorityNATDest,
+		})
+		for _, r := range rules {
+			c.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: r})
+		}
+	}
+	add("inbound", nftables.ChainHookPrerouting, inboundRules(e))
+	add("outbound", nftables.ChainHookOutput, outboundRules(e))
+	return c.Flush()
+}
+
+// addProxySource lets the proxy bind to its IPv6 source address. The IPv4 one is part of the loopback network.
+func addProxySource() error {
+	c, err := netlink.Dial(unix.NETLINK_ROUTE, nil)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	data, err := binary.Append(nil, binary.NativeEndian,
+		unix.IfAddrmsg{Family: unix.AF_INET6, Prefixlen: 128, Flags: unix.IFA_F_NODAD, Index: loopbackIndex})
+	if err != nil {
+		return err
+	}
+	address, err := netlink.MarshalAttributes([]netlink.Attribute{{Type: unix.IFA_LOCAL, Data: proxySource6.AsSlice()}})
+	if err != nil {
+		return err
+	}
+	_, err = c.Execute(netlink.Message{Data: append(data, address...), Header: netlink.Header{
+		Type: unix.RTM_NEWADDR, Flags: netlink.Request | netlink.Acknowledge | netlink.Create | netlink.Replace,
+	}})
+	return err
+}

@@ -1,0 +1,115 @@
+package capture
+
+import (
+	"encoding/binary"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+)
+
+// loopbackIndex is the same in every network namespace.
+const loopbackIndex = 1
+
+// The source addresses of the proxy's connections to the application.
+var (
+	proxySource4 = netip.MustParseAddr("127.0.0.6")
+	proxySource6 = netip.MustParseAddr("::6")
+)
+
+// rule is an nftables rule, or a part of one.
+type rule = []expr.Any
+
+var (
+	bypass = rule{&expr.Verdict{Kind: expr.VerdictAccept}}
+	drop   = rule{&expr.Verdict{Kind: expr.VerdictDrop}}
+	notTCP = rule{
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
+		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte{unix.IPPROTO_TCP}},
+	}
+	withinPod = meta(expr.MetaKeyOIF, binary.NativeEndian.AppendUint32(nil, loopbackIndex))
+	fromProxy = meta(expr.MetaKeySKUID, binary.NativeEndian.AppendUint32(nil, ProxyUID))
+)
+
+func inboundRules(e Exclusions) []rule {
+	rules := []rule{
+		slices.Concat(notTCP, bypass),
+		// The proxy would forward a direct connection to its own listener, in a loop.
+		slices.Concat(toPort(OutboundPort), drop),
+		slices.Concat(toPort(InboundPort), drop),
+		slices.Concat(toPort(ReadyPort), bypass),
+	}
+	for _, port := range e.InboundPorts {
+		rules = append(rules, slices.Concat(toPort(port), bypass))
+	}
+	return append(rules, redirect(InboundPort))
+}
+
+func outboundRules(e Exclusions) []rule {
+	rules := []rule{
+		slices.Concat(notTCP, bypass),
+		slices.Concat(withinPod, toPort(OutboundPort), drop),
+		slices.Concat(withinPod, toPort(InboundPort), drop),
+		slices.Concat(withinPod, fromAddress(proxySource4), bypass),
+		slices.Concat(withinPod, fromAddress(proxySource6), bypass),
+		slices.Concat(toNetwork(netip.MustParsePrefix("127.0.0.0/8")), bypass),
+		slices.Concat(toNetwork(netip.MustParsePrefix("::1/128")), bypass),
+		slices.Concat(withinPod, toPort(ReadyPort), bypass),
+	}
+	for _, port := range e.InboundPorts {
+		rules = append(rules, slices.Concat(withinPod, toPort(port), bypass))
+	}
+	rules = append(rules,
+		// A pod may be the endpoint of a service that it calls. The inbound listener must then terminate the mTLS.
+		slices.Concat(withinPod, fromProxy, redirect(InboundPort)),
+		slices.Concat(withinPod, bypass),
+		slices.Concat(fromProxy, bypass))
+	for _, port := range e.OutboundPorts {
+		rules = append(rules, slices.Concat(toPort(port), bypass))
+	}
+	for _, network := range e.OutboundNetworks {
+		rules = append(rules, slices.Concat(toNetwork(network), bypass))
+	}
+	return append(rules, redirect(OutboundPort))
+}
+
+func equals(data []byte) expr.Any { return &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: data} }
+
+func meta(key expr.MetaKey, value []byte) rule {
+	return rule{&expr.Meta{Key: key, Register: 1}, equals(value)}
+}
+
+func toPort(port uint16) rule {
+	return rule{
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
+		equals(binary.BigEndian.AppendUint16(nil, port)),
+	}
+}
+
+func fromAddress(a netip.Addr) rule { return inNetwork(netip.PrefixFrom(a, a.BitLen()), 12, 8) }
+
+func toNetwork(p netip.Prefix) rule { return inNetwork(p, 16, 24) }
+
+// inNetwork matches the address at an offset of the IPv4 or the IPv6 header.
+func inNetwork(p netip.Prefix, offset4, offset6 uint32) rule {
+	family, offset, size := byte(unix.NFPROTO_IPV6), offset6, uint32(net.IPv6len)
+	if p.Addr().Is4() {
+		family, offset, size = unix.NFPROTO_IPV4, offset4, net.IPv4len
+	}
+	return append(meta(expr.MetaKeyNFPROTO, []byte{family}),
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: size},
+		&expr.Bitwise{
+			SourceRegister: 1, DestRegister: 1, Len: size,
+			Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen()), Xor: make([]byte, size),
+		},
+		equals(p.Masked().Addr().AsSlice()))
+}
+
+func redirect(port uint16) rule {
+	return rule{
+		&expr.Immediate{Register: 1, Data: binary.BigEndian.AppendUint16(nil, port)},
+		&expr.Redir{RegisterProtoMin: 1},
+	}
+}

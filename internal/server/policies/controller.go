@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/pods"
+	"github.com/chancery-project/chancery/internal/webhook"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -64,7 +65,7 @@ type Controller struct {
 	readers    []*reader
 	revisions  Readings
 	reports    func() []agents.PolicyReport
-	hook       *webhook // may be nil
+	hook       *webhook.Server // may be nil
 	mesh       meshes
 	duplicates atomic.Pointer[[]string] // objects that files define twice
 	stored     string                   // contents of the JWKS cache file
@@ -165,7 +166,7 @@ func (d *Controller) Run(ctx context.Context) error {
 	g.Go(func() error { return d.followKeys(ctx) })
 	g.Go(func() error { return d.good.Keep(ctx, d.intake) })
 	g.Go(func() error { return d.followMesh(ctx) })
-	g.Go(func() error { return d.hook.run(ctx) })
+	g.Go(func() error { return d.hook.Run(ctx) })
 	return g.Wait()
 }
 

@@ -3,31 +3,49 @@ package policies
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net"
+	"net/http"
 	"strings"
-	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
+	"k8s.io/client-go/rest"
 
-	"github.com/chancery-project/chancery/internal/process"
+	kubeclient "github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/webhook"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio/kube"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// webhook is the validating admission webhook. It is deployed with failurePolicy Ignore, because invalid objects deny
-// anyway and an outage must not block a fix.
-type webhook struct {
-	controller *Controller
-	bundle     *WebhookBundle
-	handler    *kube.Webhook
-	listener   net.Listener // set by Listen
+// WebhookPath is the URL path that the API server calls.
+const WebhookPath = "/validate"
 
-	mu     sync.Mutex // guards failed
-	failed failure    // updating caBundle
+// WebhookBundle maintains the caBundle of one ValidatingWebhookConfiguration, and changes nothing else.
+type WebhookBundle = webhook.Bundle
+
+// Connect returns a client for a kubeconfig, or for the pod's own cluster if it is empty.
+func Connect(kubeconfig string) (*rest.Config, *http.Client, error) {
+	return kubeclient.Client(kubeconfig)
 }
 
+// NewReader returns the WebhookBundle of the named configuration, without contacting the API server.
+func NewReader(cfg *rest.Config, client *http.Client, name string) (*WebhookBundle, error) {
+	return webhook.NewBundle(cfg, client, webhook.Configuration{
+		Kind: "ValidatingWebhookConfiguration", Name: name,
+		Manifest: "deploy/kubernetes/policy/webhook.yaml", RBAC: "deploy/kubernetes/policy/rbac.yaml",
+	})
+}
+
+// ServeWebhook serves h at WebhookPath over HTTPS, until ctx is canceled.
+func ServeWebhook(
+	ctx context.Context, l net.Listener, own func() *trust.Identity, h http.Handler, logger *slog.Logger,
+) error {
+	return webhook.Serve(ctx, l, own, WebhookPath, h, logger)
+}
+
+// openHook prepares the validating admission webhook. It is deployed with failurePolicy Ignore, because invalid objects
+// deny anyway and an outage must not block a fix.
 func (d *Controller) openHook() error {
 	c := d.settings.webhook
 	if c == nil {
@@ -45,9 +63,14 @@ func (d *Controller) openHook() error {
 			return parseKnown(p, data, "admission")
 		}
 	}
-	d.hook = &webhook{controller: d, handler: handler}
-	if d.hook.bundle, err = NewReader(cfg, client, c.Configuration); err != nil {
+	bundle, err := NewReader(cfg, client, c.Configuration)
+	if err != nil {
 		return fmt.Errorf("policy.webhook: %w", err)
+	}
+	d.hook = &webhook.Server{
+		Name: "policy", Path: WebhookPath, Handler: handler, Bundle: bundle,
+		Own: d.env.Own, Leader: d.env.Drives, Logger: d.env.Logger,
+		Roots: func() (*trust.Bundle, error) { return d.env.Document().Bundle(d.env.Domain) },
 	}
 	return nil
 }
@@ -70,84 +93,26 @@ func (d *Controller) check(o policy.Object) (errors, warnings []policy.Problem) 
 }
 
 // Listen opens the webhook's address, so that one in use is an error before anything runs.
-func (d *Controller) Listen() (err error) {
-	if d != nil && d.hook != nil {
-		d.hook.listener, err = process.Listen("policy.webhook.listen", d.settings.webhook.Listen)
+func (d *Controller) Listen() error {
+	if d == nil || d.hook == nil {
+		return nil
 	}
-	return err
+	return d.hook.Listen("policy.webhook.listen", d.settings.webhook.Listen)
 }
 
 // Close closes the listener. It works on a nil Controller.
 func (d *Controller) Close() {
-	if d != nil && d.hook != nil && d.hook.listener != nil {
-		d.hook.listener.Close()
+	if d != nil {
+		d.hook.Close()
 	}
 }
 
 // AddrLine is the webhook's line of the address file; empty without one.
 func (d *Controller) AddrLine() string {
-	if d == nil || d.hook == nil || d.hook.listener == nil {
+	if d == nil {
 		return ""
 	}
-	return "policyWebhook=" + d.hook.listener.Addr().String() + "\n"
-}
-
-func (h *webhook) run(ctx context.Context) error {
-	if h == nil {
-		return nil
-	}
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { h.keep(ctx); return nil })
-	if h.listener != nil {
-		g.Go(func() error {
-			return ServeWebhook(ctx, h.listener, h.controller.env.Own, h.handler, h.controller.env.Logger)
-		})
-	}
-	return g.Wait()
-}
-
-// keepEvery is how often caBundle is reconciled with the roots, also after an edit such as kubectl apply.
-const keepEvery = 10 * time.Second
-
-// keep reconciles caBundle while this server is the leader.
-func (h *webhook) keep(ctx context.Context) {
-	d := h.controller
-	tick := time.NewTicker(keepEvery)
-	defer tick.Stop()
-	for {
-		if d.env.Drives() {
-			changed, err := h.keepOnce(ctx)
-			if ctx.Err() != nil {
-				return
-			}
-			if h.note(err); changed && err == nil {
-				d.env.Logger.Info("policy webhook caBundle updated", "configuration", d.settings.webhook.Configuration)
-			}
-		} else {
-			h.note(nil)
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-	}
-}
-
-func (h *webhook) keepOnce(ctx context.Context) (bool, error) {
-	b, err := h.controller.env.Document().Bundle(h.controller.env.Domain)
-	if err != nil {
-		return false, err
-	}
-	return h.bundle.Keep(ctx, trust.EncodeCertificates(b.All()...))
-}
-
-func (h *webhook) note(err error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.failed.note(err, time.Now()) && err != nil {
-		h.controller.env.Logger.Warn("cannot update the policy webhook configuration; retrying", "reason", err.Error())
-	}
+	return d.hook.AddrLine()
 }
 
 // unwritten returns the errors of cluster writes that have failed for at least long, or "".
@@ -158,12 +123,8 @@ func (d *Controller) unwritten(long time.Duration) string {
 			all = append(all, why)
 		}
 	}
-	if h := d.hook; h != nil {
-		h.mu.Lock()
-		if h.failed.err != nil && time.Since(h.failed.since) >= long {
-			all = append(all, h.failed.err.Error())
-		}
-		h.mu.Unlock()
+	if err := d.hook.Failure(long); err != nil {
+		all = append(all, err.Error())
 	}
 	return strings.Join(all, "; ")
 }

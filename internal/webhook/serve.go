@@ -1,4 +1,4 @@
-package policies
+package webhook
 
 import (
 	"context"
@@ -15,9 +15,6 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// WebhookPath is the URL path that the API server calls.
-const WebhookPath = "/validate"
-
 // Connection limits. A review is small and answered at once.
 const (
 	maxConnections = 256
@@ -27,13 +24,13 @@ const (
 	idleTimeout    = 2 * time.Minute
 )
 
-// ServeWebhook serves h over HTTPS with the server's current certificate, until ctx is canceled. Callers are not
-// authenticated: a response depends only on the request and on public information.
-func ServeWebhook(
-	ctx context.Context, l net.Listener, own func() *trust.Identity, h http.Handler, logger *slog.Logger,
+// Serve serves h at a path over HTTPS with the server's current certificate, until ctx is canceled. Callers are
+// not authenticated: a response depends only on the request and on public information.
+func Serve(
+	ctx context.Context, l net.Listener, own func() *trust.Identity, path string, h http.Handler, logger *slog.Logger,
 ) error {
 	mux := http.NewServeMux()
-	mux.Handle(WebhookPath, h)
+	mux.Handle(path, h)
 	s := &http.Server{
 		Handler: mux, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: maxHeader,

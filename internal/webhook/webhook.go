@@ -1,0 +1,135 @@
+// Package webhook serves Kubernetes admission webhooks with the server's certificate, and keeps the roots in their
+// configurations up to date.
+package webhook
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Server is one webhook. A nil Server does nothing, but cannot Listen.
+type Server struct {
+	Name    string // in logs and the address file
+	Path    string
+	Handler http.Handler
+	Bundle  *Bundle
+	Own     func() *trust.Identity
+	Roots   func() (*trust.Bundle, error)
+	Leader  func() bool // whether this server is the leader, which maintains the caBundle
+	Logger  *slog.Logger
+
+	listener net.Listener
+
+	mu     sync.Mutex
+	failed error // updating the caBundle
+	since  time.Time
+}
+
+// Listen opens the address, which an error attributes to the config key.
+func (s *Server) Listen(key, address string) (err error) {
+	s.listener, err = process.Listen(key, address)
+	return err
+}
+
+// Close closes the listener.
+func (s *Server) Close() {
+	if s != nil && s.listener != nil {
+		s.listener.Close()
+	}
+}
+
+// AddrLine is the webhook's line of the address file, or empty before Listen.
+func (s *Server) AddrLine() string {
+	if s == nil || s.listener == nil {
+		return ""
+	}
+	return s.Name + "Webhook=" + s.listener.Addr().String() + "\n"
+}
+
+// Run serves the webhook and maintains the caBundle, until ctx is canceled.
+func (s *Server) Run(ctx context.Context) error {
+	if s == nil {
+		return nil
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { s.maintain(ctx); return nil })
+	if s.listener != nil {
+		g.Go(func() error { return Serve(ctx, s.listener, s.Own, s.Path, s.Handler, s.Logger) })
+	}
+	return g.Wait()
+}
+
+const (
+	// pollEvery bounds the delay after an election or a change of the roots, during which calls may fail.
+	pollEvery = 500 * time.Millisecond
+	// retryEvery follows a failure. Helm creates the configuration after the servers.
+	retryEvery = 2 * time.Second
+	// resyncEvery bounds the delay after an edit, such as kubectl replace.
+	resyncEvery = 10 * time.Second
+)
+
+func (s *Server) maintain(ctx context.Context) {
+	var last []byte
+	var due time.Time
+	for tick := time.Tick(pollEvery); ctx.Err() == nil; {
+		if !s.Leader() {
+			s.record(nil)
+		} else if b, err := s.Roots(); err != nil {
+			s.record(err)
+		} else if roots := trust.EncodeCertificates(b.All()...); !bytes.Equal(roots, last) || time.Now().After(due) {
+			last, due = roots, time.Now().Add(s.update(ctx, roots))
+		}
+		select {
+		case <-ctx.Done():
+		case <-tick:
+		}
+	}
+}
+
+// update writes the caBundle, and returns when to check it again.
+func (s *Server) update(ctx context.Context, roots []byte) time.Duration {
+	changed, err := s.Bundle.Keep(ctx, roots)
+	if ctx.Err() == nil {
+		s.record(err)
+	}
+	if err != nil {
+		return retryEvery
+	}
+	if changed {
+		s.Logger.Info(s.Name+" webhook caBundle updated", "configuration", s.Bundle.Name)
+	}
+	return resyncEvery
+}
+
+func (s *Server) record(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil && s.failed == nil {
+		s.since = time.Now()
+		s.Logger.Warn("cannot update the "+s.Name+" webhook configuration; retrying", "reason", err.Error())
+	}
+	s.failed = err
+}
+
+// Failure returns the error of caBundle updates that have failed for at least this long.
+func (s *Server) Failure(long time.Duration) error {
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Since(s.since) < long {
+		return nil
+	}
+	return s.failed
+}

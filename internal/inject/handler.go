@@ -1,0 +1,56 @@
+package inject
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+
+	admissionv1 "k8s.io/api/admission/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// Path is the URL path that the API server calls.
+const Path = "/inject"
+
+// maxReview exceeds the API server's limit of 3 MiB for an object.
+const maxReview = 4 << 20
+
+// ServeHTTP answers an AdmissionReview.
+func (in *Injector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var review admissionv1.AdmissionReview
+	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxReview)).Decode(&review)
+	if err != nil || review.Request == nil {
+		http.Error(w, "expected an admission.k8s.io/v1 AdmissionReview of at most 4 MiB", http.StatusBadRequest)
+		return
+	}
+	response := &admissionv1.AdmissionResponse{UID: review.Request.UID, Allowed: true}
+	if response.Patch, err = in.review(review.Request); err != nil {
+		response.Allowed = false
+		response.Result = &metav1.Status{Code: http.StatusBadRequest, Message: fmt.Sprintf(
+			"cannot inject the proxy: %v. To run the pod without one, label it %s=%s", err, Label, Disabled)}
+	} else if response.Patch != nil {
+		response.PatchType = new(admissionv1.PatchTypeJSONPatch)
+	}
+	w.Header().Set("Content-Type", "application/json")
+	// The API server reports a response that it did not receive.
+	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response})
+}
+
+func (in *Injector) review(r *admissionv1.AdmissionRequest) (patch []byte, err error) {
+	if r.Operation != admissionv1.Create || r.Kind.Group != "" || r.Kind.Kind != "Pod" || r.SubResource != "" {
+		return nil, nil
+	}
+	var pod corev1.Pod
+	if err := json.Unmarshal(r.Object.Raw, &pod); err != nil {
+		return nil, fmt.Errorf("decoding the pod: %w", err)
+	}
+	if skipped(&pod) {
+		return nil, nil
+	}
+	ops, err := in.patch(&pod)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(ops)
+}

@@ -49,6 +49,8 @@ type Destination struct {
 	Ports      []Port   `json:"ports,omitempty"`
 	// Rules are its DestinationRules in order of precedence. For applies them.
 	Rules []Rule `json:"rules,omitempty"`
+	// External is set for a destination outside the mesh.
+	External *External `json:"external,omitempty"`
 }
 
 // Protocol is what a port is declared to speak.
@@ -81,6 +83,8 @@ type Endpoint struct {
 	NotReady bool `json:"notReady,omitempty"`
 	// MTLS marks an endpoint that has a proxy, on a port whose mode is not DISABLE.
 	MTLS bool `json:"mtls,omitempty"`
+	// Backend names the entry of External.Backends that the endpoint leads to.
+	Backend string `json:"backend,omitempty"`
 }
 
 // TLSMode is how a client secures connections, as in Istio's DestinationRule.
@@ -118,7 +122,7 @@ type Client struct {
 // For returns the destination as a client sees it: with its rule applied, and only the endpoints that it may use. It
 // returns d itself if nothing differs, so that proxies can share what is derived from it.
 func (d *Destination) For(c Client) *Destination {
-	return d.withRule(c).inCluster(c.Cluster)
+	return d.withAccess(c).withRule(c).inCluster(c.Cluster)
 }
 
 // filter returns the destination with only the endpoints that keep accepts, or d itself if that is all of them.

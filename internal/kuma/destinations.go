@@ -1,0 +1,90 @@
+package kuma
+
+import (
+	"crypto/sha256"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/mesh"
+)
+
+// The names of destinations start with these. No namespace has a dot, so they differ from those of Services.
+const (
+	ServicePrefix = "kuma.service/"
+	HostPrefix    = "kuma.host/"
+)
+
+func meshHost(service string) string { return strings.ToLower(service) + ".mesh" }
+
+// destinations groups the backends, which correspond to m.services, by service and by host.
+func (m *Mesh) destinations(backends []mesh.Backend) (all []*mesh.Destination) {
+	groups := map[string][]mesh.Backend{}
+	for i, s := range m.services {
+		name := ServicePrefix + strings.ToLower(s.Tags[serviceTag])
+		groups[name] = append(groups[name], backends[i])
+		if name = HostPrefix + s.Backend.Address; !s.NoHost || isIP(s.Backend.Address) {
+			groups[name] = append(groups[name], backends[i])
+		}
+	}
+	taken := map[netip.Addr]bool{}
+	for _, name := range slices.Sorted(maps.Keys(groups)) {
+		host, byAddress := strings.CutPrefix(name, HostPrefix)
+		d := &mesh.Destination{Name: name, External: &mesh.External{
+			TrustDomain: m.in.TrustDomains[0], Report: m.in.Mode == Report, ByAddress: byAddress, Backends: groups[name],
+			Egress: m.in.Egress,
+		}}
+		if !byAddress {
+			host = meshHost(strings.TrimPrefix(name, ServicePrefix))
+		}
+		ip, err := netip.ParseAddr(host)
+		if err != nil {
+			ip = virtualIP(name, taken)
+		}
+		d.Hosts, d.Addresses, d.Ports = []string{host}, map[string][]netip.Addr{"": {ip}}, ports(d.External)
+		if e := m.in.Egress; e != nil {
+			for _, domain := range slices.Sorted(slices.Values(m.in.TrustDomains)) {
+				egress := mesh.Client{Namespace: e.Namespace, ServiceAccount: e.ServiceAccount}
+				d.Identities = append(d.Identities, egress.ID(domain))
+			}
+		}
+		all = append(all, d)
+	}
+	return all
+}
+
+// ports returns the ports of the backends, and for a service also port 80. Backends that disagree make a port TCP.
+func ports(x *mesh.External) (all []mesh.Port) {
+	numbers := map[uint16]bool{}
+	if !x.ByAddress {
+		numbers[80] = true
+	}
+	for _, b := range x.Backends {
+		numbers[b.Port] = true
+	}
+	for _, number := range slices.Sorted(maps.Keys(numbers)) {
+		p := mesh.Port{Number: number}
+		for _, b := range x.Backends {
+			switch {
+			case x.ByAddress && b.Port != number:
+			case p.Protocol == mesh.Unknown:
+				p.Protocol = b.Protocol
+			case p.Protocol != b.Protocol:
+				p.Protocol = mesh.TCP
+			}
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+// virtualIP derives an address in 240.0.0.0/8 from a name, so that all servers agree without shared state.
+func virtualIP(name string, taken map[netip.Addr]bool) netip.Addr {
+	for sum := sha256.Sum256([]byte(name)); ; sum = sha256.Sum256(sum[:]) {
+		if ip := netip.AddrFrom4([4]byte{240, sum[0], sum[1], sum[2]}); !taken[ip] {
+			taken[ip] = true
+			return ip
+		}
+	}
+}

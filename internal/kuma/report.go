@@ -1,0 +1,158 @@
+package kuma
+
+import (
+	"cmp"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/chancery-project/chancery/internal/mesh"
+)
+
+// backends yields each external service with the destination of its kuma.io/service.
+func (m *Mesh) backends() iter.Seq2[*mesh.Destination, *mesh.Backend] {
+	return func(yield func(*mesh.Destination, *mesh.Backend) bool) {
+		for _, d := range m.Destinations {
+			for i := range d.External.Backends {
+				if !d.External.ByAddress && !yield(d, &d.External.Backends[i]) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Dataplanes returns a workload for each Dataplane whose identity none of the known workloads has.
+func (m *Mesh) Dataplanes(known []Workload) (all []Workload) {
+	seen := map[[2]string]bool{}
+	for _, w := range known {
+		seen[[2]string{w.Namespace, w.ServiceAccount}] = true
+	}
+	for _, d := range m.dataplanes {
+		if key := [2]string{d.Of.Namespace, d.Of.ServiceAccount}; !seen[key] {
+			seen[key] = true
+			all = append(all, Workload{key[0] + "/" + key[1], mesh.Client{Namespace: key[0], ServiceAccount: key[1]}})
+		}
+	}
+	return all
+}
+
+// Status is Kuma's part of `chancery mesh status`.
+type Status struct {
+	Mode Mode `json:"mode"`
+	// Enforced is false in report mode, and with passthrough.
+	Enforced bool            `json:"enforced"`
+	Services []ServiceStatus `json:"externalServices"`
+	Warnings []string        `json:"warnings,omitempty"`
+}
+
+// ServiceStatus describes an ExternalService.
+type ServiceStatus struct {
+	Name      string `json:"name"`
+	Host      string `json:"host"`
+	VirtualIP string `json:"virtualIP"`
+	// By names the objects that decide; empty if none matches.
+	By      string `json:"by,omitempty"`
+	Allowed int    `json:"allowed"`
+	Denied  int    `json:"denied"`
+	// DeniedWorkloads and ShadowDenied hold the first maxNamed names.
+	DeniedWorkloads []string `json:"deniedWorkloads,omitempty"`
+	ShadowDenied    []string `json:"shadowDenied,omitempty"`
+}
+
+const maxNamed = 100
+
+// Status evaluates the permissions for the workloads. A workload with several pods is denied if one of them is.
+func (m *Mesh) Status(workloads []Workload, passthrough bool) *Status {
+	out := &Status{Mode: m.in.Mode, Enforced: m.in.Mode == Enforce && !passthrough, Services: []ServiceStatus{}}
+	if passthrough {
+		out.Warnings = append(out.Warnings, "permissions for external services cannot be enforced while passthrough is "+
+			"on, because a client can dial their addresses directly; set mesh.passthrough to false")
+	}
+	if e := m.in.Egress; e != nil && len(e.Endpoints) == 0 {
+		out.Warnings = append(out.Warnings, "the egress "+m.in.Config.Egress+" has no ready endpoint, so no external "+
+			"service can be reached")
+	}
+	for _, w := range m.Warnings {
+		out.Warnings = append(out.Warnings, w.Object.Kind.Kind+" "+w.Object.Name.String()+" "+w.Message)
+	}
+	workloads = slices.Concat(workloads, m.Dataplanes(workloads))
+	for d, b := range m.backends() {
+		all, denied, shadowed := map[string]bool{}, map[string]bool{}, map[string]bool{}
+		for _, w := range workloads {
+			all[w.Name] = true
+			if r := d.External.Decide(b, w.Client); r.Deny {
+				denied[w.Name] = true
+			} else if r.Shadow {
+				shadowed[w.Name] = true
+			}
+		}
+		out.Services = append(out.Services, ServiceStatus{
+			b.Name, d.Hosts[0], d.Addresses[""][0].String(), b.By, len(all) - len(denied), len(denied), first(denied),
+			first(shadowed),
+		})
+	}
+	return out
+}
+
+func first(names map[string]bool) []string {
+	return slices.Sorted(maps.Keys(names))[:min(len(names), maxNamed)]
+}
+
+// Change is a workload that loses or gains access to an ExternalService.
+type Change struct {
+	// Result is Loses or Gains.
+	Result   string `json:"result"`
+	Workload string `json:"workload"`
+	Service  string `json:"externalService"`
+	// Old and New name what decides.
+	Old string `json:"old"`
+	New string `json:"new"`
+}
+
+// Results of a Change.
+const (
+	Loses = "loses"
+	Gains = "gains"
+)
+
+// Diff returns the changes of access, losses first. olds and news are the same workloads before and after.
+func Diff(was, is *Mesh, olds, news []Workload) []Change {
+	type side struct {
+		x *mesh.External
+		b *mesh.Backend
+	}
+	services := map[string][2]side{}
+	for i, m := range []*Mesh{was, is} {
+		for d, b := range m.backends() {
+			pair := services[b.Name]
+			pair[i] = side{d.External, b}
+			services[b.Name] = pair
+		}
+	}
+	decide := func(s side, w Workload) (allowed bool, by string) {
+		if s.b == nil {
+			return false, "no such service"
+		}
+		r := s.x.Decide(s.b, w.Client)
+		if r.Deny && r.By == "default" {
+			return false, cmp.Or(s.b.By, "no permission")
+		}
+		return !r.Deny, r.By
+	}
+	changes := map[Change]bool{}
+	for name, pair := range services {
+		for i := range news {
+			before, old := decide(pair[0], olds[i])
+			if after, now := decide(pair[1], news[i]); before && !after {
+				changes[Change{Loses, news[i].Name, name, old, now}] = true
+			} else if after && !before {
+				changes[Change{Gains, news[i].Name, name, old, now}] = true
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Keys(changes), func(x, y Change) int {
+		return cmp.Or(cmp.Compare(y.Result, x.Result), cmp.Compare(x.Service, y.Service),
+			cmp.Compare(x.Workload, y.Workload), cmp.Compare(x.Old, y.Old), cmp.Compare(x.New, y.New))
+	})
+}

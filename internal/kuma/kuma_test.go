@@ -123,3 +123,16 @@ func TestDiff(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestAppliedPermissionsGetCreationTimes(t *testing.T) {
+	permit := func(name, created string) string {
+		return "---\n{apiVersion: kuma.io/v1alpha1, kind: TrafficPermission, metadata: {name: " + name + created + "}, spec: " +
+			"{sources: [{match: {kuma.io/service: " + name + "}}], destinations: [{match: {kuma.io/service: httpbin}}]}}\n"
+	}
+	existing := parse(t, permit("backend", ", creationTimestamp: '2026-01-01T00:00:00Z'"))
+	existing[0].Cluster = "z1"
+	m := compile(t, httpbin+dataplanes+permit("backend", "")+permit("web", ""), func(in *Input) {
+		in.Objects = Applied(existing, in.Objects, existing[0].Created.AddDate(0, 0, 1))
+	})
+	visible(t, m, "web", web, backend)
+}

@@ -201,3 +201,11 @@ func (p *parser) tags(field string, t Tags, selector bool) {
 		}
 	}
 }
+
+// MeshOf returns the mesh of a valid object of Kinds, and otherwise "default".
+func MeshOf(o *registry.Object) string {
+	if v, ok := o.Value.(interface{ head() meta }); ok {
+		return v.head().Mesh
+	}
+	return "default"
+}

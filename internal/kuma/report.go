@@ -5,8 +5,10 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/registry"
 )
 
 // backends yields each external service with the destination of its kuma.io/service.
@@ -155,4 +157,38 @@ func Diff(was, is *Mesh, olds, news []Workload) []Change {
 		return cmp.Or(cmp.Compare(y.Result, x.Result), cmp.Compare(x.Service, y.Service),
 			cmp.Compare(x.Workload, y.Workload), cmp.Compare(x.Old, y.Old), cmp.Compare(x.New, y.New))
 	})
+}
+
+// UsesZones reports whether a permission depends on the client's zone.
+func (m *Mesh) UsesZones() bool {
+	for _, r := range m.rules {
+		if slices.ContainsFunc(r.Clients, func(s mesh.Selector) bool { return s.Cluster != "" }) {
+			return true
+		}
+	}
+	return false
+}
+
+// Applied returns the objects as they would be if they replaced the existing ones. An API server sets creation times,
+// which break ties: a TrafficPermission keeps that of the one that it replaces, and a new one gets now. Nothing
+// changes unless the existing objects include some of a cluster.
+func Applied(existing, objects []*registry.Object, now time.Time) []*registry.Object {
+	created, cluster := map[string]time.Time{}, false
+	for _, o := range existing {
+		cluster = cluster || o.Cluster != registry.Files
+		if p, ok := o.Value.(*permission); ok {
+			created[p.Name] = p.Created
+		}
+	}
+	out := slices.Clone(objects)
+	for i, o := range out {
+		if p, ok := o.Value.(*permission); ok && cluster && !p.Universal && o.Cluster == registry.Files {
+			object, value := *o, *p
+			if value.Created, ok = created[p.Name]; !ok {
+				value.Created = now
+			}
+			object.Value, out[i] = &value, &object
+		}
+	}
+	return out
 }

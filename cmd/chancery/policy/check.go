@@ -54,6 +54,7 @@ func checkCommand() *cobra.Command {
 		},
 	}
 	f.Add(cmd)
+	f.addKuma(cmd)
 	cmd.Flags().BoolVar(&strict, "strict", false, "fail on warnings as well")
 	cmd.Flags().BoolVar(&ztunnel, "ztunnel", false, "also warn about rules that ztunnel cannot express")
 	cmd.Flags().StringArrayVar(&ignore, "ignore", nil, "ID of a lint to skip (repeatable)")
@@ -124,6 +125,7 @@ func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 			r.fault(problemJSON{Source: o.Source, Object: &o.Ref, Field: p.Field, Message: p.Message})
 		}
 	}
+	r.checkKuma(w, ignore)
 	effective, statuses, err := w.Effectives(w.Workloads)
 	if err != nil {
 		return nil, err

@@ -42,7 +42,8 @@ func diffCommand() *cobra.Command {
 			"those whose\n" +
 			"decision differs. OLD and NEW are files or directories, " + cluster + " for the cluster of --kubeconfig, or " + running + " for a\n" +
 			"running server. Workloads come from both sides and from -f; one that files of both sides define is\n" +
-			"compared with its own labels and annotations on each.\n" +
+			"compared with its own labels and annotations on each. Workloads that lose or gain access to Kuma's\n" +
+			"external services are listed too.\n" +
 			"\n" +
 			"The requests are generated from the changed rules and the rules that overlap them. Exits with 1 if the\n" +
 			"search of a workload reaches --max-steps, or with --exit-code if any decision differs.",
@@ -65,6 +66,7 @@ func diffCommand() *cobra.Command {
 	}
 	cmd.ValidArgsFunction = completeSide
 	d.source.Add(cmd)
+	d.source.addKuma(cmd)
 	cmd.Flags().BoolVar(&d.ztunnel, "ztunnel", false, "compare ztunnel's decisions on connections")
 	cmd.Flags().BoolVar(&d.linkerd, "linkerd", false, "compare the decisions of Linkerd's proxy instead of Envoy's")
 	cmd.MarkFlagsMutuallyExclusive("ztunnel", "linkerd")
@@ -84,6 +86,8 @@ func (d *diffFlags) verdict(r *diffJSON) error {
 			"changes at once", many(len(r.Incomplete), "workload"))
 	case d.exitCode && n > 0:
 		err = fmt.Errorf("policy diff: the decision differs for %d requests", n)
+	case d.exitCode && r.External.changed() > 0:
+		err = fmt.Errorf("policy diff: %s of access to external services", many(r.External.changed(), "change"))
 	default:
 		return nil
 	}
@@ -109,6 +113,8 @@ type diffJSON struct {
 	// Unattached lists policies that select no known workload, and so were not compared.
 	Unattached []string `json:"unattached,omitempty"`
 	Notes      []string `json:"notes,omitempty"`
+	// External is set if a side has Kuma's objects.
+	External *externalDiff `json:"externalServices,omitempty"`
 }
 
 type countJSON struct {
@@ -150,7 +156,11 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 		return nil, err
 	}
 	all := workloads.Join(append(append([]*workloads.Workload{}, was.Workloads...), is.Workloads...))
-	if len(all) == 0 {
+	external, err := diffKuma(was, is, all, before, after)
+	if err != nil {
+		return nil, err
+	}
+	if len(all) == 0 && (external == nil || external.Workloads == 0) {
 		return nil, fmt.Errorf(
 			"no workloads were loaded; give files with Pods, Deployments or Workloads with -f, or use " +
 				"--kubeconfig or a running server")
@@ -178,7 +188,7 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 		return nil, err
 	}
 	out := &diffJSON{Workloads: len(pairs), Unchanged: r.Same, Pairs: r.Pairs, Tried: r.Tried, Changes: []changeJSON{},
-		Omitted: r.Omitted, Incomplete: r.Incomplete, Unattached: unattached,
+		Omitted: r.Omitted, Incomplete: r.Incomplete, Unattached: unattached, External: external,
 		NewlyDenied: countJSON(r.Changed[model.Denied]), NewlyAllowed: countJSON(r.Changed[model.Allowed]), NowAsked: countJSON(r.Changed[model.NeedsExternal])}
 	noted := map[string]bool{}
 	for _, n := range slices.Concat(was.Notes, is.Notes) {

@@ -89,6 +89,10 @@ func (r *diffJSON) print(out io.Writer) {
 		p.Line("note: %s selects no known workload, so it was not compared", r.Unattached[i])
 	})
 	p.Notes(r.Notes)
+	r.External.print(p)
+	if r.Unchanged == r.Workloads && r.External.changed() > 0 || r.Workloads == 0 {
+		return
+	}
 	if r.Unchanged == r.Workloads {
 		p.Line("no changes: the same policies apply to each of the %d workloads", r.Workloads)
 		return

@@ -42,7 +42,9 @@ func (w *World) Read(name string, kinds Kinds) (err error) {
 	if len(sources) == 0 {
 		return fmt.Errorf("%s has no .yaml, .yml or .json files", name)
 	}
-	found := func() int { return len(w.Objects) + len(w.Workloads) + len(w.Tests) + len(w.Wrong) }
+	found := func() int {
+		return len(w.Objects) + len(w.Workloads) + len(w.Tests) + len(w.Wrong) + len(w.kuma.objects)
+	}
 	before, read := found(), len(w.seen)
 	for _, s := range sources {
 		c, err := w.content(s, name)
@@ -143,6 +145,8 @@ func (w *World) document(d yamldoc.Document, file string, kinds Kinds) error {
 		return fmt.Errorf("unknown kind %s in %s; known kinds are %s and %s",
 			d.Kind, d.APIVersion, assert.Kind, workloads.Kind)
 	case kinds == OnlyTests:
+		return nil
+	case w.kumaDocument(d, d.At(file)):
 		return nil
 	case frontend.Known(d):
 		w.mentions(d.JSON)

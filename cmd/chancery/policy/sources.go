@@ -60,7 +60,8 @@ type SourceFlags struct {
 	// DefaultNamespace and LinkerdConfig override the server's settings.
 	DefaultNamespace, LinkerdConfig string
 
-	shared *shared
+	kumaConfig string
+	shared     *shared
 }
 
 // shared is common to all worlds that one command loads, even from copies of its flags.
@@ -198,6 +199,9 @@ func (f *SourceFlags) settings(
 			return nil, err
 		}
 	}
+	if err := w.kumaSettings(f.kumaConfig, all.server.Config); err != nil {
+		return nil, err
+	}
 	if f.LinkerdConfig != "" {
 		if err := w.linkerdConfig(f.LinkerdConfig); err != nil {
 			return nil, err
@@ -230,7 +234,8 @@ func (w *World) cluster(ctx context.Context, kubeconfig string) error {
 			return fmt.Errorf("a %s of the cluster: %w", head.Kind, err)
 		}
 	}
-	w.gaps = append(w.gaps, c.Notes...)
+	w.kumaOfCluster(slices.Concat(c.Kuma, c.Services))
+	w.gaps, w.Notes = append(w.gaps, c.Notes...), append(w.Notes, c.KumaNotes...)
 	return nil
 }
 

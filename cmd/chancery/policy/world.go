@@ -39,6 +39,7 @@ type World struct {
 	size  int64                 // of them, in bytes
 	first map[policy.Ref]string // where each object was first defined
 
+	kuma       kumaObjects
 	services   workloads.Services
 	unresolved []*workloads.Workload // as they were read
 	volatile   []string              // the volatile labels that policies mention
@@ -128,7 +129,7 @@ func (w *World) Peers(own trust.Domain) []trust.ID {
 // Empty returns an error that describes the input if it contains no policy. It returns nil if there is a policy or an
 // invalid document.
 func (w *World) Empty(names []string) error {
-	if len(w.Objects)+len(w.Wrong) > 0 {
+	if len(w.Objects)+len(w.Wrong)+len(w.kuma.objects) > 0 {
 		return nil
 	}
 	other := ""

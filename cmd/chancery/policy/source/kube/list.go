@@ -16,6 +16,8 @@ import (
 
 	"github.com/chancery-project/chancery/internal/frontend"
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/kuma"
+	"github.com/chancery-project/chancery/internal/registry"
 )
 
 // Bounds on what is read.
@@ -32,6 +34,9 @@ type Cluster struct {
 	Services [][]byte
 	// Notes name the kinds among those that the user may not list.
 	Notes []string
+	// Kuma has Kuma's objects. KumaNotes name their kinds that the user may not list.
+	Kuma      [][]byte
+	KumaNotes []string
 }
 
 var serviceKinds = []frontend.Kind{
@@ -88,6 +93,16 @@ func (r *reader) cluster(ctx context.Context) (out *Cluster, err error) {
 			return nil, err
 		}
 		out.Services = append(out.Services, objects...)
+	}
+	for _, k := range []*registry.Kind{kuma.ExternalServices, kuma.TrafficPermissions, kuma.MeshTrafficPermissions} {
+		objects, err := r.kind(ctx, frontend.Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource, Versions: k.Versions})
+		if errors.Is(err, errForbidden) {
+			out.KumaNotes = append(out.KumaNotes, "the kubeconfig's user may not list "+k.Resource+"."+k.Group+
+				": results for external services are incomplete")
+		} else if err != nil {
+			return nil, err
+		}
+		out.Kuma = append(out.Kuma, objects...)
 	}
 	return out, nil
 }

@@ -1,0 +1,205 @@
+package policy
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/internal/kuma"
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/yamldoc"
+	model "github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/lint"
+	"github.com/chancery-project/chancery/policy/workloads"
+)
+
+// kumaObjects holds Kuma's objects, which only check and diff use.
+type kumaObjects struct {
+	config kuma.Config
+	// objects has those of files first, so that they override a cluster's.
+	objects, services []*registry.Object
+	first             map[string]string // where each object of a file was first defined
+}
+
+func (f *SourceFlags) addKuma(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.kumaConfig, "kuma-config", "",
+		"YAML file with the keys of a server's mesh.kuma group (default: those of -c)")
+}
+
+// kumaSettings reads the group mesh.kuma from its own file, or else from a server's config file.
+func (w *World) kumaSettings(own, server string) error {
+	if own == "" && server == "" {
+		return nil
+	}
+	var c struct {
+		Mesh struct {
+			Kuma kuma.Config `json:"kuma"`
+		} `json:"mesh"`
+	}
+	text, err := readYAML(cmp.Or(own, server))
+	if d := (yamldoc.Document{JSON: text}); err == nil && own != "" {
+		err = d.Decode(&c.Mesh.Kuma)
+	} else if err == nil {
+		err = d.DecodePart(&c)
+	}
+	if err = cmp.Or(err, c.Mesh.Kuma.Check()); err != nil {
+		return fmt.Errorf("mesh.kuma settings in %s: %w", cmp.Or(own, server), err)
+	}
+	w.kuma.config = c.Mesh.Kuma
+	return nil
+}
+
+// kumaDocument reports whether a document is Kuma's, and adds it if so. It also records the selectors of Services.
+func (w *World) kumaDocument(d yamldoc.Document, source string) bool {
+	cluster, k := registry.Files, &w.kuma
+	if source == sourceCluster {
+		cluster = ""
+	}
+	kind := kuma.KindOf(d)
+	if d.Kind == "Service" && d.Group() == "" {
+		if o := registry.Decode(cluster, kuma.Selectors, d.JSON, cmp.Or(w.DefaultNamespace, "default")); o.Errors == nil {
+			k.services = append(k.services, o)
+		}
+	}
+	if kind == nil {
+		return false
+	}
+	o := registry.Decode(cluster, kind, d.JSON, cmp.Or(w.DefaultNamespace, "default"))
+	o.Source = source
+	if k.first == nil {
+		k.first = map[string]string{}
+	}
+	if key := kumaRef(o).String(); k.first[key] == "" {
+		k.first[key] = source
+	} else if source != sourceCluster {
+		o.Errors = append(o.Errors, model.Problem{Field: "name", Message: "duplicate, first defined at " + k.first[key]})
+	}
+	w.mentions(d.JSON)
+	k.objects = append(k.objects, o)
+	return true
+}
+
+// kumaOfCluster adds objects that were listed.
+func (w *World) kumaOfCluster(objects [][]byte) {
+	for _, data := range objects {
+		var head struct{ APIVersion, Kind string }
+		if json.Unmarshal(data, &head) == nil {
+			w.kumaDocument(yamldoc.Document{APIVersion: head.APIVersion, Kind: head.Kind, JSON: data}, sourceCluster)
+		}
+	}
+}
+
+func kumaRef(o *registry.Object) *model.Ref {
+	return &model.Ref{Group: kuma.Group, Kind: o.Kind.Kind, Namespace: cmp.Or(o.Namespace, kuma.MeshOf(o)), Name: o.Name.Name}
+}
+
+func kumaWorkloads(all []*workloads.Workload) (out []kuma.Workload) {
+	for _, one := range all {
+		out = append(out, kuma.Workload{Name: one.String(), Client: mesh.Client{
+			Namespace: one.Namespace, ServiceAccount: cmp.Or(one.ServiceAccount, "default"), Labels: one.Labels,
+		}})
+	}
+	return out
+}
+
+// compileKuma compiles the valid objects.
+func (w *World) compileKuma() *kuma.Mesh {
+	k := &w.kuma
+	in := kuma.Input{Config: k.config, TrustDomains: w.Mesh.TrustDomains, Workloads: kumaWorkloads(w.Workloads)}
+	in.Objects = slices.DeleteFunc(slices.Concat(k.objects, k.services), func(o *registry.Object) bool { return o.Errors != nil })
+	if name := k.config.EgressName(); k.config.Egress != "" {
+		in.Egress = &mesh.Egress{Namespace: name.Namespace, ServiceAccount: name.Name}
+	}
+	return kuma.Compile(in)
+}
+
+func (r *report) checkKuma(w *World, ignore []string) {
+	if len(w.kuma.objects) == 0 {
+		return
+	}
+	r.Objects += len(w.kuma.objects)
+	for _, o := range w.kuma.objects {
+		for _, p := range o.Errors {
+			r.fault(problemJSON{Source: o.Source, Object: kumaRef(o), Field: p.Field, Message: p.Message})
+		}
+	}
+	for _, one := range w.compileKuma().Warnings {
+		if !slices.Contains(ignore, lint.Reading) {
+			r.warn(problemJSON{Lint: lint.Reading, Source: one.Object.Source, Object: kumaRef(one.Object), Message: one.Message})
+		}
+	}
+}
+
+// externalDiff is the part of a diff that concerns external services.
+type externalDiff struct {
+	Workloads int           `json:"workloads"`
+	Changes   []kuma.Change `json:"changes"`
+	Omitted   int           `json:"omitted,omitempty"`
+}
+
+// diffKuma compares access to external services. It returns nil if neither side has Kuma's objects.
+func diffKuma(was, is *World, all []*workloads.Workload, before, after string) (*externalDiff, error) {
+	if len(was.kuma.objects)+len(is.kuma.objects) == 0 {
+		return nil, nil
+	}
+	if before == running || after == running {
+		is.Notes = append(is.Notes, "external services were not compared, because a server does not export Kuma's "+
+			"objects; compare with its files or with "+cluster)
+		return nil, nil
+	}
+	for _, w := range []*World{was, is} {
+		for _, o := range w.kuma.objects {
+			if o.Errors == nil {
+				continue
+			}
+			said := fmt.Sprintf("%s: %s: %s", o.Source, kumaRef(o), o.Errors[0])
+			if o.Source != sourceCluster {
+				return nil, fmt.Errorf("%s", said)
+			}
+			w.Notes = append(w.Notes, said+" (it is left out)")
+		}
+	}
+	is.kuma.objects = kuma.Applied(was.kuma.objects, is.kuma.objects, time.Now())
+	if after != cluster && before == cluster { // applying files leaves the cluster's Services in place
+		is.kuma.services = append(is.kuma.services, was.kuma.services...)
+	} else if after == cluster {
+		was.kuma.services = append(was.kuma.services, is.kuma.services...)
+	}
+	old, now := was.compileKuma(), is.compileKuma()
+	a, b := versionsOf(was, is, all, !strings.HasPrefix(before, "@") && !strings.HasPrefix(after, "@"))
+	olds, news := kumaWorkloads(a), kumaWorkloads(b)
+	for _, m := range []*kuma.Mesh{old, now} {
+		more := m.Dataplanes(news)
+		olds, news = append(olds, more...), append(news, more...)
+	}
+	if old.UsesZones() || now.UsesZones() {
+		is.Notes = append(is.Notes, "the zones of workloads are unknown here, so sources with kuma.io/zone match none")
+	}
+	changes := kuma.Diff(old, now, olds, news)
+	n := min(len(changes), maxListed)
+	return &externalDiff{len(news), append([]kuma.Change{}, changes[:n]...), len(changes) - n}, nil
+}
+
+func (d *externalDiff) changed() int {
+	if d == nil {
+		return 0
+	}
+	return len(d.Changes) + d.Omitted
+}
+
+func (d *externalDiff) print(p Printer) {
+	if d == nil {
+		return
+	}
+	p.First(len(d.Changes), "changes of access", func(i int) {
+		c := d.Changes[i]
+		p.Line("%s %s access to ExternalService %s: %s (before: %s)", c.Workload, c.Result, c.Service, c.New, c.Old)
+	})
+	p.Line("external services: %s of access among %s", many(d.changed(), "change"), many(d.Workloads, "workload"))
+}

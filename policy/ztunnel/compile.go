@@ -76,7 +76,7 @@ func (r *renderer) authorization(p *policy.Enforced) *istiosecurity.Authorizatio
 
 func scope(t policy.Target) istiosecurity.Scope {
 	switch {
-	case len(t.Labels) > 0:
+	case len(t.Labels) > 0 || len(t.Refs) > 0:
 		return istiosecurity.Scope_WORKLOAD_SELECTOR
 	case t.Namespace == "":
 		return istiosecurity.Scope_GLOBAL

@@ -1,0 +1,129 @@
+package route
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	pb "github.com/chancery-project/chancery/api/istioworkload"
+)
+
+// choice is an endpoint that a service's load balancing may select.
+type choice struct {
+	*pb.Workload
+	port  uint32
+	share float64
+}
+
+// balance returns the endpoints that connections to a service's port are spread over, and records why not the others.
+func (t *trace) balance(s *pb.Service, port uint32, waypoint bool) (best []choice) {
+	lb := s.GetLoadBalancing()
+	if len(lb.GetRoutingPreference()) > 0 {
+		t.step("%s is balanced %s by %v", s.Hostname, lb.GetMode(), lb.GetRoutingPreference())
+	}
+	var ranks []int
+	var eligible []choice
+	for _, w := range matching(t.Workloads, func(w *pb.Workload) bool { return w.Services[key(s)] != nil }) {
+		target, why := t.eligible(s, w, port, waypoint)
+		rank, differs := t.rank(lb, w)
+		if why == "" && lb.GetMode() == pb.LoadBalancing_STRICT && differs != "" {
+			why = "it is in another " + differs
+		}
+		if why != "" {
+			t.step("%s is excluded: %s", w.Uid, why)
+			continue
+		}
+		eligible, ranks = append(eligible, choice{w, target, 1}), append(ranks, rank)
+	}
+	if eligible == nil {
+		return nil
+	}
+	top, total := slices.Max(ranks), 0.0
+	for i, c := range eligible {
+		if ranks[i] < top {
+			t.step("%s is a fallback: other endpoints are closer", c.Uid)
+			continue
+		}
+		if c.Capacity != nil {
+			c.share = float64(c.Capacity.Value)
+		}
+		best, total = append(best, c), total+c.share
+	}
+	for i := range best {
+		best[i].share /= total
+	}
+	return best
+}
+
+// eligible returns an endpoint's port, or why it cannot be used.
+func (t *trace) eligible(s *pb.Service, w *pb.Workload, port uint32, waypoint bool) (target uint32, why string) {
+	target, listed := portOf(s.Ports, port)
+	if own, ok := portOf(w.Services[key(s)].Ports, port); ok {
+		target = own
+	}
+	switch {
+	case !healthy(s, w):
+		return 0, "it is not ready"
+	case len(w.Addresses) == 0 && w.Hostname == "" && (w.Network == t.from.Network || w.NetworkGateway == nil):
+		return 0, "it has no address"
+	case listed && target != 0:
+		return target, ""
+	case waypoint && w.GetApplicationTunnel().GetPort() != 0:
+		return port, ""
+	}
+	return 0, fmt.Sprintf("it does not serve port %d", port)
+}
+
+func healthy(s *pb.Service, w *pb.Workload) bool {
+	return w.Status == pb.WorkloadStatus_HEALTHY || s.GetLoadBalancing().GetHealthPolicy() == pb.LoadBalancing_ALLOW_ALL
+}
+
+func portOf(ports []*pb.Port, port uint32) (target uint32, ok bool) {
+	for _, p := range ports {
+		if p.ServicePort == port {
+			return p.TargetPort, true
+		}
+	}
+	return 0, false
+}
+
+// rank returns how close an endpoint is to the client, and the first preference that it does not meet.
+func (t *trace) rank(lb *pb.LoadBalancing, w *pb.Workload) (rank int, differs string) {
+	if lb.GetMode() == pb.LoadBalancing_UNSPECIFIED_MODE {
+		return 0, ""
+	}
+	for i, scope := range lb.RoutingPreference {
+		same, first := place(t.from, scope) == place(w, scope), i == 0 && scope == pb.LoadBalancing_NETWORK
+		if !same && differs == "" {
+			differs = strings.ToLower(scope.String())
+		}
+		switch {
+		case same && first: // outweighs all the rest, which still orders the endpoints of other networks
+			rank += len(lb.RoutingPreference)
+		case same:
+			rank++
+		case !first:
+			return rank, differs
+		}
+	}
+	return rank, differs
+}
+
+func place(w *pb.Workload, scope pb.LoadBalancing_Scope) string {
+	switch scope {
+	case pb.LoadBalancing_REGION:
+		return w.GetLocality().GetRegion()
+	case pb.LoadBalancing_ZONE:
+		return w.GetLocality().GetZone()
+	case pb.LoadBalancing_SUBZONE:
+		return w.GetLocality().GetSubzone()
+	case pb.LoadBalancing_NODE:
+		return w.Node
+	case pb.LoadBalancing_NETWORK:
+		return w.Network
+	}
+	if w.ClusterId == "" {
+		return "Kubernetes" // ztunnel's default
+	}
+	return w.ClusterId
+}

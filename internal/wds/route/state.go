@@ -1,0 +1,101 @@
+// Package route models how a stock ztunnel selects the next hop of a connection from the resources that it was sent.
+// Like ztunnel, it does not act on a service's scope; it only reports it.
+package route
+
+import (
+	"bytes"
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+
+	pb "github.com/chancery-project/chancery/api/istioworkload"
+)
+
+// ScopeExtension is the name of the extension that holds a service's scope.
+const ScopeExtension = "chancery.dev/service-scope"
+
+// Scope returns a service's scope, and whether it states one. An unreadable or unknown scope is LOCAL.
+func Scope(s *pb.Service) (scope pb.ServiceScope_Scope, stated bool) {
+	for _, e := range s.GetExtensions() {
+		if e.GetName() != ScopeExtension {
+			continue
+		}
+		config := new(pb.ServiceScope)
+		if err := e.GetConfig().UnmarshalTo(config); err == nil && config.Scope == nil {
+			break
+		}
+		if config.GetScope() == pb.ServiceScope_GLOBAL {
+			return pb.ServiceScope_GLOBAL, true
+		}
+		return pb.ServiceScope_LOCAL, true
+	}
+	return pb.ServiceScope_GLOBAL, false
+}
+
+// State holds a ztunnel's resources by their names.
+type State struct {
+	Services  map[string]*pb.Service
+	Workloads map[string]*pb.Workload
+}
+
+// NewState returns an empty State.
+func NewState() *State { return &State{map[string]*pb.Service{}, map[string]*pb.Workload{}} }
+
+// Put adds or replaces a resource.
+func (s *State) Put(a *pb.Address) {
+	if w := a.GetWorkload(); w != nil {
+		s.Workloads[w.Uid] = w
+	} else if service := a.GetService(); service != nil {
+		s.Services[key(service)] = service
+	}
+}
+
+func key(s *pb.Service) string { return s.Namespace + "/" + s.Hostname }
+
+// matching returns the values that match, in the order of their names.
+func matching[V any](all map[string]V, match func(V) bool) (found []V) {
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if match(all[name]) {
+			found = append(found, all[name])
+		}
+	}
+	return found
+}
+
+// at returns the workload or else the service with an address.
+func (s *State) at(network string, ip netip.Addr) (*pb.Workload, *pb.Service) {
+	is := func(address []byte) bool { return bytes.Equal(address, ip.AsSlice()) }
+	if found := matching(s.Workloads, func(w *pb.Workload) bool {
+		return w.Network == network && w.NetworkMode == pb.NetworkMode_STANDARD && slices.ContainsFunc(w.Addresses, is)
+	}); found != nil {
+		return slices.MinFunc(found, func(x, y *pb.Workload) int { return cmp.Compare(x.Status, y.Status) }), nil
+	}
+	if found := matching(s.Services, func(service *pb.Service) bool {
+		return slices.ContainsFunc(service.Addresses, func(a *pb.NetworkAddress) bool {
+			return a.Network == network && is(a.Address)
+		})
+	}); found != nil {
+		return nil, found[0]
+	}
+	return nil, nil
+}
+
+// resolve returns the workload or the service that a reference names, and the reference as text.
+func (s *State) resolve(g *pb.GatewayAddress) (_ *pb.Workload, _ *pb.Service, text string) {
+	if a := g.GetAddress(); a != nil {
+		ip, _ := netip.AddrFromSlice(a.Address)
+		w, service := s.at(a.Network, ip)
+		return w, service, ip.String()
+	}
+	h := g.GetHostname()
+	if service := s.Services[h.GetNamespace()+"/"+h.GetHostname()]; service != nil {
+		return nil, service, h.Hostname
+	}
+	if found := matching(s.Workloads, func(w *pb.Workload) bool {
+		return w.Namespace == h.GetNamespace() && w.Hostname == h.GetHostname()
+	}); found != nil {
+		return found[0], nil, h.GetHostname()
+	}
+	return nil, nil, h.GetHostname()
+}

@@ -1,0 +1,334 @@
+package wds_test
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	core "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	discovery "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/api/istiosecurity"
+	pb "github.com/chancery-project/chancery/api/istioworkload"
+	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/wds"
+	"github.com/chancery-project/chancery/internal/wds/route"
+)
+
+type (
+	labels = map[string]string
+	object = map[string]any
+)
+
+var global = labels{"istio.io/global": "true"}
+
+func with(all ...labels) labels {
+	out := labels{}
+	for _, l := range all {
+		maps.Copy(out, l)
+	}
+	return out
+}
+
+// world has the clusters c1 and c2 on network n1, and c3 on n2. All objects are in namespace ns.
+type world struct {
+	*testing.T
+	config wds.Config
+	server *wds.Server
+	client *client // in c1; connected on first use
+	ips    map[string]string
+}
+
+// run runs a subtest in a world whose registry is synced and has the pod "client" in c1.
+func run(t *testing.T, name string, test func(*world)) {
+	t.Run(name, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			w.sync()
+			test(w)
+		})
+	})
+}
+
+func newWorld(t *testing.T) *world {
+	scopes, _, _ := wds.NewScopes(nil)
+	return &world{T: t, ips: map[string]string{}, config: wds.Config{
+		Registry: registry.New([]string{"c1", "c2", "c3"}, wds.Gateways), ClusterDomain: "cluster.local",
+		Networks: labels{"c1": "n1", "c2": "n1", "c3": "n2"}, TrustDomain: func() string { return "td" },
+		Logger: slog.New(slog.DiscardHandler), Scopes: scopes,
+	}}
+}
+
+func (w *world) sync() {
+	for _, cluster := range w.config.Registry.Clusters() {
+		for _, kind := range w.config.Registry.Kinds() {
+			w.config.Registry.Replace(cluster, kind, nil)
+		}
+		w.put(cluster, registry.Namespaces, "ns", nil, nil, nil)
+		for _, node := range []string{"near", "near2", "far"} {
+			w.put(cluster, registry.Nodes, node, labels{"topology.kubernetes.io/region": node[:3]}, nil, nil)
+		}
+	}
+	w.pod("c1", "client", pod{})
+}
+
+func (w *world) check(err error) {
+	if w.Helper(); err != nil {
+		w.Fatal(err)
+	}
+}
+
+func (w *world) put(cluster string, kind *registry.Kind, name string, l, annotations labels, body object) {
+	o := object{"metadata": object{"name": name, "labels": l, "annotations": annotations}}
+	maps.Copy(o, body)
+	data, err := json.Marshal(o)
+	w.check(err)
+	w.config.Registry.Put(registry.Decode(cluster, kind, data, "ns"))
+}
+
+func (w *world) drop(cluster string, kind *registry.Kind, name string) {
+	key := registry.Key{Cluster: cluster, Kind: kind, Name: registry.Name{Namespace: "ns", Name: name}}
+	if kind.ClusterScoped {
+		key.Namespace = ""
+	}
+	w.config.Registry.Drop(key)
+}
+
+// ip returns the address of a pod, or of the Service CLUSTER/NAME.
+func (w *world) ip(name string) string {
+	if w.ips[name] == "" {
+		w.ips[name] = fmt.Sprintf("10.0.0.%d", len(w.ips)+1)
+	}
+	return w.ips[name]
+}
+
+type pod struct {
+	node   string
+	down   bool
+	labels labels
+}
+
+func (w *world) pod(cluster, name string, p pod) {
+	ready := map[bool]string{false: "True", true: "False"}[p.down]
+	w.put(cluster, registry.Pods, name, p.labels, labels{"ambient.istio.io/redirection": "enabled"}, object{
+		"spec":   object{"serviceAccountName": name, "nodeName": cmp.Or(p.node, "near")},
+		"status": object{"podIP": w.ip(name), "conditions": []object{{"type": "Ready", "status": ready}}},
+	})
+}
+
+type service struct {
+	labels, annotations labels
+	spec                object
+	pods                []string // created if they do not exist
+}
+
+// service adds a Service with the ports 80 and 15008.
+func (w *world) service(cluster, name string, s service) {
+	ports := []object{{"name": "a", "port": 80}, {"name": "b", "port": 15008}}
+	spec := object{"clusterIP": w.ip(cluster + "/" + name), "ports": ports}
+	maps.Copy(spec, s.spec)
+	w.put(cluster, registry.Services, name, s.labels, s.annotations, object{"spec": spec})
+	var endpoints []object
+	for _, p := range s.pods {
+		if w.ips[p] == "" {
+			w.pod(cluster, p, pod{})
+		}
+		endpoints = append(endpoints,
+			object{"addresses": []string{w.ip(p)}, "targetRef": object{"kind": "Pod", "name": p}})
+	}
+	w.put(cluster, registry.Slices, name, labels{"kubernetes.io/service-name": name}, nil,
+		object{"ports": ports, "endpoints": endpoints})
+}
+
+func (w *world) gateway(cluster, name, class, addressType, address string) {
+	w.put(cluster, wds.Gateways, name, labels{"istio.io/waypoint-for": "all"}, nil, object{
+		"spec":   object{"gatewayClassName": class, "listeners": []object{{"protocol": "HBONE", "port": 15008}}},
+		"status": object{"addresses": []object{{"type": addressType, "value": address}}},
+	})
+}
+
+var (
+	clusterOf   = map[byte]string{'a': "c1", 'b': "c2", 'r': "c3"}
+	preferClose = object{"trafficDistribution": "PreferClose"}
+	useWaypoint = labels{"istio.io/use-waypoint": "wp"}
+)
+
+// waypoint adds a waypoint to every cluster. A pod's first letter selects its cluster.
+func (w *world) waypoint(name string, l labels, spec object, pods ...string) {
+	for _, cluster := range clusterOf {
+		own := slices.DeleteFunc(slices.Clone(pods), func(p string) bool { return clusterOf[p[0]] != cluster })
+		w.service(cluster, name, service{labels: l, spec: spec, pods: own})
+		w.gateway(cluster, name, "istio-waypoint", "Hostname", name+".ns.svc.cluster.local")
+	}
+}
+
+// standard adds c3's gateway, the GLOBAL waypoint wp, and the Service svc behind it.
+func (w *world) standard(scope labels, waypointPods ...string) {
+	w.gateway("c3", "g", "istio-east-west", "IPAddress", "192.0.2.1")
+	w.waypoint("wp", global, preferClose, waypointPods...)
+	w.service("c1", "svc", service{labels: with(scope, useWaypoint), pods: []string{"p1"}})
+}
+
+// state returns what the ztunnel in c1 has received by now.
+func (w *world) state() *route.State {
+	if w.client == nil {
+		w.client = w.connect("c1", nil)
+	}
+	synctest.Wait()
+	return w.client.state()
+}
+
+func (w *world) svc(s *route.State) *pb.Service { return s.Services["ns/svc.ns.svc.cluster.local"] }
+
+func (w *world) route(s *route.State, from, to string) route.Result {
+	return s.Route(s.Workloads["c1//Pod/ns/"+from], netip.MustParseAddrPort(w.ip(to)+":80"))
+}
+
+// expect checks the client's connections to a pod or Service, given as "NAME SHARE%" or "error SHARE%" for each hop.
+func (w *world) expect(to, want string) route.Result {
+	w.Helper()
+	return w.expectIn(w.state(), "client", to, want)
+}
+
+func (w *world) expectIn(s *route.State, from, to, want string) route.Result {
+	w.Helper()
+	result := w.route(s, from, to)
+	var got []string
+	for _, h := range result.Hops {
+		name := cmp.Or(h.Workload.GetName(), "passthrough")
+		if h.Error != "" {
+			name = "error"
+		} else if h.Protocol == route.DoubleHBONE {
+			name = "gateway"
+		}
+		got = append(got, fmt.Sprintf("%s %.0f%%", name, 100*h.Share))
+	}
+	if strings.Join(got, ", ") != want {
+		w.Fatalf("connections to %s: %v, want %s\n%s", to, got, want, strings.Join(result.Steps, "\n"))
+	}
+	return result
+}
+
+// client is a delta ADS client that subscribes as ztunnel does.
+type client struct {
+	*world
+	ctx       context.Context
+	requests  chan *discovery.DeltaDiscoveryRequest
+	has       map[string]map[string]*wds.Resource // by type
+	responses []*discovery.DeltaDiscoveryResponse
+	observe   func() // after each response
+	err       error
+}
+
+func (w *world) dial(cluster string) *client {
+	if w.server == nil {
+		w.server = wds.New(w.config)
+		w.Cleanup(w.server.Close)
+	}
+	c := &client{
+		world: w, ctx: w.Context(), requests: make(chan *discovery.DeltaDiscoveryRequest, 10), observe: func() {},
+		has: map[string]map[string]*wds.Resource{wds.AddressType: {}, wds.AuthorizationType: {}},
+	}
+	go func(s *wds.Server) { c.err = s.Serve(c.ctx, cluster, "test", c) }(w.server)
+	return c
+}
+
+// connect starts a client, with the resources of an earlier one if that is given.
+func (w *world) connect(cluster string, earlier *client) *client {
+	c := w.dial(cluster)
+	for _, typeURL := range []string{wds.AddressType, wds.AuthorizationType} {
+		if earlier != nil {
+			c.has[typeURL] = maps.Clone(earlier.has[typeURL])
+		}
+		c.requests <- &discovery.DeltaDiscoveryRequest{
+			Node: &core.Node{Id: "ztunnel~1"}, TypeUrl: typeURL, InitialResourceVersions: c.versions(typeURL),
+		}
+		synctest.Wait()
+	}
+	return c
+}
+
+func (c *client) versions(typeURL string) labels {
+	versions := labels{}
+	for name, r := range c.has[typeURL] {
+		versions[name] = r.Version
+	}
+	return versions
+}
+
+func (c *client) RecvMsg(m any) error {
+	select {
+	case r := <-c.requests:
+		proto.Merge(m.(proto.Message), r)
+		return nil
+	case <-c.ctx.Done():
+		return c.ctx.Err()
+	}
+}
+
+func (c *client) SendMsg(m any) error {
+	r := m.(*discovery.DeltaDiscoveryResponse)
+	c.responses = append(c.responses, r)
+	for _, resource := range r.Resources {
+		c.has[r.TypeUrl][resource.Name] = resource
+	}
+	for _, name := range r.RemovedResources {
+		delete(c.has[r.TypeUrl], name)
+	}
+	c.observe()
+	return nil
+}
+
+// news returns the names that were sent, or removed (with a "-"), since the last call.
+func (c *client) news() string {
+	synctest.Wait()
+	var names []string
+	for _, r := range c.responses {
+		for _, resource := range r.Resources {
+			names = append(names, resource.Name)
+		}
+		for _, name := range r.RemovedResources {
+			names = append(names, "-"+name)
+		}
+	}
+	c.responses = nil
+	slices.Sort(names)
+	return strings.Join(names, " ")
+}
+
+func (c *client) state() *route.State {
+	s := route.NewState()
+	for _, r := range c.has[wds.AddressType] {
+		a := new(pb.Address)
+		c.check(r.Resource.UnmarshalTo(a))
+		s.Put(a)
+	}
+	return s
+}
+
+// policiesOf returns the policies that ztunnel applies to a workload. All that it refers to must have been received.
+func (c *client) policiesOf(w *pb.Workload) (all []*istiosecurity.Authorization) {
+	for _, name := range w.GetAuthorizationPolicies() {
+		if c.has[wds.AuthorizationType][name] == nil {
+			c.Errorf("%s refers to %s, which the client lacks", w.Uid, name)
+		}
+	}
+	for name, r := range c.has[wds.AuthorizationType] {
+		a := new(istiosecurity.Authorization)
+		c.check(r.Resource.UnmarshalTo(a))
+		if a.Scope == istiosecurity.Scope_GLOBAL || slices.Contains(w.GetAuthorizationPolicies(), name) ||
+			a.Scope == istiosecurity.Scope_NAMESPACE && a.Namespace == w.GetNamespace() {
+			all = append(all, a)
+		}
+	}
+	return all
+}

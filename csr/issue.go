@@ -90,6 +90,7 @@ type Service struct {
 	drainDelay  time.Duration
 	outgoing    func() *trust.Identity
 	minTLS      uint16
+	nodes       nodeStreams
 }
 
 // NewService returns a service.

@@ -18,7 +18,12 @@ const MaxPublicCalls = 64
 // The groups are counted separately, so that neither can starve the other. The remaining methods authenticate before
 // they read a message.
 func LimitPublicCalls(open []string, ours ...string) tap.ServerInHandle {
-	slots, opened := make(chan struct{}, MaxPublicCalls), make(chan struct{}, MaxPublicCalls)
+	return limitPublicCalls(MaxPublicCalls, open, ours)
+}
+
+// limitPublicCalls admits the given number of calls whose messages gRPC reads itself.
+func limitPublicCalls(reading int, open, ours []string) tap.ServerInHandle {
+	slots, opened := make(chan struct{}, reading), make(chan struct{}, MaxPublicCalls)
 	return func(ctx context.Context, info *tap.Info) (context.Context, error) {
 		if slices.Contains(open, info.FullMethodName) {
 			return takeSlot(ctx, opened, "%d calls of this method are in progress; try again later")
@@ -39,6 +44,6 @@ func takeSlot(ctx context.Context, slots chan struct{}, full string) (context.Co
 		context.AfterFunc(ctx, func() { <-slots })
 		return ctx, nil
 	default:
-		return nil, status.Errorf(codes.ResourceExhausted, full, MaxPublicCalls)
+		return nil, status.Errorf(codes.ResourceExhausted, full, cap(slots))
 	}
 }

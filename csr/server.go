@@ -49,6 +49,7 @@ type Server struct {
 	grpc   *grpc.Server
 	health *health.Server
 	agents *agents.Hub
+	nodes  nodeStreams
 	delay  time.Duration // of the drain
 
 	stopping atomic.Bool
@@ -57,10 +58,15 @@ type Server struct {
 // NewServer returns a server that presents the certificate from own and also serves the additional APIs (see
 // Service.Method). Health is NOT_SERVING until SetReady.
 func NewServer(s *Service, own func() *trust.Identity, more ...*grpc.ServiceDesc) *Server {
+	message := maxMessage
+	if len(s.nodes.services) > 0 {
+		message = maxNodeMessage
+	}
+	ours := append([]string{s.istioService().ServiceName, s.nativeService().ServiceName}, s.nodes.services...)
 	g := grpc.NewServer(append(s.serverOptions(s.credentials(own)),
-		grpc.MaxRecvMsgSize(maxMessage), grpc.ForceServerCodecV2(agents.NewCodec()),
-		grpc.InTapHandle(LimitPublicCalls([]string{chanceryv1.Issuance_GetBundle_FullMethodName},
-			s.istioService().ServiceName, s.nativeService().ServiceName)),
+		grpc.MaxRecvMsgSize(message), grpc.ForceServerCodecV2(agents.NewCodec()),
+		grpc.InTapHandle(limitPublicCalls(MaxPublicCalls*maxMessage/message,
+			[]string{chanceryv1.Issuance_GetBundle_FullMethodName}, ours)),
 	)...)
 	h := health.NewServer()
 	h.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
@@ -71,7 +77,7 @@ func NewServer(s *Service, own func() *trust.Identity, more ...*grpc.ServiceDesc
 		g.RegisterService(desc, nil)
 	}
 	reflection.Register(g)
-	return &Server{grpc: g, health: h, agents: s.agents, delay: s.drainDelay}
+	return &Server{grpc: g, health: h, agents: s.agents, nodes: s.nodes, delay: s.drainDelay}
 }
 
 // serverOptions returns the limits that all listeners share.
@@ -115,6 +121,9 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 		s.health.Shutdown()
 		time.Sleep(s.delay)
 		s.agents.Close()
+		if s.nodes.stopping != nil {
+			close(s.nodes.stopping)
+		}
 		hard := time.AfterFunc(drainTime, s.grpc.Stop)
 		defer hard.Stop()
 		s.grpc.GracefulStop()

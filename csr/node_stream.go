@@ -1,0 +1,86 @@
+package csr
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+const (
+	// maxNodeMessage replaces maxMessage on a server with node streams, because a ztunnel that reconnects lists all its
+	// resources in one message. gRPC has one limit for all methods, so fewer unauthenticated calls are admitted.
+	maxNodeMessage = 4 * maxMessage
+	// revocationPoll is how often an open stream's caller is checked for revocation.
+	revocationPoll = 5 * time.Second
+)
+
+// nodeStreams holds the services from NodeStream.
+type nodeStreams struct {
+	services []string
+	stopping chan struct{} // closed when the server stops
+}
+
+// NodeStream describes an additional API with one bidirectional stream, which only node agents may open. They
+// authenticate as for a certificate. The handler's context ends when the credential expires, the identity is revoked,
+// or the server stops; its cause is the error to return. Call NodeStream before NewServer, and pass the result to that.
+func (s *Service) NodeStream(
+	api, service, name string, handle func(context.Context, Caller, grpc.ServerStream) error,
+) *grpc.ServiceDesc {
+	if s.nodes.services = append(s.nodes.services, service); s.nodes.stopping == nil {
+		s.nodes.stopping = make(chan struct{})
+	}
+	handler := func(_ any, stream grpc.ServerStream) error {
+		start := time.Now()
+		c, d := s.authenticateApart(stream.Context())
+		if d == nil {
+			d = s.checkNodeAgent(c)
+		}
+		if d != nil {
+			s.metrics.observe(api, c.Method, outcome(d), time.Since(start))
+			s.denied(c, "", d)
+			return d.status(d.message(c))
+		}
+		ctx, cancel := context.WithCancelCause(stream.Context())
+		defer cancel(nil)
+		go func() { cancel(s.watchCaller(ctx, c)) }()
+		return handle(ctx, c.Caller, stream)
+	}
+	return &grpc.ServiceDesc{ServiceName: service, HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{
+		{StreamName: name, ServerStreams: true, ClientStreams: true, Handler: handler},
+	}}
+}
+
+func (s *Service) checkNodeAgent(c caller) *Denial {
+	cluster, ok := s.clusters[c.Cluster].Cluster.(interface{ CheckNodeAgent(Caller) error })
+	if !ok {
+		return &Denial{Code: codes.PermissionDenied, Reason: ReasonNoPodWatch, Detail: noNodeAgents}
+	}
+	if err := cluster.CheckNodeAgent(c.Caller); err != nil {
+		return asDenial(err)
+	}
+	return s.notRevoked(c.ID, nil)
+}
+
+// watchCaller returns the reason to end a caller's stream, once there is one.
+func (s *Service) watchCaller(ctx context.Context, c caller) error {
+	tick := time.NewTicker(revocationPoll)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.nodes.stopping:
+			return status.Error(codes.Unavailable, "the server is stopping")
+		case now := <-tick.C:
+			if d := s.notRevoked(c.ID, nil); d != nil {
+				return d.status(d.message(c))
+			}
+			if !c.Ends.IsZero() && now.After(c.Ends) {
+				return status.Error(codes.Unavailable, "the token has expired; reconnect with a new one")
+			}
+		}
+	}
+}

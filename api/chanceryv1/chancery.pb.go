@@ -434,7 +434,9 @@ type SyncRequest struct {
 	// The workloads whose policies the agent enforces or has enforced, at most 1,000.
 	Workloads []*PolicyWorkload `protobuf:"bytes,11,rep,name=workloads,proto3" json:"workloads,omitempty"`
 	// Set by a node agent, which wants SyncUpdate.node.
-	Node          bool `protobuf:"varint,12,opt,name=node,proto3" json:"node,omitempty"`
+	Node bool `protobuf:"varint,12,opt,name=node,proto3" json:"node,omitempty"`
+	// Set by an agent that wants SyncUpdate.mesh.
+	Mesh          bool `protobuf:"varint,13,opt,name=mesh,proto3" json:"mesh,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -549,6 +551,13 @@ func (x *SyncRequest) GetWorkloads() []*PolicyWorkload {
 func (x *SyncRequest) GetNode() bool {
 	if x != nil {
 		return x.Node
+	}
+	return false
+}
+
+func (x *SyncRequest) GetMesh() bool {
+	if x != nil {
+		return x.Mesh
 	}
 	return false
 }
@@ -1212,7 +1221,9 @@ type SyncUpdate struct {
 	// while the server has not read all sources of policies. An update of version 0 brings this alone.
 	Policies []*PolicySet `protobuf:"bytes,11,rep,name=policies,proto3" json:"policies,omitempty"`
 	// Sent to node agents at the start of a stream and after each change. An update of version 0 may bring this alone.
-	Node          *NodePods `protobuf:"bytes,12,opt,name=node,proto3" json:"node,omitempty"`
+	Node *NodePods `protobuf:"bytes,12,opt,name=node,proto3" json:"node,omitempty"`
+	// Changes of the mesh's destinations. They may span several updates, and apply together at the one that is complete.
+	Mesh          []*MeshChange `protobuf:"bytes,13,rep,name=mesh,proto3" json:"mesh,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1331,6 +1342,319 @@ func (x *SyncUpdate) GetNode() *NodePods {
 	return nil
 }
 
+func (x *SyncUpdate) GetMesh() []*MeshChange {
+	if x != nil {
+		return x.Mesh
+	}
+	return nil
+}
+
+// MeshChange is a resource, or one of the two markers.
+type MeshChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Key   string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// JSON of a destination or of the settings. Empty if the resource was removed.
+	Value []byte `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	// The changes that follow are all resources that exist.
+	Restart       bool `protobuf:"varint,3,opt,name=restart,proto3" json:"restart,omitempty"`
+	Complete      bool `protobuf:"varint,4,opt,name=complete,proto3" json:"complete,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MeshChange) Reset() {
+	*x = MeshChange{}
+	mi := &file_chancery_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MeshChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MeshChange) ProtoMessage() {}
+
+func (x *MeshChange) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MeshChange.ProtoReflect.Descriptor instead.
+func (*MeshChange) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *MeshChange) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *MeshChange) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *MeshChange) GetRestart() bool {
+	if x != nil {
+		return x.Restart
+	}
+	return false
+}
+
+func (x *MeshChange) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+type GetMeshStatusRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetMeshStatusRequest) Reset() {
+	*x = GetMeshStatusRequest{}
+	mi := &file_chancery_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetMeshStatusRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetMeshStatusRequest) ProtoMessage() {}
+
+func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetMeshStatusRequest.ProtoReflect.Descriptor instead.
+func (*GetMeshStatusRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{17}
+}
+
+type GetMeshStatusResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Whether all sources have been read once. The counts are 0 until then.
+	Synced   bool   `protobuf:"varint,1,opt,name=synced,proto3" json:"synced,omitempty"`
+	Services uint32 `protobuf:"varint,2,opt,name=services,proto3" json:"services,omitempty"`
+	// Counted for each port.
+	Endpoints     uint32   `protobuf:"varint,3,opt,name=endpoints,proto3" json:"endpoints,omitempty"`
+	MtlsEndpoints uint32   `protobuf:"varint,4,opt,name=mtls_endpoints,json=mtlsEndpoints,proto3" json:"mtls_endpoints,omitempty"`
+	Passthrough   bool     `protobuf:"varint,5,opt,name=passthrough,proto3" json:"passthrough,omitempty"`
+	SourceErrors  []string `protobuf:"bytes,6,rep,name=source_errors,json=sourceErrors,proto3" json:"source_errors,omitempty"`
+	// At most 1,000.
+	Invalid        []*InvalidMeshObject `protobuf:"bytes,7,rep,name=invalid,proto3" json:"invalid,omitempty"`
+	InvalidOmitted uint32               `protobuf:"varint,8,opt,name=invalid_omitted,json=invalidOmitted,proto3" json:"invalid_omitted,omitempty"`
+	// Settings and objects that do less than they appear to.
+	Warnings      []string `protobuf:"bytes,9,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetMeshStatusResponse) Reset() {
+	*x = GetMeshStatusResponse{}
+	mi := &file_chancery_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetMeshStatusResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetMeshStatusResponse) ProtoMessage() {}
+
+func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetMeshStatusResponse.ProtoReflect.Descriptor instead.
+func (*GetMeshStatusResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *GetMeshStatusResponse) GetSynced() bool {
+	if x != nil {
+		return x.Synced
+	}
+	return false
+}
+
+func (x *GetMeshStatusResponse) GetServices() uint32 {
+	if x != nil {
+		return x.Services
+	}
+	return 0
+}
+
+func (x *GetMeshStatusResponse) GetEndpoints() uint32 {
+	if x != nil {
+		return x.Endpoints
+	}
+	return 0
+}
+
+func (x *GetMeshStatusResponse) GetMtlsEndpoints() uint32 {
+	if x != nil {
+		return x.MtlsEndpoints
+	}
+	return 0
+}
+
+func (x *GetMeshStatusResponse) GetPassthrough() bool {
+	if x != nil {
+		return x.Passthrough
+	}
+	return false
+}
+
+func (x *GetMeshStatusResponse) GetSourceErrors() []string {
+	if x != nil {
+		return x.SourceErrors
+	}
+	return nil
+}
+
+func (x *GetMeshStatusResponse) GetInvalid() []*InvalidMeshObject {
+	if x != nil {
+		return x.Invalid
+	}
+	return nil
+}
+
+func (x *GetMeshStatusResponse) GetInvalidOmitted() uint32 {
+	if x != nil {
+		return x.InvalidOmitted
+	}
+	return 0
+}
+
+func (x *GetMeshStatusResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+type InvalidMeshObject struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Kind      string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Namespace string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name      string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// A file and line, or a cluster.
+	Source string `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
+	// Each starts with the field.
+	Errors []string `protobuf:"bytes,5,rep,name=errors,proto3" json:"errors,omitempty"`
+	// An earlier version stays in effect.
+	LastGood      bool `protobuf:"varint,6,opt,name=last_good,json=lastGood,proto3" json:"last_good,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InvalidMeshObject) Reset() {
+	*x = InvalidMeshObject{}
+	mi := &file_chancery_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InvalidMeshObject) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InvalidMeshObject) ProtoMessage() {}
+
+func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InvalidMeshObject.ProtoReflect.Descriptor instead.
+func (*InvalidMeshObject) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *InvalidMeshObject) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *InvalidMeshObject) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *InvalidMeshObject) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *InvalidMeshObject) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *InvalidMeshObject) GetErrors() []string {
+	if x != nil {
+		return x.Errors
+	}
+	return nil
+}
+
+func (x *InvalidMeshObject) GetLastGood() bool {
+	if x != nil {
+		return x.LastGood
+	}
+	return false
+}
+
 type IssueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 to 100 requests.
@@ -1343,7 +1667,7 @@ type IssueRequest struct {
 
 func (x *IssueRequest) Reset() {
 	*x = IssueRequest{}
-	mi := &file_chancery_proto_msgTypes[16]
+	mi := &file_chancery_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1355,7 +1679,7 @@ func (x *IssueRequest) String() string {
 func (*IssueRequest) ProtoMessage() {}
 
 func (x *IssueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[16]
+	mi := &file_chancery_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1368,7 +1692,7 @@ func (x *IssueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueRequest.ProtoReflect.Descriptor instead.
 func (*IssueRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{16}
+	return file_chancery_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *IssueRequest) GetRequests() []*CertificateRequest {
@@ -1405,7 +1729,7 @@ type CertificateRequest struct {
 
 func (x *CertificateRequest) Reset() {
 	*x = CertificateRequest{}
-	mi := &file_chancery_proto_msgTypes[17]
+	mi := &file_chancery_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1417,7 +1741,7 @@ func (x *CertificateRequest) String() string {
 func (*CertificateRequest) ProtoMessage() {}
 
 func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[17]
+	mi := &file_chancery_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1430,7 +1754,7 @@ func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateRequest.ProtoReflect.Descriptor instead.
 func (*CertificateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{17}
+	return file_chancery_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CertificateRequest) GetCsr() []byte {
@@ -1484,7 +1808,7 @@ type IssueResponse struct {
 
 func (x *IssueResponse) Reset() {
 	*x = IssueResponse{}
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1496,7 +1820,7 @@ func (x *IssueResponse) String() string {
 func (*IssueResponse) ProtoMessage() {}
 
 func (x *IssueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1509,7 +1833,7 @@ func (x *IssueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueResponse.ProtoReflect.Descriptor instead.
 func (*IssueResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{18}
+	return file_chancery_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *IssueResponse) GetResults() []*Result {
@@ -1553,7 +1877,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1565,7 +1889,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1578,7 +1902,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{19}
+	return file_chancery_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Result) GetOutcome() isResult_Outcome {
@@ -1637,7 +1961,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1649,7 +1973,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1662,7 +1986,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{20}
+	return file_chancery_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -1705,7 +2029,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1717,7 +2041,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1730,7 +2054,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{21}
+	return file_chancery_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -1770,7 +2094,7 @@ type Bundle struct {
 
 func (x *Bundle) Reset() {
 	*x = Bundle{}
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1782,7 +2106,7 @@ func (x *Bundle) String() string {
 func (*Bundle) ProtoMessage() {}
 
 func (x *Bundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1795,7 +2119,7 @@ func (x *Bundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bundle.ProtoReflect.Descriptor instead.
 func (*Bundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{22}
+	return file_chancery_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Bundle) GetTrustDomain() string {
@@ -1837,7 +2161,7 @@ type DomainRoots struct {
 
 func (x *DomainRoots) Reset() {
 	*x = DomainRoots{}
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1849,7 +2173,7 @@ func (x *DomainRoots) String() string {
 func (*DomainRoots) ProtoMessage() {}
 
 func (x *DomainRoots) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1862,7 +2186,7 @@ func (x *DomainRoots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainRoots.ProtoReflect.Descriptor instead.
 func (*DomainRoots) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{23}
+	return file_chancery_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DomainRoots) GetTrustDomain() string {
@@ -1894,7 +2218,7 @@ type Federation struct {
 
 func (x *Federation) Reset() {
 	*x = Federation{}
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1906,7 +2230,7 @@ func (x *Federation) String() string {
 func (*Federation) ProtoMessage() {}
 
 func (x *Federation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1919,7 +2243,7 @@ func (x *Federation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Federation.ProtoReflect.Descriptor instead.
 func (*Federation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{24}
+	return file_chancery_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Federation) GetTrustDomain() string {
@@ -1957,7 +2281,7 @@ type ForeignBundle struct {
 
 func (x *ForeignBundle) Reset() {
 	*x = ForeignBundle{}
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1969,7 +2293,7 @@ func (x *ForeignBundle) String() string {
 func (*ForeignBundle) ProtoMessage() {}
 
 func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1982,7 +2306,7 @@ func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForeignBundle.ProtoReflect.Descriptor instead.
 func (*ForeignBundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{25}
+	return file_chancery_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ForeignBundle) GetTrustDomain() string {
@@ -2021,7 +2345,7 @@ type SignedFederation struct {
 
 func (x *SignedFederation) Reset() {
 	*x = SignedFederation{}
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2033,7 +2357,7 @@ func (x *SignedFederation) String() string {
 func (*SignedFederation) ProtoMessage() {}
 
 func (x *SignedFederation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2046,7 +2370,7 @@ func (x *SignedFederation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedFederation.ProtoReflect.Descriptor instead.
 func (*SignedFederation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{26}
+	return file_chancery_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SignedFederation) GetFederation() []byte {
@@ -2086,7 +2410,7 @@ type ServiceIdentities struct {
 
 func (x *ServiceIdentities) Reset() {
 	*x = ServiceIdentities{}
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2098,7 +2422,7 @@ func (x *ServiceIdentities) String() string {
 func (*ServiceIdentities) ProtoMessage() {}
 
 func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2111,7 +2435,7 @@ func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceIdentities.ProtoReflect.Descriptor instead.
 func (*ServiceIdentities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{27}
+	return file_chancery_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ServiceIdentities) GetService() string {
@@ -2154,7 +2478,7 @@ type StartRotationRequest struct {
 
 func (x *StartRotationRequest) Reset() {
 	*x = StartRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2166,7 +2490,7 @@ func (x *StartRotationRequest) String() string {
 func (*StartRotationRequest) ProtoMessage() {}
 
 func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2179,7 +2503,7 @@ func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRotationRequest.ProtoReflect.Descriptor instead.
 func (*StartRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{28}
+	return file_chancery_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StartRotationRequest) GetKind() string {
@@ -2231,7 +2555,7 @@ type PlanRotationResponse struct {
 
 func (x *PlanRotationResponse) Reset() {
 	*x = PlanRotationResponse{}
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2243,7 +2567,7 @@ func (x *PlanRotationResponse) String() string {
 func (*PlanRotationResponse) ProtoMessage() {}
 
 func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2256,7 +2580,7 @@ func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRotationResponse.ProtoReflect.Descriptor instead.
 func (*PlanRotationResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{29}
+	return file_chancery_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PlanRotationResponse) GetPhases() []*PlannedPhase {
@@ -2301,7 +2625,7 @@ type PlannedPhase struct {
 
 func (x *PlannedPhase) Reset() {
 	*x = PlannedPhase{}
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2313,7 +2637,7 @@ func (x *PlannedPhase) String() string {
 func (*PlannedPhase) ProtoMessage() {}
 
 func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2326,7 +2650,7 @@ func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedPhase.ProtoReflect.Descriptor instead.
 func (*PlannedPhase) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{30}
+	return file_chancery_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PlannedPhase) GetPhase() string {
@@ -2372,7 +2696,7 @@ type GetRotationRequest struct {
 
 func (x *GetRotationRequest) Reset() {
 	*x = GetRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2384,7 +2708,7 @@ func (x *GetRotationRequest) String() string {
 func (*GetRotationRequest) ProtoMessage() {}
 
 func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2397,7 +2721,7 @@ func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRotationRequest.ProtoReflect.Descriptor instead.
 func (*GetRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{31}
+	return file_chancery_proto_rawDescGZIP(), []int{35}
 }
 
 type ChangeRotationRequest struct {
@@ -2418,7 +2742,7 @@ type ChangeRotationRequest struct {
 
 func (x *ChangeRotationRequest) Reset() {
 	*x = ChangeRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2430,7 +2754,7 @@ func (x *ChangeRotationRequest) String() string {
 func (*ChangeRotationRequest) ProtoMessage() {}
 
 func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2443,7 +2767,7 @@ func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRotationRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{32}
+	return file_chancery_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ChangeRotationRequest) GetChange() string {
@@ -2507,7 +2831,7 @@ type RotationStatus struct {
 
 func (x *RotationStatus) Reset() {
 	*x = RotationStatus{}
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2519,7 +2843,7 @@ func (x *RotationStatus) String() string {
 func (*RotationStatus) ProtoMessage() {}
 
 func (x *RotationStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2532,7 +2856,7 @@ func (x *RotationStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus.ProtoReflect.Descriptor instead.
 func (*RotationStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{33}
+	return file_chancery_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RotationStatus) GetRotation() *Rotation {
@@ -2593,7 +2917,7 @@ type FormerUse struct {
 
 func (x *FormerUse) Reset() {
 	*x = FormerUse{}
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2605,7 +2929,7 @@ func (x *FormerUse) String() string {
 func (*FormerUse) ProtoMessage() {}
 
 func (x *FormerUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2618,7 +2942,7 @@ func (x *FormerUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerUse.ProtoReflect.Descriptor instead.
 func (*FormerUse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{34}
+	return file_chancery_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *FormerUse) GetKind() string {
@@ -2688,7 +3012,7 @@ type Rotation struct {
 
 func (x *Rotation) Reset() {
 	*x = Rotation{}
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2700,7 +3024,7 @@ func (x *Rotation) String() string {
 func (*Rotation) ProtoMessage() {}
 
 func (x *Rotation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2713,7 +3037,7 @@ func (x *Rotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rotation.ProtoReflect.Descriptor instead.
 func (*Rotation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{35}
+	return file_chancery_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Rotation) GetId() string {
@@ -2910,7 +3234,7 @@ type Gate struct {
 
 func (x *Gate) Reset() {
 	*x = Gate{}
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2922,7 +3246,7 @@ func (x *Gate) String() string {
 func (*Gate) ProtoMessage() {}
 
 func (x *Gate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2935,7 +3259,7 @@ func (x *Gate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gate.ProtoReflect.Descriptor instead.
 func (*Gate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{36}
+	return file_chancery_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Gate) GetName() string {
@@ -3000,7 +3324,7 @@ type RotationOverride struct {
 
 func (x *RotationOverride) Reset() {
 	*x = RotationOverride{}
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3012,7 +3336,7 @@ func (x *RotationOverride) String() string {
 func (*RotationOverride) ProtoMessage() {}
 
 func (x *RotationOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3025,7 +3349,7 @@ func (x *RotationOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationOverride.ProtoReflect.Descriptor instead.
 func (*RotationOverride) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{37}
+	return file_chancery_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RotationOverride) GetGate() string {
@@ -3071,7 +3395,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3083,7 +3407,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3096,7 +3420,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{38}
+	return file_chancery_proto_rawDescGZIP(), []int{42}
 }
 
 type ListReplicasResponse struct {
@@ -3111,7 +3435,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3123,7 +3447,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3136,7 +3460,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{39}
+	return file_chancery_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -3182,7 +3506,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3194,7 +3518,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3207,7 +3531,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{40}
+	return file_chancery_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Replica) GetName() string {
@@ -3296,7 +3620,7 @@ type ForgetReplicaRequest struct {
 
 func (x *ForgetReplicaRequest) Reset() {
 	*x = ForgetReplicaRequest{}
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3308,7 +3632,7 @@ func (x *ForgetReplicaRequest) String() string {
 func (*ForgetReplicaRequest) ProtoMessage() {}
 
 func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3321,7 +3645,7 @@ func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaRequest.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{41}
+	return file_chancery_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ForgetReplicaRequest) GetName() string {
@@ -3339,7 +3663,7 @@ type ForgetReplicaResponse struct {
 
 func (x *ForgetReplicaResponse) Reset() {
 	*x = ForgetReplicaResponse{}
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3351,7 +3675,7 @@ func (x *ForgetReplicaResponse) String() string {
 func (*ForgetReplicaResponse) ProtoMessage() {}
 
 func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3364,7 +3688,7 @@ func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{42}
+	return file_chancery_proto_rawDescGZIP(), []int{46}
 }
 
 type ResealStateRequest struct {
@@ -3375,7 +3699,7 @@ type ResealStateRequest struct {
 
 func (x *ResealStateRequest) Reset() {
 	*x = ResealStateRequest{}
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3387,7 +3711,7 @@ func (x *ResealStateRequest) String() string {
 func (*ResealStateRequest) ProtoMessage() {}
 
 func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3400,7 +3724,7 @@ func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateRequest.ProtoReflect.Descriptor instead.
 func (*ResealStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{43}
+	return file_chancery_proto_rawDescGZIP(), []int{47}
 }
 
 type ResealStateResponse struct {
@@ -3413,7 +3737,7 @@ type ResealStateResponse struct {
 
 func (x *ResealStateResponse) Reset() {
 	*x = ResealStateResponse{}
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3425,7 +3749,7 @@ func (x *ResealStateResponse) String() string {
 func (*ResealStateResponse) ProtoMessage() {}
 
 func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3438,7 +3762,7 @@ func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateResponse.ProtoReflect.Descriptor instead.
 func (*ResealStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{44}
+	return file_chancery_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ResealStateResponse) GetRemainingKeys() []string {
@@ -3456,7 +3780,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3468,7 +3792,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3481,7 +3805,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{45}
+	return file_chancery_proto_rawDescGZIP(), []int{49}
 }
 
 type ExportStateResponse struct {
@@ -3494,7 +3818,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3506,7 +3830,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3519,7 +3843,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{46}
+	return file_chancery_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ExportStateResponse) GetExport() []byte {
@@ -3544,7 +3868,7 @@ type Predicate struct {
 
 func (x *Predicate) Reset() {
 	*x = Predicate{}
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3556,7 +3880,7 @@ func (x *Predicate) String() string {
 func (*Predicate) ProtoMessage() {}
 
 func (x *Predicate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3569,7 +3893,7 @@ func (x *Predicate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Predicate.ProtoReflect.Descriptor instead.
 func (*Predicate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{47}
+	return file_chancery_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Predicate) GetSerial() string {
@@ -3614,7 +3938,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3626,7 +3950,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3639,7 +3963,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{48}
+	return file_chancery_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RevokeRequest) GetPredicate() *Predicate {
@@ -3694,7 +4018,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3706,7 +4030,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3719,7 +4043,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{49}
+	return file_chancery_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RevokeResponse) GetCertificates() []*RevokedCertificate {
@@ -3797,7 +4121,7 @@ type RevokedCertificate struct {
 
 func (x *RevokedCertificate) Reset() {
 	*x = RevokedCertificate{}
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3809,7 +4133,7 @@ func (x *RevokedCertificate) String() string {
 func (*RevokedCertificate) ProtoMessage() {}
 
 func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3822,7 +4146,7 @@ func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedCertificate.ProtoReflect.Descriptor instead.
 func (*RevokedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{50}
+	return file_chancery_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RevokedCertificate) GetSerial() string {
@@ -3862,7 +4186,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3874,7 +4198,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3887,7 +4211,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51}
+	return file_chancery_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RestoreRequest) GetSpiffeId() string {
@@ -3905,7 +4229,7 @@ type RestoreResponse struct {
 
 func (x *RestoreResponse) Reset() {
 	*x = RestoreResponse{}
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3917,7 +4241,7 @@ func (x *RestoreResponse) String() string {
 func (*RestoreResponse) ProtoMessage() {}
 
 func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3930,7 +4254,7 @@ func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
 func (*RestoreResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{52}
+	return file_chancery_proto_rawDescGZIP(), []int{56}
 }
 
 type ListRevocationsRequest struct {
@@ -3941,7 +4265,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3953,7 +4277,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3966,7 +4290,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{53}
+	return file_chancery_proto_rawDescGZIP(), []int{57}
 }
 
 type ListRevocationsResponse struct {
@@ -3986,7 +4310,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3998,7 +4322,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4011,7 +4335,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{54}
+	return file_chancery_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -4073,7 +4397,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4085,7 +4409,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4098,7 +4422,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{55}
+	return file_chancery_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Revocation) GetId() string {
@@ -4158,7 +4482,7 @@ type ListServedRequest struct {
 
 func (x *ListServedRequest) Reset() {
 	*x = ListServedRequest{}
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4170,7 +4494,7 @@ func (x *ListServedRequest) String() string {
 func (*ListServedRequest) ProtoMessage() {}
 
 func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4183,7 +4507,7 @@ func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedRequest.ProtoReflect.Descriptor instead.
 func (*ListServedRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{56}
+	return file_chancery_proto_rawDescGZIP(), []int{60}
 }
 
 type ListServedResponse struct {
@@ -4197,7 +4521,7 @@ type ListServedResponse struct {
 
 func (x *ListServedResponse) Reset() {
 	*x = ListServedResponse{}
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4209,7 +4533,7 @@ func (x *ListServedResponse) String() string {
 func (*ListServedResponse) ProtoMessage() {}
 
 func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4222,7 +4546,7 @@ func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedResponse.ProtoReflect.Descriptor instead.
 func (*ListServedResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{57}
+	return file_chancery_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListServedResponse) GetAgents() []*ServedByAgent {
@@ -4251,7 +4575,7 @@ type ServedByAgent struct {
 
 func (x *ServedByAgent) Reset() {
 	*x = ServedByAgent{}
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4263,7 +4587,7 @@ func (x *ServedByAgent) String() string {
 func (*ServedByAgent) ProtoMessage() {}
 
 func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4276,7 +4600,7 @@ func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedByAgent.ProtoReflect.Descriptor instead.
 func (*ServedByAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{58}
+	return file_chancery_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ServedByAgent) GetSpiffeId() string {
@@ -4310,7 +4634,7 @@ type RequestIssuerRequest struct {
 
 func (x *RequestIssuerRequest) Reset() {
 	*x = RequestIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4322,7 +4646,7 @@ func (x *RequestIssuerRequest) String() string {
 func (*RequestIssuerRequest) ProtoMessage() {}
 
 func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4335,7 +4659,7 @@ func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerRequest.ProtoReflect.Descriptor instead.
 func (*RequestIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{59}
+	return file_chancery_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RequestIssuerRequest) GetFresh() bool {
@@ -4355,7 +4679,7 @@ type RequestIssuerResponse struct {
 
 func (x *RequestIssuerResponse) Reset() {
 	*x = RequestIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4367,7 +4691,7 @@ func (x *RequestIssuerResponse) String() string {
 func (*RequestIssuerResponse) ProtoMessage() {}
 
 func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4380,7 +4704,7 @@ func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerResponse.ProtoReflect.Descriptor instead.
 func (*RequestIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{60}
+	return file_chancery_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RequestIssuerResponse) GetRequest() []byte {
@@ -4400,7 +4724,7 @@ type ImportIssuerRequest struct {
 
 func (x *ImportIssuerRequest) Reset() {
 	*x = ImportIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4412,7 +4736,7 @@ func (x *ImportIssuerRequest) String() string {
 func (*ImportIssuerRequest) ProtoMessage() {}
 
 func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4425,7 +4749,7 @@ func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerRequest.ProtoReflect.Descriptor instead.
 func (*ImportIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{61}
+	return file_chancery_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ImportIssuerRequest) GetCertificates() [][]byte {
@@ -4443,7 +4767,7 @@ type ImportIssuerResponse struct {
 
 func (x *ImportIssuerResponse) Reset() {
 	*x = ImportIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4455,7 +4779,7 @@ func (x *ImportIssuerResponse) String() string {
 func (*ImportIssuerResponse) ProtoMessage() {}
 
 func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4468,7 +4792,7 @@ func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerResponse.ProtoReflect.Descriptor instead.
 func (*ImportIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{62}
+	return file_chancery_proto_rawDescGZIP(), []int{66}
 }
 
 type GetAuthoritiesRequest struct {
@@ -4479,7 +4803,7 @@ type GetAuthoritiesRequest struct {
 
 func (x *GetAuthoritiesRequest) Reset() {
 	*x = GetAuthoritiesRequest{}
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4491,7 +4815,7 @@ func (x *GetAuthoritiesRequest) String() string {
 func (*GetAuthoritiesRequest) ProtoMessage() {}
 
 func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4504,7 +4828,7 @@ func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{63}
+	return file_chancery_proto_rawDescGZIP(), []int{67}
 }
 
 type GetAuthoritiesResponse struct {
@@ -4516,7 +4840,7 @@ type GetAuthoritiesResponse struct {
 
 func (x *GetAuthoritiesResponse) Reset() {
 	*x = GetAuthoritiesResponse{}
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4528,7 +4852,7 @@ func (x *GetAuthoritiesResponse) String() string {
 func (*GetAuthoritiesResponse) ProtoMessage() {}
 
 func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4541,7 +4865,7 @@ func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64}
+	return file_chancery_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *GetAuthoritiesResponse) GetDomains() []*DomainAuthorities {
@@ -4564,7 +4888,7 @@ type DomainAuthorities struct {
 
 func (x *DomainAuthorities) Reset() {
 	*x = DomainAuthorities{}
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4576,7 +4900,7 @@ func (x *DomainAuthorities) String() string {
 func (*DomainAuthorities) ProtoMessage() {}
 
 func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4589,7 +4913,7 @@ func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainAuthorities.ProtoReflect.Descriptor instead.
 func (*DomainAuthorities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{65}
+	return file_chancery_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *DomainAuthorities) GetTrustDomain() string {
@@ -4639,7 +4963,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4651,7 +4975,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4664,7 +4988,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66}
+	return file_chancery_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Authority) GetId() string {
@@ -4717,7 +5041,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4729,7 +5053,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4742,7 +5066,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{67}
+	return file_chancery_proto_rawDescGZIP(), []int{71}
 }
 
 type GetStatusResponse struct {
@@ -4794,13 +5118,15 @@ type GetStatusResponse struct {
 	LogMaintenanceError string `protobuf:"bytes,62,opt,name=log_maintenance_error,json=logMaintenanceError,proto3" json:"log_maintenance_error,omitempty"`
 	// Why the current plugged-in issuer files were rejected; empty if they were not.
 	IssuerFilesError string `protobuf:"bytes,63,opt,name=issuer_files_error,json=issuerFilesError,proto3" json:"issuer_files_error,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Failing sources and invalid objects of the service registry.
+	MeshError     string `protobuf:"bytes,64,opt,name=mesh_error,json=meshError,proto3" json:"mesh_error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4812,7 +5138,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4825,7 +5151,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68}
+	return file_chancery_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *GetStatusResponse) GetTime() *timestamppb.Timestamp {
@@ -5024,6 +5350,13 @@ func (x *GetStatusResponse) GetIssuerFilesError() string {
 	return ""
 }
 
+func (x *GetStatusResponse) GetMeshError() string {
+	if x != nil {
+		return x.MeshError
+	}
+	return ""
+}
+
 type ListTrustRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One trust domain; empty: all.
@@ -5034,7 +5367,7 @@ type ListTrustRequest struct {
 
 func (x *ListTrustRequest) Reset() {
 	*x = ListTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5046,7 +5379,7 @@ func (x *ListTrustRequest) String() string {
 func (*ListTrustRequest) ProtoMessage() {}
 
 func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5059,7 +5392,7 @@ func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustRequest.ProtoReflect.Descriptor instead.
 func (*ListTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{69}
+	return file_chancery_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ListTrustRequest) GetTrustDomain() string {
@@ -5081,7 +5414,7 @@ type ListTrustResponse struct {
 
 func (x *ListTrustResponse) Reset() {
 	*x = ListTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5093,7 +5426,7 @@ func (x *ListTrustResponse) String() string {
 func (*ListTrustResponse) ProtoMessage() {}
 
 func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5106,7 +5439,7 @@ func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustResponse.ProtoReflect.Descriptor instead.
 func (*ListTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{70}
+	return file_chancery_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ListTrustResponse) GetDomains() []*TrustedDomain {
@@ -5146,7 +5479,7 @@ type TrustedDomain struct {
 
 func (x *TrustedDomain) Reset() {
 	*x = TrustedDomain{}
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5158,7 +5491,7 @@ func (x *TrustedDomain) String() string {
 func (*TrustedDomain) ProtoMessage() {}
 
 func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5171,7 +5504,7 @@ func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedDomain.ProtoReflect.Descriptor instead.
 func (*TrustedDomain) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{71}
+	return file_chancery_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *TrustedDomain) GetTrustDomain() string {
@@ -5250,7 +5583,7 @@ type Relationship struct {
 
 func (x *Relationship) Reset() {
 	*x = Relationship{}
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5262,7 +5595,7 @@ func (x *Relationship) String() string {
 func (*Relationship) ProtoMessage() {}
 
 func (x *Relationship) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5275,7 +5608,7 @@ func (x *Relationship) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relationship.ProtoReflect.Descriptor instead.
 func (*Relationship) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{72}
+	return file_chancery_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Relationship) GetUrl() string {
@@ -5349,7 +5682,7 @@ type ImportTrustRequest struct {
 
 func (x *ImportTrustRequest) Reset() {
 	*x = ImportTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5361,7 +5694,7 @@ func (x *ImportTrustRequest) String() string {
 func (*ImportTrustRequest) ProtoMessage() {}
 
 func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5374,7 +5707,7 @@ func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustRequest.ProtoReflect.Descriptor instead.
 func (*ImportTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{73}
+	return file_chancery_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ImportTrustRequest) GetTrustDomain() string {
@@ -5414,7 +5747,7 @@ type ImportTrustResponse struct {
 
 func (x *ImportTrustResponse) Reset() {
 	*x = ImportTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5426,7 +5759,7 @@ func (x *ImportTrustResponse) String() string {
 func (*ImportTrustResponse) ProtoMessage() {}
 
 func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5439,7 +5772,7 @@ func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustResponse.ProtoReflect.Descriptor instead.
 func (*ImportTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{74}
+	return file_chancery_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ImportTrustResponse) GetChanged() bool {
@@ -5459,7 +5792,7 @@ type RefreshTrustRequest struct {
 
 func (x *RefreshTrustRequest) Reset() {
 	*x = RefreshTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5471,7 +5804,7 @@ func (x *RefreshTrustRequest) String() string {
 func (*RefreshTrustRequest) ProtoMessage() {}
 
 func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5484,7 +5817,7 @@ func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustRequest.ProtoReflect.Descriptor instead.
 func (*RefreshTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{75}
+	return file_chancery_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RefreshTrustRequest) GetTrustDomain() string {
@@ -5503,7 +5836,7 @@ type RefreshTrustResponse struct {
 
 func (x *RefreshTrustResponse) Reset() {
 	*x = RefreshTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5515,7 +5848,7 @@ func (x *RefreshTrustResponse) String() string {
 func (*RefreshTrustResponse) ProtoMessage() {}
 
 func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5528,7 +5861,7 @@ func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustResponse.ProtoReflect.Descriptor instead.
 func (*RefreshTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{76}
+	return file_chancery_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *RefreshTrustResponse) GetDomains() []*TrustedDomain {
@@ -5548,7 +5881,7 @@ type ShowNamingRequest struct {
 
 func (x *ShowNamingRequest) Reset() {
 	*x = ShowNamingRequest{}
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5560,7 +5893,7 @@ func (x *ShowNamingRequest) String() string {
 func (*ShowNamingRequest) ProtoMessage() {}
 
 func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5573,7 +5906,7 @@ func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingRequest.ProtoReflect.Descriptor instead.
 func (*ShowNamingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77}
+	return file_chancery_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ShowNamingRequest) GetService() string {
@@ -5596,7 +5929,7 @@ type ShowNamingResponse struct {
 
 func (x *ShowNamingResponse) Reset() {
 	*x = ShowNamingResponse{}
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5608,7 +5941,7 @@ func (x *ShowNamingResponse) String() string {
 func (*ShowNamingResponse) ProtoMessage() {}
 
 func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5621,7 +5954,7 @@ func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingResponse.ProtoReflect.Descriptor instead.
 func (*ShowNamingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{78}
+	return file_chancery_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ShowNamingResponse) GetServices() []*NamedService {
@@ -5658,7 +5991,7 @@ type NamedService struct {
 
 func (x *NamedService) Reset() {
 	*x = NamedService{}
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5670,7 +6003,7 @@ func (x *NamedService) String() string {
 func (*NamedService) ProtoMessage() {}
 
 func (x *NamedService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5683,7 +6016,7 @@ func (x *NamedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedService.ProtoReflect.Descriptor instead.
 func (*NamedService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79}
+	return file_chancery_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *NamedService) GetService() string {
@@ -5728,7 +6061,7 @@ type NamedIdentity struct {
 
 func (x *NamedIdentity) Reset() {
 	*x = NamedIdentity{}
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5740,7 +6073,7 @@ func (x *NamedIdentity) String() string {
 func (*NamedIdentity) ProtoMessage() {}
 
 func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5753,7 +6086,7 @@ func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedIdentity.ProtoReflect.Descriptor instead.
 func (*NamedIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80}
+	return file_chancery_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *NamedIdentity) GetSpiffeId() string {
@@ -5795,7 +6128,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5807,7 +6140,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5820,7 +6153,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81}
+	return file_chancery_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -5854,7 +6187,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5866,7 +6199,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5879,7 +6212,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82}
+	return file_chancery_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*PolicyStatus {
@@ -5932,7 +6265,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5944,7 +6277,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5957,7 +6290,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83}
+	return file_chancery_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *PolicyStatus) GetStatus() []byte {
@@ -5996,7 +6329,7 @@ type ExportPoliciesRequest struct {
 
 func (x *ExportPoliciesRequest) Reset() {
 	*x = ExportPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6008,7 +6341,7 @@ func (x *ExportPoliciesRequest) String() string {
 func (*ExportPoliciesRequest) ProtoMessage() {}
 
 func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6021,7 +6354,7 @@ func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84}
+	return file_chancery_proto_rawDescGZIP(), []int{88}
 }
 
 type ExportPoliciesResponse struct {
@@ -6045,7 +6378,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6057,7 +6390,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6070,7 +6403,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{85}
+	return file_chancery_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -6152,7 +6485,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6164,7 +6497,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6177,7 +6510,7 @@ func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Policies.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Policies) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{72, 0}
 }
 
 func (x *GetStatusResponse_Policies) GetError() string {
@@ -6293,7 +6626,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6305,7 +6638,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6318,7 +6651,7 @@ func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Federated.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Federated) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{72, 1}
 }
 
 func (x *GetStatusResponse_Federated) GetTrustDomain() string {
@@ -6362,7 +6695,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6374,7 +6707,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6387,7 +6720,7 @@ func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_BundleEndpoint.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_BundleEndpoint) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68, 2}
+	return file_chancery_proto_rawDescGZIP(), []int{72, 2}
 }
 
 func (x *GetStatusResponse_BundleEndpoint) GetListen() string {
@@ -6429,7 +6762,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6441,7 +6774,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6454,7 +6787,7 @@ func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Document.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Document) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68, 3}
+	return file_chancery_proto_rawDescGZIP(), []int{72, 3}
 }
 
 func (x *GetStatusResponse_Document) GetVersion() uint64 {
@@ -6510,7 +6843,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6522,7 +6855,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6535,7 +6868,7 @@ func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Log.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Log) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68, 4}
+	return file_chancery_proto_rawDescGZIP(), []int{72, 4}
 }
 
 func (x *GetStatusResponse_Log) GetId() uint32 {
@@ -6578,7 +6911,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6590,7 +6923,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6603,7 +6936,7 @@ func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Store.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Store) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68, 5}
+	return file_chancery_proto_rawDescGZIP(), []int{72, 5}
 }
 
 func (x *GetStatusResponse_Store) GetKind() string {
@@ -6694,7 +7027,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6706,7 +7039,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6719,7 +7052,7 @@ func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Certificate.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68, 6}
+	return file_chancery_proto_rawDescGZIP(), []int{72, 6}
 }
 
 func (x *GetStatusResponse_Certificate) GetKind() string {
@@ -6776,7 +7109,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6788,7 +7121,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6801,7 +7134,7 @@ func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Key.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Key) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68, 7}
+	return file_chancery_proto_rawDescGZIP(), []int{72, 7}
 }
 
 func (x *GetStatusResponse_Key) GetName() string {
@@ -6861,7 +7194,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6873,7 +7206,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6886,7 +7219,7 @@ func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Outcome.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Outcome) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68, 8}
+	return file_chancery_proto_rawDescGZIP(), []int{72, 8}
 }
 
 func (x *GetStatusResponse_Outcome) GetOutcome() string {
@@ -6932,7 +7265,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6944,7 +7277,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6957,7 +7290,7 @@ func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Disk.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Disk) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{72, 9}
 }
 
 func (x *GetStatusResponse_Disk) GetPath() string {
@@ -7009,7 +7342,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7021,7 +7354,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7034,7 +7367,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{72, 10}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -7084,7 +7417,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7096,7 +7429,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7109,7 +7442,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{72, 11}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -7185,7 +7518,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7197,7 +7530,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7210,7 +7543,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{72, 12}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -7296,7 +7629,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7308,7 +7641,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7321,7 +7654,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68, 13}
+	return file_chancery_proto_rawDescGZIP(), []int{72, 13}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -7378,7 +7711,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x03why\x18\x03 \x01(\tR\x03why\"V\n" +
 	"\aReissue\x12\x18\n" +
 	"\aissuers\x18\x01 \x03(\fR\aissuers\x121\n" +
-	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within\"\xf1\x03\n" +
+	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within\"\x85\x04\n" +
 	"\vSyncRequest\x12\"\n" +
 	"\facknowledged\x18\x01 \x01(\x04R\facknowledged\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\tR\arefused\x12/\n" +
@@ -7392,7 +7725,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\fformer_names\x18\n" +
 	" \x03(\tR\vformerNames\x129\n" +
 	"\tworkloads\x18\v \x03(\v2\x1b.chancery.v1.PolicyWorkloadR\tworkloads\x12\x12\n" +
-	"\x04node\x18\f \x01(\bR\x04node\"^\n" +
+	"\x04node\x18\f \x01(\bR\x04node\x12\x12\n" +
+	"\x04mesh\x18\r \x01(\bR\x04mesh\"^\n" +
 	"\bNodePods\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12(\n" +
 	"\x04pods\x18\x02 \x03(\v2\x14.chancery.v1.NodePodR\x04pods\x12\x14\n" +
@@ -7452,7 +7786,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x16\n" +
 	"\x06serial\x18\x02 \x01(\fR\x06serial\x12)\n" +
 	"\x10certificate_hash\x18\x03 \x01(\fR\x0fcertificateHash\x127\n" +
-	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\"\xa9\x04\n" +
+	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\"\xd6\x04\n" +
 	"\n" +
 	"SyncUpdate\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12+\n" +
@@ -7469,7 +7803,32 @@ const file_chancery_proto_rawDesc = "" +
 	"\x06naming\x18\n" +
 	" \x03(\v2\x1e.chancery.v1.ServiceIdentitiesR\x06naming\x122\n" +
 	"\bpolicies\x18\v \x03(\v2\x16.chancery.v1.PolicySetR\bpolicies\x12)\n" +
-	"\x04node\x18\f \x01(\v2\x15.chancery.v1.NodePodsR\x04node\"a\n" +
+	"\x04node\x18\f \x01(\v2\x15.chancery.v1.NodePodsR\x04node\x12+\n" +
+	"\x04mesh\x18\r \x03(\v2\x17.chancery.v1.MeshChangeR\x04mesh\"j\n" +
+	"\n" +
+	"MeshChange\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\x12\x18\n" +
+	"\arestart\x18\x03 \x01(\bR\arestart\x12\x1a\n" +
+	"\bcomplete\x18\x04 \x01(\bR\bcomplete\"\x16\n" +
+	"\x14GetMeshStatusRequest\"\xd6\x02\n" +
+	"\x15GetMeshStatusResponse\x12\x16\n" +
+	"\x06synced\x18\x01 \x01(\bR\x06synced\x12\x1a\n" +
+	"\bservices\x18\x02 \x01(\rR\bservices\x12\x1c\n" +
+	"\tendpoints\x18\x03 \x01(\rR\tendpoints\x12%\n" +
+	"\x0emtls_endpoints\x18\x04 \x01(\rR\rmtlsEndpoints\x12 \n" +
+	"\vpassthrough\x18\x05 \x01(\bR\vpassthrough\x12#\n" +
+	"\rsource_errors\x18\x06 \x03(\tR\fsourceErrors\x128\n" +
+	"\ainvalid\x18\a \x03(\v2\x1e.chancery.v1.InvalidMeshObjectR\ainvalid\x12'\n" +
+	"\x0finvalid_omitted\x18\b \x01(\rR\x0einvalidOmitted\x12\x1a\n" +
+	"\bwarnings\x18\t \x03(\tR\bwarnings\"\xa6\x01\n" +
+	"\x11InvalidMeshObject\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x16\n" +
+	"\x06source\x18\x04 \x01(\tR\x06source\x12\x16\n" +
+	"\x06errors\x18\x05 \x03(\tR\x06errors\x12\x1b\n" +
+	"\tlast_good\x18\x06 \x01(\bR\blastGood\"a\n" +
 	"\fIssueRequest\x12;\n" +
 	"\brequests\x18\x01 \x03(\v2\x1f.chancery.v1.CertificateRequestR\brequests\x12\x14\n" +
 	"\x05agent\x18\x02 \x01(\fR\x05agent\"\xd6\x01\n" +
@@ -7727,7 +8086,7 @@ const file_chancery_proto_rawDesc = "" +
 	"generation\x12 \n" +
 	"\vcertificate\x18\x05 \x01(\fR\vcertificate\x124\n" +
 	"\atainted\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\atainted\"\x12\n" +
-	"\x10GetStatusRequest\"\xe9\"\n" +
+	"\x10GetStatusRequest\"\x88#\n" +
 	"\x11GetStatusResponse\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x124\n" +
 	"\astarted\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\astarted\x12!\n" +
@@ -7759,7 +8118,9 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05disks\x18< \x03(\v2#.chancery.v1.GetStatusResponse.DiskR\x05disks\x12#\n" +
 	"\rlog_retention\x18= \x01(\tR\flogRetention\x122\n" +
 	"\x15log_maintenance_error\x18> \x01(\tR\x13logMaintenanceError\x12,\n" +
-	"\x12issuer_files_error\x18? \x01(\tR\x10issuerFilesError\x1a\xb3\x03\n" +
+	"\x12issuer_files_error\x18? \x01(\tR\x10issuerFilesError\x12\x1d\n" +
+	"\n" +
+	"mesh_error\x18@ \x01(\tR\tmeshError\x1a\xb3\x03\n" +
 	"\bPolicies\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x16\n" +
 	"\x06unread\x18\x02 \x01(\bR\x06unread\x12\x18\n" +
@@ -7958,7 +8319,9 @@ const file_chancery_proto_rawDesc = "" +
 	"\bIssuance\x12>\n" +
 	"\x05Issue\x12\x19.chancery.v1.IssueRequest\x1a\x1a.chancery.v1.IssueResponse\x12=\n" +
 	"\x04Sync\x12\x18.chancery.v1.SyncRequest\x1a\x17.chancery.v1.SyncUpdate(\x010\x01\x12E\n" +
-	"\tGetBundle\x12\x1d.chancery.v1.GetBundleRequest\x1a\x19.chancery.v1.SignedBundle2\xc9\r\n" +
+	"\tGetBundle\x12\x1d.chancery.v1.GetBundleRequest\x1a\x19.chancery.v1.SignedBundle2^\n" +
+	"\x04Mesh\x12V\n" +
+	"\rGetMeshStatus\x12!.chancery.v1.GetMeshStatusRequest\x1a\".chancery.v1.GetMeshStatusResponse2\xc9\r\n" +
 	"\x05Admin\x12Y\n" +
 	"\x0eGetAuthorities\x12\".chancery.v1.GetAuthoritiesRequest\x1a#.chancery.v1.GetAuthoritiesResponse\x12V\n" +
 	"\rRequestIssuer\x12!.chancery.v1.RequestIssuerRequest\x1a\".chancery.v1.RequestIssuerResponse\x12S\n" +
@@ -7998,7 +8361,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 102)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 106)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -8016,271 +8379,279 @@ var file_chancery_proto_goTypes = []any{
 	(*DocumentMark)(nil),                     // 13: chancery.v1.DocumentMark
 	(*ServedSvid)(nil),                       // 14: chancery.v1.ServedSvid
 	(*SyncUpdate)(nil),                       // 15: chancery.v1.SyncUpdate
-	(*IssueRequest)(nil),                     // 16: chancery.v1.IssueRequest
-	(*CertificateRequest)(nil),               // 17: chancery.v1.CertificateRequest
-	(*IssueResponse)(nil),                    // 18: chancery.v1.IssueResponse
-	(*Result)(nil),                           // 19: chancery.v1.Result
-	(*Refusal)(nil),                          // 20: chancery.v1.Refusal
-	(*Certificate)(nil),                      // 21: chancery.v1.Certificate
-	(*Bundle)(nil),                           // 22: chancery.v1.Bundle
-	(*DomainRoots)(nil),                      // 23: chancery.v1.DomainRoots
-	(*Federation)(nil),                       // 24: chancery.v1.Federation
-	(*ForeignBundle)(nil),                    // 25: chancery.v1.ForeignBundle
-	(*SignedFederation)(nil),                 // 26: chancery.v1.SignedFederation
-	(*ServiceIdentities)(nil),                // 27: chancery.v1.ServiceIdentities
-	(*StartRotationRequest)(nil),             // 28: chancery.v1.StartRotationRequest
-	(*PlanRotationResponse)(nil),             // 29: chancery.v1.PlanRotationResponse
-	(*PlannedPhase)(nil),                     // 30: chancery.v1.PlannedPhase
-	(*GetRotationRequest)(nil),               // 31: chancery.v1.GetRotationRequest
-	(*ChangeRotationRequest)(nil),            // 32: chancery.v1.ChangeRotationRequest
-	(*RotationStatus)(nil),                   // 33: chancery.v1.RotationStatus
-	(*FormerUse)(nil),                        // 34: chancery.v1.FormerUse
-	(*Rotation)(nil),                         // 35: chancery.v1.Rotation
-	(*Gate)(nil),                             // 36: chancery.v1.Gate
-	(*RotationOverride)(nil),                 // 37: chancery.v1.RotationOverride
-	(*ListReplicasRequest)(nil),              // 38: chancery.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),             // 39: chancery.v1.ListReplicasResponse
-	(*Replica)(nil),                          // 40: chancery.v1.Replica
-	(*ForgetReplicaRequest)(nil),             // 41: chancery.v1.ForgetReplicaRequest
-	(*ForgetReplicaResponse)(nil),            // 42: chancery.v1.ForgetReplicaResponse
-	(*ResealStateRequest)(nil),               // 43: chancery.v1.ResealStateRequest
-	(*ResealStateResponse)(nil),              // 44: chancery.v1.ResealStateResponse
-	(*ExportStateRequest)(nil),               // 45: chancery.v1.ExportStateRequest
-	(*ExportStateResponse)(nil),              // 46: chancery.v1.ExportStateResponse
-	(*Predicate)(nil),                        // 47: chancery.v1.Predicate
-	(*RevokeRequest)(nil),                    // 48: chancery.v1.RevokeRequest
-	(*RevokeResponse)(nil),                   // 49: chancery.v1.RevokeResponse
-	(*RevokedCertificate)(nil),               // 50: chancery.v1.RevokedCertificate
-	(*RestoreRequest)(nil),                   // 51: chancery.v1.RestoreRequest
-	(*RestoreResponse)(nil),                  // 52: chancery.v1.RestoreResponse
-	(*ListRevocationsRequest)(nil),           // 53: chancery.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),          // 54: chancery.v1.ListRevocationsResponse
-	(*Revocation)(nil),                       // 55: chancery.v1.Revocation
-	(*ListServedRequest)(nil),                // 56: chancery.v1.ListServedRequest
-	(*ListServedResponse)(nil),               // 57: chancery.v1.ListServedResponse
-	(*ServedByAgent)(nil),                    // 58: chancery.v1.ServedByAgent
-	(*RequestIssuerRequest)(nil),             // 59: chancery.v1.RequestIssuerRequest
-	(*RequestIssuerResponse)(nil),            // 60: chancery.v1.RequestIssuerResponse
-	(*ImportIssuerRequest)(nil),              // 61: chancery.v1.ImportIssuerRequest
-	(*ImportIssuerResponse)(nil),             // 62: chancery.v1.ImportIssuerResponse
-	(*GetAuthoritiesRequest)(nil),            // 63: chancery.v1.GetAuthoritiesRequest
-	(*GetAuthoritiesResponse)(nil),           // 64: chancery.v1.GetAuthoritiesResponse
-	(*DomainAuthorities)(nil),                // 65: chancery.v1.DomainAuthorities
-	(*Authority)(nil),                        // 66: chancery.v1.Authority
-	(*GetStatusRequest)(nil),                 // 67: chancery.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                // 68: chancery.v1.GetStatusResponse
-	(*ListTrustRequest)(nil),                 // 69: chancery.v1.ListTrustRequest
-	(*ListTrustResponse)(nil),                // 70: chancery.v1.ListTrustResponse
-	(*TrustedDomain)(nil),                    // 71: chancery.v1.TrustedDomain
-	(*Relationship)(nil),                     // 72: chancery.v1.Relationship
-	(*ImportTrustRequest)(nil),               // 73: chancery.v1.ImportTrustRequest
-	(*ImportTrustResponse)(nil),              // 74: chancery.v1.ImportTrustResponse
-	(*RefreshTrustRequest)(nil),              // 75: chancery.v1.RefreshTrustRequest
-	(*RefreshTrustResponse)(nil),             // 76: chancery.v1.RefreshTrustResponse
-	(*ShowNamingRequest)(nil),                // 77: chancery.v1.ShowNamingRequest
-	(*ShowNamingResponse)(nil),               // 78: chancery.v1.ShowNamingResponse
-	(*NamedService)(nil),                     // 79: chancery.v1.NamedService
-	(*NamedIdentity)(nil),                    // 80: chancery.v1.NamedIdentity
-	(*ListPoliciesRequest)(nil),              // 81: chancery.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),             // 82: chancery.v1.ListPoliciesResponse
-	(*PolicyStatus)(nil),                     // 83: chancery.v1.PolicyStatus
-	(*ExportPoliciesRequest)(nil),            // 84: chancery.v1.ExportPoliciesRequest
-	(*ExportPoliciesResponse)(nil),           // 85: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 86: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 87: chancery.v1.PolicyWorkload.LabelsEntry
-	(*GetStatusResponse_Policies)(nil),       // 88: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 89: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 90: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 91: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 92: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 93: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 94: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 95: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 96: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 97: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 98: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 99: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 100: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 101: chancery.v1.GetStatusResponse.Cluster
-	(*timestamppb.Timestamp)(nil),            // 102: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 103: google.protobuf.Duration
+	(*MeshChange)(nil),                       // 16: chancery.v1.MeshChange
+	(*GetMeshStatusRequest)(nil),             // 17: chancery.v1.GetMeshStatusRequest
+	(*GetMeshStatusResponse)(nil),            // 18: chancery.v1.GetMeshStatusResponse
+	(*InvalidMeshObject)(nil),                // 19: chancery.v1.InvalidMeshObject
+	(*IssueRequest)(nil),                     // 20: chancery.v1.IssueRequest
+	(*CertificateRequest)(nil),               // 21: chancery.v1.CertificateRequest
+	(*IssueResponse)(nil),                    // 22: chancery.v1.IssueResponse
+	(*Result)(nil),                           // 23: chancery.v1.Result
+	(*Refusal)(nil),                          // 24: chancery.v1.Refusal
+	(*Certificate)(nil),                      // 25: chancery.v1.Certificate
+	(*Bundle)(nil),                           // 26: chancery.v1.Bundle
+	(*DomainRoots)(nil),                      // 27: chancery.v1.DomainRoots
+	(*Federation)(nil),                       // 28: chancery.v1.Federation
+	(*ForeignBundle)(nil),                    // 29: chancery.v1.ForeignBundle
+	(*SignedFederation)(nil),                 // 30: chancery.v1.SignedFederation
+	(*ServiceIdentities)(nil),                // 31: chancery.v1.ServiceIdentities
+	(*StartRotationRequest)(nil),             // 32: chancery.v1.StartRotationRequest
+	(*PlanRotationResponse)(nil),             // 33: chancery.v1.PlanRotationResponse
+	(*PlannedPhase)(nil),                     // 34: chancery.v1.PlannedPhase
+	(*GetRotationRequest)(nil),               // 35: chancery.v1.GetRotationRequest
+	(*ChangeRotationRequest)(nil),            // 36: chancery.v1.ChangeRotationRequest
+	(*RotationStatus)(nil),                   // 37: chancery.v1.RotationStatus
+	(*FormerUse)(nil),                        // 38: chancery.v1.FormerUse
+	(*Rotation)(nil),                         // 39: chancery.v1.Rotation
+	(*Gate)(nil),                             // 40: chancery.v1.Gate
+	(*RotationOverride)(nil),                 // 41: chancery.v1.RotationOverride
+	(*ListReplicasRequest)(nil),              // 42: chancery.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),             // 43: chancery.v1.ListReplicasResponse
+	(*Replica)(nil),                          // 44: chancery.v1.Replica
+	(*ForgetReplicaRequest)(nil),             // 45: chancery.v1.ForgetReplicaRequest
+	(*ForgetReplicaResponse)(nil),            // 46: chancery.v1.ForgetReplicaResponse
+	(*ResealStateRequest)(nil),               // 47: chancery.v1.ResealStateRequest
+	(*ResealStateResponse)(nil),              // 48: chancery.v1.ResealStateResponse
+	(*ExportStateRequest)(nil),               // 49: chancery.v1.ExportStateRequest
+	(*ExportStateResponse)(nil),              // 50: chancery.v1.ExportStateResponse
+	(*Predicate)(nil),                        // 51: chancery.v1.Predicate
+	(*RevokeRequest)(nil),                    // 52: chancery.v1.RevokeRequest
+	(*RevokeResponse)(nil),                   // 53: chancery.v1.RevokeResponse
+	(*RevokedCertificate)(nil),               // 54: chancery.v1.RevokedCertificate
+	(*RestoreRequest)(nil),                   // 55: chancery.v1.RestoreRequest
+	(*RestoreResponse)(nil),                  // 56: chancery.v1.RestoreResponse
+	(*ListRevocationsRequest)(nil),           // 57: chancery.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),          // 58: chancery.v1.ListRevocationsResponse
+	(*Revocation)(nil),                       // 59: chancery.v1.Revocation
+	(*ListServedRequest)(nil),                // 60: chancery.v1.ListServedRequest
+	(*ListServedResponse)(nil),               // 61: chancery.v1.ListServedResponse
+	(*ServedByAgent)(nil),                    // 62: chancery.v1.ServedByAgent
+	(*RequestIssuerRequest)(nil),             // 63: chancery.v1.RequestIssuerRequest
+	(*RequestIssuerResponse)(nil),            // 64: chancery.v1.RequestIssuerResponse
+	(*ImportIssuerRequest)(nil),              // 65: chancery.v1.ImportIssuerRequest
+	(*ImportIssuerResponse)(nil),             // 66: chancery.v1.ImportIssuerResponse
+	(*GetAuthoritiesRequest)(nil),            // 67: chancery.v1.GetAuthoritiesRequest
+	(*GetAuthoritiesResponse)(nil),           // 68: chancery.v1.GetAuthoritiesResponse
+	(*DomainAuthorities)(nil),                // 69: chancery.v1.DomainAuthorities
+	(*Authority)(nil),                        // 70: chancery.v1.Authority
+	(*GetStatusRequest)(nil),                 // 71: chancery.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                // 72: chancery.v1.GetStatusResponse
+	(*ListTrustRequest)(nil),                 // 73: chancery.v1.ListTrustRequest
+	(*ListTrustResponse)(nil),                // 74: chancery.v1.ListTrustResponse
+	(*TrustedDomain)(nil),                    // 75: chancery.v1.TrustedDomain
+	(*Relationship)(nil),                     // 76: chancery.v1.Relationship
+	(*ImportTrustRequest)(nil),               // 77: chancery.v1.ImportTrustRequest
+	(*ImportTrustResponse)(nil),              // 78: chancery.v1.ImportTrustResponse
+	(*RefreshTrustRequest)(nil),              // 79: chancery.v1.RefreshTrustRequest
+	(*RefreshTrustResponse)(nil),             // 80: chancery.v1.RefreshTrustResponse
+	(*ShowNamingRequest)(nil),                // 81: chancery.v1.ShowNamingRequest
+	(*ShowNamingResponse)(nil),               // 82: chancery.v1.ShowNamingResponse
+	(*NamedService)(nil),                     // 83: chancery.v1.NamedService
+	(*NamedIdentity)(nil),                    // 84: chancery.v1.NamedIdentity
+	(*ListPoliciesRequest)(nil),              // 85: chancery.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),             // 86: chancery.v1.ListPoliciesResponse
+	(*PolicyStatus)(nil),                     // 87: chancery.v1.PolicyStatus
+	(*ExportPoliciesRequest)(nil),            // 88: chancery.v1.ExportPoliciesRequest
+	(*ExportPoliciesResponse)(nil),           // 89: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 90: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 91: chancery.v1.PolicyWorkload.LabelsEntry
+	(*GetStatusResponse_Policies)(nil),       // 92: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 93: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 94: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 95: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 96: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 97: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 98: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 99: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 100: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 101: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 102: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 103: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 104: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 105: chancery.v1.GetStatusResponse.Cluster
+	(*timestamppb.Timestamp)(nil),            // 106: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 107: google.protobuf.Duration
 }
 var file_chancery_proto_depIdxs = []int32{
-	102, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	106, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	3,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	4,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
-	102, // 3: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	103, // 4: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	106, // 3: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	107, // 4: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
 	14,  // 5: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
 	13,  // 6: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 7: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
 	9,   // 8: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
 	8,   // 9: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	86,  // 10: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
-	87,  // 11: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	90,  // 10: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	91,  // 11: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
 	11,  // 12: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
 	10,  // 13: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
 	10,  // 14: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	102, // 15: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
-	22,  // 16: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
+	106, // 15: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	26,  // 16: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
 	13,  // 17: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
 	1,   // 18: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
 	5,   // 19: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
-	26,  // 20: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
-	27,  // 21: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
+	30,  // 20: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
+	31,  // 21: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
 	12,  // 22: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
 	7,   // 23: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
-	17,  // 24: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	103, // 25: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	102, // 26: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
-	19,  // 27: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
-	22,  // 28: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
-	1,   // 29: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
-	21,  // 30: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
-	20,  // 31: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	103, // 32: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	102, // 33: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	23,  // 34: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
-	25,  // 35: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	30,  // 36: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	103, // 37: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	103, // 38: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	35,  // 39: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
-	35,  // 40: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	102, // 41: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
-	34,  // 42: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	102, // 43: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	102, // 44: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	102, // 45: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	102, // 46: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
-	36,  // 47: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
-	37,  // 48: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	102, // 49: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	103, // 50: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	102, // 51: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	102, // 52: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	40,  // 53: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	102, // 54: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	102, // 55: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	102, // 56: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	47,  // 57: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	103, // 58: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	50,  // 59: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	102, // 60: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	55,  // 61: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	47,  // 62: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	102, // 63: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	102, // 64: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	58,  // 65: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	14,  // 66: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	65,  // 67: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	66,  // 68: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	102, // 69: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	102, // 70: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	102, // 71: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	91,  // 72: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	94,  // 73: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	103, // 74: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	95,  // 75: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	96,  // 76: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	98,  // 77: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	99,  // 78: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	101, // 79: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	100, // 80: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	93,  // 81: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	35,  // 82: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	88,  // 83: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	89,  // 84: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	90,  // 85: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	97,  // 86: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	71,  // 87: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	102, // 88: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	102, // 89: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	72,  // 90: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	102, // 91: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	102, // 92: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	102, // 93: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	103, // 94: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	71,  // 95: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	79,  // 96: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	80,  // 97: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	102, // 98: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	83,  // 99: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	11,  // 100: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	102, // 101: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	72,  // 102: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	102, // 103: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	92,  // 104: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	102, // 105: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	102, // 106: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	40,  // 107: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	102, // 108: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	102, // 109: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	102, // 110: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	102, // 111: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	103, // 112: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	102, // 113: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	103, // 114: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	102, // 115: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	102, // 116: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	102, // 117: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	102, // 118: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	102, // 119: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	16,  // 120: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	6,   // 121: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 122: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	63,  // 123: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	59,  // 124: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	61,  // 125: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	48,  // 126: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	51,  // 127: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	53,  // 128: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	56,  // 129: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	67,  // 130: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	38,  // 131: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	41,  // 132: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	45,  // 133: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	28,  // 134: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	28,  // 135: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	31,  // 136: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	69,  // 137: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	73,  // 138: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	75,  // 139: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	77,  // 140: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	81,  // 141: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	84,  // 142: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	32,  // 143: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	43,  // 144: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	18,  // 145: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	15,  // 146: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 147: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	64,  // 148: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	60,  // 149: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	62,  // 150: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	49,  // 151: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	52,  // 152: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	54,  // 153: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	57,  // 154: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	68,  // 155: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	39,  // 156: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	42,  // 157: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	46,  // 158: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	29,  // 159: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	33,  // 160: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	33,  // 161: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	70,  // 162: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	74,  // 163: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	76,  // 164: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	78,  // 165: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	82,  // 166: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	85,  // 167: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	33,  // 168: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	44,  // 169: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	145, // [145:170] is the sub-list for method output_type
-	120, // [120:145] is the sub-list for method input_type
-	120, // [120:120] is the sub-list for extension type_name
-	120, // [120:120] is the sub-list for extension extendee
-	0,   // [0:120] is the sub-list for field type_name
+	16,  // 24: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
+	19,  // 25: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
+	21,  // 26: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
+	107, // 27: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	106, // 28: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	23,  // 29: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
+	26,  // 30: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
+	1,   // 31: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
+	25,  // 32: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
+	24,  // 33: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
+	107, // 34: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	106, // 35: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	27,  // 36: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
+	29,  // 37: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
+	34,  // 38: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
+	107, // 39: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	107, // 40: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	39,  // 41: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
+	39,  // 42: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
+	106, // 43: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	38,  // 44: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
+	106, // 45: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	106, // 46: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	106, // 47: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	106, // 48: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	40,  // 49: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
+	41,  // 50: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
+	106, // 51: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	107, // 52: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	106, // 53: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	106, // 54: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	44,  // 55: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	106, // 56: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	106, // 57: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	106, // 58: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	51,  // 59: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	107, // 60: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	54,  // 61: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	106, // 62: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	59,  // 63: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	51,  // 64: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	106, // 65: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	106, // 66: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	62,  // 67: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	14,  // 68: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	69,  // 69: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	70,  // 70: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	106, // 71: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	106, // 72: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	106, // 73: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	95,  // 74: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	98,  // 75: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	107, // 76: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	99,  // 77: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	100, // 78: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	102, // 79: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	103, // 80: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	105, // 81: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	104, // 82: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	97,  // 83: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	39,  // 84: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	92,  // 85: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	93,  // 86: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	94,  // 87: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	101, // 88: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	75,  // 89: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	106, // 90: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	106, // 91: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	76,  // 92: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	106, // 93: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	106, // 94: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	106, // 95: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	107, // 96: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	75,  // 97: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	83,  // 98: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	84,  // 99: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	106, // 100: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	87,  // 101: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	11,  // 102: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	106, // 103: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	76,  // 104: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	106, // 105: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	96,  // 106: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	106, // 107: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	106, // 108: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	44,  // 109: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	106, // 110: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	106, // 111: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	106, // 112: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	106, // 113: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	107, // 114: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	106, // 115: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	107, // 116: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	106, // 117: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	106, // 118: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	106, // 119: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	106, // 120: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	106, // 121: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	20,  // 122: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	6,   // 123: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 124: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	17,  // 125: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	67,  // 126: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	63,  // 127: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	65,  // 128: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	52,  // 129: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	55,  // 130: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	57,  // 131: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	60,  // 132: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	71,  // 133: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	42,  // 134: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	45,  // 135: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	49,  // 136: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	32,  // 137: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	32,  // 138: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	35,  // 139: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	73,  // 140: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	77,  // 141: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	79,  // 142: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	81,  // 143: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	85,  // 144: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	88,  // 145: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	36,  // 146: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	47,  // 147: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	22,  // 148: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	15,  // 149: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 150: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	18,  // 151: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	68,  // 152: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	64,  // 153: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	66,  // 154: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	53,  // 155: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	56,  // 156: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	58,  // 157: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	61,  // 158: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	72,  // 159: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	43,  // 160: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	46,  // 161: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	50,  // 162: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	33,  // 163: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	37,  // 164: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	37,  // 165: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	74,  // 166: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	78,  // 167: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	80,  // 168: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	82,  // 169: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	86,  // 170: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	89,  // 171: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	37,  // 172: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	48,  // 173: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	148, // [148:174] is the sub-list for method output_type
+	122, // [122:148] is the sub-list for method input_type
+	122, // [122:122] is the sub-list for extension type_name
+	122, // [122:122] is the sub-list for extension extendee
+	0,   // [0:122] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -8288,22 +8659,22 @@ func file_chancery_proto_init() {
 	if File_chancery_proto != nil {
 		return
 	}
-	file_chancery_proto_msgTypes[19].OneofWrappers = []any{
+	file_chancery_proto_msgTypes[23].OneofWrappers = []any{
 		(*Result_Certificate)(nil),
 		(*Result_Refusal)(nil),
 	}
-	file_chancery_proto_msgTypes[28].OneofWrappers = []any{}
 	file_chancery_proto_msgTypes[32].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[97].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[36].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[101].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   102,
+			NumMessages:   106,
 			NumExtensions: 0,
-			NumServices:   3,
+			NumServices:   4,
 		},
 		GoTypes:           file_chancery_proto_goTypes,
 		DependencyIndexes: file_chancery_proto_depIdxs,

@@ -214,6 +214,114 @@ var Issuance_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
+	Mesh_GetMeshStatus_FullMethodName = "/chancery.v1.Mesh/GetMeshStatus"
+)
+
+// MeshClient is the client API for Mesh service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Mesh is served on the admin socket. Admin is released and cannot gain methods, so the mesh's RPCs go here.
+type MeshClient interface {
+	// GetMeshStatus describes the service registry.
+	GetMeshStatus(ctx context.Context, in *GetMeshStatusRequest, opts ...grpc.CallOption) (*GetMeshStatusResponse, error)
+}
+
+type meshClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewMeshClient(cc grpc.ClientConnInterface) MeshClient {
+	return &meshClient{cc}
+}
+
+func (c *meshClient) GetMeshStatus(ctx context.Context, in *GetMeshStatusRequest, opts ...grpc.CallOption) (*GetMeshStatusResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetMeshStatusResponse)
+	err := c.cc.Invoke(ctx, Mesh_GetMeshStatus_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// MeshServer is the server API for Mesh service.
+// All implementations must embed UnimplementedMeshServer
+// for forward compatibility.
+//
+// Mesh is served on the admin socket. Admin is released and cannot gain methods, so the mesh's RPCs go here.
+type MeshServer interface {
+	// GetMeshStatus describes the service registry.
+	GetMeshStatus(context.Context, *GetMeshStatusRequest) (*GetMeshStatusResponse, error)
+	mustEmbedUnimplementedMeshServer()
+}
+
+// UnimplementedMeshServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedMeshServer struct{}
+
+func (UnimplementedMeshServer) GetMeshStatus(context.Context, *GetMeshStatusRequest) (*GetMeshStatusResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetMeshStatus not implemented")
+}
+func (UnimplementedMeshServer) mustEmbedUnimplementedMeshServer() {}
+func (UnimplementedMeshServer) testEmbeddedByValue()              {}
+
+// UnsafeMeshServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to MeshServer will
+// result in compilation errors.
+type UnsafeMeshServer interface {
+	mustEmbedUnimplementedMeshServer()
+}
+
+func RegisterMeshServer(s grpc.ServiceRegistrar, srv MeshServer) {
+	// If the following call panics, it indicates UnimplementedMeshServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Mesh_ServiceDesc, srv)
+}
+
+func _Mesh_GetMeshStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetMeshStatusRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MeshServer).GetMeshStatus(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Mesh_GetMeshStatus_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MeshServer).GetMeshStatus(ctx, req.(*GetMeshStatusRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Mesh_ServiceDesc is the grpc.ServiceDesc for Mesh service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Mesh_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "chancery.v1.Mesh",
+	HandlerType: (*MeshServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "GetMeshStatus",
+			Handler:    _Mesh_GetMeshStatus_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "chancery.proto",
+}
+
+const (
 	Admin_GetAuthorities_FullMethodName  = "/chancery.v1.Admin/GetAuthorities"
 	Admin_RequestIssuer_FullMethodName   = "/chancery.v1.Admin/RequestIssuer"
 	Admin_ImportIssuer_FullMethodName    = "/chancery.v1.Admin/ImportIssuer"

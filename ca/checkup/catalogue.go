@@ -101,6 +101,9 @@ var Catalogue = []Entry{
 			"controller, such as istiod, manages them.",
 		"Check the permissions (deploy/kubernetes/publishing/rbac.yaml), the API server and other writers " +
 			"(docs/kubernetes.md)."},
+	{"mesh.failing", warns,
+		"A source of the service registry fails, or an object is invalid. Proxies keep the last good configuration.",
+		"See `chancery mesh status`."},
 	{"naming.failing", both,
 		"Secure naming is stale: new workloads of a service may be rejected, and former ones accepted. " +
 			"Critical before the first sync, when agents without a cached list serve no `service:` context.",

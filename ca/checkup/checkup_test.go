@@ -219,6 +219,7 @@ func TestJudge(t *testing.T) {
 			s.Clusters[0], s.Started, s.WasReady = Cluster{Name: "east", NotReady: "no keys"}, ago(s, time.Second), false
 		}, "warning cluster.not-ready"},
 		{"Kubernetes' requests wait", func(s *State) { s.Kubernetes.Signing = "forbidden" }, "critical signing.failing"},
+		{"the registry is stale", func(s *State) { s.Kubernetes.Mesh = "forbidden" }, "warning mesh.failing"},
 		{"roots are not published", func(s *State) { s.Kubernetes.Publishing = "forbidden" }, "warning publishing.failing"},
 		{"naming is behind", func(s *State) { s.Kubernetes.Naming = "forbidden" }, "warning naming.failing"},
 		{"naming knows nothing", func(s *State) { s.Kubernetes.Naming, s.Kubernetes.Unread = "forbidden", true }, "critical naming.failing"},

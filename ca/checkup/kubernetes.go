@@ -6,6 +6,7 @@ type Kubernetes struct {
 	Publishing string `json:"publishingError,omitempty"` // of roots
 	Naming     string `json:"namingError,omitempty"`     // of who may serve what: what cannot be read, by any server that has naming
 	Unread     bool   `json:"namingUnread,omitempty"`    // nothing was ever read, so nothing is said
+	Mesh       string `json:"meshError,omitempty"`       // failing sources and invalid objects of the service registry
 }
 
 func (s *State) judgeKubernetes() (all []Finding) {
@@ -15,6 +16,9 @@ func (s *State) judgeKubernetes() (all []Finding) {
 	}
 	if e := s.Kubernetes.Publishing; e != "" {
 		all = append(all, Found("publishing.failing", Warning, "roots of trust domain "+s.TrustDomain, "are not published everywhere in Kubernetes: %s", e))
+	}
+	if e := s.Kubernetes.Mesh; e != "" {
+		all = append(all, Found("mesh.failing", Warning, "service registry", "is incomplete or stale: %s", e))
 	}
 	switch e := s.Kubernetes.Naming; {
 	case e == "":

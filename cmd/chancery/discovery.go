@@ -33,7 +33,8 @@ var (
 	// unannounced lists the commands that do not name a server found by fallback: those that only read, and `server`,
 	// whose standard error is its log. A new command is announced until it is added here.
 	unannounced = []string{
-		"authority show", "doctor", "log audit", "log prove", "log search", "naming list", "naming show",
+		"authority show", "doctor", "log audit", "log prove", "log search",
+		"mesh route", "mesh status", "naming list", "naming show",
 		"policy check", "policy compile", "policy diff", "policy explain", "policy simulate", "policy status",
 		"replica list", "revoke list", "rotate plan", "rotate status", "server", "status", "trust diff",
 		"trust export", "trust list", "trust migrate plan", "trust migrate status", "trust show",

@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/inspect"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/log"
+	"github.com/chancery-project/chancery/cmd/chancery/mesh"
 	"github.com/chancery-project/chancery/cmd/chancery/naming"
 	"github.com/chancery-project/chancery/cmd/chancery/policy"
 	"github.com/chancery-project/chancery/cmd/chancery/replica"
@@ -89,6 +90,7 @@ func newRoot() *cobra.Command {
 		svid.Command(agentconfig.DefaultSocket, dev.DefaultSocket()), inspect.Command(), log.Command(),
 		revoke.Command(), revoke.RestoreCommand(),
 		rotate.Command(dev.DefaultAdmin()), trust.Command(dev.DefaultAdmin()), naming.Command(),
+		mesh.Command(),
 		status.Command(), doctor.Command(), state.Command(), replica.Command(), policy.Command(), versionCommand(b))
 	walk(root, addCompletions)
 	return root

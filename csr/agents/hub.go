@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/feed"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -52,6 +53,8 @@ type Config struct {
 	Naming func(service string) (ids []string, known bool)
 	// Policies supplies the policies of the workloads that agents subscribe to. If it is unset, agents are sent none.
 	Policies PolicySource
+	// Mesh holds the encoded destinations. If it is nil, agents are sent none.
+	Mesh *feed.Table[[]byte]
 	// Ledger receives the agents' reports about their consumers. Optional.
 	Ledger  *evidence.Ledger
 	Logger  *slog.Logger // nil for none

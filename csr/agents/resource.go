@@ -45,7 +45,9 @@ type subscriber interface {
 }
 
 // resourceTypes lists the types in the order in which they appear in an update.
-func (h *Hub) resourceTypes() []resourceType { return []resourceType{&h.naming, h.policies} }
+func (h *Hub) resourceTypes() []resourceType {
+	return []resourceType{&h.naming, h.policies, meshType{h.config.Mesh}}
+}
 
 // wake schedules an update with the stream's pending resources.
 func (h *Hub) wake(s *stream) {

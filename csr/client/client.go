@@ -58,6 +58,7 @@ type Config struct {
 	Foreign  *Federation                               // federated bundles; nil = ignored
 	Naming   *NamingTable                              // secure naming; nil = no subscriptions
 	Policies Policies                                  // policies; nil = no subscriptions
+	Mesh     Mesh                                      // destinations; nil = no subscription
 	Agent    []byte                                    // 16-byte ID of the consumer table; nil = none
 	RootsAt  string                                    // names the source of Roots in messages
 	Resolver *net.Resolver                             // resolves Servers; nil = net.DefaultResolver

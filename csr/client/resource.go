@@ -30,8 +30,35 @@ func (c *Config) resourceTypes() (types []resourceType) {
 	if c.Policies != nil {
 		types = append(types, policyResource{c.Policies})
 	}
+	if c.Mesh != nil {
+		types = append(types, meshResource{c.Mesh})
+	}
 	return types
 }
+
+// Mesh receives the mesh's destinations.
+type Mesh interface {
+	// Wanted returns a channel that is closed once they are needed.
+	Wanted() <-chan struct{}
+	// Take receives changes in order. Those of a new stream begin with a restart.
+	Take([]*chanceryv1.MeshChange)
+}
+
+type meshResource struct{ table Mesh }
+
+func (r meshResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
+	select {
+	case <-r.table.Wanted():
+		m.Mesh = true
+		return nil
+	default:
+		return r.table.Wanted()
+	}
+}
+
+func (r meshResource) receive(u *chanceryv1.SyncUpdate) { r.table.Take(u.GetMesh()) }
+func (meshResource) stale() bool                        { return false }
+func (meshResource) disconnected()                      {}
 
 type namingResource struct{ table *NamingTable }
 

@@ -41,6 +41,9 @@ func Listen(path string) (net.Listener, error) {
 func Serve(ctx context.Context, l net.Listener, admin chanceryv1.AdminServer) error {
 	g := grpc.NewServer(grpc.Creds(socket.Credentials{}), grpc.MaxRecvMsgSize(maxRequest))
 	chanceryv1.RegisterAdminServer(g, admin)
+	if mesh, ok := admin.(interface{ MeshServer() chanceryv1.MeshServer }); ok {
+		chanceryv1.RegisterMeshServer(g, mesh.MeshServer())
+	}
 	if sealing, ok := admin.(chanceryv1.SealingServer); ok {
 		chanceryv1.RegisterSealingServer(g, sealing)
 	}

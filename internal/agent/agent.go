@@ -44,12 +44,14 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	}
 	defer table.Close()
 	named := client.OpenNaming(client.NamingConfig{File: s.Bundle + suffixNaming, Logger: logger})
+	destinations := newMeshTable(logger)
 	var server *sds.Server
 	config := KeeperConfig{
 		Client: client.Config{
 			Servers: s.Addresses(), Domain: s.domain, Cluster: s.Cluster, ID: s.id, TTL: s.ttl,
 			Roots: client.RootsFile(s.ServerRoots), RootsAt: "serverRoots, " + s.ServerRoots,
 			Token: client.TokenFile(s.TokenFile), Metrics: client.NewMetrics(registry), Anchor: pinned, Naming: named,
+			Mesh: destinations,
 			Foreign: client.OpenFederation(client.FederationConfig{
 				File: s.Bundle + suffixFederation, Anchor: pinned, Logger: logger,
 			}),

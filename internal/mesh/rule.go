@@ -4,6 +4,8 @@ import "slices"
 
 // Rule is the TLS part of a DestinationRule.
 type Rule struct {
+	// Cluster limits the rule to its clients, unless it is empty.
+	Cluster string `json:"cluster,omitempty"`
 	// Namespaces limits the rule to their clients, unless it is empty. Labels must all be on the client.
 	Namespaces []string          `json:"namespaces,omitempty"`
 	Labels     map[string]string `json:"labels,omitempty"`
@@ -17,7 +19,7 @@ func (r *Rule) applies(c Client) bool {
 			return false
 		}
 	}
-	return len(r.Namespaces) == 0 || slices.Contains(r.Namespaces, c.Namespace)
+	return (r.Cluster == "" || r.Cluster == c.Cluster) && (len(r.Namespaces) == 0 || slices.Contains(r.Namespaces, c.Namespace))
 }
 
 // withRule applies the first rule for the client.

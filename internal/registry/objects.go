@@ -12,6 +12,8 @@ import (
 
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/trust/naming"
+	namingkube "github.com/chancery-project/chancery/trust/naming/kube"
 )
 
 // Kind describes a kind of object.
@@ -63,6 +65,8 @@ type Object struct {
 	Value any
 	// Errors make the object invalid.
 	Errors []policy.Problem
+
+	named naming.Object // for the kinds of secure naming
 }
 
 // Decode parses an object. namespace is the default namespace. A document in Kuma's universal format, with its name at
@@ -97,6 +101,11 @@ func Decode(cluster string, kind *Kind, data []byte, namespace string) *Object {
 		o.Errors = Problems(err)
 	} else if kind.Parse != nil {
 		o.Value, o.Errors = kind.Parse(o, data)
+	}
+	if as, ok := namingKinds[kind]; ok && len(o.Errors) == 0 {
+		if o.named, err = namingkube.Decode(as, data, o.Namespace); err != nil {
+			o.Errors = Problems(err)
+		}
 	}
 	return o
 }

@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/trust/naming"
 )
 
 // Files is the name of the cluster that files form. Its services are local to every cluster.
@@ -22,6 +23,7 @@ const Files = "(files)"
 type Registry struct {
 	clusters []string
 	kinds    []*Kind
+	naming   func(cluster string) *naming.Cluster // may be nil
 
 	mu       sync.RWMutex // guards the rest
 	objects  map[part]map[Name]*Object
@@ -30,6 +32,9 @@ type Registry struct {
 	services map[Key]map[Name]int     // by pod: the Services whose slices name it
 	watches  map[*Watch]bool
 }
+
+// builtIn are the kinds that every API server has.
+var builtIn = []*Kind{Pods, Services, Slices, Namespaces, Nodes}
 
 // part is what one watch supplies.
 type part struct {
@@ -40,7 +45,7 @@ type part struct {
 // New returns an empty registry of the built-in kinds and the given ones.
 func New(clusters []string, kinds ...*Kind) *Registry {
 	return &Registry{
-		clusters: clusters, kinds: append([]*Kind{Pods, Services, Slices, Namespaces, Nodes}, kinds...),
+		clusters: clusters, kinds: slices.Concat(builtIn, []*Kind{ServiceEntries, WorkloadEntries}, kinds),
 		objects: map[part]map[Name]*Object{}, invalid: map[Key]*Object{}, slices: map[Key]map[Name]*Object{},
 		services: map[Key]map[Name]int{}, watches: map[*Watch]bool{},
 	}
@@ -56,6 +61,10 @@ func (r *Registry) Kinds() []*Kind { return r.kinds }
 func (r *Registry) Replace(cluster string, kind *Kind, all []*Object) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.replace(cluster, kind, all)
+}
+
+func (r *Registry) replace(cluster string, kind *Kind, all []*Object) {
 	at := part{cluster, kind}
 	if r.objects[at] == nil {
 		r.objects[at] = make(map[Name]*Object, len(all))
@@ -74,6 +83,13 @@ func (r *Registry) Replace(cluster string, kind *Kind, all []*Object) {
 		}
 	}
 	maps.DeleteFunc(r.invalid, func(k Key, _ *Object) bool { return k.Cluster == cluster && k.Kind == kind && !listed[k.Name] })
+	if to := r.namingOf(cluster, kind); to != nil {
+		named := make([]naming.Object, 0, len(all))
+		for _, o := range r.objects[at] {
+			named = append(named, o.named)
+		}
+		to.Replace(namingKinds[kind], named)
+	}
 }
 
 // Put adds or updates an object.
@@ -81,6 +97,9 @@ func (r *Registry) Put(o *Object) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.put(o)
+	if to := r.namingOf(o.Cluster, o.Kind); to != nil && len(o.Errors) == 0 {
+		to.Put(o.named)
+	}
 }
 
 // Drop removes an object.
@@ -89,6 +108,9 @@ func (r *Registry) Drop(key Key) {
 	defer r.mu.Unlock()
 	delete(r.invalid, key)
 	r.set(key, nil)
+	if to := r.namingOf(key.Cluster, key.Kind); to != nil {
+		to.Drop(naming.Key{Kind: namingKinds[key.Kind], Namespace: key.Namespace, Name: key.Name.Name})
+	}
 }
 
 func (r *Registry) put(o *Object) {
@@ -125,7 +147,7 @@ func (r *Registry) set(key Key, o *Object) {
 
 func (o *Object) same(p *Object) bool {
 	return o.UID == p.UID && o.Created.Equal(p.Created) && o.Source == p.Source && maps.Equal(o.Labels, p.Labels) &&
-		maps.Equal(o.Annotations, p.Annotations) && reflect.DeepEqual(o.Value, p.Value)
+		maps.Equal(o.Annotations, p.Annotations) && reflect.DeepEqual(o.Value, p.Value) && reflect.DeepEqual(o.named, p.named)
 }
 
 // index adds or removes a slice, and returns its Service.

@@ -1,13 +1,15 @@
 package registry
 
+import "sync"
+
 // Watch collects the changes of a Registry for one consumer.
 type Watch struct {
 	// Wake receives a value when there may be changes, or the registry may have synced.
 	Wake <-chan struct{}
 
-	registry *Registry
-	signal   chan struct{}
-	changes  Changes // guarded by the registry's lock
+	signal  chan struct{}
+	mu      sync.Mutex // guards changes
+	changes Changes
 }
 
 // Changes names what has changed, been added or been removed.
@@ -33,7 +35,7 @@ func (c Changes) Has(kinds ...*Kind) bool {
 // Watch starts collecting changes. It does not report earlier ones, so start it before the sources.
 func (r *Registry) Watch() *Watch {
 	signal := make(chan struct{}, 1)
-	w := &Watch{Wake: signal, registry: r, signal: signal}
+	w := &Watch{Wake: signal, signal: signal}
 	w.reset()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -46,16 +48,16 @@ func (w *Watch) reset() { w.changes = Changes{map[Key]bool{}, map[Name]bool{}} }
 
 // Take returns the changes since the last call.
 func (w *Watch) Take() Changes {
-	w.registry.mu.Lock()
-	defer w.registry.mu.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	defer w.reset()
 	return w.changes
 }
 
 // Touch reports Services as changed, for a change outside the registry that affects them.
 func (w *Watch) Touch(services ...Name) {
-	w.registry.mu.Lock()
-	defer w.registry.mu.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	for _, name := range services {
 		w.changes.Services[name] = true
 	}
@@ -63,6 +65,8 @@ func (w *Watch) Touch(services ...Name) {
 }
 
 func (w *Watch) add(key Key, services []Name) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	w.changes.Objects[key] = true
 	for _, name := range services {
 		w.changes.Services[name] = true

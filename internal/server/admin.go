@@ -8,6 +8,7 @@ import (
 func (s *Server) service() admin.Service {
 	return admin.Service{
 		Desk: *s.distributor, Rotations: s.rotations, Federation: s.federation, Naming: s.naming, Policies: s.policies,
+		Mesh:      s.mesh,
 		Authority: s.authority, Log: s.log, Report: s.report, Replicas: s.replicas,
 		Export: s.exporter().Export, Reseal: s.reseal,
 	}
@@ -30,7 +31,7 @@ func (s *Server) newReport() *admin.Reporter {
 		IssuanceLog: c.IssuanceLog, Crls: s.distributor.Status, Store: s.replicas.Status, Rotation: s.rotations.Current,
 		Notes: s.notes, Federation: s.federation.Report, BundleKey: s.distributor.BundleKey,
 		Signing: s.signer.Trouble, Publishing: s.publisher.Trouble, Naming: s.naming.Trouble,
-		Policies: s.policies.Status,
+		Policies: s.policies.Status, Mesh: s.mesh.Trouble,
 	}
 	for _, k := range s.clusters {
 		r.Clusters = append(r.Clusters, admin.ReportCluster{Name: k.Name, Ready: k.Ready, WasReady: k.WasReady})

@@ -7,6 +7,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/federating"
 	"github.com/chancery-project/chancery/internal/server/logs"
+	"github.com/chancery-project/chancery/internal/server/meshes"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/proxies"
@@ -90,6 +91,8 @@ type Config struct {
 	// object in several sources is taken from the first: clusters by name, then files. Write access to a source gives
 	// control of authorization. The last valid objects are kept in policy-objects.json in `state.dir`.
 	Policy *policies.Config `json:"policy,omitempty"`
+	// Mesh enables the service registry, from which proxies are configured (docs/mesh.md).
+	Mesh *meshes.Config `json:"mesh,omitempty"`
 	// Linkerd sets the names and defaults of Linkerd's policies, and serves Linkerd proxies
 	// (docs/linkerd-identity.md).
 	Linkerd *proxies.Config `json:"linkerd,omitempty"`
@@ -145,6 +148,7 @@ func (c *Config) setDefaults(file string) error {
 		paths = append(paths, c.Federation[i].Paths()...)
 	}
 	paths = append(append(paths, c.BundleEndpoint.Paths()...), c.Policy.Paths()...)
+	paths = append(paths, c.Mesh.Paths()...)
 	if err := process.Absolute(file, paths...); err != nil {
 		return err
 	}

@@ -32,6 +32,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/federating"
 	"github.com/chancery-project/chancery/internal/server/logs"
+	"github.com/chancery-project/chancery/internal/server/meshes"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/proxies"
@@ -61,6 +62,7 @@ type Server struct {
 	rotation    *staged.Manager
 	rotations   *admin.Rotations
 	federation  *federating.Controller
+	mesh        *meshes.Controller   // nil if not configured
 	naming      *naming.Controller   // nil if not configured
 	policies    *policies.Controller // nil if not configured
 	notes       *adminsocket.Notes
@@ -170,17 +172,21 @@ func (s *Server) openDistribution(clusterNames []string) {
 		ActorOf: adminsocket.ActorOf, Naming: s.naming.Source(), Policies: s.policies.Follow(), Own: s.ownSerial,
 		Leaf: s.ownLeaf, Profile: c.profile, Logger: s.logger, Metrics: s.registry,
 		ConsumersFile: filepath.Join(c.State.Dir, "consumers.sealed"),
+		Mesh:          s.mesh.Resources(),
 		ReissueRate:   c.Rotation.ReissueRate,
 		Siblings:      c.Siblings, SiblingsDir: c.State.Dir,
 	})
 	for _, cluster := range s.clusters {
 		cluster.OnTerminated(s.distributor.Consumers().PodTerminated)
 	}
-	s.naming.OnChange(s.distributor.Agents().NamingChanged)
+	s.naming.OnChange(func(services ...string) {
+		s.distributor.Agents().NamingChanged(services...)
+		s.mesh.NamingChanged(services...)
+	})
 	s.policies.Reported(s.distributor.Agents().Policies)
 }
 
-// openNaming opens naming and policies. It precedes the distributor, which sends their data to agents.
+// openNaming opens naming, policies and the mesh. It precedes the distributor, which sends their data to agents.
 func (s *Server) openNaming() (err error) {
 	s.notes = adminsocket.NewNotes(s.log)
 	s.naming, err = s.settings.naming.Open(naming.Env{
@@ -201,6 +207,13 @@ func (s *Server) openNaming() (err error) {
 		ActorOf: adminsocket.ActorOf, Note: s.notes.Note,
 		Pods: s.naming.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Drives: s.authority.Drives,
 		Own: s.own, Logger: s.logger, Metrics: s.registry,
+	})
+	if err != nil {
+		return err
+	}
+	s.mesh, err = c.mesh.Open(meshes.Env{
+		Naming: s.naming, Policies: s.policies.Attacher(), ActorOf: adminsocket.ActorOf, Logger: s.logger,
+		Metrics: s.registry,
 	})
 	return err
 }
@@ -446,6 +459,7 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 	g.Go(func() error { return s.distributor.Run(ctx) })
 	g.Go(func() error { return s.naming.Run(ctx) })
 	g.Go(func() error { return s.policies.Run(ctx) })
+	g.Go(func() error { return s.mesh.Run(ctx) })
 	g.Go(func() error {
 		s.parent.Wait(ctx, s.authority)
 		return s.keeper.Run(ctx)

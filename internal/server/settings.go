@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/federating"
+	"github.com/chancery-project/chancery/internal/server/meshes"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/proxies"
@@ -50,6 +51,7 @@ type Settings struct {
 	naming      *naming.Settings   // nil if not configured
 	policies    *policies.Settings // nil if not configured
 	linkerd     proxies.Settings
+	mesh        *meshes.Settings // nil if not configured
 	stateStore  *stores.Settings // where the state is stored
 	federation  *federating.Settings
 	signing     *signing.Plan
@@ -161,6 +163,11 @@ func (s *Settings) parse() (err error) {
 	if s.naming, err = naming.Parse(s.Naming, s.domain, s.Clusters); err != nil {
 		return err
 	}
+	if s.mesh, err = meshes.Parse(s.Mesh, s.clusters); err != nil {
+		return err
+	}
+	root, clusterDomain := s.mesh.Names()
+	s.naming = s.naming.WithRegistry(s.mesh.Clusters(), s.domain, root, clusterDomain)
 	if s.policies, err = policies.Parse(s.Policy, s.clusters); err != nil {
 		return err
 	}
@@ -264,6 +271,7 @@ func (s *Settings) checkFiles() error {
 			process.File{Field: fmt.Sprintf("clusters[%d].kubeconfig", i), Path: c.Kubeconfig})
 	}
 	read = append(append(read, s.federation.Files()...), s.Policy.Read()...)
+	read = append(read, s.Mesh.Read()...)
 	for _, path := range s.Parent.Paths() {
 		read = append(read, process.File{Field: "a file named in parent", Path: *path})
 	}

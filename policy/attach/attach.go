@@ -12,6 +12,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -26,7 +27,8 @@ type Attacher struct {
 	followed   map[string]*node
 	places     *places // of followed
 	touched    uint64
-	resolver   Resolver // may be nil
+	peers      notify.Signal // see PeersChanged
+	resolver   Resolver      // may be nil
 }
 
 // New returns an empty Attacher. Sets are nil until every source is ready, so that "not loaded yet" is never mistaken

@@ -21,6 +21,9 @@ func (a *Attacher) apply(changes []change) {
 	}
 	for _, c := range changes {
 		for _, p := range []part{c.before, c.now} {
+			if p.peer != nil {
+				a.peers.Notify()
+			}
 			if p.object != nil {
 				for n := range a.places.attached(p.object, a.mesh.RootNamespace) {
 					touched[n] = true
@@ -49,6 +52,7 @@ func (a *Attacher) all() {
 	if len(a.waiting) > 0 {
 		return
 	}
+	a.peers.Notify()
 	for _, n := range a.followed {
 		a.touched++
 		a.gather(n)

@@ -132,7 +132,7 @@ func stateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 	}
 	s.IssuerFiles = r.GetIssuerFilesError()
 	s.Kubernetes = checkup.Kubernetes{Signing: r.GetSigningError(), Publishing: r.GetPublishingError(),
-		Naming: r.GetNamingError(), Unread: r.GetNamingUnread()}
+		Naming: r.GetNamingError(), Unread: r.GetNamingUnread(), Mesh: r.GetMeshError()}
 	return s, nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/federating"
+	"github.com/chancery-project/chancery/internal/server/meshes"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
 )
@@ -21,6 +22,7 @@ type Service struct {
 	Rotations  *Rotations
 	Naming     *naming.Controller   // nil if not configured
 	Policies   *policies.Controller // nil if not configured
+	Mesh       *meshes.Controller   // nil if not configured
 	Federation *federating.Controller
 	Authority  *authority.Keeper
 	Log        *audit.Log
@@ -86,6 +88,9 @@ func (s Service) ShowNaming(
 ) (*chanceryv1.ShowNamingResponse, error) {
 	return s.Naming.ShowNaming(ctx, q)
 }
+
+// MeshServer returns the service chancery.v1.Mesh, which refuses calls if the mesh is not configured.
+func (s Service) MeshServer() chanceryv1.MeshServer { return meshes.Service{Controller: s.Mesh} }
 
 // ListPolicies returns the status of each policy.
 func (s Service) ListPolicies(

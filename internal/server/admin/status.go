@@ -47,6 +47,7 @@ type ReportConfig struct {
 	Clusters    []ReportCluster
 	Signing     func() string                                 // why signing in Kubernetes fails, or empty
 	Publishing  func() string                                 // why publishing fails, or empty
+	Mesh        func() string                                 // failing sources and invalid objects; may be nil
 	Naming      func() (trouble string, unread bool)          // watch failures, and whether it has never synced
 	Policies    func() *chanceryv1.GetStatusResponse_Policies // may be nil
 	BundleKey   func() ([]byte, error)                        // the public key, and why it cannot sign
@@ -118,6 +119,9 @@ func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 	resp.SigningError, resp.PublishingError = c.Signing(), c.Publishing()
 	resp.IssuerFilesError = errorText(c.Authority.FilesError())
 	resp.NamingError, resp.NamingUnread = c.Naming()
+	if c.Mesh != nil {
+		resp.MeshError = c.Mesh()
+	}
 	if c.Policies != nil {
 		resp.Policies = c.Policies()
 	}

@@ -30,6 +30,7 @@ import (
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/feed"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/siblings"
 	"github.com/chancery-project/chancery/trust"
@@ -52,6 +53,8 @@ type Config struct {
 	ActorOf       access.ActorFunc
 	// Naming returns the identities that may serve a service; nil disables it. See agents.Config.
 	Naming func(service string) (ids []string, known bool)
+	// Mesh holds the encoded destinations; nil disables them.
+	Mesh *feed.Table[[]byte]
 	// Policies subscribes agents to a workload's policies; the zero value disables it.
 	Policies agents.PolicySource
 	// Siblings are the other CAs under the same roots. Their last good CRLs are kept in SiblingsDir.
@@ -107,6 +110,7 @@ func Open(c Config) *Distributor {
 	d.ledger = evidence.New(d.consumers())
 	d.hub = agents.New(agents.Config{
 		Checkpoints: d.Checkpoints, Mark: d.mark, Seen: d.seen, Naming: c.Naming, Policies: c.Policies,
+		Mesh:   c.Mesh,
 		Logger: c.Logger, Ledger: d.ledger, Metrics: c.Metrics,
 	})
 	d.manager = revocation.New(revocation.Config{

@@ -5,6 +5,7 @@ package naming
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/process"
@@ -55,6 +56,23 @@ type Settings struct {
 type cluster struct {
 	name, kubeconfig string // no kubeconfig: inCluster
 	domain           trust.Domain
+	fed              bool // by the service registry, instead of a reader
+}
+
+// WithRegistry returns the settings with clusters whose objects the service registry supplies. p may be nil; root and
+// clusterDomain then apply.
+func (p *Settings) WithRegistry(names []string, own trust.Domain, root, clusterDomain string) *Settings {
+	if p == nil && len(names) > 0 {
+		p = &Settings{root: root, clusterDomain: clusterDomain}
+	}
+	for _, name := range names {
+		i := slices.IndexFunc(p.clusters, func(c cluster) bool { return c.name == name })
+		if i < 0 {
+			i, p.clusters = len(p.clusters), append(p.clusters, cluster{name: name, domain: own})
+		}
+		p.clusters[i].fed = true
+	}
+	return p
 }
 
 // maxRules bounds the rules of a config.

@@ -75,6 +75,9 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 		return nil, fmt.Errorf("naming: %w", err)
 	}
 	for i, one := range p.clusters {
+		if one.fed {
+			continue
+		}
 		cfg, client, err := api.Client(one.kubeconfig)
 		if err != nil {
 			return nil, fmt.Errorf("naming.clusters[%d]: %w", i, err)
@@ -113,6 +116,15 @@ func (d *Controller) Source() func(service string) (ids []string, known bool) {
 		}
 		return ids, standing == trust.NamingKnown
 	}
+}
+
+// Cluster returns where the objects of a cluster go.
+func (d *Controller) Cluster(name string) *naming.Cluster { return d.engine.Cluster(name) }
+
+// Synced reports whether every cluster has been read once.
+func (d *Controller) Synced() bool {
+	_, standing := d.engine.Naming().Lookup("")
+	return standing != trust.NamingUnread
 }
 
 // Run keeps naming up to date until ctx is canceled.

@@ -132,6 +132,14 @@ func (d *Controller) Follow() agents.PolicySource {
 	return agents.PolicySource{Follow: d.follow, At: d.revisions.At}
 }
 
+// Attacher returns the source of all policy sets, or nil if policies are not configured.
+func (d *Controller) Attacher() *attach.Attacher {
+	if d == nil {
+		return nil
+	}
+	return d.attacher
+}
+
 // Reported sets the source of the agents' policy reports. Call it before Run.
 func (d *Controller) Reported(reports func() []agents.PolicyReport) {
 	if d != nil {

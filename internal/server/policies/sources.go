@@ -53,6 +53,24 @@ func (d *Controller) followFiles(ctx context.Context) error {
 	}
 }
 
+// Follow polls until ctx is canceled. It calls changed once every file has been loaded, and after each later change
+// has settled.
+func (w *Watcher) Follow(ctx context.Context, changed func()) error {
+	tick := time.NewTicker(pollInterval)
+	defer tick.Stop()
+	for ready := false; ; {
+		if told := look(ctx, w); ctx.Err() == nil && (ready && told || !ready && w.Whole()) {
+			ready = true
+			changed()
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+	}
+}
+
 // look polls until the files stop changing, because a half-written file would lack policies. It reports whether
 // anything changed.
 func look(ctx context.Context, w *Watcher) (told bool) {

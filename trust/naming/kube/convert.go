@@ -171,3 +171,21 @@ func decode(raw stdjson.RawMessage, into any) error {
 	}
 	return nil
 }
+
+// Decode extracts the fields that naming needs from an object in JSON.
+func Decode(kind naming.Kind, data []byte, namespace string) (naming.Object, error) {
+	var o metav1.Object = &custom{}
+	switch kind {
+	case naming.KindPod:
+		o = &corev1.Pod{}
+	case naming.KindService:
+		o = &corev1.Service{}
+	case naming.KindSlice:
+		o = &discoveryv1.EndpointSlice{}
+	}
+	if err := stdjson.Unmarshal(data, o); err != nil {
+		return nil, err
+	}
+	o.SetNamespace(namespace)
+	return convert(kind, o)
+}

@@ -1,0 +1,132 @@
+package mesh
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"unicode"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+// statusJSON is -o json. Fields may be added but never changed.
+type statusJSON struct {
+	Synced        bool          `json:"synced"`
+	Services      uint32        `json:"services"`
+	Endpoints     uint32        `json:"endpoints"`
+	MTLSEndpoints uint32        `json:"mtlsEndpoints"`
+	Passthrough   bool          `json:"passthrough"`
+	SourceErrors  []string      `json:"sourceErrors,omitempty"`
+	Invalid       []invalidJSON `json:"invalid,omitempty"`
+	Omitted       uint32        `json:"omitted,omitempty"`
+	Warnings      []string      `json:"warnings,omitempty"`
+}
+
+type invalidJSON struct {
+	Kind      string   `json:"kind"`
+	Namespace string   `json:"namespace,omitempty"`
+	Name      string   `json:"name"`
+	Source    string   `json:"source"`
+	Errors    []string `json:"errors"`
+	LastGood  bool     `json:"lastGood"`
+}
+
+func statusCommand() *cobra.Command {
+	var server admin.Flags
+	var format string
+	cmd := &cobra.Command{
+		Use: "status", Short: "Show the size of the service registry, its failing sources and its invalid objects",
+		Long: "Exits with 1 if the registry has not synced, a source fails, or an object is invalid.", Args: cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var resp *chanceryv1.GetMeshStatusResponse
+			err := process.CheckFormat(format, "text", "json")
+			if err == nil {
+				err = call(cmd.Context(), &server, func(ctx context.Context, c chanceryv1.MeshClient) (err error) {
+					resp, err = c.GetMeshStatus(ctx, &chanceryv1.GetMeshStatusRequest{})
+					return err
+				})
+			}
+			if err == nil {
+				err = statusOf(resp).write(cmd.OutOrStdout(), format)
+			}
+			if err != nil {
+				return fmt.Errorf("mesh status: %w", err)
+			}
+			return nil
+		},
+	}
+	server.Add(cmd)
+	cmd.Flags().StringVarP(&format, "output", "o", "text", "output format: text or json")
+	return cmd
+}
+
+func statusOf(r *chanceryv1.GetMeshStatusResponse) *statusJSON {
+	s := &statusJSON{
+		Synced: r.GetSynced(), Services: r.GetServices(), Endpoints: r.GetEndpoints(), MTLSEndpoints: r.GetMtlsEndpoints(),
+		Passthrough: r.GetPassthrough(), SourceErrors: r.GetSourceErrors(), Omitted: r.GetInvalidOmitted(),
+		Warnings: r.GetWarnings(),
+	}
+	for _, o := range r.GetInvalid() {
+		s.Invalid = append(s.Invalid, invalidJSON{
+			o.GetKind(), o.GetNamespace(), o.GetName(), o.GetSource(), o.GetErrors(), o.GetLastGood(),
+		})
+	}
+	return s
+}
+
+// write prints the status, and returns an error if it has problems.
+func (s *statusJSON) write(out io.Writer, format string) error {
+	if format != "json" {
+		s.print(out)
+	} else if err := process.WriteJSON(out, s); err != nil {
+		return err
+	}
+	if !s.Synced || len(s.SourceErrors)+len(s.Invalid) > 0 {
+		return errors.New("the registry has problems")
+	}
+	return nil
+}
+
+func (s *statusJSON) print(out io.Writer) {
+	line := func(format string, args ...any) { fmt.Fprintln(out, printable(fmt.Sprintf(format, args...))) }
+	for _, why := range s.SourceErrors {
+		line("error: %s", why)
+	}
+	for _, o := range s.Invalid {
+		effect := "it is ignored"
+		if o.LastGood {
+			effect = "its last valid version stays in effect"
+		}
+		line("invalid: %s %s (%s): %s; %s", o.Kind, strings.TrimPrefix(o.Namespace+"/"+o.Name, "/"), o.Source,
+			strings.Join(o.Errors, "; "), effect)
+	}
+	if s.Omitted > 0 {
+		line("and %d more invalid objects", s.Omitted)
+	}
+	for _, why := range s.Warnings {
+		line("warning: %s", why)
+	}
+	if !s.Synced {
+		line("not synced: proxies keep the configuration that they have")
+		return
+	}
+	line("%d services with %d endpoints, %d of them with mTLS; passthrough is %s", s.Services, s.Endpoints,
+		s.MTLSEndpoints, map[bool]string{true: "on", false: "off"}[s.Passthrough])
+}
+
+// printable replaces the control characters in text that comes from users' objects.
+func printable(s string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return '?'
+		}
+		return r
+	}, s)
+}

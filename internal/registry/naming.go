@@ -1,0 +1,32 @@
+package registry
+
+import (
+	"github.com/chancery-project/chancery/trust/naming"
+)
+
+// Istio's kinds that name identities. They have no Value, and supply no endpoints.
+var (
+	ServiceEntries = &Kind{
+		Group: "networking.istio.io", Kind: "ServiceEntry", Resource: "serviceentries", Versions: []string{"v1", "v1beta1"},
+	}
+	WorkloadEntries = &Kind{
+		Group: "networking.istio.io", Kind: "WorkloadEntry", Resource: "workloadentries", Versions: []string{"v1", "v1beta1"},
+	}
+)
+
+var namingKinds = map[*Kind]naming.Kind{
+	Pods: naming.KindPod, Services: naming.KindService, Slices: naming.KindSlice, ServiceEntries: naming.KindEntry,
+	WorkloadEntries: naming.KindWorkload,
+}
+
+// FeedNaming passes each cluster's objects on to secure naming, before consumers see them. Call it before the sources
+// start.
+func (r *Registry) FeedNaming(cluster func(name string) *naming.Cluster) { r.naming = cluster }
+
+// namingOf returns where the objects of a kind go, or nil.
+func (r *Registry) namingOf(cluster string, kind *Kind) *naming.Cluster {
+	if _, ok := namingKinds[kind]; !ok || r.naming == nil {
+		return nil
+	}
+	return r.naming(cluster)
+}

@@ -1,0 +1,143 @@
+package meshes
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/chancery-project/chancery/internal/feed"
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/server/naming"
+	"github.com/chancery-project/chancery/internal/server/policies"
+	"github.com/chancery-project/chancery/policy/attach"
+)
+
+// Env holds the parts of a server that a Controller needs.
+type Env struct {
+	Naming *naming.Controller
+	// Policies is nil if policies are not configured.
+	Policies *attach.Attacher
+	ActorOf  access.ActorFunc
+	Logger   *slog.Logger
+	Metrics  prometheus.Registerer
+}
+
+// Controller keeps the registry and the destinations up to date. It is nil if the mesh is not configured.
+type Controller struct {
+	env      Env
+	settings *Settings
+	registry *registry.Registry
+	watch    *registry.Watch
+	clusters []*registry.Cluster
+
+	files      *policies.Watcher             // may be nil
+	fileKinds  map[string][]*registry.Object // by path; owned by followFiles
+	duplicates atomic.Pointer[[]string]
+
+	table   mesh.Table
+	encoded feed.Table[[]byte] // table, as JSON
+}
+
+// Open creates a Controller. It contacts no API server before Run.
+func (s *Settings) Open(env Env) (*Controller, error) {
+	if s == nil {
+		return nil, nil
+	}
+	c := &Controller{env: env, settings: s, fileKinds: map[string][]*registry.Object{}}
+	kinds := []*registry.Kind{destinationRules}
+	c.registry = registry.New(s.Clusters(), kinds...)
+	c.registry.FeedNaming(env.Naming.Cluster)
+	c.watch = c.registry.Watch()
+	for i, one := range s.config.Clusters {
+		cluster, err := registry.NewCluster(c.registry, one.Name, s.kubeconfigs[i], env.Logger)
+		if err != nil {
+			return nil, fmt.Errorf("mesh.clusters[%d]: %w", i, err)
+		}
+		c.clusters = append(c.clusters, cluster)
+	}
+	if len(s.config.Files) > 0 {
+		c.files = policies.NewWatcher(policies.FilesConfig{
+			Paths: s.config.Files, Take: c.takeFile, Gone: func(path string) { delete(c.fileKinds, path) }, Logger: env.Logger,
+		})
+	}
+	env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "chancery_mesh_invalid_objects", Help: "Objects of the service registry whose newest version is invalid.",
+	}, func() float64 { return float64(len(c.registry.Invalid())) }))
+	return c, nil
+}
+
+// Resources returns what agents follow, or nil if the mesh is not configured.
+func (c *Controller) Resources() *feed.Table[[]byte] {
+	if c == nil {
+		return nil
+	}
+	return &c.encoded
+}
+
+// NamingChanged reports services whose identities have changed, or none once naming has synced.
+func (c *Controller) NamingChanged(services ...string) {
+	if c == nil {
+		return
+	}
+	names := make([]registry.Name, len(services))
+	for i, s := range services {
+		names[i].Namespace, names[i].Name, _ = strings.Cut(s, "/")
+	}
+	c.watch.Touch(names...)
+}
+
+// Run keeps everything up to date until ctx is canceled.
+func (c *Controller) Run(ctx context.Context) error {
+	if c == nil {
+		return nil
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	for _, cluster := range c.clusters {
+		g.Go(func() error { return cluster.Run(ctx) })
+	}
+	if c.files != nil {
+		g.Go(func() error { return c.files.Follow(ctx, c.filesChanged) })
+	}
+	g.Go(func() error { return c.publish(ctx) })
+	return g.Wait()
+}
+
+func (c *Controller) takeFile(path string, data []byte) error {
+	all, err := c.registry.ReadFile(path, data)
+	if err == nil {
+		c.fileKinds[path] = all
+	}
+	return err
+}
+
+func (c *Controller) filesChanged() {
+	var all []*registry.Object
+	for _, path := range slices.Sorted(maps.Keys(c.fileKinds)) {
+		all = append(all, c.fileKinds[path]...)
+	}
+	c.duplicates.Store(new(c.registry.ReplaceFiles(all)))
+}
+
+// trouble lists the sources that have not synced, or have failed for at least long.
+func (c *Controller) trouble(long time.Duration) (all []string) {
+	for _, cluster := range c.clusters {
+		all = append(all, cluster.Trouble(long)...)
+	}
+	if c.files != nil {
+		all = append(all, c.files.Trouble(long)...)
+	}
+	if duplicates := c.duplicates.Load(); duplicates != nil {
+		all = append(all, *duplicates...)
+	}
+	return all
+}

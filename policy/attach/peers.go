@@ -1,0 +1,13 @@
+package attach
+
+import "github.com/chancery-project/chancery/policy"
+
+// Peer returns a workload's mTLS modes, without subscribing to it.
+func (a *Attacher) Peer(w policy.Workload) policy.PeerModes {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.join(a.peersOf(&node{workload: w}))
+}
+
+// PeersChanged returns a channel that is closed when the results of Peer or Known may have changed.
+func (a *Attacher) PeersChanged() <-chan struct{} { return a.peers.Next() }

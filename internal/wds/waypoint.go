@@ -65,6 +65,9 @@ func (b *builder) resolveGateways() bool {
 		default: // no controller has written its status
 			w.service = o.Name
 		}
+		if w.service.Namespace != o.Namespace { // a waypoint's Service has no waypoint, so it must not be another's
+			w.service = registry.Name{}
+		}
 		g.waypoints[o.Key], g.services[w.service] = w, true
 	}
 	before := b.gateways

@@ -10,6 +10,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	pb "github.com/chancery-project/chancery/api/istioworkload"
+	"github.com/chancery-project/chancery/internal/registry"
+	"github.com/chancery-project/chancery/internal/wds"
 	"github.com/chancery-project/chancery/internal/wds/route"
 )
 
@@ -200,6 +202,21 @@ func TestWaypointReferences(t *testing.T) {
 		s := w.state()
 		s.Workloads["c2//Pod/ns/b"].Hostname = "b.wp.ns.svc.cluster.local"
 		w.expectIn(s, "client", svc, "error 100%")
+	})
+	run(t, "a Gateway cannot claim another namespace's Service", func(w *world) {
+		w.standard(nil, "a")
+		w.config.Registry.Put(registry.Decode("c1", wds.Gateways, []byte(`{"metadata": {"name": "g"}, "spec": {
+			"listeners": [{"protocol": "HBONE"}],
+			"addresses": [{"type": "Hostname", "value": "svc.ns.svc.cluster.local"}]}}`), "other"))
+		w.expect(svc, "a 100%")
+	})
+	run(t, "an invalid Gateway keeps its last valid version", func(w *world) {
+		w.standard(nil, "a")
+		w.gateway("c1", "wp", "istio-waypoint", "IPAddress", "10.0.0")
+		w.expect(svc, "a 100%")
+		if all := w.config.Registry.Invalid(); len(all) != 1 || all[0].Errors[0].Field != "status.addresses[0].value" {
+			w.Errorf("invalid: %v", all)
+		}
 	})
 	run(t, "a missing waypoint is not bypassed", func(w *world) {
 		w.service("c1", "svc", service{labels: useWaypoint, pods: []string{"p1"}})

@@ -215,6 +215,7 @@ var Issuance_ServiceDesc = grpc.ServiceDesc{
 
 const (
 	Mesh_GetMeshStatus_FullMethodName = "/chancery.v1.Mesh/GetMeshStatus"
+	Mesh_ExplainRoute_FullMethodName  = "/chancery.v1.Mesh/ExplainRoute"
 )
 
 // MeshClient is the client API for Mesh service.
@@ -225,6 +226,8 @@ const (
 type MeshClient interface {
 	// GetMeshStatus describes the service registry.
 	GetMeshStatus(ctx context.Context, in *GetMeshStatusRequest, opts ...grpc.CallOption) (*GetMeshStatusResponse, error)
+	// ExplainRoute returns what a pod's ztunnel does with its connections to a destination.
+	ExplainRoute(ctx context.Context, in *ExplainRouteRequest, opts ...grpc.CallOption) (*ExplainRouteResponse, error)
 }
 
 type meshClient struct {
@@ -245,6 +248,16 @@ func (c *meshClient) GetMeshStatus(ctx context.Context, in *GetMeshStatusRequest
 	return out, nil
 }
 
+func (c *meshClient) ExplainRoute(ctx context.Context, in *ExplainRouteRequest, opts ...grpc.CallOption) (*ExplainRouteResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ExplainRouteResponse)
+	err := c.cc.Invoke(ctx, Mesh_ExplainRoute_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MeshServer is the server API for Mesh service.
 // All implementations must embed UnimplementedMeshServer
 // for forward compatibility.
@@ -253,6 +266,8 @@ func (c *meshClient) GetMeshStatus(ctx context.Context, in *GetMeshStatusRequest
 type MeshServer interface {
 	// GetMeshStatus describes the service registry.
 	GetMeshStatus(context.Context, *GetMeshStatusRequest) (*GetMeshStatusResponse, error)
+	// ExplainRoute returns what a pod's ztunnel does with its connections to a destination.
+	ExplainRoute(context.Context, *ExplainRouteRequest) (*ExplainRouteResponse, error)
 	mustEmbedUnimplementedMeshServer()
 }
 
@@ -265,6 +280,9 @@ type UnimplementedMeshServer struct{}
 
 func (UnimplementedMeshServer) GetMeshStatus(context.Context, *GetMeshStatusRequest) (*GetMeshStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetMeshStatus not implemented")
+}
+func (UnimplementedMeshServer) ExplainRoute(context.Context, *ExplainRouteRequest) (*ExplainRouteResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ExplainRoute not implemented")
 }
 func (UnimplementedMeshServer) mustEmbedUnimplementedMeshServer() {}
 func (UnimplementedMeshServer) testEmbeddedByValue()              {}
@@ -305,6 +323,24 @@ func _Mesh_GetMeshStatus_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Mesh_ExplainRoute_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ExplainRouteRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MeshServer).ExplainRoute(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Mesh_ExplainRoute_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MeshServer).ExplainRoute(ctx, req.(*ExplainRouteRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Mesh_ServiceDesc is the grpc.ServiceDesc for Mesh service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -315,6 +351,10 @@ var Mesh_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetMeshStatus",
 			Handler:    _Mesh_GetMeshStatus_Handler,
+		},
+		{
+			MethodName: "ExplainRoute",
+			Handler:    _Mesh_ExplainRoute_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

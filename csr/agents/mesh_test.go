@@ -1,0 +1,50 @@
+package agents
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/feed"
+)
+
+func TestMeshSpansUpdates(t *testing.T) {
+	var table feed.Table[[]byte]
+	s := meshType{&table}.open(nil, func() {})
+	defer s.Close()
+	next := func() (out string) {
+		u := new(chanceryv1.SyncUpdate)
+		if err := proto.Unmarshal(s.Parts().Materialize(), u); err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range u.GetMesh() {
+			switch {
+			case c.GetRestart():
+				out += "["
+			case c.GetComplete():
+				out += "]"
+			default:
+				out += fmt.Sprint(len(c.GetValue()) >> 20)
+			}
+		}
+		return out
+	}
+	expect := func(want ...string) {
+		t.Helper()
+		for _, w := range append(want, "") {
+			if got := next(); got != w {
+				t.Fatalf("sent %q; want %q", got, w)
+			}
+		}
+	}
+	s.subscribe(&chanceryv1.SyncRequest{Mesh: true})
+	expect() // an empty list would remove what another server sent
+	large := bytes.Repeat([]byte("x"), 3<<20)
+	table.Apply(map[string][]byte{"a": large, "b": large}, nil)
+	expect("[3", "3]")
+	table.Apply(nil, []string{"a"})
+	expect("0]")
+}

@@ -151,6 +151,9 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	if err != nil {
 		return nil, settings.configError(err)
 	}
+	below = append(below, s.mesh.ServeZtunnel(meshes.ZtunnelEnv{
+		Service: service, Policies: s.policies.Follow(), Linkerd: settings.Linkerd != nil, Domain: s.authority.Present,
+	})...)
 	s.grpc = csr.NewServer(service, s.own, append(below, s.distributor.SiblingService())...)
 	if err := s.openLinkerd(service); err != nil {
 		return nil, settings.configError(err)

@@ -29,6 +29,8 @@ type Config struct {
 	RootNamespace string `json:"rootNamespace,omitempty"`
 	// ClusterDomain is the DNS domain of Services. Default cluster.local.
 	ClusterDomain string `json:"clusterDomain,omitempty"`
+	// Ztunnel serves workloads and policies to ztunnel on `listen`. Gateways are then watched too.
+	Ztunnel *ZtunnelConfig `json:"ztunnel,omitempty"`
 }
 
 // ClusterConfig is a watched cluster.
@@ -82,6 +84,9 @@ func Parse(c *Config, known *clusters.Clusters) (*Settings, error) {
 		return nil, fmt.Errorf("mesh.rootNamespace: invalid namespace %.80q", c.RootNamespace)
 	case len(validation.IsDNS1123Subdomain(s.config.ClusterDomain)) > 0:
 		return nil, fmt.Errorf("mesh.clusterDomain: invalid DNS name %.80q", c.ClusterDomain)
+	}
+	if err := c.Ztunnel.validate(); err != nil {
+		return nil, err
 	}
 	for i, one := range c.Clusters {
 		field := fmt.Sprintf("mesh.clusters[%d].name", i)

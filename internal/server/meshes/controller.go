@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
+	"github.com/chancery-project/chancery/internal/wds"
 	"github.com/chancery-project/chancery/policy/attach"
 )
 
@@ -39,6 +40,7 @@ type Controller struct {
 	registry *registry.Registry
 	watch    *registry.Watch
 	clusters []*registry.Cluster
+	wds      *wds.Server // may be nil
 
 	files      *policies.Watcher             // may be nil
 	fileKinds  map[string][]*registry.Object // by path; owned by followFiles
@@ -55,6 +57,9 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	}
 	c := &Controller{env: env, settings: s, fileKinds: map[string][]*registry.Object{}}
 	kinds := []*registry.Kind{destinationRules}
+	if s.config.Ztunnel != nil {
+		kinds = append(kinds, wds.Gateways)
+	}
 	c.registry = registry.New(s.Clusters(), kinds...)
 	c.registry.FeedNaming(env.Naming.Cluster)
 	c.watch = c.registry.Watch()
@@ -100,6 +105,9 @@ func (c *Controller) NamingChanged(services ...string) {
 func (c *Controller) Run(ctx context.Context) error {
 	if c == nil {
 		return nil
+	}
+	if c.wds != nil {
+		defer c.wds.Close()
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	for _, cluster := range c.clusters {

@@ -46,6 +46,7 @@ func TestEveryReportHasJSONOutput(t *testing.T) {
 		"bootstrap prepare": "run by the Helm chart; its output is a container log",
 		"state export":      "the export is JSON, and -o names its file",
 		"trust export":      "prints a bundle, as JSON by default; has --format",
+		"proxy bootstrap":   "prints Envoy's bootstrap, which is JSON",
 		"authority csr":     "prints a PEM request",
 	}
 	for name, cmd := range leafCommands() {

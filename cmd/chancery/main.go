@@ -27,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/mesh"
 	"github.com/chancery-project/chancery/cmd/chancery/naming"
 	"github.com/chancery-project/chancery/cmd/chancery/policy"
+	"github.com/chancery-project/chancery/cmd/chancery/proxy"
 	"github.com/chancery-project/chancery/cmd/chancery/replica"
 	"github.com/chancery-project/chancery/cmd/chancery/revoke"
 	"github.com/chancery-project/chancery/cmd/chancery/rotate"
@@ -92,6 +93,7 @@ func newRoot() *cobra.Command {
 		rotate.Command(dev.DefaultAdmin()), trust.Command(dev.DefaultAdmin()), naming.Command(),
 		mesh.Command(),
 		status.Command(), doctor.Command(), state.Command(), replica.Command(), policy.Command(), versionCommand(b))
+	root.AddCommand(proxy.Command(agentconfig.DefaultSocket))
 	walk(root, addCompletions)
 	return root
 }

@@ -22,6 +22,7 @@ import (
 type mode interface {
 	// configure adds the attestation of callers and the policy services.
 	configure(*sds.Config)
+	rulesOf(sds.Peer) (*Rules, error)
 	keepers() []*Keeper
 	ready() error
 	// pages are plain-text pages of the metrics endpoint, by path.
@@ -69,6 +70,7 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 		Consumers: func(sds.Peer) *consumers.Table { return table },
 	}
 	m.configure(&serving)
+	proxies := s.addADS(&serving, m, destinations, registry, logger)
 	if server, err = sds.NewServer(serving); err != nil {
 		return s.configError(err)
 	}
@@ -79,8 +81,10 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	defer process.SayStopping(ctx, logger)()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return m.run(ctx) })
+	g.Go(func() error { proxies.Run(ctx); return nil })
 	g.Go(func() error {
-		return process.HTTP{Metrics: registry, Ready: m.ready, Texts: m.pages()}.Run(ctx, metrics)
+		pages := s.withProxiesPage(m.pages(), proxies)
+		return process.HTTP{Metrics: registry, Ready: m.ready, Texts: pages}.Run(ctx, metrics)
 	})
 	g.Go(func() error { return server.Run(ctx, l) })
 	return g.Wait()

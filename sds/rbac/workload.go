@@ -145,6 +145,15 @@ func (w *Workload) Effective() *policy.Effective {
 	return w.policies.effective
 }
 
+// Watch is like Effective, and also returns a channel that is closed when the policies may have changed.
+func (w *Workload) Watch() (*policy.Effective, <-chan struct{}) {
+	p, changed := w.current()
+	if p == nil {
+		return nil, changed
+	}
+	return p.effective, changed
+}
+
 // current returns the policies to send, or nil if there are none yet.
 func (w *Workload) current() (*policies, <-chan struct{}) {
 	w.mu.Lock()

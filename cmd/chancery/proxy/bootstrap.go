@@ -1,0 +1,141 @@
+package proxy
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/ads"
+)
+
+// maxSocketPath is the longest path of a Unix socket on Linux.
+const maxSocketPath = 107
+
+type bootstrapFlags struct {
+	socket, out, admin, ready string
+	ips, inbound, outbound    []string
+	proxy                     ads.Proxy
+}
+
+func bootstrapCommand(defaultSocket string) *cobra.Command {
+	b := new(bootstrapFlags)
+	cmd := &cobra.Command{
+		Use: "bootstrap", Short: "Write the bootstrap of an Envoy that the agent configures", Args: cli.NoArgs,
+		Long: "Writes the JSON file to start a stock Envoy with: envoy -c FILE. The proxy expects captured traffic on\n" +
+			"ports 15001 and 15006. With --inbound or --outbound it needs no capture, and has only those listeners.",
+		Example: "  chancery proxy bootstrap --out envoy.json\n" +
+			"  chancery proxy bootstrap --inbound 8443=8080 --outbound 5432=shop/db:5432 --out envoy.json",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := b.run(cmd.OutOrStdout()); err != nil {
+				return fmt.Errorf("proxy bootstrap: %w", err)
+			}
+			return nil
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&b.socket, "socket", defaultSocket, "the agent's socket, as Envoy sees it")
+	f.StringVar(&b.out, "out", "", "file to write (default: standard output)")
+	f.StringSliceVar(&b.ips, "pod-ip", nil, "the workload's addresses (default: those of the network interfaces)")
+	f.StringArrayVar(&b.inbound, "inbound", nil,
+		"[IP:]PORT=APP_PORT[/http|http2|tcp]: accept clients for the application on 127.0.0.1; repeatable")
+	f.StringArrayVar(&b.outbound, "outbound", nil,
+		"[IP:]PORT=NAMESPACE/NAME:PORT: lead to a service, by default from 127.0.0.1; repeatable")
+	f.StringVar(&b.admin, "envoy-admin", fmt.Sprint("127.0.0.1:", ads.AdminPort),
+		"[IP:]PORT of Envoy's admin interface, or off")
+	f.StringVar(&b.ready, "ready", strconv.Itoa(ads.ReadyPort), "[IP:]PORT of /healthz/ready, or off")
+	f.BoolVar(&b.proxy.Federated, "federated", false, "accept clients of federated trust domains; no CRLs are checked")
+	f.BoolVar(&b.proxy.NoAccessLog, "no-access-log", false, "write no access log")
+	return cmd
+}
+
+func (b *bootstrapFlags) run(stdout io.Writer) (err error) {
+	p := &b.proxy
+	if p.IPs, err = parseAll("--pod-ip", b.ips, parseIP); err != nil {
+		return err
+	}
+	if len(p.IPs) == 0 {
+		if p.IPs, err = interfaceIPs(); err != nil {
+			return fmt.Errorf("listing this host's addresses: %w; use --pod-ip", err)
+		}
+	}
+	if p.Inbound, err = parseAll("--inbound", b.inbound, ads.ParseInbound); err != nil {
+		return err
+	}
+	if p.Outbound, err = parseAll("--outbound", b.outbound, ads.ParseOutbound); err != nil {
+		return err
+	}
+	if p.Ready, err = optionalListener("--ready", b.ready, netip.IPv4Unspecified()); err != nil {
+		return err
+	}
+	admin, err := optionalListener("--envoy-admin", b.admin, netip.MustParseAddr("127.0.0.1"))
+	if err != nil {
+		return err
+	}
+	if b.socket == "" {
+		return errors.New("--socket is empty")
+	}
+	socket, err := filepath.Abs(b.socket)
+	if err != nil {
+		return fmt.Errorf("--socket: %w", err)
+	}
+	if len(socket) > maxSocketPath {
+		return fmt.Errorf("--socket: the path has %d bytes; the limit is %d", len(socket), maxSocketPath)
+	}
+	text, err := p.Bootstrap(socket, admin)
+	if err != nil {
+		return err
+	}
+	if b.out == "" || b.out == "-" {
+		_, err = stdout.Write(text)
+		return err
+	}
+	return os.WriteFile(b.out, text, 0o644) // it holds no secret, and Envoy runs as another user
+}
+
+func parseAll[T any](flag string, values []string, parse func(string) (T, error)) (all []T, _ error) {
+	for _, s := range values {
+		v, err := parse(s)
+		if err != nil {
+			return nil, fmt.Errorf("%s %.100q: %w", flag, s, err)
+		}
+		all = append(all, v)
+	}
+	return all, nil
+}
+
+func parseIP(s string) (netip.Addr, error) {
+	ip, err := netip.ParseAddr(s)
+	if err != nil {
+		return ip, errors.New("not an IP address")
+	}
+	return ip.Unmap(), nil
+}
+
+func optionalListener(flag, s string, defaultIP netip.Addr) (a netip.AddrPort, err error) {
+	if s == "off" {
+		return a, nil
+	}
+	if a, err = ads.ParseListen(s, defaultIP); err != nil {
+		return a, fmt.Errorf("%s: %w", flag, err)
+	}
+	return a, nil
+}
+
+func interfaceIPs() (ips []netip.Addr, _ error) {
+	all, err := net.InterfaceAddrs()
+	for _, a := range all {
+		// Capture adds ::6 to the loopback interface.
+		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() && p.Addr().String() != "::6" {
+			ips = append(ips, p.Addr())
+		}
+	}
+	return ips, err
+}

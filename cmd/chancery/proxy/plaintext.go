@@ -1,0 +1,105 @@
+package proxy
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/ads/plaintext"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// exitPlaintext is the exit code if a client sends plaintext.
+const exitPlaintext = 2
+
+func plaintextCommand() *cobra.Command {
+	var format string
+	cmd := &cobra.Command{
+		Use: "plaintext [FILE]...", Short: "Show the clients that STRICT would lock out", Args: cobra.ArbitraryArgs,
+		Long: "Reads proxies' access logs from files or standard input, and lists the clients that reached them without\n" +
+			"mesh mTLS.\n\n" +
+			"Exit code 0: all logged traffic used mTLS. 2: some did not. 1: an error, such as logs without traffic.",
+		Example: "  kubectl logs -n shop -l app=cart --all-containers --tail=-1 | chancery proxy plaintext",
+		RunE: func(cmd *cobra.Command, files []string) error {
+			if err := findPlaintext(cmd, files, format); err != nil {
+				return fmt.Errorf("proxy plaintext: %w", err)
+			}
+			return nil
+		},
+	}
+	cli.AddFormat(cmd, &format)
+	return cmd
+}
+
+func findPlaintext(cmd *cobra.Command, files []string, format string) error {
+	if err := process.CheckFormat(format, "text", "json"); err != nil {
+		return err
+	}
+	if len(files) == 0 {
+		files = []string{"-"}
+	}
+	var logs plaintext.Scanner
+	for _, name := range files {
+		entries, err := readLog(&logs, name, cmd.InOrStdin())
+		if err != nil {
+			return err
+		}
+		if entries == 0 && len(files) > 1 {
+			fmt.Fprintf(cmd.ErrOrStderr(), "note: %s has no inbound requests or connections\n", name)
+		}
+	}
+	r, err := logs.Report()
+	if err != nil {
+		return err
+	}
+	if format == "json" {
+		err = process.WriteJSON(cmd.OutOrStdout(), r)
+	} else {
+		err = printReport(cmd.OutOrStdout(), r)
+	}
+	if err == nil && len(r.Senders) > 0 {
+		return &cli.ExitError{Code: exitPlaintext, Err: fmt.Errorf("clients without mTLS: %d", len(r.Senders))}
+	}
+	return err
+}
+
+func readLog(logs *plaintext.Scanner, name string, in io.Reader) (int, error) {
+	if name == "-" {
+		name = "standard input"
+	} else {
+		f, err := os.Open(name)
+		if err != nil {
+			return 0, err
+		}
+		defer f.Close()
+		in = f
+	}
+	entries, err := logs.Read(in)
+	if err != nil {
+		return 0, fmt.Errorf("%s: %w", name, err)
+	}
+	return entries, nil
+}
+
+func printReport(out io.Writer, r *plaintext.Report) error {
+	if len(r.Senders) == 0 {
+		_, err := fmt.Fprintf(out, "No plaintext in %d entries of %s.\n", r.MTLS,
+			text.Shorten(strings.Join(r.Workloads, ", "), 1000))
+		return err
+	}
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "WORKLOAD\tPORT\tCLIENT\tENTRIES\tLAST")
+	for _, s := range r.Senders {
+		fmt.Fprintf(w, "%s\t%d\t%s\t%d\t%s\n", s.Workload, s.Port, s.Client, s.Entries, text.Time(s.Last))
+	}
+	if r.Damaged > 0 {
+		fmt.Fprintf(w, "Skipped %d damaged lines.\n", r.Damaged)
+	}
+	return w.Flush()
+}

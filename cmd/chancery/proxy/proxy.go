@@ -1,0 +1,18 @@
+// Package proxy implements `chancery proxy`, the commands for an Envoy that the agent configures.
+package proxy
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+)
+
+// Command returns `chancery proxy`.
+func Command(defaultSocket string) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "proxy", Short: "Run Envoy as a sidecar with automatic mTLS", Args: cli.Group, RunE: cli.Help,
+		Long: "The agent configures a stock Envoy over ADS. docs/proxy.md describes what the proxy does.",
+	}
+	cmd.AddCommand(bootstrapCommand(defaultSocket), plaintextCommand())
+	return cmd
+}

@@ -1,0 +1,91 @@
+package ads
+
+import (
+	"encoding/json"
+	"net/netip"
+	"time"
+
+	bootstrapv3 "github.com/envoyproxy/go-control-plane/envoy/config/bootstrap/v3"
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/chancery-project/chancery/policy/envoy"
+)
+
+// Node returns the node that identifies the proxy to the agent.
+func (p *Proxy) Node() (*corev3.Node, error) {
+	if err := p.check(); err != nil {
+		return nil, err
+	}
+	text, err := json.Marshal(p)
+	return &corev3.Node{Id: "chancery-proxy", Cluster: "chancery-proxy", Metadata: &structpb.Struct{
+		Fields: map[string]*structpb.Value{metadataKey: structpb.NewStringValue(string(text))},
+	}}, err
+}
+
+// Bootstrap returns the JSON bootstrap of an Envoy that gets its configuration from the agent on a socket. With a zero
+// admin address, Envoy has no admin interface.
+func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
+	node, err := p.Node()
+	if err != nil {
+		return nil, err
+	}
+	agent := newCluster(envoy.DefaultAgentCluster, clusterv3.Cluster_STATIC)
+	agent.TypedExtensionProtocolOptions = httpOptions(explicitHTTP2())
+	agent.LoadAssignment = assignment(agent.Name, []*endpointv3.LbEndpoint{endpointAt(&corev3.Address{
+		Address: &corev3.Address_Pipe{Pipe: &corev3.Pipe{Path: socket}},
+	})})
+	source, api := fromADS(), agentAPI(corev3.ApiConfigSource_DELTA_GRPC)
+	source.InitialFetchTimeout, api.SetNodeOnFirstMessageOnly = noTimeout, true
+	b := &bootstrapv3.Bootstrap{
+		Node:             node,
+		StaticResources:  &bootstrapv3.Bootstrap_StaticResources{Clusters: []*clusterv3.Cluster{agent}},
+		DynamicResources: &bootstrapv3.Bootstrap_DynamicResources{AdsConfig: api, CdsConfig: source, LdsConfig: source},
+		// Most clusters never carry traffic, and their statistics would take most of Envoy's memory.
+		DeferredStatOptions: &bootstrapv3.Bootstrap_DeferredStatOptions{EnableDeferredCreationStats: true},
+	}
+	if admin.IsValid() {
+		b.Admin = &bootstrapv3.Admin{Address: addressOf(admin)}
+	}
+	return envoy.JSON(b)
+}
+
+func explicitHTTP2() *upstreamv3.HttpProtocolOptions {
+	return &upstreamv3.HttpProtocolOptions{UpstreamProtocolOptions: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_{
+		ExplicitHttpConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig{
+			ProtocolConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_Http2ProtocolOptions{
+				Http2ProtocolOptions: &corev3.Http2ProtocolOptions{},
+			},
+		},
+	}}
+}
+
+func fromADS() *corev3.ConfigSource {
+	return &corev3.ConfigSource{
+		ResourceApiVersion:    corev3.ApiVersion_V3,
+		ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
+	}
+}
+
+// fromAgent is the source of secrets and policy filters. A listener or cluster waits until it has them.
+var fromAgent = &corev3.ConfigSource{
+	ResourceApiVersion: corev3.ApiVersion_V3, InitialFetchTimeout: noTimeout,
+	ConfigSourceSpecifier: &corev3.ConfigSource_ApiConfigSource{ApiConfigSource: agentAPI(corev3.ApiConfigSource_GRPC)},
+}
+
+func agentAPI(kind corev3.ApiConfigSource_ApiType) *corev3.ApiConfigSource {
+	// By default, Envoy can take 30 s to reconnect to a restarted agent.
+	retry := &corev3.RetryPolicy{RetryBackOff: &corev3.BackoffStrategy{
+		BaseInterval: durationpb.New(200 * time.Millisecond), MaxInterval: durationpb.New(2 * time.Second),
+	}}
+	return &corev3.ApiConfigSource{
+		ApiType: kind, TransportApiVersion: corev3.ApiVersion_V3,
+		GrpcServices: []*corev3.GrpcService{{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
+			EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: envoy.DefaultAgentCluster, RetryPolicy: retry},
+		}}},
+	}
+}

@@ -1,0 +1,133 @@
+package ads
+
+import (
+	"math"
+	"slices"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	rawv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/raw_buffer/v3"
+	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/structpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/chancery-project/chancery/internal/mesh"
+)
+
+var (
+	// noLimits lifts Envoy's default of 1,024 connections and requests for a cluster.
+	noLimits = func() *clusterv3.CircuitBreakers {
+		most := wrapperspb.UInt32(math.MaxUint32)
+		return &clusterv3.CircuitBreakers{Thresholds: []*clusterv3.CircuitBreakers_Thresholds{
+			{MaxConnections: most, MaxPendingRequests: most, MaxRequests: most},
+		}}
+	}()
+
+	// sameHTTPVersion forwards each request in the version that the client used.
+	sameHTTPVersion = httpOptions(&upstreamv3.HttpProtocolOptions{
+		UpstreamProtocolOptions: &upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig{
+			UseDownstreamProtocolConfig: &upstreamv3.HttpProtocolOptions_UseDownstreamHttpConfig{
+				HttpProtocolOptions: &corev3.Http1ProtocolOptions{}, Http2ProtocolOptions: &corev3.Http2ProtocolOptions{},
+			},
+		},
+	})
+
+	// With automatic mTLS, plaintext is the marked exception.
+	plaintextMark     = &structpb.Struct{Fields: map[string]*structpb.Value{"plaintext": structpb.NewBoolValue(true)}}
+	plaintextMetadata = &corev3.Metadata{
+		FilterMetadata: map[string]*structpb.Struct{"envoy.transport_socket_match": plaintextMark},
+	}
+	plaintextMatch = []*clusterv3.Cluster_TransportSocketMatch{{
+		Name: "plaintext", Match: plaintextMark, TransportSocket: &corev3.TransportSocket{
+			Name: "raw", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: pack(&rawv3.RawBuffer{})},
+		},
+	}}
+)
+
+func httpOptions(o *upstreamv3.HttpProtocolOptions) map[string]*anypb.Any {
+	return map[string]*anypb.Any{"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": pack(o)}
+}
+
+func newCluster(name string, kind clusterv3.Cluster_DiscoveryType) *clusterv3.Cluster {
+	c := &clusterv3.Cluster{
+		Name: name, ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: kind}, CircuitBreakers: noLimits,
+		TypedExtensionProtocolOptions: sameHTTPVersion,
+	}
+	switch kind {
+	case clusterv3.Cluster_ORIGINAL_DST:
+		c.LbPolicy = clusterv3.Cluster_CLUSTER_PROVIDED
+	case clusterv3.Cluster_STRICT_DNS:
+		c.DnsLookupFamily = clusterv3.Cluster_V4_PREFERRED
+		c.WaitForWarmOnInit = wrapperspb.Bool(false) // a slow resolver must not delay the proxy's start
+	}
+	return c
+}
+
+// secure sets how a cluster protects its connections to a port.
+func secure(c *clusterv3.Cluster, d *mesh.Destination, p *mesh.Port, t Trust) {
+	switch p.TLS.Mode {
+	case mesh.Disable:
+	case mesh.Simple, mesh.Mutual:
+		host := ""
+		if len(d.Hosts) > 0 {
+			host = d.Hosts[0]
+		} else if len(p.Endpoints) > 0 {
+			host = p.Endpoints[0].Address
+		}
+		c.TransportSocket = fileClient(p.TLS, host)
+	default: // a mode from a newer server must not mean plaintext
+		names := d.Identities
+		if len(p.TLS.SANs) > 0 {
+			names = p.TLS.SANs
+		}
+		c.TransportSocket = meshClient(t, names, p.TLS.SNI, p.Protocol)
+		if p.TLS.Mode == mesh.Auto {
+			c.TransportSocketMatches = plaintextMatch
+		}
+	}
+}
+
+// inlineCluster returns a cluster that contains its endpoints, so that Envoy gets them together with their names.
+func inlineCluster(name string, d *mesh.Destination, p *mesh.Port, of []mesh.Endpoint, t Trust) *clusterv3.Cluster {
+	kind := clusterv3.Cluster_STATIC
+	if needsDNS(of) {
+		kind = clusterv3.Cluster_STRICT_DNS
+	}
+	c := newCluster(name, kind)
+	c.LoadAssignment = assignment(name, lbEndpoints(of))
+	secure(c, d, p, t)
+	return c
+}
+
+func needsDNS(endpoints []mesh.Endpoint) bool {
+	return slices.ContainsFunc(endpoints, func(e mesh.Endpoint) bool { return !isIP(e.Address) })
+}
+
+func readyEndpoints(p *mesh.Port) []mesh.Endpoint {
+	return slices.DeleteFunc(slices.Clone(p.Endpoints), func(e mesh.Endpoint) bool { return e.NotReady })
+}
+
+func lbEndpoints(endpoints []mesh.Endpoint) (out []*endpointv3.LbEndpoint) {
+	for _, e := range endpoints {
+		lb := endpointAt(hostPort(e.Address, e.Port))
+		if !e.MTLS {
+			lb.Metadata = plaintextMetadata
+		}
+		out = append(out, lb)
+	}
+	return out
+}
+
+func endpointAt(a *corev3.Address) *endpointv3.LbEndpoint {
+	return &endpointv3.LbEndpoint{
+		HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: a}},
+	}
+}
+
+func assignment(name string, endpoints []*endpointv3.LbEndpoint) *endpointv3.ClusterLoadAssignment {
+	return &endpointv3.ClusterLoadAssignment{
+		ClusterName: name, Endpoints: []*endpointv3.LocalityLbEndpoints{{LbEndpoints: endpoints}},
+	}
+}

@@ -1,0 +1,86 @@
+package ads
+
+import (
+	"time"
+
+	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	routerv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/router/v3"
+	inspecthttpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/http_inspector/v3"
+	originalv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/original_dst/v3"
+	inspecttlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/tls_inspector/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// detectFor is how long a listener waits for a client's first bytes, before it assumes that the server speaks first.
+const detectFor = time.Second
+
+var (
+	originalDestination = listenerFilter("envoy.filters.listener.original_dst", &originalv3.OriginalDst{})
+	tlsInspector        = listenerFilter("envoy.filters.listener.tls_inspector", &inspecttlsv3.TlsInspector{})
+	httpInspector       = listenerFilter("envoy.filters.listener.http_inspector", &inspecthttpv3.HttpInspector{})
+
+	router = httpFilter("router", &routerv3.Router{SuppressEnvoyHeaders: true})
+
+	// plainHTTP are the protocols that the HTTP inspector reports.
+	plainHTTP = []string{"http/1.0", "http/1.1", "h2c"}
+)
+
+func listenerFilter(name string, m proto.Message) *listenerv3.ListenerFilter {
+	return &listenerv3.ListenerFilter{Name: name, ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: pack(m)}}
+}
+
+func networkFilter(name string, m proto.Message) *listenerv3.Filter {
+	return &listenerv3.Filter{Name: name, ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: pack(m)}}
+}
+
+func httpFilter(name string, m proto.Message) *hcmv3.HttpFilter {
+	return &hcmv3.HttpFilter{Name: name, ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: pack(m)}}
+}
+
+// detect adds inspectors to a listener.
+func detect(l *listenerv3.Listener, inspectors ...*listenerv3.ListenerFilter) {
+	l.ListenerFilters = append(l.ListenerFilters, inspectors...)
+	l.ListenerFiltersTimeout, l.ContinueOnListenerFiltersTimeout = durationpb.New(detectFor), true
+}
+
+// httpProxy returns a connection manager that sends every request to a cluster, without Envoy's default timeouts and
+// with as few changes as Envoy permits.
+func httpProxy(
+	stats, cluster string, logs []*accesslogv3.AccessLog, filters ...*hcmv3.HttpFilter,
+) *hcmv3.HttpConnectionManager {
+	return &hcmv3.HttpConnectionManager{
+		StatPrefix: stats, AccessLog: logs, HttpFilters: append(filters, router),
+		RouteSpecifier: routes(&routev3.Route{
+			Match: &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}},
+			Action: &routev3.Route_Route{Route: &routev3.RouteAction{
+				ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: cluster}, Timeout: noTimeout,
+			}},
+		}),
+		StreamIdleTimeout: noTimeout, GenerateRequestId: wrapperspb.Bool(false), Proxy_100Continue: true,
+		ServerHeaderTransformation: hcmv3.HttpConnectionManager_PASS_THROUGH,
+		UpgradeConfigs:             []*hcmv3.HttpConnectionManager_UpgradeConfig{{UpgradeType: "websocket"}},
+		HttpProtocolOptions:        &corev3.Http1ProtocolOptions{AcceptHttp_10: true, DefaultHostForHttp_10: "localhost"},
+	}
+}
+
+func routes(r *routev3.Route) *hcmv3.HttpConnectionManager_RouteConfig {
+	return &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: &routev3.RouteConfiguration{
+		// A listener must exist even if its cluster was rejected, or its traffic would pass through.
+		ValidateClusters: wrapperspb.Bool(false),
+		VirtualHosts:     []*routev3.VirtualHost{{Name: "all", Domains: []string{"*"}, Routes: []*routev3.Route{r}}},
+	}}
+}
+
+func tcpProxy(stats, cluster string, logs []*accesslogv3.AccessLog) *tcpproxyv3.TcpProxy {
+	return &tcpproxyv3.TcpProxy{
+		StatPrefix: stats, ClusterSpecifier: &tcpproxyv3.TcpProxy_Cluster{Cluster: cluster}, AccessLog: logs,
+		IdleTimeout: noTimeout,
+	}
+}

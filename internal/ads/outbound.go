@@ -1,0 +1,146 @@
+package ads
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+
+	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	statev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
+	httpstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/set_filter_state/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/chancery-project/chancery/internal/mesh"
+)
+
+// style is everything, besides the destination, that its resources depend on.
+type style struct {
+	trust    Trust
+	captured bool
+	noLog    bool
+}
+
+// dialed is an address that clients dial to reach a port of a destination.
+type dialed struct {
+	address netip.AddrPort
+	port    uint16
+	direct  bool // it is an endpoint of a headless service
+}
+
+func clusterName(destination string, port uint16) string { return fmt.Sprint(destination, ":", port) }
+
+// destinationOf returns the destination that an EDS name belongs to.
+func destinationOf(edsName string) string {
+	name, _, _ := strings.CutLast(edsName, ":")
+	return name
+}
+
+func portOf(d *mesh.Destination, number uint16) *mesh.Port {
+	for i := range d.Ports {
+		if d.Ports[i].Number == number {
+			return &d.Ports[i]
+		}
+	}
+	return &mesh.Port{Number: number}
+}
+
+// outbound returns the resources of a destination as one client sees it.
+func outbound(d *mesh.Destination, addresses []dialed, s style) *resources {
+	r := new(resources)
+	for i := range d.Ports {
+		r.addPort(d, &d.Ports[i], s.trust)
+	}
+	if !s.captured {
+		return r
+	}
+	for _, a := range addresses {
+		p, cluster := portOf(d, a.port), clusterName(d.Name, a.port)
+		if a.direct {
+			cluster += "@" + a.address.String()
+			var only []mesh.Endpoint // stays empty if the client may not use the endpoint
+			for _, e := range p.Endpoints {
+				if ip, _ := netip.ParseAddr(e.Address); netip.AddrPortFrom(ip, e.Port) == a.address {
+					only = []mesh.Endpoint{e}
+				}
+			}
+			r.clusters = append(r.clusters, newResource(cluster, inlineCluster(cluster, d, p, only, s.trust)))
+		}
+		l := outboundListener(a.address, cluster, p, s.noLog)
+		l.BindToPort = wrapperspb.Bool(false) // the listener on OutboundPort hands connections over
+		r.listeners = append(r.listeners, newResource(l.Name, l))
+	}
+	return r
+}
+
+// addPort adds a port's cluster and endpoints.
+//
+// Names come before endpoints because the EDS name contains a digest of the cluster, and so of the accepted names.
+// Envoy subscribes to it only once it has accepted that cluster, and keeps using the previous cluster, with the
+// previous endpoints, until the answer arrives. No cluster ever sees an endpoint that was meant for other names.
+func (r *resources) addPort(d *mesh.Destination, p *mesh.Port, t Trust) {
+	name, ready := clusterName(d.Name, p.Number), readyEndpoints(p)
+	if needsDNS(ready) {
+		r.clusters = append(r.clusters, newResource(name, inlineCluster(name, d, p, ready, t)))
+		return
+	}
+	c := newCluster(name, clusterv3.Cluster_EDS)
+	secure(c, d, p, t)
+	eds := name + "#" + digest(pack(c))
+	c.EdsClusterConfig = &clusterv3.Cluster_EdsClusterConfig{ServiceName: eds, EdsConfig: fromADS()}
+	c.EdsClusterConfig.EdsConfig.InitialFetchTimeout = noTimeout // or it would replace the previous cluster, empty
+	r.clusters = append(r.clusters, newResource(name, c))
+	r.endpoints = append(r.endpoints, newResource(eds, assignment(eds, lbEndpoints(ready))))
+}
+
+// announceHTTP tells the server's proxy that a connection to a port without a declared protocol carries HTTP.
+var announceHTTP = httpFilter("alpn", &httpstatev3.Config{OnRequestHeaders: []*statev3.FilterStateValue{{
+	Key: &statev3.FilterStateValue_ObjectKey{ObjectKey: "envoy.network.application_protocols"},
+	Value: &statev3.FilterStateValue_FormatString{FormatString: &corev3.SubstitutionFormatString{
+		Format: &corev3.SubstitutionFormatString_TextFormatSource{TextFormatSource: &corev3.DataSource{
+			Specifier: &corev3.DataSource_InlineString{InlineString: alpnHTTP + "," + alpnTCP},
+		}},
+	}},
+}}})
+
+func outboundLogs(off bool) []*accesslogv3.AccessLog {
+	if off {
+		return nil
+	}
+	return outboundLog
+}
+
+// outboundListener returns a listener that leads to a cluster. It does not depend on endpoints or identities, so their
+// changes drain no connection.
+func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, noLog bool) *listenerv3.Listener {
+	l := &listenerv3.Listener{
+		Name: "outbound|" + address.String(), Address: addressOf(address), StatPrefix: "outbound",
+		TrafficDirection: corev3.TrafficDirection_OUTBOUND,
+	}
+	logs := outboundLogs(noLog)
+	http := func(filters ...*hcmv3.HttpFilter) *listenerv3.FilterChain {
+		m := httpProxy("outbound", cluster, logs, filters...)
+		return &listenerv3.FilterChain{Filters: []*listenerv3.Filter{networkFilter("http", m)}}
+	}
+	switch p.Protocol {
+	case mesh.HTTP, mesh.HTTP2:
+		l.FilterChains = append(l.FilterChains, http())
+		return l
+	case mesh.Unknown:
+		if p.TLS.Mode == mesh.Auto || p.TLS.Mode == mesh.MeshMutual {
+			detect(l, httpInspector)
+			chain := http(announceHTTP)
+			chain.FilterChainMatch = &listenerv3.FilterChainMatch{ApplicationProtocols: plainHTTP}
+			l.FilterChains = append(l.FilterChains, chain)
+		}
+	}
+	l.FilterChains = append(l.FilterChains, tcpChain(cluster, logs))
+	return l
+}
+
+func tcpChain(cluster string, logs []*accesslogv3.AccessLog) *listenerv3.FilterChain {
+	return &listenerv3.FilterChain{Filters: []*listenerv3.Filter{networkFilter("tcp", tcpProxy("outbound", cluster, logs))}}
+}

@@ -1,0 +1,151 @@
+// Package plaintext finds the clients that do not use mesh mTLS, in the access logs of proxies that the agent
+// configures.
+package plaintext
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+)
+
+const (
+	maxLine    = 1 << 20
+	maxSenders = 100_000
+)
+
+// Sender is a client that reached a port of a workload without mesh mTLS.
+type Sender struct {
+	Workload string     `json:"workload"`
+	Port     uint16     `json:"port"`
+	Client   netip.Addr `json:"client"`
+	Entries  int        `json:"entries"`
+	// Last is when its latest request or connection began.
+	Last time.Time `json:"last,omitzero"`
+}
+
+// Report is the result of reading logs.
+type Report struct {
+	Senders []Sender `json:"senders"`
+	// Workloads are those with inbound traffic in the logs. The report says nothing about others.
+	Workloads []string `json:"workloads"`
+	// MTLS counts the entries of clients with an identity.
+	MTLS int `json:"mtlsEntries"`
+	// Damaged counts the lines that seem to be inbound entries but cannot be read.
+	Damaged int `json:"damagedLines"`
+}
+
+// Scanner collects entries. The zero value is ready.
+type Scanner struct {
+	senders       map[Sender]*Sender // by workload, port and client
+	workloads     map[string]bool
+	mtls, damaged int
+}
+
+type entry struct {
+	Direction string    `json:"direction"`
+	Namespace string    `json:"namespace"`
+	Workload  string    `json:"workload"`
+	Chain     string    `json:"chain"`
+	Start     time.Time `json:"start_time"`
+	Peer      string    `json:"downstream_peer_uri_san"`
+	Remote    string    `json:"downstream_direct_remote_address"`
+	Local     string    `json:"downstream_local_address"`
+	// An open connection has these instead.
+	Client string `json:"client"`
+	Server string `json:"server"`
+}
+
+// Read adds a log, and returns the number of its inbound entries. It skips other lines, such as Envoy's own log, and
+// prefixes such as those of `kubectl logs --prefix --timestamps`.
+func (s *Scanner) Read(r io.Reader) (entries int, err error) {
+	if s.senders == nil {
+		s.senders, s.workloads = map[Sender]*Sender{}, map[string]bool{}
+	}
+	lines := bufio.NewScanner(transform.NewReader(r, unicode.BOMOverride(transform.Nop)))
+	lines.Buffer(nil, maxLine)
+	for lines.Scan() {
+		if s.add(lines.Bytes()) {
+			entries++
+		}
+		if len(s.senders) > maxSenders {
+			return entries, fmt.Errorf("more than %d plaintext senders; read fewer logs at once", maxSenders)
+		}
+	}
+	if errors.Is(lines.Err(), bufio.ErrTooLong) {
+		return entries, fmt.Errorf("a line is longer than %d bytes; this is not an access log", maxLine)
+	}
+	return entries, lines.Err()
+}
+
+func (s *Scanner) add(line []byte) bool {
+	start := bytes.IndexByte(line, '{')
+	if start < 0 || !bytes.Contains(line, []byte(`"chain"`)) {
+		return false
+	}
+	var e entry
+	if json.Unmarshal(line[start:], &e) != nil {
+		s.damaged++
+		return false
+	}
+	if e.Direction != "inbound" {
+		return false
+	}
+	workload := e.Namespace + "/" + e.Workload
+	if strings.HasPrefix(e.Chain, "mtls-") {
+		if !strings.HasPrefix(e.Peer, "spiffe://") {
+			return false // a failed handshake on a port that is already STRICT
+		}
+		s.mtls++
+		s.workloads[workload] = true
+		return true
+	}
+	client, clientErr := netip.ParseAddrPort(cmp.Or(e.Remote, e.Client))
+	server, serverErr := netip.ParseAddrPort(cmp.Or(e.Local, e.Server))
+	if clientErr != nil || serverErr != nil {
+		s.damaged++
+		return false
+	}
+	key := Sender{Workload: workload, Port: server.Port(), Client: client.Addr().Unmap()}
+	sender := s.senders[key]
+	if sender == nil {
+		sender = new(key)
+		s.senders[key] = sender
+	}
+	if sender.Entries++; e.Start.After(sender.Last) {
+		sender.Last = e.Start
+	}
+	s.workloads[workload] = true
+	return true
+}
+
+// Report returns what was read. It is an error if no sender was found and the logs do not show that there is none.
+func (s *Scanner) Report() (*Report, error) {
+	r := &Report{Senders: []Sender{}, Workloads: slices.Sorted(maps.Keys(s.workloads)), MTLS: s.mtls, Damaged: s.damaged}
+	for _, sender := range s.senders {
+		r.Senders = append(r.Senders, *sender)
+	}
+	slices.SortFunc(r.Senders, func(a, b Sender) int {
+		return cmp.Or(cmp.Compare(a.Workload, b.Workload), cmp.Compare(a.Port, b.Port), a.Client.Compare(b.Client))
+	})
+	switch {
+	case len(r.Senders) > 0:
+	case s.damaged > 0:
+		return nil, fmt.Errorf("%d access log lines are damaged, and could hide a plaintext client", s.damaged)
+	case s.mtls == 0:
+		return nil, errors.New("the input has no inbound requests or connections, so it shows nothing; " +
+			"pass the output of the receiving pods' Envoys")
+	}
+	return r, nil
+}

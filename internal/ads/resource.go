@@ -1,0 +1,64 @@
+package ads
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"net/netip"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/policy/envoy"
+)
+
+// Type URLs of the resources.
+const (
+	ClusterType  = "type.googleapis.com/envoy.config.cluster.v3.Cluster"
+	EndpointType = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment"
+	ListenerType = "type.googleapis.com/envoy.config.listener.v3.Listener"
+)
+
+var (
+	loopback  = netip.AddrFrom4([4]byte{127, 0, 0, 1})
+	noTimeout = durationpb.New(0)
+)
+
+// resource is an encoded resource. It is immutable, and its version is a digest of its content, so that a restarted
+// agent resends nothing that a proxy has.
+type resource = discoveryv3.Resource
+
+// resources are those of one destination, or a proxy's own.
+type resources struct{ clusters, endpoints, listeners []*resource }
+
+func newResource(name string, m proto.Message) *resource {
+	a := pack(m)
+	return &resource{Name: name, Version: digest(a), Resource: a}
+}
+
+func digest(a *anypb.Any) string {
+	sum := sha256.Sum256(a.GetValue())
+	return hex.EncodeToString(sum[:8])
+}
+
+// pack encodes a message. Encoding fails only for invalid UTF-8, which the JSON that all inputs come from cannot hold.
+// Should it fail anyway, the empty result makes Envoy reject the resource, which is reported.
+func pack(m proto.Message) *anypb.Any {
+	a, err := envoy.Pack(m)
+	if err != nil {
+		return &anypb.Any{}
+	}
+	return a
+}
+
+func addressOf(a netip.AddrPort) *corev3.Address { return hostPort(a.Addr().String(), a.Port()) }
+
+func hostPort(host string, port uint16) *corev3.Address {
+	return &corev3.Address{Address: &corev3.Address_SocketAddress{SocketAddress: socketAddress(host, port)}}
+}
+
+func socketAddress(host string, port uint16) *corev3.SocketAddress {
+	return &corev3.SocketAddress{Address: host, PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: uint32(port)}}
+}

@@ -1,0 +1,192 @@
+package ads
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// Workload is the workload that a proxy runs beside. Each function returns a current value, and a channel that is
+// closed when it may have changed, or nil if it never does.
+type Workload struct {
+	// Name is the pod's name, for logs.
+	Name string
+	// Client need not set the Cluster.
+	Client func() (mesh.Client, <-chan struct{})
+	// Policies returns nil while they are unknown.
+	Policies func() (*policy.Effective, <-chan struct{})
+	// Trust returns nil while it is unknown.
+	Trust func() (*Trust, <-chan struct{})
+}
+
+// Config configures a Server.
+type Config struct {
+	// Attest returns the workload of a stream's caller. An error refuses it; its text is logged but not sent.
+	Attest func(context.Context) (*Workload, error)
+	// Table is called when the first proxy connects.
+	Table func() *mesh.Table
+	// Cluster returns the name of the agent's cluster. It is called once the table is known.
+	Cluster func() string
+	Logger  *slog.Logger          // nil: nothing is logged
+	Metrics prometheus.Registerer // nil: metrics are not exported
+}
+
+// Server is the ADS service.
+type Server struct {
+	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
+	cfg     Config
+	catalog catalog
+	needed  chan struct{} // closed when the first proxy connects
+	need    sync.Once
+
+	pushes, nacks *prometheus.CounterVec
+
+	mu      sync.Mutex // guards streams
+	streams map[*stream]bool
+}
+
+// New returns a server for Register and Run.
+func New(cfg Config) *Server {
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
+	s := &Server{cfg: cfg, needed: make(chan struct{}), streams: map[*stream]bool{}}
+	f := promauto.With(cfg.Metrics)
+	counter := func(name, help string) *prometheus.CounterVec {
+		return f.NewCounterVec(prometheus.CounterOpts{Name: "chancery_agent_ads_" + name, Help: help}, []string{"type"})
+	}
+	s.pushes = counter("pushes_total", "Responses sent on ADS streams, by resource type.")
+	s.nacks = counter("nacks_total", "ADS responses that a proxy rejected (NACK), by resource type.")
+	for _, kind := range []string{"cluster", "endpoint", "listener"} {
+		s.pushes.WithLabelValues(kind)
+		s.nacks.WithLabelValues(kind)
+	}
+	gauge := func(name, help string, counts func(Status) bool) {
+		f.NewGaugeFunc(prometheus.GaugeOpts{Name: "chancery_agent_ads_" + name, Help: help}, func() float64 {
+			return float64(len(slices.DeleteFunc(s.Proxies(), func(p Status) bool { return !counts(p) })))
+		})
+	}
+	gauge("proxies", "Proxies connected over ADS.", func(Status) bool { return true })
+	gauge("proxies_waiting", "Proxies that get no configuration because the agent has no data from a server.",
+		func(p Status) bool { return p.WaitsFor != "" })
+	gauge("proxies_rejecting", "Proxies that have rejected part of their current configuration.",
+		func(p Status) bool { return len(p.Rejections) > 0 })
+	return s
+}
+
+// Register adds the service to a gRPC server.
+func (s *Server) Register(g grpc.ServiceRegistrar) {
+	discoveryv3.RegisterAggregatedDiscoveryServiceServer(g, s)
+}
+
+// Run follows the table, from when the first proxy connects until ctx is canceled.
+func (s *Server) Run(ctx context.Context) {
+	select {
+	case <-s.needed:
+	case <-ctx.Done():
+		return
+	}
+	table := s.cfg.Table()
+	for u, changed := table.Since(0); u.Version == 0; u, changed = table.Since(0) {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+	s.catalog.cluster = s.cfg.Cluster()
+	s.catalog.run(ctx, table)
+}
+
+// StreamAggregatedResources refuses the state-of-the-world protocol, in which one change resends every cluster.
+func (s *Server) StreamAggregatedResources(discoveryv3.AggregatedDiscoveryService_StreamAggregatedResourcesServer) error {
+	return status.Error(codes.Unimplemented, "use api_type DELTA_GRPC, as `chancery proxy bootstrap` does")
+}
+
+// DeltaAggregatedResources serves one proxy.
+func (s *Server) DeltaAggregatedResources(conn deltaConn) error {
+	w, err := s.cfg.Attest(conn.Context())
+	if err != nil {
+		s.cfg.Logger.Warn("proxy refused", "error", err.Error())
+		return status.Error(codes.PermissionDenied, "ADS is not served to this caller; see the agent's log")
+	}
+	first, err := conn.Recv()
+	if err != nil {
+		return err
+	}
+	proxy, err := proxyOf(first.GetNode())
+	if err != nil {
+		s.cfg.Logger.Warn("proxy refused", "workload", w.Name, "error", err.Error())
+		return status.Error(codes.InvalidArgument, err.Error())
+	}
+	s.need.Do(func() { close(s.needed) })
+	st := newStream(s, w, proxy)
+	s.mu.Lock()
+	s.streams[st] = true
+	s.mu.Unlock()
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.streams, st)
+	}()
+	return st.serve(conn, first)
+}
+
+// Status describes a connected proxy.
+type Status struct {
+	Workload string // NAMESPACE/NAME
+	// WaitsFor names the data without which nothing is sent.
+	WaitsFor string
+	// Synced is set if the proxy has answered every response.
+	Synced bool
+	// Rejections are Envoy's messages about resources that have not changed since.
+	Rejections []string
+}
+
+// Proxies returns the connected proxies, sorted by workload.
+func (s *Server) Proxies() (all []Status) {
+	s.mu.Lock()
+	streams := slices.Collect(maps.Keys(s.streams))
+	s.mu.Unlock()
+	for _, st := range streams {
+		all = append(all, st.status())
+	}
+	slices.SortFunc(all, func(a, b Status) int { return cmp.Compare(a.Workload, b.Workload) })
+	return all
+}
+
+// String returns the /proxies page.
+func (s *Server) String() string {
+	var lines []string
+	for _, p := range s.Proxies() {
+		state := "updating"
+		switch {
+		case p.WaitsFor != "":
+			state = "waiting for " + p.WaitsFor + " from a server"
+		case len(p.Rejections) > 0:
+			state = "rejected an update, and keeps the previous version"
+		case p.Synced:
+			state = "synced"
+		}
+		lines = append(lines, fmt.Sprintf("%s: %s", p.Workload, state))
+		for _, r := range p.Rejections {
+			lines = append(lines, "  "+r)
+		}
+	}
+	return cmp.Or(strings.Join(lines, "\n"), "No proxy is connected over ADS.")
+}

@@ -1,0 +1,362 @@
+package ads
+
+import (
+	"errors"
+	"hash/maphash"
+	"io"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/internal/feed"
+	"github.com/chancery-project/chancery/internal/mesh"
+)
+
+const (
+	maxEndpointSubscriptions = 200_000
+	maxRejections            = 5
+)
+
+type deltaConn = discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer
+
+// key stands for a name. A stream has two entries for each destination, and must not keep their names.
+type key uint64
+
+var (
+	seed = maphash.MakeSeed()
+	none = new(resources)
+)
+
+func keyOf(name string) key { return key(maphash.String(seed, name)) }
+
+// stream is the state of one proxy's connection.
+type stream struct {
+	server   *Server
+	workload *Workload
+	wake     chan struct{}
+
+	mu                             sync.Mutex // guards the rest
+	clusters, endpoints, listeners subscription
+	subscribed                     map[key]struct{} // EDS names
+	asked                          []string         // those that were subscribed to since the last update
+	waitsFor                       string
+
+	own      own
+	ownStale bool
+	ownSent  *resources
+	style    *style
+	version  uint64 // of the catalog
+	sent     map[key]*resources
+}
+
+// inputs are the channels that are closed when a stream's inputs change.
+type inputs struct{ client, policies, trust, catalog <-chan struct{} }
+
+func newStream(s *Server, w *Workload, p *Proxy) *stream {
+	return &stream{
+		server: s, workload: w, wake: make(chan struct{}, 1), subscribed: map[key]struct{}{},
+		clusters:  subscription{url: ClusterType, kind: "cluster"},
+		endpoints: subscription{url: EndpointType, kind: "endpoint", started: true},
+		listeners: subscription{url: ListenerType, kind: "listener"},
+		own:       own{proxy: p, name: w.Name, related: map[string]*mesh.Destination{}},
+		ownSent:   none, sent: map[key]*resources{},
+	}
+}
+
+// serve runs until the stream closes. Requests are read separately, so that a proxy that writes before it reads cannot
+// block responses.
+func (s *stream) serve(conn deltaConn, first *discoveryv3.DeltaDiscoveryRequest) error {
+	failed := make(chan error, 1)
+	go func() {
+		var err error
+		for r := first; err == nil; {
+			if err = s.handle(r); err == nil {
+				r, err = conn.Recv()
+			}
+		}
+		failed <- err
+	}()
+	for {
+		responses, changed := s.update()
+		for _, r := range responses {
+			if err := conn.Send(r); err != nil {
+				return err
+			}
+			s.server.pushes.WithLabelValues(s.subscription(r.TypeUrl).kind).Inc()
+		}
+		select {
+		case <-s.wake:
+		case <-changed.client:
+		case <-changed.policies:
+		case <-changed.trust:
+		case <-changed.catalog:
+		case <-s.own.modes.expired:
+			s.mu.Lock()
+			s.own.modes.earlier, s.ownStale = nil, true
+			s.mu.Unlock()
+		case err := <-failed:
+			if errors.Is(err, io.EOF) {
+				return nil
+			}
+			return err
+		}
+	}
+}
+
+func (s *stream) subscription(url string) *subscription {
+	switch url {
+	case ClusterType:
+		return &s.clusters
+	case EndpointType:
+		return &s.endpoints
+	case ListenerType:
+		return &s.listeners
+	}
+	return nil
+}
+
+// handle applies a request. Clusters and listeners are always subscribed to as a whole.
+func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
+	sub := s.subscription(r.GetTypeUrl())
+	if sub == nil {
+		return status.Errorf(codes.InvalidArgument, "type %.200q is not served over ADS", r.GetTypeUrl())
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	due := !sub.requested || !s.own.ready
+	if !sub.requested && sub != &s.endpoints { // endpoints are sent again: a warming cluster may wait for them
+		sub.initial = r.GetInitialResourceVersions()
+		if _, was := sub.initial[readyListener]; was {
+			s.own.ready, s.ownStale = true, true
+		}
+	}
+	sub.requested = true
+	if nack := sub.answer(r); nack != "" {
+		s.server.nacks.WithLabelValues(sub.kind).Inc()
+		s.server.cfg.Logger.Error("proxy rejected an update, and keeps the previous version",
+			"workload", s.name(), "error", nack)
+	}
+	if sub == &s.endpoints {
+		for _, name := range r.GetResourceNamesUnsubscribe() {
+			delete(s.subscribed, keyOf(name))
+			delete(sub.rejected, name)
+		}
+		for _, name := range r.GetResourceNamesSubscribe() {
+			s.subscribed[keyOf(name)], s.asked, due = struct{}{}, append(s.asked, name), true
+		}
+		if max(len(s.subscribed), len(s.asked)) > maxEndpointSubscriptions {
+			return status.Errorf(codes.ResourceExhausted, "more than %d EDS names", maxEndpointSubscriptions)
+		}
+	}
+	if due {
+		select {
+		case s.wake <- struct{}{}:
+		default:
+		}
+	}
+	return nil
+}
+
+// update returns the responses that are due: additions from the clusters up, then removals from the listeners down.
+// It never waits for an ACK, because Envoy withholds that of a cluster while any cluster lacks its endpoints.
+func (s *stream) update() (out []*response, changed inputs) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	u, changed := s.read()
+	if s.waitsFor != "" {
+		return nil, changed // Envoy keeps what it has
+	}
+	var clusters, endpoints, listeners changes
+	s.follow(u, func(old, next *resources) {
+		before := len(clusters.put)
+		clusters.add(old.clusters, next.clusters)
+		listeners.add(old.listeners, next.listeners)
+		for _, r := range next.endpoints {
+			// A cluster that returns to an earlier version warms again without a new subscription.
+			same := func(o *resource) bool { return o.Name == r.Name && o.Version == r.Version }
+			if len(clusters.put) > before || !slices.ContainsFunc(old.endpoints, same) {
+				endpoints.put = append(endpoints.put, r)
+			}
+		}
+	})
+	if !s.own.ready && s.accepted() {
+		s.own.ready, s.ownStale = true, true
+	}
+	if s.ownStale {
+		next := s.own.resources()
+		clusters.add(s.ownSent.clusters, next.clusters)
+		listeners.add(s.ownSent.listeners, next.listeners)
+		s.ownSent, s.ownStale = next, false
+	}
+	s.complete(&s.clusters, &clusters, func(r *resources) []*resource { return r.clusters })
+	s.complete(&s.listeners, &listeners, func(r *resources) []*resource { return r.listeners })
+	slices.SortStableFunc(listeners.put, func(a, b *resource) int { return rank(a) - rank(b) })
+	out = s.clusters.send(out, clusters.put)
+	out = s.endpoints.send(out, s.wanted(endpoints.put))
+	out = s.listeners.send(out, listeners.put)
+	out = s.listeners.remove(out, listeners.removed)
+	return s.clusters.remove(out, clusters.removed), changed
+}
+
+// rank orders listeners. Envoy starts once those of the first response are warm, so the inbound ones come first. The
+// capture listener comes after those that it hands over to, or their traffic would briefly pass through.
+func rank(listener *resource) int {
+	switch {
+	case strings.HasPrefix(listener.Name, "inbound|"):
+		return 0
+	case listener.Name == captureListener:
+		return 2
+	}
+	return 1
+}
+
+// read takes in the workload's state, and returns the changes of the catalog. It sets waitsFor if data is missing.
+func (s *stream) read() (u feed.Update[*entry], changed inputs) {
+	client, clientChanged := s.workload.Client()
+	policies, policiesChanged := s.workload.Policies()
+	trust, trustChanged := s.workload.Trust()
+	changed = inputs{client: clientChanged, policies: policiesChanged, trust: trustChanged}
+	o := &s.own
+	if s.style == nil {
+		o.client = client // for name
+	}
+	if trust == nil {
+		s.waitsFor = "a certificate"
+		return u, changed
+	}
+	if policies == nil {
+		s.waitsFor = "policies"
+		return u, changed
+	}
+	client.Cluster = o.client.Cluster
+	next := &style{trust: *trust, captured: o.proxy.captured(), noLog: o.proxy.NoAccessLog}
+	if s.style == nil || !s.style.equal(next) || !reflect.DeepEqual(client, o.client) ||
+		o.policies != policies && !reflect.DeepEqual(o.policies.Set().Mesh.Providers, policies.Set().Mesh.Providers) {
+		s.style, s.version, o.client, o.trust = next, 0, client, *trust
+	}
+	if o.policies != policies {
+		o.policies, s.ownStale = policies, true
+		o.modes.set(&policies.Set().Peer)
+	}
+	if u, changed.catalog = s.server.catalog.entries.Since(s.version); u.Version == 0 {
+		s.waitsFor = "the mesh's services"
+		return u, changed
+	}
+	s.waitsFor, s.version, o.client.Cluster = "", u.Version, s.server.catalog.cluster
+	return u, changed
+}
+
+// follow applies changes of the catalog, and calls differ for each destination whose resources may have changed.
+func (s *stream) follow(u feed.Update[*entry], differ func(old, next *resources)) {
+	o, previous := &s.own, s.sent
+	if u.Full {
+		s.sent, s.ownStale = make(map[key]*resources, len(u.Put)), true
+		clear(o.related)
+	}
+	set := func(name string, d *mesh.Destination, next *resources) {
+		k := keyOf(name)
+		old := previous[k]
+		if old == nil {
+			old = none
+		}
+		if delete(previous, k); next != none {
+			s.sent[k] = next
+		}
+		if old != next {
+			differ(old, next)
+		}
+		if d != nil && o.relates(d) {
+			o.related[name], s.ownStale = d, true
+		} else if o.related[name] != nil {
+			delete(o.related, name)
+			s.ownStale = true
+		}
+	}
+	for name, e := range u.Put {
+		switch {
+		case e.settings != nil:
+			o.settings, s.ownStale = *e.settings, true
+		case s.style.captured || o.dials(name):
+			set(name, e.destination, e.resourcesFor(o.client, s.style))
+		default:
+			set(name, e.destination, none)
+		}
+	}
+	for _, name := range u.Removed {
+		set(name, nil, none)
+	}
+	if u.Full {
+		for _, old := range previous {
+			differ(old, none)
+		}
+	}
+}
+
+// complete turns the changes into what a subscription needs: before its first response, that is everything.
+func (s *stream) complete(sub *subscription, c *changes, of func(*resources) []*resource) {
+	switch {
+	case !sub.requested:
+		*c = changes{}
+	case sub.started:
+		c.settle()
+	default:
+		all := slices.Clone(of(s.ownSent))
+		for _, r := range s.sent {
+			all = append(all, of(r)...)
+		}
+		*c = sub.first(all)
+	}
+}
+
+// wanted returns the changed endpoint sets that the proxy subscribes to, and those that it has just asked for. The name
+// of an earlier version of a cluster gets no answer, so that version keeps its endpoints.
+func (s *stream) wanted(changed []*resource) (out []*resource) {
+	if len(s.asked) > 0 {
+		seen := make(map[*resource]bool, len(changed))
+		for _, r := range changed {
+			seen[r] = true
+		}
+		for _, name := range s.asked {
+			if of := s.sent[keyOf(destinationOf(name))]; of != nil {
+				i := slices.IndexFunc(of.endpoints, func(r *resource) bool { return r.Name == name })
+				if i >= 0 && !seen[of.endpoints[i]] {
+					seen[of.endpoints[i]], changed = true, append(changed, of.endpoints[i])
+				}
+			}
+		}
+		s.asked = nil
+	}
+	return slices.DeleteFunc(changed, func(r *resource) bool {
+		_, subscribed := s.subscribed[keyOf(r.Name)]
+		return !subscribed
+	})
+}
+
+// accepted reports whether the proxy has answered its clusters and listeners, and has those that it cannot do without.
+func (s *stream) accepted() bool {
+	rejected := func(r *resource) bool { return s.listeners.rejected[r.Name] != "" }
+	return s.clusters.started && s.listeners.started && len(s.clusters.unanswered)+len(s.listeners.unanswered) == 0 &&
+		!slices.ContainsFunc(s.ownSent.listeners, rejected)
+}
+
+func (s *stream) name() string { return s.own.client.Namespace + "/" + s.own.name }
+
+func (s *stream) status() Status {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	st := Status{Workload: s.name(), WaitsFor: s.waitsFor, Synced: s.own.ready && s.waitsFor == ""}
+	for _, sub := range []*subscription{&s.clusters, &s.endpoints, &s.listeners} {
+		st.Synced = st.Synced && len(sub.unanswered) == 0
+		st.Rejections = slices.AppendSeq(st.Rejections, maps.Values(sub.rejected))
+	}
+	slices.Sort(st.Rejections)
+	st.Rejections = slices.Compact(st.Rejections)
+	st.Rejections = st.Rejections[:min(len(st.Rejections), maxRejections)]
+	return st
+}

@@ -1,0 +1,157 @@
+package ads
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+const (
+	// responseBytes is the size at which an update is split. gRPC copies each response, and all proxies of a node ask
+	// for everything at once when their agent restarts.
+	responseBytes = 64 << 10
+	// maxUnanswered bounds what is remembered for a client that does not answer.
+	maxUnanswered = 4096
+	maxNACKBytes  = 1000
+)
+
+type response = discoveryv3.DeltaDiscoveryResponse
+
+// subscription is a stream's state for one type of resource.
+type subscription struct {
+	url, kind string
+	// requested and started are set by the first request and by the first response.
+	requested, started bool
+	// initial holds the versions that the proxy had when it connected, until the first response.
+	initial    map[string]string
+	nonce      uint64
+	unanswered []*response
+	rejected   map[string]string // Envoy's message, by resource
+}
+
+// changes are the updates of one type that are due.
+type changes struct {
+	put     []*resource
+	removed []string
+}
+
+// add adds the difference between two lists of resources.
+func (c *changes) add(old, next []*resource) {
+	if len(old) == 0 {
+		c.put = append(c.put, next...)
+		return
+	}
+	had := make(map[string]string, len(old))
+	for _, r := range old {
+		had[r.Name] = r.Version
+	}
+	for _, r := range next {
+		if had[r.Name] != r.Version {
+			c.put = append(c.put, r)
+		}
+		delete(had, r.Name)
+	}
+	c.removed = slices.AppendSeq(c.removed, maps.Keys(had))
+}
+
+// settle cancels the removal of resources that have moved to another destination.
+func (c *changes) settle() {
+	if len(c.removed) == 0 {
+		return
+	}
+	put := make(map[string]bool, len(c.put))
+	for _, r := range c.put {
+		put[r.Name] = true
+	}
+	c.removed = slices.DeleteFunc(c.removed, func(name string) bool { return put[name] })
+}
+
+// first returns what a proxy that has just connected needs, to have exactly these resources.
+func (s *subscription) first(all []*resource) (c changes) {
+	for _, r := range all {
+		if s.initial[r.Name] != r.Version {
+			c.put = append(c.put, r)
+		}
+		delete(s.initial, r.Name)
+	}
+	c.removed, s.initial = slices.Collect(maps.Keys(s.initial)), nil
+	return c
+}
+
+// send appends the responses that carry resources. The first update is sent even if it is empty: Envoy waits for it.
+func (s *subscription) send(out []*response, put []*resource) []*response {
+	for s.requested && (len(put) > 0 || !s.started) {
+		n := 0
+		for size := 0; n < len(put) && size < responseBytes; n++ {
+			size += len(put[n].Resource.Value)
+			delete(s.rejected, put[n].Name)
+		}
+		out, put = append(out, s.respond(put[:n], nil)), put[n:]
+	}
+	return out
+}
+
+func (s *subscription) remove(out []*response, names []string) []*response {
+	if len(names) == 0 || !s.requested {
+		return out
+	}
+	for _, name := range names {
+		delete(s.rejected, name)
+	}
+	return append(out, s.respond(nil, names))
+}
+
+func (s *subscription) respond(put []*resource, removed []string) *response {
+	s.started = true
+	s.nonce++
+	r := &response{TypeUrl: s.url, Nonce: strconv.FormatUint(s.nonce, 10), Resources: put, RemovedResources: removed}
+	if len(s.unanswered) == maxUnanswered {
+		s.unanswered = slices.Delete(s.unanswered, 0, 1)
+	}
+	s.unanswered = append(s.unanswered, r)
+	return r
+}
+
+// answer records an ACK or a NACK, which also answers all earlier responses. It returns the message of a NACK.
+func (s *subscription) answer(r *discoveryv3.DeltaDiscoveryRequest) (nack string) {
+	i := slices.IndexFunc(s.unanswered, func(sent *response) bool { return sent.Nonce == r.GetResponseNonce() })
+	if i < 0 {
+		return ""
+	}
+	if detail := r.GetErrorDetail(); detail != nil {
+		nack = s.kind + ": " + text.Clip(detail.GetMessage(), maxNACKBytes)
+		s.reject(s.unanswered[i].Resources, s.unanswered[i+1:], detail.GetMessage(), nack)
+	}
+	s.unanswered = slices.Delete(s.unanswered, 0, i+1)
+	return nack
+}
+
+// reject records a NACK of resources, unless a later response replaces them. Envoy applies the valid ones of a response
+// and names the others; if it names none, all count as rejected.
+func (s *subscription) reject(sent []*resource, later []*response, message, nack string) {
+	named := slices.DeleteFunc(slices.Clone(sent), func(r *resource) bool {
+		return !strings.Contains(message, " "+r.Name+": ")
+	})
+	if len(named) > 0 {
+		sent = named
+	}
+	if s.rejected == nil {
+		s.rejected = map[string]string{}
+	}
+	for _, r := range sent {
+		s.rejected[r.Name] = nack
+	}
+	for _, l := range later {
+		for _, r := range l.Resources {
+			delete(s.rejected, r.Name)
+		}
+		for _, name := range l.RemovedResources {
+			delete(s.rejected, name)
+		}
+	}
+}

@@ -1,0 +1,169 @@
+package ads
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/policy/envoy"
+)
+
+const (
+	// Names of the agent's secrets.
+	ownCertificate, localRoots, allRoots = "default", "ROOTCA", "ALL"
+	// systemRoots is where Envoy's images, and Debian, keep the public roots.
+	systemRoots = "/etc/ssl/certs/ca-certificates.crt"
+	// noPeer stands for an empty list of names, which to Envoy would mean any name. No certificate has it: it is not a
+	// valid URI.
+	noPeer = "://no identity may serve this destination"
+)
+
+// ALPN values by which a mesh client announces itself and its protocol. They are Istio's.
+const alpnTCP, alpnHTTP, alpnHTTP2 = "istio", "istio-http/1.1", "istio-h2"
+
+// Trust lists the trust domains that a workload knows.
+type Trust struct {
+	// Local are the CA's domains, of which there are two during a migration. Former are those that it has left.
+	Local, Former, Federated []string
+}
+
+// accepted returns the names to accept for a destination, and the secret with their roots. The rules are those of the
+// SDS name service:NS/NAME: a local identity counts in each local domain, and federated ones only if there is no local
+// one, because only a context without CRLs can bind roots to domains.
+func (t Trust) accepted(names []string) (sans []string, roots string) {
+	var federated []string
+	local := false
+	for _, name := range names {
+		rest, isID := strings.CutPrefix(name, "spiffe://")
+		domain, path, _ := strings.Cut(rest, "/")
+		switch {
+		case isID && (slices.Contains(t.Local, domain) || slices.Contains(t.Former, domain)):
+			local = true
+			for _, d := range t.Local {
+				sans = append(sans, "spiffe://"+d+"/"+path)
+			}
+		case isID && slices.Contains(t.Federated, domain):
+			federated = append(federated, name)
+		default:
+			sans = append(sans, name)
+		}
+	}
+	if !local && len(federated) > 0 {
+		return federated, allRoots
+	}
+	slices.Sort(sans)
+	return slices.Compact(sans), localRoots
+}
+
+func sanMatchers(names []string) (out []*tlsv3.SubjectAltNameMatcher) {
+	if len(names) == 0 {
+		names = []string{noPeer}
+	}
+	for _, name := range names {
+		kind := tlsv3.SubjectAltNameMatcher_DNS
+		if strings.Contains(name, "://") {
+			kind = tlsv3.SubjectAltNameMatcher_URI
+		} else if isIP(name) {
+			kind = tlsv3.SubjectAltNameMatcher_IP_ADDRESS
+		}
+		out = append(out, &tlsv3.SubjectAltNameMatcher{
+			SanType: kind, Matcher: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: name}},
+		})
+	}
+	return out
+}
+
+func isIP(s string) bool {
+	_, err := netip.ParseAddr(s)
+	return err == nil
+}
+
+func secret(name string) *tlsv3.SdsSecretConfig {
+	return &tlsv3.SdsSecretConfig{Name: name, SdsConfig: fromAgent}
+}
+
+func tlsSocket(context proto.Message) *corev3.TransportSocket {
+	return &corev3.TransportSocket{
+		Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: pack(context)},
+	}
+}
+
+// clientParameters enable TLS 1.3, which Envoy as a client does not by default.
+var clientParameters = &tlsv3.TlsParameters{TlsMaximumProtocolVersion: tlsv3.TlsParameters_TLSv1_3}
+
+// meshClient returns a transport socket for mesh mTLS to servers with one of the names.
+func meshClient(t Trust, names []string, sni string, protocol mesh.Protocol) *corev3.TransportSocket {
+	alpn := []string{alpnTCP}
+	switch protocol {
+	case mesh.HTTP:
+		alpn = []string{alpnHTTP, alpnTCP}
+	case mesh.HTTP2:
+		alpn = []string{alpnHTTP2, alpnTCP}
+	}
+	sans, roots := t.accepted(names)
+	return tlsSocket(&tlsv3.UpstreamTlsContext{Sni: sni, CommonTlsContext: &tlsv3.CommonTlsContext{
+		TlsParams: clientParameters, AlpnProtocols: alpn,
+		TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{secret(ownCertificate)},
+		ValidationContextType: &tlsv3.CommonTlsContext_CombinedValidationContext{
+			CombinedValidationContext: &tlsv3.CommonTlsContext_CombinedCertificateValidationContext{
+				DefaultValidationContext: &tlsv3.CertificateValidationContext{
+					MatchTypedSubjectAltNames: sanMatchers(sans),
+				},
+				ValidationContextSdsSecretConfig: secret(roots),
+			},
+		},
+	}})
+}
+
+// fileClient returns a transport socket for the modes SIMPLE and MUTUAL. Unless the rule names others, the server must
+// have the name that is sent as SNI, by default host.
+func fileClient(t mesh.TLS, host string) *corev3.TransportSocket {
+	file := func(path string) *corev3.DataSource {
+		return &corev3.DataSource{Specifier: &corev3.DataSource_Filename{Filename: path}}
+	}
+	name, sans := cmp.Or(t.SNI, host), t.SANs
+	if len(sans) == 0 && name != "" {
+		sans = []string{name}
+	}
+	c := &tlsv3.CommonTlsContext{TlsParams: clientParameters}
+	if !t.SkipVerify {
+		c.ValidationContextType = &tlsv3.CommonTlsContext_ValidationContext{
+			ValidationContext: &tlsv3.CertificateValidationContext{
+				TrustedCa: file(cmp.Or(t.CAFile, systemRoots)), MatchTypedSubjectAltNames: sanMatchers(sans),
+			},
+		}
+	}
+	if t.Mode == mesh.Mutual {
+		c.TlsCertificates = []*tlsv3.TlsCertificate{{CertificateChain: file(t.CertFile), PrivateKey: file(t.KeyFile)}}
+	}
+	if isIP(name) { // RFC 6066 forbids addresses as SNI
+		name = ""
+	}
+	return tlsSocket(&tlsv3.UpstreamTlsContext{Sni: name, CommonTlsContext: c})
+}
+
+// meshServer returns a transport socket that requires a client certificate. It never selects istio-peer-exchange, to
+// which an Istio client would respond with a header that a stock Envoy passes on to the application.
+func meshServer(roots string, alpn ...string) *corev3.TransportSocket {
+	return tlsSocket(&tlsv3.DownstreamTlsContext{
+		RequireClientCertificate: wrapperspb.Bool(true),
+		CommonTlsContext: &tlsv3.CommonTlsContext{
+			TlsParams: &tlsv3.TlsParameters{
+				TlsMinimumProtocolVersion: tlsv3.TlsParameters_TLSv1_2, CipherSuites: envoy.Ciphers,
+			},
+			AlpnProtocols:                  alpn,
+			TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{secret(ownCertificate)},
+			ValidationContextType: &tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig{
+				ValidationContextSdsSecretConfig: secret(roots),
+			},
+		},
+	})
+}

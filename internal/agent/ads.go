@@ -1,0 +1,89 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/netip"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/internal/ads"
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// addADS adds the ADS service to a socket whose callers are already attested by c.Attest.
+func (s *Settings) addADS(
+	c *sds.Config, m mode, table *meshTable, reg prometheus.Registerer, logger *slog.Logger,
+) *ads.Server {
+	server := ads.New(ads.Config{
+		Table: table.Follow, Cluster: func() string { return s.Cluster }, Logger: logger, Metrics: reg,
+		Attest: func(ctx context.Context) (*ads.Workload, error) {
+			peer, ok := socket.PeerOf(ctx)
+			if !ok {
+				return nil, errors.New("connection has no peer credentials")
+			}
+			source, err := c.Attest(ctx, peer)
+			if err != nil {
+				return nil, err
+			}
+			rules, err := m.rulesOf(peer)
+			if err != nil {
+				return nil, err
+			}
+			return rules.workload(source), nil
+		},
+	})
+	c.Also = append(c.Also, server)
+	return server
+}
+
+func (s *sidecar) rulesOf(peer sds.Peer) (*Rules, error) { return s.policies.of(peer) }
+
+func (n *node) rulesOf(peer sds.Peer) (*Rules, error) { return n.policies.of(peer) }
+
+// withProxiesPage adds /proxies, unless any pod could read it about the others.
+func (s *Settings) withProxiesPage(pages map[string]func() string, server *ads.Server) map[string]func() string {
+	if addr, err := netip.ParseAddrPort(s.Metrics); s.Node == nil || err == nil && addr.Addr().IsLoopback() {
+		pages["/proxies"] = server.String
+	}
+	return pages
+}
+
+// workload describes the workload to the ADS server.
+func (r *Rules) workload(source sds.Source) *ads.Workload {
+	return &ads.Workload{
+		Name: r.Table.Status().Workload.Name, Policies: r.enforced.Watch,
+		Client: func() (mesh.Client, <-chan struct{}) {
+			_, changed := r.Table.Asked()
+			w := r.Table.Status().Workload
+			return mesh.Client{Namespace: w.Namespace, ServiceAccount: w.ServiceAccount, Labels: w.Labels}, changed
+		},
+		Trust: func() (*ads.Trust, <-chan struct{}) {
+			view, changed := source()
+			return trustOf(view.Bundles), changed
+		},
+	}
+}
+
+// trustOf classifies the trust domains of a view's bundles, of which the first is the local one.
+func trustOf(bundles []*trust.Bundle) *ads.Trust {
+	if len(bundles) == 0 {
+		return nil
+	}
+	t := &ads.Trust{Local: []string{bundles[0].Domain().String()}}
+	for _, b := range bundles[0].Kin() {
+		if len(b.Roots()) > 0 {
+			t.Local = append(t.Local, b.Domain().String())
+		} else {
+			t.Former = append(t.Former, b.Domain().String())
+		}
+	}
+	for _, b := range bundles[1:] {
+		t.Federated = append(t.Federated, b.Domain().String())
+	}
+	return t
+}

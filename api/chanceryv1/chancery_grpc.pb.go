@@ -214,8 +214,9 @@ var Issuance_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	Mesh_GetMeshStatus_FullMethodName = "/chancery.v1.Mesh/GetMeshStatus"
-	Mesh_ExplainRoute_FullMethodName  = "/chancery.v1.Mesh/ExplainRoute"
+	Mesh_GetMeshStatus_FullMethodName       = "/chancery.v1.Mesh/GetMeshStatus"
+	Mesh_ExplainRoute_FullMethodName        = "/chancery.v1.Mesh/ExplainRoute"
+	Mesh_GetExternalServices_FullMethodName = "/chancery.v1.Mesh/GetExternalServices"
 )
 
 // MeshClient is the client API for Mesh service.
@@ -228,6 +229,8 @@ type MeshClient interface {
 	GetMeshStatus(ctx context.Context, in *GetMeshStatusRequest, opts ...grpc.CallOption) (*GetMeshStatusResponse, error)
 	// ExplainRoute returns what a pod's ztunnel does with its connections to a destination.
 	ExplainRoute(ctx context.Context, in *ExplainRouteRequest, opts ...grpc.CallOption) (*ExplainRouteResponse, error)
+	// GetExternalServices describes who may reach each of Kuma's external services.
+	GetExternalServices(ctx context.Context, in *GetExternalServicesRequest, opts ...grpc.CallOption) (*GetExternalServicesResponse, error)
 }
 
 type meshClient struct {
@@ -258,6 +261,16 @@ func (c *meshClient) ExplainRoute(ctx context.Context, in *ExplainRouteRequest, 
 	return out, nil
 }
 
+func (c *meshClient) GetExternalServices(ctx context.Context, in *GetExternalServicesRequest, opts ...grpc.CallOption) (*GetExternalServicesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetExternalServicesResponse)
+	err := c.cc.Invoke(ctx, Mesh_GetExternalServices_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MeshServer is the server API for Mesh service.
 // All implementations must embed UnimplementedMeshServer
 // for forward compatibility.
@@ -268,6 +281,8 @@ type MeshServer interface {
 	GetMeshStatus(context.Context, *GetMeshStatusRequest) (*GetMeshStatusResponse, error)
 	// ExplainRoute returns what a pod's ztunnel does with its connections to a destination.
 	ExplainRoute(context.Context, *ExplainRouteRequest) (*ExplainRouteResponse, error)
+	// GetExternalServices describes who may reach each of Kuma's external services.
+	GetExternalServices(context.Context, *GetExternalServicesRequest) (*GetExternalServicesResponse, error)
 	mustEmbedUnimplementedMeshServer()
 }
 
@@ -283,6 +298,9 @@ func (UnimplementedMeshServer) GetMeshStatus(context.Context, *GetMeshStatusRequ
 }
 func (UnimplementedMeshServer) ExplainRoute(context.Context, *ExplainRouteRequest) (*ExplainRouteResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ExplainRoute not implemented")
+}
+func (UnimplementedMeshServer) GetExternalServices(context.Context, *GetExternalServicesRequest) (*GetExternalServicesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetExternalServices not implemented")
 }
 func (UnimplementedMeshServer) mustEmbedUnimplementedMeshServer() {}
 func (UnimplementedMeshServer) testEmbeddedByValue()              {}
@@ -341,6 +359,24 @@ func _Mesh_ExplainRoute_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Mesh_GetExternalServices_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetExternalServicesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MeshServer).GetExternalServices(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Mesh_GetExternalServices_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MeshServer).GetExternalServices(ctx, req.(*GetExternalServicesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Mesh_ServiceDesc is the grpc.ServiceDesc for Mesh service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -355,6 +391,10 @@ var Mesh_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ExplainRoute",
 			Handler:    _Mesh_ExplainRoute_Handler,
+		},
+		{
+			MethodName: "GetExternalServices",
+			Handler:    _Mesh_GetExternalServices_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

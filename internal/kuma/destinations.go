@@ -35,14 +35,13 @@ func (m *Mesh) destinations(backends []mesh.Backend) (all []*mesh.Destination) {
 			TrustDomain: m.in.TrustDomains[0], Report: m.in.Mode == Report, ByAddress: byAddress, Backends: groups[name],
 			Egress: m.in.Egress,
 		}}
+		ip, _ := netip.ParseAddr(host)
 		if !byAddress {
-			host = meshHost(strings.TrimPrefix(name, ServicePrefix))
+			host, ip = meshHost(strings.TrimPrefix(name, ServicePrefix)), virtualIP(name, taken)
 		}
-		ip, err := netip.ParseAddr(host)
-		if err != nil {
-			ip = virtualIP(name, taken)
+		if d.Hosts, d.Ports = []string{host}, ports(d.External); ip.IsValid() {
+			d.Addresses = map[string][]netip.Addr{"": {ip}}
 		}
-		d.Hosts, d.Addresses, d.Ports = []string{host}, map[string][]netip.Addr{"": {ip}}, ports(d.External)
 		if e := m.in.Egress; e != nil {
 			for _, domain := range slices.Sorted(slices.Values(m.in.TrustDomains)) {
 				egress := mesh.Client{Namespace: e.Namespace, ServiceAccount: e.ServiceAccount}
@@ -64,7 +63,7 @@ func ports(x *mesh.External) (all []mesh.Port) {
 		numbers[b.Port] = true
 	}
 	for _, number := range slices.Sorted(maps.Keys(numbers)) {
-		p := mesh.Port{Number: number}
+		p := mesh.Port{Number: number, RewriteHost: !x.ByAddress}
 		for _, b := range x.Backends {
 			switch {
 			case x.ByAddress && b.Port != number:

@@ -2,6 +2,7 @@ package kuma
 
 import (
 	"cmp"
+	"fmt"
 	"iter"
 	"maps"
 	"slices"
@@ -50,7 +51,8 @@ type Status struct {
 
 // ServiceStatus describes an ExternalService.
 type ServiceStatus struct {
-	Name      string `json:"name"`
+	Name string `json:"name"`
+	// Host is SERVICE.mesh, and VirtualIP the address that clients dial for it.
 	Host      string `json:"host"`
 	VirtualIP string `json:"virtualIP"`
 	// By names the objects that decide; empty if none matches.
@@ -63,6 +65,21 @@ type ServiceStatus struct {
 }
 
 const maxNamed = 100
+
+// Summary returns the warnings, and in report mode the services that workloads would lose.
+func (s *Status) Summary() []string {
+	all := slices.Clone(s.Warnings)
+	for _, one := range s.Services {
+		if s.Mode == Report && one.Denied > 0 {
+			all = append(all, fmt.Sprintf("mesh.kuma.mode is report: %d workloads, such as %s, would lose access to "+
+				"ExternalService %s; see `chancery mesh external`", one.Denied, one.DeniedWorkloads[0], one.Name))
+		}
+	}
+	if more := len(all) - maxNamed; more > 0 {
+		return append(all[:maxNamed], fmt.Sprintf("and %d more; see `chancery mesh external`", more))
+	}
+	return all
+}
 
 // Status evaluates the permissions for the workloads. A workload with several pods is denied if one of them is.
 func (m *Mesh) Status(workloads []Workload, passthrough bool) *Status {

@@ -87,7 +87,7 @@ func TestEndpoints(t *testing.T) {
 		m := compile(t, httpbin)
 		for name, host := range map[string]string{ServicePrefix + "httpbin": "httpbin.mesh", HostPrefix + "httpbin.example": "httpbin.example"} {
 			d := received(t, m, name).For(web)
-			if d.Hosts[0] != host || len(d.Addresses[""]) != 1 || len(d.Ports) != 1 || d.Ports[0].Endpoints != nil {
+			if d.Hosts[0] != host || (len(d.Addresses[""]) == 1) == d.External.ByAddress || len(d.Ports) != 1 || d.Ports[0].Endpoints != nil {
 				t.Errorf("a hidden destination must keep its host, address and port: %+v", d)
 			}
 		}

@@ -70,6 +70,8 @@ type Port struct {
 	Protocol  Protocol   `json:"protocol,omitempty"`
 	TLS       TLS        `json:"tls,omitzero"`
 	Endpoints []Endpoint `json:"endpoints,omitempty"`
+	// RewriteHost replaces the Host of a request with that of the external backend that it goes to.
+	RewriteHost bool `json:"rewriteHost,omitempty"`
 }
 
 // Endpoint is a backend of a port.

@@ -216,7 +216,7 @@ func (s *Server) openNaming() (err error) {
 	}
 	s.mesh, err = c.mesh.Open(meshes.Env{
 		Naming: s.naming, Policies: s.policies.Attacher(), ActorOf: adminsocket.ActorOf, Logger: s.logger,
-		Metrics: s.registry,
+		Metrics: s.registry, TrustDomains: meshes.TrustDomains(s.authority.Document, c.domain, c.aliases),
 	})
 	return err
 }

@@ -19,7 +19,7 @@ const timeout = 30 * time.Second
 // Command returns `chancery mesh`.
 func Command() *cobra.Command {
 	cmd := &cobra.Command{Use: "mesh", Short: "Show the services that proxies are configured with"}
-	cmd.AddCommand(statusCommand(), routeCommand())
+	cmd.AddCommand(statusCommand(), routeCommand(), externalCommand())
 	return cmd
 }
 

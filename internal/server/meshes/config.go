@@ -10,6 +10,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/chancery-project/chancery/internal/kuma"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/registry"
 	"github.com/chancery-project/chancery/internal/server/clusters"
@@ -25,6 +26,8 @@ type Config struct {
 	Files []string `json:"files,omitempty"`
 	// Passthrough lets a proxy's connections to unknown addresses leave unchanged. Default true.
 	Passthrough *bool `json:"passthrough,omitempty"`
+	// Kuma configures Kuma's permissions for external services.
+	Kuma kuma.Config `json:"kuma,omitzero"`
 	// RootNamespace holds the DestinationRules that apply in all namespaces. Default istio-system.
 	RootNamespace string `json:"rootNamespace,omitempty"`
 	// ClusterDomain is the DNS domain of Services. Default cluster.local.
@@ -75,6 +78,9 @@ func Parse(c *Config, known *clusters.Clusters) (*Settings, error) {
 	s := &Settings{config: *c, passthrough: c.Passthrough == nil || *c.Passthrough}
 	s.config.RootNamespace = cmp.Or(c.RootNamespace, "istio-system")
 	s.config.ClusterDomain = cmp.Or(c.ClusterDomain, "cluster.local")
+	if err := c.Kuma.Check(); err != nil {
+		return nil, fmt.Errorf("mesh.kuma.%w", err)
+	}
 	switch {
 	case len(c.Clusters)+len(c.Files) == 0:
 		return nil, errors.New("mesh: clusters and files are both empty; set one, or remove mesh")

@@ -25,7 +25,9 @@ import (
 
 // Env holds the parts of a server that a Controller needs.
 type Env struct {
-	Naming *naming.Controller
+	// TrustDomains returns the local trust domains and their aliases, the current one first.
+	TrustDomains func() []string
+	Naming       *naming.Controller
 	// Policies is nil if policies are not configured.
 	Policies *attach.Attacher
 	ActorOf  access.ActorFunc
@@ -46,6 +48,7 @@ type Controller struct {
 	fileKinds  map[string][]*registry.Object // by path; owned by followFiles
 	duplicates atomic.Pointer[[]string]
 
+	kuma    kumaState
 	table   mesh.Table
 	encoded feed.Table[[]byte] // table, as JSON
 }
@@ -60,7 +63,7 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	if s.config.Ztunnel != nil {
 		kinds = append(kinds, wds.Gateways)
 	}
-	c.registry = registry.New(s.Clusters(), kinds...)
+	c.registry = registry.New(s.Clusters(), append(kinds, s.kumaKinds()...)...)
 	c.registry.FeedNaming(env.Naming.Cluster)
 	c.watch = c.registry.Watch()
 	for i, one := range s.config.Clusters {
@@ -123,7 +126,7 @@ func (c *Controller) Run(ctx context.Context) error {
 func (c *Controller) takeFile(path string, data []byte) error {
 	all, err := c.registry.ReadFile(path, data)
 	if err == nil {
-		c.fileKinds[path] = all
+		c.fileKinds[path] = append(all, c.settings.kumaSelectors(data)...)
 	}
 	return err
 }

@@ -40,6 +40,7 @@ func (c *Controller) publish(ctx context.Context) error {
 			for name := range changes.Services {
 				next[name.String()] = c.resource(name, rules)
 			}
+			c.publishKuma(changes, next)
 			if err := c.apply(next); err != nil {
 				return err
 			}

@@ -55,6 +55,7 @@ func (c *Controller) GetMeshStatus(
 			}
 		}
 	}
+	resp.Warnings = append(resp.Warnings, c.kumaWarnings()...)
 	invalid := c.registry.Invalid()
 	resp.InvalidOmitted = uint32(max(len(invalid)-maxInvalid, 0))
 	for _, s := range invalid[:min(len(invalid), maxInvalid)] {

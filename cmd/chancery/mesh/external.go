@@ -1,0 +1,77 @@
+package mesh
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/kuma"
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+func externalCommand() *cobra.Command {
+	var server admin.Flags
+	var format string
+	cmd := &cobra.Command{
+		Use: "external", Short: "Show which workloads are denied access to each of Kuma's external services",
+		Long: "Evaluates the permissions for the pods that have a proxy, and for Dataplanes (docs/kuma.md).",
+		Args: cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var s kuma.Status
+			err := process.CheckFormat(format, "text", "json")
+			if err == nil {
+				err = call(cmd.Context(), &server, func(ctx context.Context, c chanceryv1.MeshClient) error {
+					resp, err := c.GetExternalServices(ctx, &chanceryv1.GetExternalServicesRequest{})
+					if err != nil {
+						return err
+					}
+					return json.Unmarshal(resp.GetStatus(), &s)
+				})
+			}
+			if err != nil {
+				return fmt.Errorf("mesh external: %w", err)
+			}
+			if format == "json" {
+				return process.WriteJSON(cmd.OutOrStdout(), s)
+			}
+			printExternal(cmd.OutOrStdout(), &s)
+			return nil
+		},
+	}
+	server.Add(cmd)
+	cmd.Flags().StringVarP(&format, "output", "o", "text", "output format: text or json")
+	return cmd
+}
+
+func printExternal(out io.Writer, s *kuma.Status) {
+	line := func(format string, args ...any) { fmt.Fprintln(out, process.Printable(fmt.Sprintf(format, args...))) }
+	denied := "denied"
+	if s.Mode == kuma.Report {
+		denied = "would lose access"
+	}
+	for _, one := range s.Services {
+		line("%s (%s at %s): %d workloads allowed; %s", one.Name, one.Host, one.VirtualIP, one.Allowed,
+			cmp.Or(one.By, "no permission matches"))
+		if more := one.Denied - len(one.DeniedWorkloads); more > 0 {
+			one.DeniedWorkloads = append(one.DeniedWorkloads, fmt.Sprintf("and %d more", more))
+		}
+		if one.Denied > 0 {
+			line("  %s: %s", denied, strings.Join(one.DeniedWorkloads, ", "))
+		}
+		if len(one.ShadowDenied) > 0 {
+			line("  allowed with shadow deny: %s", strings.Join(one.ShadowDenied, ", "))
+		}
+	}
+	for _, why := range s.Warnings {
+		line("warning: %s", why)
+	}
+	line("%d external services; the mode is %s", len(s.Services), s.Mode)
+}

@@ -129,7 +129,7 @@ type ambientPod struct {
 	addr netip.Addr
 }
 
-// workloads is a control plane that serves the pods over delta ADS, in a trust domain that can be switched.
+// workloads stands in for istiod: it serves the pods over delta ADS, in a trust domain that can be switched.
 type workloads struct {
 	discovery.UnimplementedAggregatedDiscoveryServiceServer
 	pods []ambientPod
@@ -227,11 +227,36 @@ type ambient struct {
 	crls      string // its CRL_PATH
 }
 
-func startAmbient(t *testing.T, profile map[string]string, copyRoots bool) *ambient {
-	binary := os.Getenv("ZTUNNEL_BIN")
-	if binary == "" || os.Geteuid() != 0 {
+func needZtunnel(t *testing.T) {
+	if os.Getenv("ZTUNNEL_BIN") == "" || os.Geteuid() != 0 {
 		t.Skip("needs root, and the path of a ztunnel binary in ZTUNNEL_BIN")
 	}
+}
+
+// startZtunnel runs a ztunnel for the pods of a node, in whose network namespace the server is localhost:8443.
+func startZtunnel(t *testing.T, s *Server, node netns, token string, pods []ambientPod, env ...string) *Process {
+	dir := SocketDir(t)
+	go forward(node.listen(t, "127.0.0.1:8443"), s.Listen)
+	WriteToken(t, filepath.Join(dir, "token"), token)
+	cni, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: filepath.Join(dir, "cni.sock")})
+	check(t, err)
+	t.Cleanup(func() { cni.Close() })
+	ztunnel := StartProcess(t, ProcessConfig{
+		Name: "ztunnel", Path: "/usr/bin/nsenter", Args: []string{"--net=" + node.path(), os.Getenv("ZTUNNEL_BIN")},
+		Dir: dir, Env: append(env,
+			"CA_ADDRESS=https://localhost:8443", "AUTH_TOKEN="+filepath.Join(dir, "token"),
+			"INPOD_UDS="+cni.Addr().String(), "NODE_NAME="+pods[0].Node, "UNSTABLE_ENABLE_SOCKS5=true",
+			"ENABLE_ORIG_SRC=false", "IPV6_ENABLED=false", "ISTIO_META_DNS_CAPTURE=false",
+			"RUST_LOG=info,access=warn,ztunnel::tls::crl=debug",
+			"POOL_UNUSED_RELEASE_TIMEOUT=10ms", // so that requests make handshakes
+		),
+	})
+	handOver(t, cni, pods)
+	return ztunnel
+}
+
+func startAmbient(t *testing.T, profile map[string]string, copyRoots bool) *ambient {
+	needZtunnel(t)
 	t.Parallel()
 	s, token, pods := startNodeAgentServer(t, profile, "client", "server")
 	a := &ambient{Server: s, workloads: &workloads{domain: trustDomain}, crls: filepath.Join(t.TempDir(), "crl.pem")}
@@ -249,26 +274,15 @@ func startAmbient(t *testing.T, profile map[string]string, copyRoots bool) *ambi
 		}
 	}(a.pods[1].listen(t, ":8080"))
 
-	node, dir, roots := newNetns(t), SocketDir(t), s.Roots
-	go forward(node.listen(t, "127.0.0.1:8443"), s.Listen)
+	node, roots := newNetns(t), s.Roots
 	if copyRoots {
 		roots = filepath.Join(t.TempDir(), "roots.pem")
 		copyFile(t, s.Roots, roots)
 		a.rootsCopy = roots
 	}
-	WriteToken(t, filepath.Join(dir, "token"), token)
 	writeFile(t, a.crls, "", 0o600)
-	cni, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: filepath.Join(dir, "cni.sock")})
-	check(t, err)
-	t.Cleanup(func() { cni.Close() })
-	a.ztunnel = StartProcess(t, ProcessConfig{Name: "ztunnel", Path: "/usr/bin/nsenter", Args: []string{"--net=" + node.path(), binary}, Dir: dir, Env: []string{
-		"CA_ADDRESS=https://localhost:8443", "CA_ROOT_CA=" + roots, "AUTH_TOKEN=" + filepath.Join(dir, "token"), "CRL_PATH=" + a.crls,
-		"XDS_ADDRESS=https://127.0.0.1:15012", "XDS_ROOT_CA=" + a.serve(t, node.listen(t, "127.0.0.1:15012")),
-		"INPOD_UDS=" + cni.Addr().String(), "NODE_NAME=" + pods[0].Node, "UNSTABLE_ENABLE_SOCKS5=true", "ENABLE_ORIG_SRC=false",
-		"IPV6_ENABLED=false", "ISTIO_META_DNS_CAPTURE=false", "RUST_LOG=info,access=warn,ztunnel::tls::crl=debug",
-		"POOL_UNUSED_RELEASE_TIMEOUT=10ms", // so that requests make handshakes
-	}})
-	handOver(t, cni, a.pods)
+	a.ztunnel = startZtunnel(t, s, node, token, a.pods, "CA_ROOT_CA="+roots, "CRL_PATH="+a.crls,
+		"XDS_ADDRESS=https://127.0.0.1:15012", "XDS_ROOT_CA="+a.serve(t, node.listen(t, "127.0.0.1:15012")))
 	a.ztunnel.WaitFor(t, phaseTime, "carries a request", a.request)
 	return a
 }

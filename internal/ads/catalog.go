@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/feed"
@@ -54,11 +55,11 @@ func (s *style) equal(o *style) bool {
 		slices.Equal(s.trust.Former, o.trust.Former) && slices.Equal(s.trust.Federated, o.trust.Federated)
 }
 
-// catalog follows the mesh table for all proxies of an agent. Only entries is used outside of run.
+// catalog follows the mesh table for all proxies of an agent. Only the first two fields are used outside of run.
 type catalog struct {
 	entries feed.Table[*entry]
+	cluster atomic.Value // the name of the agent's cluster, or ""
 
-	cluster      string
 	destinations map[string]*mesh.Destination
 	// claims lists the destinations that have an address, sorted. Envoy allows one listener for it: the first one's.
 	claims map[netip.AddrPort][]string
@@ -95,6 +96,9 @@ func (c *catalog) run(ctx context.Context, table *mesh.Table) {
 
 func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 	put, dirty, now := map[string]*entry{}, map[string]bool{}, time.Now()
+	if c.clusterName() == "" {
+		c.cluster.Store(anyCluster(u.Put))
+	}
 	if u.Full {
 		for name := range c.destinations {
 			if u.Put[name] == nil {
@@ -130,6 +134,31 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 		put[name] = &entry{destination: d, addresses: slices.DeleteFunc(c.addressesOf(d), taken)}
 	}
 	c.entries.Apply(put, removed)
+}
+
+func (c *catalog) clusterName() string { return c.cluster.Load().(string) }
+
+// anyCluster returns a cluster that destinations name, or "". A server accepts an agent without a cluster name only if
+// it knows a single cluster, so that is the agent's.
+func anyCluster(all map[string]*mesh.Resource) string {
+	for _, r := range all {
+		if r.Destination == nil {
+			continue
+		}
+		for name := range r.Destination.Addresses {
+			if name != "" {
+				return name
+			}
+		}
+		for _, p := range r.Destination.Ports {
+			for _, e := range p.Endpoints {
+				if e.Cluster != "" {
+					return e.Cluster
+				}
+			}
+		}
+	}
+	return ""
 }
 
 // delay returns the version of a destination to serve now.
@@ -193,11 +222,11 @@ func (c *catalog) addressesOf(d *mesh.Destination) (out []dialed) {
 		}
 	}
 	for _, p := range d.Ports {
-		for _, ip := range slices.Concat(d.Addresses[""], d.Addresses[c.cluster]) {
+		for _, ip := range slices.Concat(d.Addresses[""], d.Addresses[c.clusterName()]) {
 			add(ip, p.Number, p.Number, false)
 		}
 		for _, e := range p.Endpoints {
-			if d.Headless && (e.Cluster == "" || e.Cluster == c.cluster) {
+			if d.Headless && (e.Cluster == "" || e.Cluster == c.clusterName()) {
 				ip, _ := netip.ParseAddr(e.Address)
 				add(ip, e.Port, p.Number, true)
 			}

@@ -83,8 +83,8 @@ func (a *agent) start(table *mesh.Table) {
 	a.metrics = prometheus.NewRegistry()
 	logger := slog.New(slog.NewTextHandler(a.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	a.Server = ads.New(ads.Config{
-		Table: func() *mesh.Table { return table }, Cluster: func() string { return "east" },
-		Logger: logger, Metrics: a.metrics,
+		Cluster: "east",
+		Table:   func() *mesh.Table { return table }, Logger: logger, Metrics: a.metrics,
 		Attest: func(context.Context) (*ads.Workload, error) {
 			return &ads.Workload{
 				Name: a.account, Policies: a.policies.Watch,

@@ -40,8 +40,8 @@ type Config struct {
 	Attest func(context.Context) (*Workload, error)
 	// Table is called when the first proxy connects.
 	Table func() *mesh.Table
-	// Cluster returns the name of the agent's cluster. It is called once the table is known.
-	Cluster func() string
+	// Cluster is the name of the agent's cluster. It may be empty if the table has only one.
+	Cluster string
 	Logger  *slog.Logger          // nil: nothing is logged
 	Metrics prometheus.Registerer // nil: metrics are not exported
 }
@@ -66,6 +66,7 @@ func New(cfg Config) *Server {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	s := &Server{cfg: cfg, needed: make(chan struct{}), streams: map[*stream]bool{}}
+	s.catalog.cluster.Store(cfg.Cluster)
 	f := promauto.With(cfg.Metrics)
 	counter := func(name, help string) *prometheus.CounterVec {
 		return f.NewCounterVec(prometheus.CounterOpts{Name: "chancery_agent_ads_" + name, Help: help}, []string{"type"})
@@ -101,16 +102,7 @@ func (s *Server) Run(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
-	table := s.cfg.Table()
-	for u, changed := table.Since(0); u.Version == 0; u, changed = table.Since(0) {
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return
-		}
-	}
-	s.catalog.cluster = s.cfg.Cluster()
-	s.catalog.run(ctx, table)
+	s.catalog.run(ctx, s.cfg.Table())
 }
 
 // StreamAggregatedResources refuses the state-of-the-world protocol, in which one change resends every cluster.

@@ -248,7 +248,12 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 		s.waitsFor = "the mesh's services"
 		return u, changed
 	}
-	s.waitsFor, s.version, o.client.Cluster = "", u.Version, s.server.catalog.cluster
+	if cluster := s.server.catalog.clusterName(); cluster != o.client.Cluster {
+		if o.client.Cluster = cluster; !u.Full {
+			u, changed.catalog = s.server.catalog.entries.Since(0)
+		}
+	}
+	s.waitsFor, s.version = "", u.Version
 	return u, changed
 }
 

@@ -20,7 +20,7 @@ func (s *Settings) addADS(
 	c *sds.Config, m mode, table *meshTable, reg prometheus.Registerer, logger *slog.Logger,
 ) *ads.Server {
 	server := ads.New(ads.Config{
-		Table: table.Follow, Cluster: func() string { return s.Cluster }, Logger: logger, Metrics: reg,
+		Table: table.Follow, Cluster: s.Cluster, Logger: logger, Metrics: reg,
 		Attest: func(ctx context.Context) (*ads.Workload, error) {
 			peer, ok := socket.PeerOf(ctx)
 			if !ok {

@@ -126,8 +126,21 @@ func endpointAt(a *corev3.Address) *endpointv3.LbEndpoint {
 	}
 }
 
+// assignment puts plaintext endpoints into a locality of their own, which has no effect on balancing. Envoy keeps an
+// endpoint's pooled connections if only its metadata changes, but drains them if its locality does.
 func assignment(name string, endpoints []*endpointv3.LbEndpoint) *endpointv3.ClusterLoadAssignment {
-	return &endpointv3.ClusterLoadAssignment{
-		ClusterName: name, Endpoints: []*endpointv3.LocalityLbEndpoints{{LbEndpoints: endpoints}},
+	others := new(endpointv3.LocalityLbEndpoints)
+	plaintext := &endpointv3.LocalityLbEndpoints{Locality: &corev3.Locality{SubZone: "plaintext"}}
+	for _, e := range endpoints {
+		if e.Metadata == plaintextMetadata {
+			plaintext.LbEndpoints = append(plaintext.LbEndpoints, e)
+		} else {
+			others.LbEndpoints = append(others.LbEndpoints, e)
+		}
 	}
+	a := &endpointv3.ClusterLoadAssignment{ClusterName: name, Endpoints: []*endpointv3.LocalityLbEndpoints{others}}
+	if len(plaintext.LbEndpoints) > 0 {
+		a.Endpoints = append(a.Endpoints, plaintext)
+	}
+	return a
 }

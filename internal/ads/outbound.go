@@ -83,6 +83,10 @@ func outbound(d *mesh.Destination, addresses []dialed, s style) *resources {
 // previous endpoints, until the answer arrives. No cluster ever sees an endpoint that was meant for other names.
 func (r *resources) addPort(d *mesh.Destination, p *mesh.Port, t Trust) {
 	name, ready := clusterName(d.Name, p.Number), readyEndpoints(p)
+	if d.External != nil {
+		r.clusters = append(r.clusters, newResource(name, externalCluster(name, d, p, t)))
+		return
+	}
 	if needsDNS(ready) {
 		r.clusters = append(r.clusters, newResource(name, inlineCluster(name, d, p, ready, t)))
 		return
@@ -123,6 +127,9 @@ func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, noLo
 	logs := outboundLogs(noLog)
 	http := func(filters ...*hcmv3.HttpFilter) *listenerv3.FilterChain {
 		m := httpProxy("outbound", cluster, logs, filters...)
+		if p.RewriteHost {
+			rewriteHost(m)
+		}
 		return &listenerv3.FilterChain{Filters: []*listenerv3.Filter{networkFilter("http", m)}}
 	}
 	switch p.Protocol {

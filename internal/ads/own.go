@@ -46,7 +46,7 @@ type own struct {
 
 // relates reports whether the proxy's own resources depend on a destination.
 func (o *own) relates(d *mesh.Destination) bool {
-	if o.dials(d.Name) || len(o.servedPorts(d)) > 0 {
+	if o.dials(d.Name) || len(o.servedPorts(d)) > 0 || o.needsExternal(d) {
 		return true
 	}
 	for _, p := range o.policies.Set().Mesh.Providers {
@@ -125,6 +125,7 @@ func (o *own) resources() *resources {
 		}
 		listener(outboundListener(out.Listen, clusterName(out.Destination, out.Port), p, o.proxy.NoAccessLog))
 	}
+	o.addExternal(r)
 	set := o.policies.Set()
 	for _, a := range set.Authorizations {
 		if p, known := set.Mesh.Providers[a.Provider]; known && a.Action == policy.Custom {
@@ -212,6 +213,9 @@ func (o *own) providerCluster(p policy.Provider) *clusterv3.Cluster {
 			port := *portOf(d, uint16(p.Port))
 			port.Protocol = mesh.HTTP
 			c := inlineCluster(byDNS.Name, d, &port, readyEndpoints(&port), o.trust)
+			if d.External != nil {
+				c = externalCluster(byDNS.Name, d, &port, o.trust)
+			}
 			c.TypedExtensionProtocolOptions = byDNS.TypedExtensionProtocolOptions
 			return c
 		}

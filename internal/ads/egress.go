@@ -1,0 +1,147 @@
+package ads
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	tcprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+
+	"github.com/chancery-project/chancery/internal/mesh"
+)
+
+// needsExternal reports whether the proxy's own resources depend on an external destination.
+func (o *own) needsExternal(d *mesh.Destination) bool {
+	return d.External != nil && (len(d.External.ServedBy(o.client)) > 0 || o.proxy.captured() && dialedByName(d))
+}
+
+// egressPort returns the port on which the proxy serves as the egress, or 0.
+func (o *own) egressPort() uint16 {
+	for _, d := range o.related {
+		if d.External != nil && len(d.External.ServedBy(o.client)) > 0 {
+			return d.External.Egress.Port
+		}
+	}
+	return 0
+}
+
+// addExternal adds the proxy's own resources for external destinations.
+func (o *own) addExternal(r *resources) {
+	if o.proxy.captured() {
+		for _, l := range o.namedListeners() {
+			r.listeners = append(r.listeners, newResource(l.Name, l))
+		}
+	}
+	if port := o.egressPort(); port != 0 {
+		o.addEgress(r, port)
+	}
+}
+
+// addEgress adds a cluster for each backend, and a listener that selects one by the server name.
+func (o *own) addEgress(r *resources, port uint16) {
+	ips := o.proxy.IPs
+	if len(ips) == 0 {
+		ips = []netip.Addr{netip.IPv4Unspecified()}
+	}
+	address := netip.AddrPortFrom(ips[0], port)
+	l := &listenerv3.Listener{
+		Name: "egress|" + address.String(), Address: addressOf(address), StatPrefix: "egress",
+		TrafficDirection: corev3.TrafficDirection_INBOUND, ListenerFilters: []*listenerv3.ListenerFilter{tlsInspector},
+	}
+	for _, ip := range ips[1:] {
+		l.AdditionalAddresses = append(l.AdditionalAddresses,
+			&listenerv3.AdditionalAddress{Address: addressOf(netip.AddrPortFrom(ip, port))})
+	}
+	for _, name := range slices.Sorted(maps.Keys(o.related)) {
+		d := o.related[name]
+		if d.External == nil {
+			continue
+		}
+		for _, b := range d.External.ServedBy(o.client) {
+			cluster := "egress|" + b.Name
+			direct := &mesh.Port{Endpoints: []mesh.Endpoint{{Address: b.Address, Port: b.Port, Backend: b.Name}}}
+			r.clusters = append(r.clusters, newResource(cluster, externalCluster(cluster, d, direct, o.trust)))
+			l.FilterChains = append(l.FilterChains, o.egressChain(b, cluster, d.External.Report))
+		}
+	}
+	r.listeners = append(r.listeners, newResource(l.Name, l))
+}
+
+func (o *own) egressChain(b *mesh.Backend, cluster string, report bool) *listenerv3.FilterChain {
+	roots := localRoots
+	if o.proxy.Federated {
+		roots = allRoots
+	}
+	chain := &listenerv3.FilterChain{
+		Name: b.Name, FilterChainMatch: &listenerv3.FilterChainMatch{ServerNames: []string{b.SNI()}},
+		TransportSocket: meshServer(roots),
+	}
+	rules, shadow := egressRules(b, false), (*rbacv3.RBAC)(nil)
+	if report || slices.ContainsFunc(b.Access, func(r mesh.AccessRule) bool { return r.Shadow }) {
+		shadow = egressRules(b, true)
+	}
+	if report {
+		rules = nil
+	}
+	stats, logs := "egress_"+strings.ReplaceAll(b.Name, ".", "_"), o.inboundLogs("egress")
+	var filters []*hcmv3.HttpFilter
+	if b.Protocol == mesh.TCP || b.CloseDenied {
+		chain.Filters = append(chain.Filters,
+			networkFilter("rbac", &tcprbacv3.RBAC{StatPrefix: stats + ".", Rules: rules, ShadowRules: shadow}))
+	} else {
+		filters = append(filters, httpFilter("rbac", &httprbacv3.RBAC{Rules: rules, ShadowRules: shadow}))
+	}
+	if b.Protocol == mesh.TCP {
+		chain.Filters = append(chain.Filters, networkFilter("tcp", tcpProxy(stats, cluster, logs)))
+	} else {
+		chain.Filters = append(chain.Filters, networkFilter("http", httpProxy(stats, cluster, logs, filters...)))
+	}
+	return chain
+}
+
+// egressRules compiles a backend's ordered rules: each one that allows does so unless an earlier one denies. With
+// shadow, the rules marked Shadow deny.
+func egressRules(b *mesh.Backend, shadow bool) *rbacv3.RBAC {
+	out := &rbacv3.RBAC{Action: rbacv3.RBAC_ALLOW, Policies: map[string]*rbacv3.Policy{}}
+	var unless []*rbacv3.Principal
+	for i, r := range b.Access {
+		ids := slices.Concat(r.IDs, r.Peers)
+		if len(ids) == 0 {
+			continue
+		}
+		if r.Deny || shadow && r.Shadow {
+			unless = append(unless, &rbacv3.Principal{Identifier: &rbacv3.Principal_NotId{NotId: anyOf(ids)}})
+			continue
+		}
+		out.Policies[fmt.Sprintf("%s #%d", r.By, i)] = &rbacv3.Policy{
+			Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
+			Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_AndIds{
+				AndIds: &rbacv3.Principal_Set{Ids: append(slices.Clone(unless), anyOf(ids))},
+			}}},
+		}
+	}
+	return out
+}
+
+// anyOf matches peers by the patterns of a mesh.AccessRule.
+func anyOf(patterns []string) *rbacv3.Principal {
+	set := new(rbacv3.Principal_Set)
+	for _, p := range patterns {
+		name := &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: p}}
+		if strings.HasSuffix(p, "/") {
+			name.MatchPattern = &matcherv3.StringMatcher_Prefix{Prefix: p}
+		}
+		set.Ids = append(set.Ids, &rbacv3.Principal{Identifier: &rbacv3.Principal_Authenticated_{
+			Authenticated: &rbacv3.Principal_Authenticated{PrincipalName: name},
+		}})
+	}
+	return &rbacv3.Principal{Identifier: &rbacv3.Principal_OrIds{OrIds: set}}
+}

@@ -1,0 +1,151 @@
+package ads
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	rawv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/raw_buffer/v3"
+	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+	"google.golang.org/protobuf/types/known/structpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/chancery-project/chancery/internal/mesh"
+)
+
+// externalCluster returns a cluster for endpoints of an external destination. Each backend has its own transport: its
+// TLS settings, or for endpoints of the egress, mesh mTLS with its server name.
+func externalCluster(name string, d *mesh.Destination, p *mesh.Port, t Trust) *clusterv3.Cluster {
+	kind := clusterv3.Cluster_STATIC
+	if needsDNS(p.Endpoints) {
+		kind = clusterv3.Cluster_STRICT_DNS
+	}
+	c := newCluster(name, kind)
+	var endpoints []*endpointv3.LbEndpoint
+	for i := range d.External.Backends {
+		b, before := &d.External.Backends[i], len(endpoints)
+		mark := &structpb.Struct{Fields: map[string]*structpb.Value{"backend": structpb.NewStringValue(b.Name)}}
+		viaEgress := false
+		for _, e := range p.Endpoints {
+			if e.Backend == b.Name {
+				lb := endpointAt(hostPort(e.Address, e.Port))
+				lb.GetEndpoint().Hostname = hostHeader(b.Address)
+				lb.Metadata = &corev3.Metadata{
+					FilterMetadata: map[string]*structpb.Struct{"envoy.transport_socket_match": mark},
+				}
+				endpoints, viaEgress = append(endpoints, lb), e.MTLS
+			}
+		}
+		if len(endpoints) == before {
+			continue
+		}
+		socket := backendSocket(b)
+		if viaEgress {
+			socket = meshClient(t, d.Identities, b.SNI(), p.Protocol)
+		}
+		c.TransportSocketMatches = append(c.TransportSocketMatches,
+			&clusterv3.Cluster_TransportSocketMatch{Name: b.Name, Match: mark, TransportSocket: socket})
+	}
+	c.LoadAssignment = assignment(name, endpoints)
+	return c
+}
+
+func hostHeader(address string) string {
+	if ip, _ := netip.ParseAddr(address); ip.Is6() {
+		return "[" + address + "]"
+	}
+	return address
+}
+
+// backendSocket returns the transport for connections to an external backend itself.
+func backendSocket(b *mesh.Backend) *corev3.TransportSocket {
+	if b.TLS.Mode == mesh.Disable {
+		return &corev3.TransportSocket{
+			Name: "raw", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: pack(&rawv3.RawBuffer{})},
+		}
+	}
+	socket, c := fileClient(b.TLS, ""), new(tlsv3.UpstreamTlsContext)
+	if socket.GetTypedConfig().UnmarshalTo(c) != nil || c.GetCommonTlsContext().GetValidationContext() == nil {
+		return socket
+	}
+	validation := c.CommonTlsContext.GetValidationContext()
+	if b.CA != "" {
+		validation.TrustedCa = &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: b.CA}}
+	}
+	if len(b.TLS.SANs) == 0 {
+		validation.MatchTypedSubjectAltNames = nil
+	}
+	c.AllowRenegotiation = b.Renegotiate
+	return tlsSocket(c)
+}
+
+// rewriteHost makes a connection manager send the host name of the endpoint that it picks.
+func rewriteHost(m *hcmv3.HttpConnectionManager) {
+	m.GetRouteConfig().VirtualHosts[0].Routes[0].GetRoute().HostRewriteSpecifier =
+		&routev3.RouteAction_AutoHostRewrite{AutoHostRewrite: wrapperspb.Bool(true)}
+}
+
+// dialedByName reports whether clients reach a destination at addresses that only DNS knows.
+func dialedByName(d *mesh.Destination) bool {
+	return d.External != nil && len(d.Addresses) == 0 && len(d.Hosts) > 0
+}
+
+// namedListeners returns a listener for each port of the destinations that are dialed by name. It gets the captured
+// connections to that port that no other listener takes.
+func (o *own) namedListeners() (all []*listenerv3.Listener) {
+	byPort := map[uint16][]*mesh.Destination{}
+	for _, name := range slices.Sorted(maps.Keys(o.related)) {
+		if d := o.related[name]; dialedByName(d) {
+			for _, p := range d.Ports {
+				byPort[p.Number] = append(byPort[p.Number], d)
+			}
+		}
+	}
+	for _, port := range slices.Sorted(maps.Keys(byPort)) {
+		if !slices.Contains([]uint16{OutboundPort, InboundPort, o.proxy.Ready.Port(), o.egressPort()}, port) {
+			all = append(all, o.namedListener(port, byPort[port]))
+		}
+	}
+	return all
+}
+
+// namedListener recognizes destinations by the Host of a request or by the TLS server name. The proxy resolves that
+// name itself, so a client gains nothing by sending it to another address.
+func (o *own) namedListener(port uint16, all []*mesh.Destination) *listenerv3.Listener {
+	logs, unknown := outboundLogs(o.proxy.NoAccessLog), blockedCluster
+	if o.settings.Passthrough {
+		unknown = passthroughCluster
+	}
+	address := netip.AddrPortFrom(netip.IPv4Unspecified(), port)
+	l := &listenerv3.Listener{
+		Name: "outbound|" + address.String(), Address: addressOf(address), StatPrefix: "outbound",
+		TrafficDirection: corev3.TrafficDirection_OUTBOUND, BindToPort: wrapperspb.Bool(false),
+		DefaultFilterChain: tcpChain(unknown, logs),
+	}
+	o.alsoListen(l, netip.AddrPortFrom(netip.IPv6Unspecified(), port))
+	detect(l, tlsInspector, httpInspector)
+	m := httpProxy("outbound", unknown, logs)
+	for _, d := range all {
+		host, cluster := d.Hosts[0], clusterName(d.Name, port)
+		v := httpProxy("", cluster, nil).GetRouteConfig().VirtualHosts[0]
+		v.Name, v.Domains = host, []string{host, fmt.Sprint(host, ":", port)}
+		m.GetRouteConfig().VirtualHosts = append(m.GetRouteConfig().VirtualHosts, v)
+		chain := tcpChain(cluster, logs)
+		chain.FilterChainMatch = &listenerv3.FilterChainMatch{ServerNames: []string{host}}
+		if portOf(d, port).Protocol == mesh.TCP {
+			l.FilterChains = append(l.FilterChains, chain)
+		}
+	}
+	l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{
+		FilterChainMatch: &listenerv3.FilterChainMatch{TransportProtocol: "raw_buffer", ApplicationProtocols: plainHTTP},
+		Filters:          []*listenerv3.Filter{networkFilter("http", m)},
+	})
+	return l
+}

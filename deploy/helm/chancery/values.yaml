@@ -44,6 +44,11 @@ linkerd:
   # Other keys of the group `linkerd` (docs/config.md), such as defaultPolicy.
   config: {}
 
+# Kuma's permissions for external services (docs/kuma.md). Turn them on with mesh.config.kuma.mode.
+kuma:
+  # Install the CRDs of kuma.io that Chancery reads. Leave this off if the cluster has Kuma's. Uninstalling keeps them.
+  installCRDs: false
+
 # Replace istiod's CA (docs/istio.md). A running mesh also needs server.cacertsSecret.
 istio:
   enabled: false

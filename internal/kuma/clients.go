@@ -206,6 +206,7 @@ func (m *Mesh) peers(selectors []mesh.Selector) (all []string) {
 	for _, s := range selectors {
 		switch {
 		case len(s.Labels) > 0 || s.Cluster != "" || s.Namespace == "" && s.ServiceAccount != "":
+			m.UsesWorkloads = true
 			for _, w := range m.in.Workloads {
 				if s.Matches(w.Client) {
 					paths["/ns/"+w.Namespace+"/sa/"+w.ServiceAccount] = true

@@ -40,6 +40,10 @@ type Mesh struct {
 	// Destinations has one for each value of kuma.io/service, and one for each host.
 	Destinations []*mesh.Destination
 	Warnings     []Warning
+	// UsesWorkloads reports whether the destinations depend on Input.Workloads.
+	UsesWorkloads bool
+	// Unknown lists the values of kuma.io/service in effective sources that no Dataplane or Service gives.
+	Unknown []string
 
 	in              Input
 	objects         map[any]*registry.Object // by Value
@@ -176,11 +180,14 @@ func (m *Mesh) targets(t targetRef, s *externalService) bool {
 		return t.selector().match(s.Tags).tags > 0
 	}
 	e := m.in.Egress
-	if e == nil || cmp.Or(t.Name, e.ServiceAccount) != e.ServiceAccount || cmp.Or(t.Namespace, e.Namespace) != e.Namespace {
+	if e == nil || cmp.Or(t.Name, e.ServiceAccount) != e.ServiceAccount ||
+		cmp.Or(t.Namespace, e.Namespace) != e.Namespace {
 		return false
 	}
+	m.UsesWorkloads = m.UsesWorkloads || len(t.Labels) > 0
 	egress := mesh.Selector{Namespace: e.Namespace, ServiceAccount: e.ServiceAccount, Labels: t.Labels}
-	return len(t.Labels) == 0 || slices.ContainsFunc(m.in.Workloads, func(w Workload) bool { return egress.Matches(w.Client) })
+	return len(t.Labels) == 0 || slices.ContainsFunc(m.in.Workloads,
+		func(w Workload) bool { return egress.Matches(w.Client) })
 }
 
 // merge orders the entries of MeshTrafficPermissions. Among `rules`, a denial wins. Among `from`, the last entry of the
@@ -217,6 +224,12 @@ func (m *Mesh) rule(key any, by, action string, sources ...Tags) mesh.AccessRule
 			r.Peers = m.peers(r.Clients)
 		}
 		m.rules[key] = r
+		for _, source := range sources {
+			name := cmp.Or(source[serviceTag], "*")
+			if own(name).tags[serviceTag] != name && m.inbounds[name] == nil && !slices.Contains(m.Unknown, name) {
+				m.Unknown = append(m.Unknown, name)
+			}
+		}
 	}
 	return r
 }

@@ -57,13 +57,15 @@ func (c Config) Check() error {
 		return fmt.Errorf("mode: %.80q is invalid; use off, report or enforce", c.Mode)
 	case !validName.MatchString(c.mesh()):
 		return fmt.Errorf("mesh: %.80q is not a valid name", c.Mesh)
-	case len(validation.IsDNS1123Label(c.namespace())) > 0:
+	case !isLabel(c.namespace()):
 		return fmt.Errorf("namespace: %.80q is not a valid namespace", c.Namespace)
-	case c.Egress != "" && len(validation.IsDNS1123Label(egress.Namespace))+len(validation.IsDNS1123Label(egress.Name)) > 0:
+	case c.Egress != "" && !(isLabel(egress.Namespace) && isLabel(egress.Name)):
 		return fmt.Errorf("egress: %.80q is invalid; use the NAMESPACE/NAME of a Service", c.Egress)
 	}
 	return nil
 }
+
+func isLabel(s string) bool { return len(validation.IsDNS1123Label(s)) == 0 }
 
 // EgressName returns the name of the egress's Service.
 func (c Config) EgressName() registry.Name {

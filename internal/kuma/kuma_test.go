@@ -33,25 +33,36 @@ func TestTagsOfWorkloads(t *testing.T) {
 
 func TestCRDs(t *testing.T) {
 	crd := func(kind, metadata, spec string) string {
-		return fmt.Sprintf("---\n{apiVersion: kuma.io/v1alpha1, kind: %s, mesh: default, metadata: {%s}, spec: {%s}}\n", kind, metadata, spec)
+		return fmt.Sprintf("---\n{apiVersion: kuma.io/v1alpha1, kind: %s, mesh: default, metadata: {%s}, spec: {%s}}\n",
+			kind, metadata, spec)
 	}
 	permit := func(name string, day int) string {
 		return crd("TrafficPermission", fmt.Sprintf("name: %s, creationTimestamp: '2026-01-0%dT00:00:00Z'", name, day),
 			"sources: [{match: {kuma.io/service: "+name+"_default_svc}}], destinations: [{match: {kuma.io/service: httpbin}}]")
 	}
-	text := crd("ExternalService", "name: httpbin", "tags: {kuma.io/service: httpbin}, networking: {address: 'httpbin.example:80'}") +
+	text := crd("ExternalService", "name: httpbin",
+		"tags: {kuma.io/service: httpbin}, networking: {address: 'httpbin.example:80'}") +
 		permit("backend", 1) + permit("web", 2)
 	visible(t, compile(t, text), "web", web, backend)
 	everyone := "from: [{targetRef: {kind: Mesh}, default: {action: Allow}}]"
-	visible(t, compile(t, text+crd("MeshTrafficPermission", "name: m, namespace: kuma-system", everyone)), "web backend", web, backend)
+	visible(t, compile(t, text+crd("MeshTrafficPermission", "name: m, namespace: kuma-system", everyone)),
+		"web backend", web, backend)
 	m := compile(t, text+crd("MeshTrafficPermission", "name: m, namespace: default", everyone))
 	visible(t, m, "web", web, backend)
 	want := []string{
 		"MeshTrafficPermission default/m is ignored: it is not in the namespace kuma-system",
-		"TrafficPermission backend has no effect: TrafficPermission web decides for ExternalService httpbin, and permissions are not combined",
+		"TrafficPermission backend has no effect: TrafficPermission web decides for ExternalService httpbin, " +
+			"and permissions are not combined",
 	}
 	if got := m.Status(nil, false).Warnings; !slices.Equal(got, want) {
 		t.Errorf("warnings: %q", got)
+	}
+}
+
+func TestUnknownSourcesAreReported(t *testing.T) {
+	m := compile(t, httpbin+dataplanes+tp("p", 1, "S: web | S: ghost | S: a_b_svc | S: * | team: x", "S: *"))
+	if !slices.Equal(m.Unknown, []string{"ghost"}) {
+		t.Errorf("unknown: %v", m.Unknown)
 	}
 }
 
@@ -65,7 +76,8 @@ func TestLastEntryOfMostSpecificPolicyWins(t *testing.T) {
 	}
 	general := mtp("a", "from: ["+entry("kind: Mesh", "Allow")+", "+entry("kind: MeshService, name: web", "Deny")+"]")
 	visible(t, compile(t, httpbin+dataplanes+general), "backend", web, backend)
-	specific := mtp("z", "targetRef: {kind: MeshService, name: httpbin}, from: ["+entry("kind: MeshSubset, tags: {team: front}", "Allow")+"]")
+	specific := mtp("z", "targetRef: {kind: MeshService, name: httpbin}, from: ["+
+		entry("kind: MeshSubset, tags: {team: front}", "Allow")+"]")
 	visible(t, compile(t, httpbin+dataplanes+general+specific), "web backend", web, backend)
 }
 
@@ -106,7 +118,8 @@ func TestErrorsNameTheField(t *testing.T) {
 		rejected(t, text, want)
 	}
 	o := parse(t, tls("clientCert: {file: /a}, clientKey: {inlineString: hunter2}"))[0]
-	if got := fmt.Sprint(o.Errors); !strings.Contains(got, "networking.tls.clientKey") || strings.Contains(got, "hunter2") {
+	if got := fmt.Sprint(o.Errors); !strings.Contains(got, "networking.tls.clientKey") ||
+		strings.Contains(got, "hunter2") {
 		t.Errorf("inline key: %s", got)
 	}
 }
@@ -126,7 +139,8 @@ func TestDiff(t *testing.T) {
 
 func TestAppliedPermissionsGetCreationTimes(t *testing.T) {
 	permit := func(name, created string) string {
-		return "---\n{apiVersion: kuma.io/v1alpha1, kind: TrafficPermission, metadata: {name: " + name + created + "}, spec: " +
+		return "---\n{apiVersion: kuma.io/v1alpha1, kind: TrafficPermission, metadata: {name: " + name + created +
+			"}, spec: " +
 			"{sources: [{match: {kuma.io/service: " + name + "}}], destinations: [{match: {kuma.io/service: httpbin}}]}}\n"
 	}
 	existing := parse(t, permit("backend", ", creationTimestamp: '2026-01-01T00:00:00Z'"))

@@ -95,6 +95,7 @@ func (m *Mesh) Status(workloads []Workload, passthrough bool) *Status {
 	for _, w := range m.Warnings {
 		out.Warnings = append(out.Warnings, w.Object.Kind.Kind+" "+w.Object.Name.String()+" "+w.Message)
 	}
+	out.Warnings = append(out.Warnings, m.Notes()...)
 	workloads = slices.Concat(workloads, m.Dataplanes(workloads))
 	for d, b := range m.backends() {
 		all, denied, shadowed := map[string]bool{}, map[string]bool{}, map[string]bool{}
@@ -112,6 +113,15 @@ func (m *Mesh) Status(workloads []Workload, passthrough bool) *Status {
 		})
 	}
 	return out
+}
+
+// Notes describes the sources that can match no client.
+func (m *Mesh) Notes() (all []string) {
+	for _, name := range m.Unknown {
+		all = append(all, "the source "+serviceTag+": "+name+" matches no client: no known Dataplane or Service gives "+
+			"that tag (docs/kuma.md#a-clients-tags)")
+	}
+	return all
 }
 
 func first(names map[string]bool) []string {

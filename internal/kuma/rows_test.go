@@ -76,7 +76,8 @@ func TestEndpoints(t *testing.T) {
 	})
 	t.Run("K22", func(t *testing.T) {
 		m := compile(t, httpbin)
-		if s := m.Status(nil, true); s.Enforced || len(s.Warnings) != 1 || !strings.Contains(s.Warnings[0], "cannot be enforced") {
+		if s := m.Status(nil, true); s.Enforced || len(s.Warnings) != 1 ||
+			!strings.Contains(s.Warnings[0], "cannot be enforced") {
 			t.Errorf("with passthrough: %+v", s)
 		}
 		if s := m.Status(nil, false); !s.Enforced || s.Warnings != nil {
@@ -85,9 +86,11 @@ func TestEndpoints(t *testing.T) {
 	})
 	t.Run("K23", func(t *testing.T) {
 		m := compile(t, httpbin)
-		for name, host := range map[string]string{ServicePrefix + "httpbin": "httpbin.mesh", HostPrefix + "httpbin.example": "httpbin.example"} {
+		for name, host := range map[string]string{ServicePrefix + "httpbin": "httpbin.mesh", HostPrefix +
+			"httpbin.example": "httpbin.example"} {
 			d := received(t, m, name).For(web)
-			if d.Hosts[0] != host || (len(d.Addresses[""]) == 1) == d.External.ByAddress || len(d.Ports) != 1 || d.Ports[0].Endpoints != nil {
+			if d.Hosts[0] != host || (len(d.Addresses[""]) == 1) == d.External.ByAddress || len(d.Ports) != 1 ||
+				d.Ports[0].Endpoints != nil {
 				t.Errorf("a hidden destination must keep its host, address and port: %+v", d)
 			}
 		}
@@ -109,7 +112,8 @@ func TestEndpoints(t *testing.T) {
 		visible(t, compile(t, httpbin+dataplanes), "", web, backend)
 		m := compile(t, httpbin+dataplanes+allowWeb, func(in *Input) { in.Mode = Report })
 		visible(t, m, "web backend", web, backend)
-		if s := m.Status(nil, false); s.Enforced || !slices.Equal(s.Services[0].DeniedWorkloads, []string{"default/backend"}) {
+		if s := m.Status(nil, false); s.Enforced ||
+			!slices.Equal(s.Services[0].DeniedWorkloads, []string{"default/backend"}) {
 			t.Errorf("report: %+v", s)
 		}
 	})
@@ -132,8 +136,10 @@ func TestEgress(t *testing.T) {
 			map[string]bool{webID: true, backendID: false, "other/ns/default/sa/web": false})
 	})
 	t.Run("K27", func(t *testing.T) {
-		for _, spec := range []string{rules("deny: [" + id("Exact", webID) + "]"), "from: [{targetRef: {kind: Mesh}, default: {action: Deny}}]"} {
-			text := httpbin + es("db", "S: db") + dataplanes + allowAll + mtp("m", "targetRef: {kind: MeshService, name: httpbin}, "+spec)
+		for _, spec := range []string{rules("deny: [" + id("Exact", webID) + "]"),
+			"from: [{targetRef: {kind: Mesh}, default: {action: Deny}}]"} {
+			text := httpbin + es("db", "S: db") + dataplanes + allowAll +
+				mtp("m", "targetRef: {kind: MeshService, name: httpbin}, "+spec)
 			passes(t, compile(t, text, viaEgress), 0, map[string]bool{webID: false})
 			visible(t, compile(t, text), "", web)
 			sees(t, compile(t, text), "db", web, "db@db.example")
@@ -161,6 +167,9 @@ func TestEgress(t *testing.T) {
 		passes(t, m, 0, map[string]bool{"td/ns/shop/sa/web": true, webID: false})
 		sees(t, m, "httpbin", v1, "httpbin@10.1.0.1")
 		sees(t, m, "httpbin", v2)
+		if !m.UsesWorkloads || compile(t, regions, viaEgress).UsesWorkloads {
+			t.Error("only sources with labels make the egress depend on pods")
+		}
 	})
 }
 
@@ -178,7 +187,8 @@ func TestMeshTrafficPermission(t *testing.T) {
 	}
 	allowWeb := "allow: [" + id("Exact", webID) + "]"
 	t.Run("P1", func(t *testing.T) {
-		passes(t, with(t, allowWeb), 0, map[string]bool{webID: true, webID + "2": false, webID + "/x": false, backendID: false})
+		passes(t, with(t, allowWeb), 0, map[string]bool{webID: true, webID + "2": false, webID + "/x": false,
+			backendID: false})
 		visible(t, compile(t, httpbin+mtp("m", rules(allowWeb))), "web", web, backend)
 	})
 	t.Run("P2", func(t *testing.T) {
@@ -210,7 +220,8 @@ func TestMeshTrafficPermission(t *testing.T) {
 			both := strings.Replace(allowWeb, "{spiffeID", "{sni: {type: Exact, value: "+sni+"}, spiffeID", 1)
 			passes(t, with(t, both), 0, map[string]bool{webID: want, backendID: false})
 		}
-		passes(t, with(t, "allow: [{sni: {type: Exact, value: httpbin.mesh}}]"), 0, map[string]bool{backendID: true, "other/a": false})
+		passes(t, with(t, "allow: [{sni: {type: Exact, value: httpbin.mesh}}]"), 0,
+			map[string]bool{backendID: true, "other/a": false})
 	})
 	t.Run("P7", func(t *testing.T) {
 		rejected(t, mtp("m", rules("allow: [{}]")), "spec.rules[0].default.allow[0]: must have spiffeID or sni")
@@ -220,6 +231,7 @@ func TestMeshTrafficPermission(t *testing.T) {
 	})
 	t.Run("P9", func(t *testing.T) { rejected(t, mtp("m", rules("")), "spec.rules[0].default: must have at least one") })
 	t.Run("P10", func(t *testing.T) {
-		rejected(t, mtp("m", rules("deny: [{sni: {type: Prefix, value: a}}]")), "spec.rules[0].default.deny[0].sni.type: must be Exact")
+		rejected(t, mtp("m", rules("deny: [{sni: {type: Prefix, value: a}}]")),
+			"spec.rules[0].default.deny[0].sni.type: must be Exact")
 	})
 }

@@ -34,14 +34,16 @@ func client(namespace, account string, labels ...string) mesh.Client {
 // list formats each part of a text that is separated by |.
 func list(format, text string) string {
 	var all []string
-	for part := range strings.SplitSeq(strings.NewReplacer("S:", serviceTag+":", "P:", protocolTag+":", "*", `"*"`).Replace(text), "|") {
+	for part := range strings.SplitSeq(strings.NewReplacer("S:", serviceTag+":", "P:", protocolTag+":", "*",
+		`"*"`).Replace(text), "|") {
 		all = append(all, fmt.Sprintf(format, part))
 	}
 	return strings.Join(all, ", ")
 }
 
 func es(name, tags string) string {
-	return fmt.Sprintf("---\n{type: ExternalService, mesh: default, name: %s, networking: {address: '%[1]s.example:80'}, tags: %s}\n",
+	return fmt.Sprintf("---\n{type: ExternalService, mesh: default, name: %s, "+
+		"networking: {address: '%[1]s.example:80'}, tags: %s}\n",
 		name, list("{%s}", tags))
 }
 
@@ -53,7 +55,8 @@ func dp(name, inbounds string) string {
 // tp returns a TrafficPermission that was created on a day of a month.
 func tp(name string, day int, sources, destinations string) string {
 	return fmt.Sprintf("---\n{type: TrafficPermission, mesh: default, name: %s, creationTime: '2026-01-%02dT00:00:00Z', "+
-		"sources: [%s], destinations: [%s]}\n", name, day, list("{match: {%s}}", sources), list("{match: {%s}}", destinations))
+		"sources: [%s], destinations: [%s]}\n", name, day, list("{match: {%s}}", sources),
+		list("{match: {%s}}", destinations))
 }
 
 func mtp(name, spec string) string {

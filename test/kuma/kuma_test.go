@@ -25,11 +25,13 @@ func external(t *testing.T, name string, start func(http.Handler) *httptest.Serv
 }
 
 func crd(kind, name, spec string) string {
-	return fmt.Sprintf("---\n{apiVersion: kuma.io/v1alpha1, kind: %s, metadata: {name: %s}, spec: {%s}}\n", kind, name, spec)
+	return fmt.Sprintf("---\n{apiVersion: kuma.io/v1alpha1, kind: %s, metadata: {name: %s}, spec: {%s}}\n", kind, name,
+		spec)
 }
 
 func service(name, tags string, s *httptest.Server, more string) string {
-	return crd("ExternalService", name, fmt.Sprintf("tags: {%s}, networking: {address: '%s', %s}", tags, s.Listener.Addr(), more))
+	return crd("ExternalService", name, fmt.Sprintf("tags: {%s}, networking: {address: '%s', %s}", tags,
+		s.Listener.Addr(), more))
 }
 
 func permission(name, source, destination string) string {
@@ -37,7 +39,8 @@ func permission(name, source, destination string) string {
 }
 
 func meshPermission(lists string) string {
-	return "---\n{type: MeshTrafficPermission, name: m, spec: {targetRef: {kind: MeshService, name: httpbin}, rules: [{default: {" +
+	return "---\n{type: MeshTrafficPermission, name: m, spec: {targetRef: {kind: MeshService, name: httpbin}, " +
+		"rules: [{default: {" +
 		strings.NewReplacer("WEB", "{spiffeID: {type: Exact, value: 'spiffe://cluster.local/ns/default/sa/web'}}",
 			"ALL", "{spiffeID: {type: Prefix, value: 'spiffe://cluster.local/ns/default'}}",
 			"PART", "{spiffeID: {type: Prefix, value: 'spiffe://cluster.local/ns/def'}}").Replace(lists) + "}}]}}\n"
@@ -53,7 +56,8 @@ func TestRealEnvoys(t *testing.T) {
 		"httpbin.org:80", "localhost:"+port, 1) + fmt.Sprintf(`---
 {apiVersion: v1, kind: Service, metadata: {name: egress}, spec: {ports: [{port: %d}]}}
 ---
-{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: egress, labels: {kubernetes.io/service-name: egress}},
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice,
+ metadata: {name: egress, labels: {kubernetes.io/service-name: egress}},
  ports: [{port: %[1]d}], endpoints: [{addresses: [127.0.0.1]}]}
 `, egressPort)
 	w.write("mesh.yaml", files)
@@ -90,7 +94,8 @@ func TestRealEnvoys(t *testing.T) {
 	})
 	toDB := permission("db", "app: backend", "kuma.io/service: db")
 	step("K21", func(t *testing.T) {
-		diff := w.run(w.bin, "policy", "diff", "@cluster", w.write("new.yaml", toDB+service("db", "kuma.io/service: db", secure, "")),
+		diff := w.run(w.bin, "policy", "diff", "@cluster",
+			w.write("new.yaml", toDB+service("db", "kuma.io/service: db", secure, "")),
 			"--kubeconfig", w.api.AdminKubeconfig)
 		if !strings.Contains(diff, "default/backend gains access to ExternalService db") {
 			t.Error(diff)
@@ -106,7 +111,8 @@ func TestRealEnvoys(t *testing.T) {
 	step("K19", func(t *testing.T) {
 		w.apply(permission("us", "kuma.io/service: web", "kuma.io/service: api, region: us"))
 		web.gets(t, "api", "us")
-		w.apply(service("us", "kuma.io/service: api, kuma.io/protocol: http, region: us", secure, strings.Replace(tls, "example.com", "other.test", 1)))
+		w.apply(service("us", "kuma.io/service: api, kuma.io/protocol: http, region: us", secure,
+			strings.Replace(tls, "example.com", "other.test", 1)))
 		web.counts(t, "api.*ssl.fail_verify_san", web, "api")
 		w.apply(service("us", "kuma.io/service: api, kuma.io/protocol: http, region: us", secure, tls))
 	})

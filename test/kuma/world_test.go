@@ -44,7 +44,8 @@ func newWorld(t *testing.T) *world {
 		w.run("go", "build", "-o", w.bin, "github.com/chancery-project/chancery/cmd/chancery")
 	}
 	w.api = apiserver.Start(t, "")
-	w.apply(w.run(process.Tool(t, "kubernetes/bin/helm"), "template", filepath.Join(process.Root(t), "deploy/helm/chancery"),
+	w.apply(w.run(process.Tool(t, "kubernetes/bin/helm"), "template",
+		filepath.Join(process.Root(t), "deploy/helm/chancery"),
 		"--kube-version", "1.34.0", "--set", "image=chancery,kuma.installCRDs=true", "-s", "templates/kuma.yaml"))
 	w.kubectl("wait", "--for", "condition=Established", "crd", "--all")
 	w.write("mesh.yaml", "")
@@ -75,7 +76,8 @@ func (w *world) write(name, text string) string {
 
 func (w *world) kubectl(args ...string) {
 	w.t.Helper()
-	w.run(process.Tool(w.t, "kubernetes/bin/kubectl"), append(args, "--kubeconfig", w.api.AdminKubeconfig, "--cache-dir", w.dir)...)
+	w.run(process.Tool(w.t, "kubernetes/bin/kubectl"),
+		append(args, "--kubeconfig", w.api.AdminKubeconfig, "--cache-dir", w.dir)...)
 }
 
 func (w *world) apply(objects string) { w.kubectl("apply", "-f", w.write("objects.yaml", objects)) }
@@ -103,7 +105,8 @@ func (w *world) serve(keys string) {
 	if w.server != nil {
 		w.server.Kill()
 	}
-	w.server = process.Start(w.t, process.Config{Name: "server", Path: w.bin, Args: []string{"server", "-c", w.configure(keys)}})
+	w.server = process.Start(w.t, process.Config{Name: "server", Path: w.bin,
+		Args: []string{"server", "-c", w.configure(keys)}})
 	w.server.WaitHTTP(w.t, timeout, "http://"+w.metrics+"/readyz")
 }
 
@@ -111,7 +114,8 @@ func (w *world) serve(keys string) {
 func (w *world) says(t *testing.T, command, want string) {
 	t.Helper()
 	process.Eventually(t, timeout, command, func() error {
-		out, _ := exec.Command(w.bin, append(strings.Fields(command), "-c", filepath.Join(w.dir, "server.yaml"))...).CombinedOutput()
+		out, _ := exec.Command(w.bin, append(strings.Fields(command), "-c",
+			filepath.Join(w.dir, "server.yaml"))...).CombinedOutput()
 		if !strings.Contains(string(out), want) {
 			return fmt.Errorf("want %q in:\n%s", want, out)
 		}
@@ -130,9 +134,10 @@ func (w *world) startPod(name string, services ...string) *pod {
 	spec := apiserver.NewPod(name, name, "node")
 	spec.Labels[mesh.ProxyLabel] = mesh.ProxyLabelValue
 	w.write(name+".token", must(w.api.PodToken(w.t.Context(), must(w.api.CreatePod(w.t.Context(), spec)))))
-	process.Start(w.t, process.Config{Name: name + "-agent", Path: w.bin, Args: []string{"agent", "-c", w.write(name+".yaml", fmt.Sprintf(
-		"{server: %q, serverRoots: roots.pem, cluster: z1, tokenFile: %s.token, socket: %[2]s.sock, labels: {app: %[2]s}, "+
-			"identity: 'spiffe://cluster.local/ns/default/sa/%[2]s', metrics: '127.0.0.1:0'}", w.listen, name))}})
+	process.Start(w.t, process.Config{Name: name + "-agent", Path: w.bin,
+		Args: []string{"agent", "-c", w.write(name+".yaml", fmt.Sprintf(
+			"{server: %q, serverRoots: roots.pem, cluster: z1, tokenFile: %s.token, socket: %[2]s.sock, labels: {app: %[2]s}, "+
+				"identity: 'spiffe://cluster.local/ns/default/sa/%[2]s', metrics: '127.0.0.1:0'}", w.listen, name))}})
 	p, file := &pod{admin: process.FreeAddr(w.t), listeners: map[string]string{}}, filepath.Join(w.dir, name+".json")
 	args := []string{
 		"proxy", "bootstrap", "--socket", filepath.Join(w.dir, name+".sock"), "--pod-ip", "127.0.0.1", "--out", file,
@@ -144,7 +149,8 @@ func (w *world) startPod(name string, services ...string) *pod {
 	}
 	w.run(w.bin, args...)
 	p.Process = process.Start(w.t, process.Config{Name: name + "-envoy", Path: process.Tool(w.t, "envoy"), Args: []string{
-		"-c", file, "--concurrency", "1", "--disable-hot-restart", "-l", "warn", "--drain-time-s", "0", "--drain-strategy", "immediate",
+		"-c", file, "--concurrency", "1", "--disable-hot-restart", "-l", "warn", "--drain-time-s", "0",
+		"--drain-strategy", "immediate",
 	}})
 	return p
 }

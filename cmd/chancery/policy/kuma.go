@@ -96,7 +96,8 @@ func (w *World) kumaOfCluster(objects [][]byte) {
 }
 
 func kumaRef(o *registry.Object) *model.Ref {
-	return &model.Ref{Group: kuma.Group, Kind: o.Kind.Kind, Namespace: cmp.Or(o.Namespace, kuma.MeshOf(o)), Name: o.Name.Name}
+	return &model.Ref{Group: kuma.Group, Kind: o.Kind.Kind, Namespace: cmp.Or(o.Namespace, kuma.MeshOf(o)),
+		Name: o.Name.Name}
 }
 
 func kumaWorkloads(all []*workloads.Workload) (out []kuma.Workload) {
@@ -112,7 +113,8 @@ func kumaWorkloads(all []*workloads.Workload) (out []kuma.Workload) {
 func (w *World) compileKuma() *kuma.Mesh {
 	k := &w.kuma
 	in := kuma.Input{Config: k.config, TrustDomains: w.Mesh.TrustDomains, Workloads: kumaWorkloads(w.Workloads)}
-	in.Objects = slices.DeleteFunc(slices.Concat(k.objects, k.services), func(o *registry.Object) bool { return o.Errors != nil })
+	in.Objects = slices.DeleteFunc(slices.Concat(k.objects, k.services),
+		func(o *registry.Object) bool { return o.Errors != nil })
 	if name := k.config.EgressName(); k.config.Egress != "" {
 		in.Egress = &mesh.Egress{Namespace: name.Namespace, ServiceAccount: name.Name}
 	}
@@ -129,7 +131,9 @@ func (r *report) checkKuma(w *World, ignore []string) {
 			r.fault(problemJSON{Source: o.Source, Object: kumaRef(o), Field: p.Field, Message: p.Message})
 		}
 	}
-	for _, one := range w.compileKuma().Warnings {
+	m := w.compileKuma()
+	r.Notes = append(r.Notes, m.Notes()...)
+	for _, one := range m.Warnings {
 		if !slices.Contains(ignore, lint.Reading) {
 			r.warn(problemJSON{Lint: lint.Reading, Source: one.Object.Source, Object: kumaRef(one.Object), Message: one.Message})
 		}
@@ -175,6 +179,7 @@ func diffKuma(was, is *World, all []*workloads.Workload, before, after string) (
 	a, b := versionsOf(was, is, all, !strings.HasPrefix(before, "@") && !strings.HasPrefix(after, "@"))
 	olds, news := kumaWorkloads(a), kumaWorkloads(b)
 	for _, m := range []*kuma.Mesh{old, now} {
+		is.Notes = append(is.Notes, m.Notes()...)
 		more := m.Dataplanes(news)
 		olds, news = append(olds, more...), append(news, more...)
 	}

@@ -18,7 +18,8 @@ func TestKuma(t *testing.T) {
 	typo := write(t, dir, "typo.yaml", strings.Replace(sample, "sources:", "source:", 1))
 	twice := write(t, dir, "twice.yaml", sample+sample[strings.LastIndex(sample, "---"):])
 	other := write(t, dir, "config.yaml", "{mode: off, mesh: other}")
-	crds := manifest("kuma.io/v1alpha1", "ExternalService", "name: db", "spec: {tags: {kuma.io/service: db}, networking: {address: 'db.example:5432'}}") +
+	crds := manifest("kuma.io/v1alpha1", "ExternalService", "name: db",
+		"spec: {tags: {kuma.io/service: db}, networking: {address: 'db.example:5432'}}") +
 		manifest("apps/v1", "Deployment", cartMeta, cartTemplate) +
 		manifest("v1", "Service", cartMeta, "spec: {selector: {app: cart}, ports: [{port: 80}]}")
 	closed := write(t, dir, "closed.yaml", crds)
@@ -30,7 +31,8 @@ func TestKuma(t *testing.T) {
 		code int
 	}{
 		{[]string{"check", one, "--strict"}, "4 policies, 0 workloads: 0 errors, 0 warnings", 0},
-		{[]string{"check", both}, "backend-to-httpbin: warning reading: has no effect: TrafficPermission web-to-httpbin decides", 0},
+		{[]string{"check", both}, "backend-to-httpbin: warning reading: has no effect: " +
+			"TrafficPermission web-to-httpbin decides", 0},
 		{[]string{"check", one, "--kuma-config", other}, `is ignored: its mesh is "default", not "other"`, 0},
 		{[]string{"check", typo}, `default/backend-to-httpbin: error: unknown field "source"`, 1},
 		{[]string{"check", twice}, "duplicate, first defined at", 1},

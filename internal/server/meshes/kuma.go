@@ -74,7 +74,8 @@ func (c *Controller) publishKuma(changes registry.Changes, next map[string]*mesh
 	}
 	in := kuma.Input{Config: config, TrustDomains: c.env.TrustDomains()}
 	if before != nil && slices.Equal(in.TrustDomains, c.kuma.domains) && !changes.Has(c.settings.kumaKinds()...) &&
-		(config.Egress == "" || !changes.Has(registry.Pods) && !changes.Services[config.EgressName()]) {
+		(config.Egress == "" || !(before.UsesWorkloads && changes.Has(registry.Pods)) &&
+			!changes.Services[config.EgressName()]) {
 		return
 	}
 	for _, kind := range kuma.Kinds {
@@ -142,7 +143,11 @@ func (c *Controller) kumaWarnings() []string {
 	if m == nil {
 		return nil
 	}
-	return m.Status(c.kumaWorkloads(), c.settings.passthrough).Summary()
+	var workloads []kuma.Workload
+	if c.settings.config.Kuma.Mode == kuma.Report { // otherwise the summary names none
+		workloads = c.kumaWorkloads()
+	}
+	return m.Status(workloads, c.settings.passthrough).Summary()
 }
 
 // GetExternalServices describes who may reach each external service.

@@ -18,9 +18,6 @@ import (
 
 // Node returns the node that identifies the proxy to the agent.
 func (p *Proxy) Node() (*corev3.Node, error) {
-	if err := p.check(); err != nil {
-		return nil, err
-	}
 	text, err := json.Marshal(p)
 	return &corev3.Node{Id: "chancery-proxy", Cluster: "chancery-proxy", Metadata: &structpb.Struct{
 		Fields: map[string]*structpb.Value{metadataKey: structpb.NewStringValue(string(text))},
@@ -30,6 +27,9 @@ func (p *Proxy) Node() (*corev3.Node, error) {
 // Bootstrap returns the JSON bootstrap of an Envoy that gets its configuration from the agent on a socket. With a zero
 // admin address, Envoy has no admin interface.
 func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
+	if err := p.check(admin); err != nil {
+		return nil, err
+	}
 	node, err := p.Node()
 	if err != nil {
 		return nil, err

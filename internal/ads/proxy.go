@@ -112,13 +112,19 @@ func parsePort(s string) (uint16, error) {
 }
 
 // check rejects listeners that Envoy would reject, or that would lead back to the proxy.
-func (p *Proxy) check() error {
+func (p *Proxy) check(admin netip.AddrPort) error {
 	if n := len(p.Inbound) + len(p.Outbound) + len(p.IPs); n > maxListeners {
 		return fmt.Errorf("%d listeners and addresses; the limit is %d", n, maxListeners)
 	}
 	var all []netip.AddrPort
-	if p.Ready.IsValid() {
-		all = append(all, p.Ready)
+	for _, a := range []netip.AddrPort{p.Ready, admin} {
+		if a.IsValid() {
+			all = append(all, a)
+		}
+	}
+	if p.captured() {
+		all = append(all, netip.AddrPortFrom(loopback, OutboundPort),
+			netip.AddrPortFrom(netip.IPv4Unspecified(), InboundPort))
 	}
 	for _, out := range p.Outbound {
 		all = append(all, out.Listen)
@@ -159,7 +165,7 @@ func proxyOf(node *corev3.Node) (*Proxy, error) {
 	p := new(Proxy)
 	err := json.Unmarshal([]byte(text), p)
 	if err == nil {
-		err = p.check()
+		err = p.check(netip.AddrPort{})
 	}
 	if err != nil {
 		return nil, fmt.Errorf("node metadata %q: %w", metadataKey, err)

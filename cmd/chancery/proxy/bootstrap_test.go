@@ -1,0 +1,44 @@
+package proxy
+
+import (
+	"encoding/json"
+	"io"
+	"strings"
+	"testing"
+)
+
+func TestBootstrapFlags(t *testing.T) {
+	for args, want := range map[string]string{
+		"":                                      `"/run/agent.sock"`,
+		"--pod-ip 10.0.0.1,fd00::1":             `[\"10.0.0.1\",\"fd00::1\"]`,
+		"--inbound 8443=8080/tcp":               `0.0.0.0:8443`,
+		"--inbound 10.0.0.1:80=80":              `10.0.0.1:80`,
+		"--outbound :5432=shop/db:5432":         `127.0.0.1:5432`,
+		"--outbound [::1]:80=shop/db:80":        `[::1]:80`,
+		"--pod-ip web":                          "error: not an IP address",
+		"--inbound 8080":                        "error: expected [IP:]PORT=APP_PORT",
+		"--inbound 80=80":                       "error: the proxy itself listens on the application's address",
+		"--inbound 80=15000":                    "error: the proxy itself listens on the application's address",
+		"--inbound 80=70000":                    "error: invalid port",
+		"--inbound 80=81/udp":                   "error: unknown protocol",
+		"--inbound 80=81 --outbound 80=a/b:1":   "error: two listeners use",
+		"--outbound 80=db:80":                   "error: expected [IP:]PORT=NAMESPACE/NAME:PORT",
+		"--outbound localhost:80=a/b:80":        "error: invalid address",
+		"--ready 15006":                         "error: two listeners use",
+		"--socket /" + strings.Repeat("x", 200): "error: the limit is 107",
+	} {
+		var out strings.Builder
+		cmd := bootstrapCommand("/run/agent.sock")
+		cmd.SetArgs(append([]string{}, strings.Fields(args)...))
+		cmd.SetOut(&out)
+		cmd.SetErr(io.Discard)
+		err := cmd.Execute()
+		if message, fails := strings.CutPrefix(want, "error: "); fails {
+			if err == nil || !strings.Contains(err.Error(), message) {
+				t.Errorf("%s: got %v, want %s", args, err, want)
+			}
+		} else if err != nil || !json.Valid([]byte(out.String())) || !strings.Contains(out.String(), want) {
+			t.Errorf("%s: %v; want %s in %s", args, err, want, &out)
+		}
+	}
+}

@@ -1,0 +1,68 @@
+// Command ads measures how long one changed endpoint takes to reach simulated proxies, beside go-control-plane's
+// snapshot cache, and the memory of a real agent that serves the whole mesh to each of its proxies.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/test/bench/parts"
+)
+
+var (
+	services  = flag.Int("services", 5000, "services in the mesh")
+	endpoints = flag.Int("endpoints", 50000, "endpoints of all services")
+	proxies   = flag.Int("proxies", 1000, "proxies that a change must reach; 0 skips this part")
+	changes   = flag.Int("changes", 7, "changes to time")
+	pods      = flag.Int("pods", 100, "proxies of the agent whose memory is measured; 0 skips this part")
+)
+
+func main() {
+	if len(os.Args) > 2 && (os.Args[1] == ours || os.Args[1] == snapshot) {
+		parts.Check(flag.CommandLine.Parse(os.Args[3:]))
+		serve(os.Args[1], os.Args[2])
+		return
+	}
+	flag.Parse()
+	if *services < 1 || *endpoints < *services || *changes < 1 {
+		fmt.Fprintln(os.Stderr, "ads: need at least one service, one endpoint for each, and one change")
+		os.Exit(2)
+	}
+	dir := parts.Must(os.MkdirTemp("", "ads"))
+	defer os.RemoveAll(dir)
+	ctx := context.Background()
+	fmt.Printf("%d services, %d endpoints\n", *services, *endpoints)
+	if *proxies > 0 {
+		var medians []time.Duration
+		for _, server := range []string{ours, snapshot} {
+			took := timeChanges(ctx, dir, server)
+			slices.Sort(took)
+			medians = append(medians, took[len(took)/2])
+			fmt.Printf("%s: a change reaches %d proxies in %.1f ms (median), %.1f ms (slowest)\n", server, *proxies,
+				took[len(took)/2].Seconds()*1000, took[len(took)-1].Seconds()*1000)
+		}
+		fmt.Printf("ratio %.2f (targets: under 500 ms, ratio at most 1)\n", medians[0].Seconds()/medians[1].Seconds())
+	}
+	if *pods > 0 {
+		measureAgent(ctx, dir)
+	}
+}
+
+func name(service int) string { return fmt.Sprintf("ns-%d/service-%d", service%50, service) }
+
+func ip(network, n int) string { return fmt.Sprintf("%d.%d.%d.%d", network, n>>16, n>>8&255, n&255) }
+
+// addresses returns a service's endpoints. Each revision replaces one of them.
+func addresses(service, revision int) (all []string) {
+	for n := service; n < *endpoints; n += *services {
+		all = append(all, ip(10, n+1))
+	}
+	if revision > 0 {
+		all[0] = ip(11, revision)
+	}
+	return all
+}

@@ -1,0 +1,118 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	extensionv3 "github.com/envoyproxy/go-control-plane/envoy/service/extension/v3"
+	secretv3 "github.com/envoyproxy/go-control-plane/envoy/service/secret/v3"
+
+	"github.com/chancery-project/chancery/internal/ads"
+	"github.com/chancery-project/chancery/policy/envoy"
+	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+const serviceYAML = `---
+{apiVersion: v1, kind: Service, spec: {clusterIP: %[3]s, ports: [{name: http, port: 80}]},
+ metadata: {namespace: %[1]s, name: %[2]s, annotations: {alpha.istio.io/kubernetes-serviceaccounts: %[2]s}}}
+---
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, ports: [{name: http, port: 8080}],
+ metadata: {namespace: %[1]s, name: %[2]s, labels: {kubernetes.io/service-name: %[2]s, security.istio.io/tlsMode: istio}},
+ endpoints: [{addresses: [%[4]s]}]}
+`
+
+// measureAgent runs a real server and agent, whose proxies all connect at once and open every stream that an Envoy
+// does. The agent is a sidecar, because a node agent identifies pods by cgroup; test/bench/node has the memory of their
+// identities.
+func measureAgent(ctx context.Context, dir string) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
+	defer cancel()
+	write := func(name, text string) string {
+		parts.Check(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+		return filepath.Join(dir, name)
+	}
+	var objects strings.Builder
+	for i := range *services {
+		namespace, service, _ := strings.Cut(name(i), "/")
+		fmt.Fprintf(&objects, serviceYAML, namespace, service, ip(240, i+1),
+			strings.Join(addresses(i, 0), "]}, {addresses: ["))
+	}
+	write("services.yaml", objects.String())
+	write("mode.yaml", `{apiVersion: security.istio.io/v1, kind: PeerAuthentication,
+  metadata: {name: default, namespace: istio-system}, spec: {mtls: {mode: STRICT}}}`)
+	workload := parts.Must(parts.Must(parts.NewTokens(filepath.Join(dir, "jwks.json"))).Workload(0, 1))
+	write("token", workload.Token)
+	listen := fmt.Sprint("127.0.0.1:", parts.Must(process.FreePort()))
+	serverConfig := write("server.yaml", fmt.Sprintf(`{trustDomain: %s, listen: %q, metrics: "127.0.0.1:0",
+  state: {sqlite: state.db}, auditLog: audit.jsonl, mesh: {files: [services.yaml]}, policy: {files: [mode.yaml]},
+  clusters: [{name: %s, issuer: %q, audiences: [%s], jwksFile: jwks.json, tokenReview: never}]}`,
+		parts.TrustDomain, listen, parts.ClusterName, parts.TokenIssuer, parts.TokenAudience))
+	agentConfig := write("agent.yaml", fmt.Sprintf(`{server: %q, serverRoots: roots.pem, identity: %q, labels: {},
+  tokenFile: token, socket: agent.sock, metrics: "127.0.0.1:0"}`, listen, workload.ID))
+	binary, socket := parts.Must(parts.Binary(ctx, dir)), filepath.Join(dir, "agent.sock")
+	parts.Check(parts.MakeAuthority(ctx, binary, serverConfig))
+	server := parts.Must(parts.Start(ctx, dir, binary, "server", "-c", serverConfig))
+	defer server.Stop()
+	agent := parts.Must(parts.Start(ctx, dir, binary, "agent", "-c", agentConfig))
+	defer agent.Stop()
+	parts.Check(agent.WaitFor(ctx, "the socket", func() bool { _, err := os.Stat(socket); return err == nil }))
+	parts.Check(server.Ended())
+
+	first := connect(ctx, socket)
+	first.subscribe(ctx, nil)
+	names := first.clusters()
+	one := parts.Must(parts.ReadMemory(agent.PID())).Private
+	var wg sync.WaitGroup
+	began := time.Now()
+	for range *pods {
+		wg.Go(func() { connect(ctx, socket).subscribe(ctx, names) })
+	}
+	done, peak := make(chan struct{}), 0.0
+	go func() { wg.Wait(); close(done) }()
+	for running := true; running; {
+		select {
+		case <-done:
+			running = false
+		case <-time.After(20 * time.Millisecond):
+		}
+		peak = max(peak, parts.Must(parts.ReadMemory(agent.PID())).Private)
+	}
+	fmt.Printf("agent with %d proxies: configured in %.1f s; peak private memory %.0f MB (target 150), with one %.0f MB\n",
+		*pods, time.Since(began).Seconds(), peak, one)
+}
+
+// subscribe opens a proxy's SDS and ECDS streams and, given the EDS names, fetches its whole configuration.
+func (p *proxy) subscribe(ctx context.Context, names []string) {
+	type stream interface {
+		Send(*discoveryv3.DiscoveryRequest) error
+		Recv() (*discoveryv3.DiscoveryResponse, error)
+	}
+	get := func(s stream, message, name string) {
+		r := &discoveryv3.DiscoveryRequest{TypeUrl: "type.googleapis.com/envoy." + message, ResourceNames: []string{name}}
+		parts.Check(s.Send(r))
+		answer := parts.Must(s.Recv())
+		r.VersionInfo, r.ResponseNonce = answer.VersionInfo, answer.Nonce
+		parts.Check(s.Send(r))
+	}
+	for _, name := range []string{"default", "ROOTCA"} {
+		get(parts.Must(secretv3.NewSecretDiscoveryServiceClient(p.conn).StreamSecrets(ctx)),
+			"extensions.transport_sockets.tls.v3.Secret", name)
+	}
+	for name := range parts.Must(envoy.Idle().ECDS()) {
+		get(parts.Must(extensionv3.NewExtensionConfigDiscoveryServiceClient(p.conn).StreamExtensionConfigs(ctx)),
+			"config.core.v3.TypedExtensionConfig", name)
+	}
+	if names != nil {
+		ofService := func(r *discoveryv3.Resource) bool { return strings.ContainsAny(r.Name, "/|") }
+		p.fetch(ads.ClusterType, nil, ofService)
+		p.fetch(ads.EndpointType, names, each)
+		p.fetch(ads.ListenerType, nil, func(r *discoveryv3.Resource) bool { return strings.HasPrefix(r.Name, "outbound|") })
+	}
+}

@@ -91,7 +91,7 @@ func (o *own) egressChain(b *mesh.Backend, cluster string, report bool) *listene
 	if report {
 		rules = nil
 	}
-	stats, logs := "egress_"+strings.ReplaceAll(b.Name, ".", "_"), o.inboundLogs("egress")
+	stats, logs := "egress_"+strings.ReplaceAll(b.Name, ".", "_"), o.inboundLogs("mtls-egress") // not plaintext
 	var filters []*hcmv3.HttpFilter
 	if b.Protocol == mesh.TCP || b.CloseDenied {
 		chain.Filters = append(chain.Filters,

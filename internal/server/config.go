@@ -37,7 +37,7 @@ type Config struct {
 	// the reason and /debug/pprof/ is served. Default 127.0.0.1:9443.
 	Metrics string `json:"metrics,omitempty"`
 	// AddrFile is a file written once the server listens, with a line NAME=HOST:PORT for listen, metrics and, if
-	// configured, bundleEndpoint, policyWebhook and linkerd.
+	// configured, bundleEndpoint, policyWebhook, injectionWebhook and linkerd.
 	AddrFile string `json:"addrFile,omitempty"`
 	// State is the store of the authority document (docs/state.md). Set exactly one of `sqlite`, `postgres` and
 	// `kubernetes`; several servers can share the last two. Write access to the store allows rolling the state back or

@@ -39,6 +39,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/publishing"
 	"github.com/chancery-project/chancery/internal/server/signing"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/webhook"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
@@ -217,6 +218,10 @@ func (s *Server) openNaming() (err error) {
 	s.mesh, err = c.mesh.Open(meshes.Env{
 		Naming: s.naming, Policies: s.policies.Attacher(), ActorOf: adminsocket.ActorOf, Logger: s.logger,
 		Metrics: s.registry, TrustDomains: meshes.TrustDomains(s.authority.Document, c.domain, c.aliases),
+		Webhook: webhook.Env{
+			Own: s.own, Leader: s.authority.Drives, Logger: s.logger,
+			Roots: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(c.domain) },
+		},
 	})
 	return err
 }
@@ -423,7 +428,9 @@ func (s *Server) Listen() (listen, metrics net.Addr, err error) {
 	if s.admin, err = adminsocket.Listen(s.settings.AdminSocket()); err != nil {
 		return nil, nil, err
 	}
-	if err := errors.Join(s.federation.Listen(), s.policies.Listen(), s.proxies.Listen()); err != nil {
+	if err := errors.Join(
+		s.federation.Listen(), s.policies.Listen(), s.proxies.Listen(), s.mesh.Injection().Listen(),
+	); err != nil {
 		return nil, nil, s.settings.configError(err)
 	}
 	return s.listener.Addr(), s.metrics.Addr(), nil
@@ -489,8 +496,8 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 
 // watchReady keeps gRPC health in step with readiness and writes the address file.
 func (s *Server) watchReady(ctx context.Context, started func()) error {
-	addrs := fmt.Sprintf("%s%s%slisten=%s\nmetrics=%s\n", s.federation.AddrLine(), s.policies.AddrLine(),
-		s.proxies.AddrLine(), s.listener.Addr(), s.metrics.Addr())
+	addrs := fmt.Sprintf("%s%s%s%slisten=%s\nmetrics=%s\n", s.federation.AddrLine(), s.policies.AddrLine(),
+		s.mesh.Injection().AddrLine(), s.proxies.AddrLine(), s.listener.Addr(), s.metrics.Addr())
 	if err := process.WriteAddrFile(s.settings.AddrFile, addrs); err != nil {
 		return err
 	}
@@ -514,6 +521,7 @@ func (s *Server) Close() {
 	}
 	s.federation.Close()
 	s.policies.Close()
+	s.mesh.Injection().Close()
 	s.proxies.Close()
 	if s.log != nil {
 		s.log.Close()

@@ -17,16 +17,23 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Server is one webhook. A nil Server does nothing, but cannot Listen.
+// Env holds the parts of a server that a webhook needs.
+type Env struct {
+	Own    func() *trust.Identity
+	Roots  func() (*trust.Bundle, error)
+	Leader func() bool // whether this server is the leader, which maintains the caBundle
+	Logger *slog.Logger
+}
+
+// Server is one webhook. A nil Server does nothing.
 type Server struct {
+	Env
 	Name    string // in logs and the address file
+	Address string
+	Key     string // of Address in the config
 	Path    string
 	Handler http.Handler
 	Bundle  *Bundle
-	Own     func() *trust.Identity
-	Roots   func() (*trust.Bundle, error)
-	Leader  func() bool // whether this server is the leader, which maintains the caBundle
-	Logger  *slog.Logger
 
 	listener net.Listener
 
@@ -35,9 +42,11 @@ type Server struct {
 	since  time.Time
 }
 
-// Listen opens the address, which an error attributes to the config key.
-func (s *Server) Listen(key, address string) (err error) {
-	s.listener, err = process.Listen(key, address)
+// Listen opens the address.
+func (s *Server) Listen() (err error) {
+	if s != nil {
+		s.listener, err = process.Listen(s.Key, s.Address)
+	}
 	return err
 }
 

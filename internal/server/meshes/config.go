@@ -34,6 +34,8 @@ type Config struct {
 	ClusterDomain string `json:"clusterDomain,omitempty"`
 	// Ztunnel serves workloads and policies to ztunnel on `listen`. Gateways are then watched too.
 	Ztunnel *ZtunnelConfig `json:"ztunnel,omitempty"`
+	// Injection enables the webhook that adds proxies to pods (docs/injection.md).
+	Injection *InjectionConfig `json:"injection,omitempty"`
 }
 
 // ClusterConfig is a watched cluster.
@@ -67,7 +69,8 @@ func (c *Config) Read() (all []process.File) {
 type Settings struct {
 	config      Config // with defaults
 	passthrough bool
-	kubeconfigs []string // of config.Clusters; empty: in-cluster
+	kubeconfigs []string   // of config.Clusters; empty: in-cluster
+	injection   *injection // may be nil
 }
 
 // Parse validates the group. It returns nil if the group is absent.
@@ -104,6 +107,10 @@ func Parse(c *Config, known *clusters.Clusters) (*Settings, error) {
 			return nil, err
 		}
 		s.kubeconfigs = append(s.kubeconfigs, found.Kubeconfig)
+	}
+	var err error
+	if s.injection, err = parseInjection(c.Injection, known); err != nil {
+		return nil, err
 	}
 	return s, nil
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/wds"
+	"github.com/chancery-project/chancery/internal/webhook"
 	"github.com/chancery-project/chancery/policy/attach"
 )
 
@@ -33,6 +34,7 @@ type Env struct {
 	ActorOf  access.ActorFunc
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer
+	Webhook  webhook.Env
 }
 
 // Controller keeps the registry and the destinations up to date. It is nil if the mesh is not configured.
@@ -43,6 +45,8 @@ type Controller struct {
 	watch    *registry.Watch
 	clusters []*registry.Cluster
 	wds      *wds.Server // may be nil
+
+	injection *webhook.Server // may be nil
 
 	files      *policies.Watcher             // may be nil
 	fileKinds  map[string][]*registry.Object // by path; owned by followFiles
@@ -77,6 +81,10 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 		c.files = policies.NewWatcher(policies.FilesConfig{
 			Paths: s.config.Files, Take: c.takeFile, Gone: func(path string) { delete(c.fileKinds, path) }, Logger: env.Logger,
 		})
+	}
+	var err error
+	if c.injection, err = s.injection.open(env.Webhook); err != nil {
+		return nil, err
 	}
 	env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_mesh_invalid_objects", Help: "Objects of the service registry whose newest version is invalid.",
@@ -119,6 +127,7 @@ func (c *Controller) Run(ctx context.Context) error {
 	if c.files != nil {
 		g.Go(func() error { return c.files.Follow(ctx, c.filesChanged) })
 	}
+	g.Go(func() error { return c.injection.Run(ctx) })
 	g.Go(func() error { return c.publish(ctx) })
 	return g.Wait()
 }
@@ -146,6 +155,9 @@ func (c *Controller) trouble(long time.Duration) (all []string) {
 	}
 	if c.files != nil {
 		all = append(all, c.files.Trouble(long)...)
+	}
+	if err := c.injection.Failure(long); err != nil {
+		all = append(all, err.Error())
 	}
 	if duplicates := c.duplicates.Load(); duplicates != nil {
 		all = append(all, *duplicates...)

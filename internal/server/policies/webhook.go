@@ -68,9 +68,12 @@ func (d *Controller) openHook() error {
 		return fmt.Errorf("policy.webhook: %w", err)
 	}
 	d.hook = &webhook.Server{
-		Name: "policy", Path: WebhookPath, Handler: handler, Bundle: bundle,
-		Own: d.env.Own, Leader: d.env.Drives, Logger: d.env.Logger,
-		Roots: func() (*trust.Bundle, error) { return d.env.Document().Bundle(d.env.Domain) },
+		Name: "policy", Key: "policy.webhook.listen", Address: c.Listen,
+		Path: WebhookPath, Handler: handler, Bundle: bundle,
+		Env: webhook.Env{
+			Own: d.env.Own, Leader: d.env.Drives, Logger: d.env.Logger,
+			Roots: func() (*trust.Bundle, error) { return d.env.Document().Bundle(d.env.Domain) },
+		},
 	}
 	return nil
 }
@@ -94,10 +97,10 @@ func (d *Controller) check(o policy.Object) (errors, warnings []policy.Problem) 
 
 // Listen opens the webhook's address, so that one in use is an error before anything runs.
 func (d *Controller) Listen() error {
-	if d == nil || d.hook == nil {
+	if d == nil {
 		return nil
 	}
-	return d.hook.Listen("policy.webhook.listen", d.settings.webhook.Listen)
+	return d.hook.Listen()
 }
 
 // Close closes the listener. It works on a nil Controller.

@@ -43,6 +43,8 @@ func TestEveryReportHasJSONOutput(t *testing.T) {
 		"server":            "logs until it is stopped; has --log-format json",
 		"dev":               "runs until it is stopped; other commands report on it",
 		"bootstrap init":    "run by the Helm chart; its output is a container log",
+		"proxy capture":     "run by an injected init container; prints nothing",
+		"proxy probes":      "logs until it is stopped; has --log-format json",
 		"bootstrap prepare": "run by the Helm chart; its output is a container log",
 		"state export":      "the export is JSON, and -o names its file",
 		"trust export":      "prints a bundle, as JSON by default; has --format",

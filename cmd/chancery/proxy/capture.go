@@ -1,0 +1,59 @@
+package proxy
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/ads"
+	"github.com/chancery-project/chancery/internal/capture"
+)
+
+func captureCommand(defaultSocket string) *cobra.Command {
+	var nodeIPs, inbound, outbound, networks string
+	b := bootstrapFlags{socket: defaultSocket, admin: strconv.Itoa(ads.AdminPort), ready: strconv.Itoa(ads.ReadyPort)}
+	cmd := &cobra.Command{
+		Use: "capture", Short: "Redirect this pod's TCP traffic to its proxy", Args: cli.NoArgs,
+		Long: "Redirect this pod's TCP traffic to its proxy. This runs in an injected init container, needs NET_ADMIN,\n" +
+			"and refuses to change a node's network namespace. Running it again replaces the rules.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var bad error
+			node := parseFlag(&bad, "node-ip", nodeIPs, capture.ParseAddresses)
+			e := capture.Exclusions{
+				InboundPorts:     parseFlag(&bad, "exclude-inbound-ports", inbound, capture.ParsePorts),
+				OutboundPorts:    parseFlag(&bad, "exclude-outbound-ports", outbound, capture.ParsePorts),
+				OutboundNetworks: parseFlag(&bad, "exclude-outbound-networks", networks, capture.ParseNetworks),
+			}
+			if bad != nil {
+				return bad
+			}
+			if len(node) == 0 {
+				return errors.New("--node-ip is required: the pod's status.hostIP")
+			}
+			if err := capture.Apply(node, e); err != nil || b.out == "" {
+				return err
+			}
+			return b.run(cmd.OutOrStdout())
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&nodeIPs, "node-ip", "", "the node's IP addresses, by which its network namespace is recognized")
+	f.StringVar(&inbound, "exclude-inbound-ports", "", "the pod's ports that bypass the proxy, separated by commas")
+	f.StringVar(&outbound, "exclude-outbound-ports", "", "destination ports that bypass the proxy")
+	f.StringVar(&networks, "exclude-outbound-networks", "", "destination networks that bypass the proxy")
+	f.StringVar(&b.out, "bootstrap", "", "also write Envoy's bootstrap to this file, as proxy bootstrap does")
+	f.StringSliceVar(&b.ips, "pod-ip", nil, "the pod's addresses, for --bootstrap")
+	return cmd
+}
+
+// parseFlag adds its error to those in all.
+func parseFlag[T any](all *error, name, value string, parse func(string) (T, error)) T {
+	v, err := parse(value)
+	if err != nil {
+		*all = errors.Join(*all, fmt.Errorf("--%s: %w", name, err))
+	}
+	return v
+}

@@ -1,0 +1,44 @@
+package proxy
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/inject/probe"
+)
+
+func probesCommand() *cobra.Command {
+	var podIP string
+	var logs cli.LogFlags
+	cmd := &cobra.Command{
+		Use: "probes", Short: "Run the kubelet's probes inside an injected pod", Args: cli.NoArgs,
+		Long: "Run the kubelet's probes inside an injected pod. The webhook defines them in " + probe.Env + ".",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			logger, err := logs.Logger(cmd.ErrOrStderr())
+			if err != nil {
+				return err
+			}
+			pod, err := netip.ParseAddr(podIP)
+			if err != nil {
+				return fmt.Errorf("--pod-ip: %.60q is not an IP address", podIP)
+			}
+			targets, err := probe.Parse(os.Getenv(probe.Env))
+			if err != nil {
+				return err
+			}
+			l, err := net.Listen("tcp", netip.AddrPortFrom(pod, probe.Port).String())
+			if err != nil {
+				return err
+			}
+			return probe.Serve(cmd.Context(), l, pod, targets, logger)
+		},
+	}
+	cmd.Flags().StringVar(&podIP, "pod-ip", "", "the pod's primary IP address")
+	logs.Add(cmd)
+	return cmd
+}

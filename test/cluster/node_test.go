@@ -42,7 +42,9 @@ func TestCluster(t *testing.T) {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("building images: %v\n%s", err, out)
 	}
-	for name, test := range map[string]func(*node){"traffic": testTraffic, "lifecycle": testLifecycle} {
+	for name, test := range map[string]func(*node){
+		"traffic": testTraffic, "lifecycle": testLifecycle, "injection": testInjection,
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			test(startNode(t, tools, images))

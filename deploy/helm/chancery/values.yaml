@@ -1,7 +1,7 @@
 # The image that `make image` built. Required.
 image: ""
 imagePullPolicy: IfNotPresent
-# Each must exist in the release's namespace and in agent.namespace.
+# Each must exist in the release's namespace, in agent.namespace and in namespaces with injected pods.
 imagePullSecrets: []
 
 # To change it after the first install, see docs/migration.md.
@@ -30,6 +30,25 @@ policy:
   writeStatus: false
   # Reject invalid policies at admission. linkerd.enabled implies it.
   webhook: false
+
+# The service registry, from which agents configure Envoy proxies (docs/mesh.md).
+mesh:
+  enabled: false
+  # Install CRDs for Istio's three security kinds and DestinationRule. Leave this off if the cluster has Istio's.
+  # Uninstalling keeps them.
+  installCRDs: false
+  # Let connections to addresses outside the registry leave a proxy unchanged. Otherwise they are closed.
+  passthrough: true
+  # Other keys of the group `mesh` (docs/config.md), such as rootNamespace.
+  config: {}
+  # Add a proxy to pods that opt in (docs/injection.md). Needs agent.enabled and policy.enabled.
+  injection:
+    enabled: true
+    proxyImage: envoyproxy/envoy:v1.40.0
+    # The proxy's requests, and the limits of each injected container.
+    resources:
+      requests: {cpu: 50m, memory: 64Mi}
+      limits: {memory: 512Mi}
 
 # Linkerd's policies from the API server (docs/linkerd.md). Needs policy.enabled.
 linkerd:

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# images.sh TOOLS OUT: builds the product's image as users do, one for pod sandboxes, and one with a stock Envoy.
+# images.sh TOOLS OUT: builds the product's image as users do, and those of pod sandboxes, a stock Envoy and app/.
 set -euo pipefail
 tools=$1 out=$2 arch=$(go env GOARCH)
 make --no-print-directory image IMAGE=images.test/chancery:1 ARCHS="$arch" IMAGE_DIR="$out"
@@ -10,3 +10,6 @@ go -C deploy/image run . -name images.test/pause:1 -entrypoint '/busybox sleep 9
 install -D "$tools/envoy" "$out/envoy/usr/local/bin/envoy"
 ldd "$tools/envoy" | grep -o '/[^ ]*' | while read -r library; do install -D "$library" "$out/envoy$library"; done
 go -C deploy/image run . -name images.test/envoy:1 -entrypoint envoy "$arch=$out/envoy"
+
+CGO_ENABLED=0 go build -trimpath -ldflags '-s -w' -o "$out/app/app" ./test/cluster/testdata/app
+go -C deploy/image run . -name images.test/app:1 -entrypoint /app "$arch=$out/app"

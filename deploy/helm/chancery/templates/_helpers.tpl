@@ -36,6 +36,33 @@ tolerations: {{ toJson .tolerations }}
 {{- if and .Values.policy.enabled (or .Values.policy.webhook (.Values.linkerd).enabled) }}true{{ end }}
 {{- end }}
 
+{{- define "chancery.injection" -}}
+{{- $mesh := .Values.mesh | default dict }}
+{{- if and $mesh.enabled (dig "injection" "enabled" true $mesh) }}true{{ end }}
+{{- end }}
+
+{{- define "chancery.meshConfig" -}}
+clusters: [{name: {{ .Values.cluster.name | quote }}}]
+clusterDomain: {{ .Values.clusterDomain | quote }}
+passthrough: {{ dig "passthrough" true .Values.mesh }}
+{{- if include "chancery.injection" . }}
+{{- if not (and .Values.agent.enabled .Values.policy.enabled) }}
+{{- fail "mesh.injection.enabled needs agent.enabled and policy.enabled" }}
+{{- end }}
+injection:
+  listen: ":9445"
+  cluster: {{ .Values.cluster.name | quote }}
+  pod:
+    image: {{ .Values.image | quote }}
+    proxyImage: {{ dig "injection" "proxyImage" "" .Values.mesh | quote }}
+    imagePullPolicy: {{ .Values.imagePullPolicy }}
+    imagePullSecrets: [{{ range .Values.imagePullSecrets }}{{ quote .name }}, {{ end }}]
+    {{- range $key, $quantities := dig "injection" "resources" dict .Values.mesh }}
+    {{ $key }}: { {{- range $name, $quantity := $quantities }}{{ $name }}: {{ quote $quantity }}, {{ end -}} }
+    {{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "chancery.serverDefaults" -}}
 {{- $agents := .Values.cluster.nodeAgents }}
 {{- if .Values.agent.enabled }}
@@ -61,6 +88,9 @@ serverNames:
 {{- end }}
 {{- if include "chancery.webhook" . }}
 - chancery-policy.{{ .Release.Namespace }}.svc
+{{- end }}
+{{- if include "chancery.injection" . }}
+- chancery-inject.{{ .Release.Namespace }}.svc
 {{- end }}
 state:
   kubernetes: {namespace: {{ .Values.stateNamespace | quote }}, inCluster: true}
@@ -96,6 +126,9 @@ policy:
   {{- if include "chancery.webhook" . }}
   webhook: {listen: ":9444"}
   {{- end }}
+{{- end }}
+{{- if (.Values.mesh).enabled }}
+mesh: {{ mergeOverwrite (include "chancery.meshConfig" . | fromYaml) (.Values.mesh.config | default dict) | toJson }}
 {{- end }}
 {{- if (.Values.linkerd).enabled }}
 {{- if not .Values.policy.enabled }}

@@ -16,6 +16,9 @@ spec:
   {{- if include "chancery.webhook" . }}
   - ports: [{protocol: TCP, port: 9444}] # no selector can name the API server, and the responses hold no secret
   {{- end }}
+  {{- if include "chancery.injection" . }}
+  - ports: [{protocol: TCP, port: 9445}] # no selector can name the API server, and the responses hold no secret
+  {{- end }}
   - from:
     - namespaceSelector:
         matchLabels: {kubernetes.io/metadata.name: {{ .Values.networkPolicy.metricsNamespace | quote }}}

@@ -47,10 +47,26 @@ rules:
 {{- if ne .Values.cluster.tokenReview "never" }}
 - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
 {{- end }}
-{{- if .Values.naming.enabled }}
+{{- if or .Values.naming.enabled (.Values.mesh).enabled }}
 - {apiGroups: [""], resources: [services], verbs: [list, watch]}
 - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
 - {apiGroups: [networking.istio.io], resources: [serviceentries, workloadentries], verbs: [list, watch]}
+{{- end }}
+{{- if (.Values.mesh).enabled }}
+- {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
+- {apiGroups: [networking.istio.io], resources: [destinationrules], verbs: [list, watch]}
+- {apiGroups: [gateway.networking.k8s.io], resources: [gateways], verbs: [list, watch]}
+{{- if hasKey (include "chancery.serverConfig" . | fromYaml).mesh "kuma" }}
+- apiGroups: [kuma.io]
+  resources: [externalservices, trafficpermissions, meshtrafficpermissions, dataplanes]
+  verbs: [list, watch]
+{{- end }}
+{{- end }}
+{{- if include "chancery.injection" . }}
+- apiGroups: [admissionregistration.k8s.io]
+  resources: [mutatingwebhookconfigurations]
+  resourceNames: [chancery-inject]
+  verbs: [get, patch]
 {{- end }}
 {{- if .Values.policy.enabled }}
 - apiGroups: [security.istio.io]

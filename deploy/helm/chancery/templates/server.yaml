@@ -80,6 +80,9 @@ spec:
         {{- if include "chancery.webhook" . }}
         - {name: webhook, containerPort: 9444}
         {{- end }}
+        {{- if include "chancery.injection" . }}
+        - {name: inject, containerPort: 9445}
+        {{- end }}
         {{- if include "chancery.linkerdProxies" . }}
         - {name: linkerd, containerPort: 8080}
         {{- end }}

@@ -1,0 +1,48 @@
+{{- if include "chancery.injection" . }}
+apiVersion: v1
+kind: Service
+metadata:
+  name: chancery-inject
+  namespace: {{ .Release.Namespace | quote }}
+spec:
+  selector: {app.kubernetes.io/name: chancery}
+  ports:
+  - {name: inject, port: 443, targetPort: inject}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingWebhookConfiguration
+metadata:
+  name: chancery-inject
+webhooks:
+{{- /* The API server evaluates the selectors itself, so other pods never depend on the webhook. */}}
+{{- range $scope := list "namespace" "pod" }}
+- name: {{ $scope }}.inject.chancery.dev
+  admissionReviewVersions: [v1]
+  sideEffects: None
+  timeoutSeconds: 10
+  failurePolicy: Fail # a pod without its proxy would accept plaintext from anyone
+  reinvocationPolicy: IfNeeded # for the containers and probes that later webhooks add
+  clientConfig: # the leader maintains caBundle
+    service: {namespace: {{ $.Release.Namespace | quote }}, name: chancery-inject, path: /inject}
+  rules:
+  - {apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods], scope: Namespaced}
+  namespaceSelector:
+    matchExpressions:
+    - key: kubernetes.io/metadata.name
+      operator: NotIn
+      values: {{ list "kube-system" $.Release.Namespace $.Values.agent.namespace | uniq | toJson }}
+    {{- if eq $scope "namespace" }}
+    - {key: chancery.dev/inject, operator: In, values: [enabled]}
+    {{- end }}
+  objectSelector:
+    matchExpressions:
+    {{- if eq $scope "namespace" }}
+    - {key: chancery.dev/inject, operator: DoesNotExist}
+    {{- else }}
+    - {key: chancery.dev/inject, operator: Exists}
+    - {key: chancery.dev/inject, operator: NotIn, values: [disabled]}
+    {{- end }}
+  matchConditions:
+  - {name: own-network, expression: "!has(object.spec.hostNetwork) || !object.spec.hostNetwork"}
+{{- end }}
+{{- end }}

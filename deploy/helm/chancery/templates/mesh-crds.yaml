@@ -1,0 +1,28 @@
+{{- if and (.Values.mesh).enabled (.Values.mesh).installCRDs }}
+{{- /* Without schemas: the server validates these objects, and reports the invalid ones. */}}
+{{- range $name, $kind := dict
+  "authorizationpolicies.security.istio.io" "AuthorizationPolicy"
+  "peerauthentications.security.istio.io" "PeerAuthentication"
+  "requestauthentications.security.istio.io" "RequestAuthentication"
+  "destinationrules.networking.istio.io" "DestinationRule" }}
+{{- $parts := splitn "." 2 $name }}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: {{ $name }}
+  annotations: {helm.sh/resource-policy: keep} # deleting a CRD deletes its objects
+spec:
+  group: {{ $parts._1 }}
+  scope: Namespaced
+  names: {kind: {{ $kind }}, plural: {{ $parts._0 }}}
+  versions:
+  {{- range list "v1" "v1beta1" }}
+  - name: {{ . }}
+    served: true
+    storage: {{ eq . "v1" }}
+    subresources: {status: {}}
+    schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}
+  {{- end }}
+{{- end }}
+{{- end }}

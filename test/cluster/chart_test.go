@@ -1,0 +1,47 @@
+package cluster
+
+import (
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/test/process"
+)
+
+func TestMeshValues(t *testing.T) {
+	const on = "mesh.enabled=true,"
+	for _, c := range []struct {
+		values      string
+		with, lacks []string
+	}{
+		{"naming.enabled=true", nil, []string{"mesh:", "inject", "nodes"}},
+		{"mesh=null", nil, []string{"mesh:", "inject"}}, // as after --reuse-values from an older chart
+		{on + "naming.enabled=false", []string{
+			"passthrough: true", "- chancery-inject.ca.svc", "port: 9445}", `["kube-system","ca","chancery-agents"]`,
+			"[services]", "[endpointslices]", "[nodes]", "[destinationrules]", "[gateways]", "workloadentries",
+		}, []string{"CustomResourceDefinition", "kuma.io"}},
+		{on + "mesh.injection.enabled=false,mesh.passthrough=false,mesh.config.rootNamespace=root,agent.enabled=false",
+			[]string{"passthrough: false", "rootNamespace: root"}, []string{"inject", "mutatingwebhook"}},
+		{on + "mesh.injection.resources.limits.cpu=2,mesh.injection.proxyImage=e:1,imagePullSecrets[0].name=pull",
+			[]string{`cpu: "2"`, "proxyImage: e:1", "- pull\n"}, nil},
+		{on + "mesh.injection=null", []string{"kind: MutatingWebhookConfiguration"}, nil},
+		{on + "mesh.config.kuma.mode=report", []string{"[kuma.io]"}, nil},
+		{on + "mesh.installCRDs=true", []string{"plural: peerauthentications", "group: networking.istio.io"}, nil},
+		{on + "agent.enabled=false", []string{"Error:", "needs agent.enabled"}, nil},
+		{on + "mesh.injection.image=x", []string{"Error:", "image"}, nil},
+	} {
+		out, err := exec.CommandContext(t.Context(), filepath.Join(process.Tool(t, "kubernetes"), "bin/helm"),
+			"template", "chancery", filepath.Join(process.Root(t), "deploy/helm/chancery"), "-n", "ca", "--no-hooks",
+			"--kube-version", "1.34.0", "--set", "image=chancery,"+c.values).CombinedOutput()
+		if (err != nil) != slices.Contains(c.with, "Error:") {
+			t.Errorf("%s: %v: %s", c.values, err, out)
+		}
+		for _, text := range slices.Concat(c.with, c.lacks) {
+			if want := slices.Contains(c.with, text); strings.Contains(string(out), text) != want {
+				t.Errorf("%s: contains %q should be %t", c.values, text, want)
+			}
+		}
+	}
+}

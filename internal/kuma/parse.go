@@ -29,18 +29,19 @@ var versions = []string{"v1alpha1"}
 var (
 	ExternalServices = &registry.Kind{
 		Group: Group, Kind: "ExternalService", Resource: "externalservices", Versions: versions, ClusterScoped: true,
-		Parse: parseExternal,
+		Parse: parseExternal, Persist: true,
 	}
 	TrafficPermissions = &registry.Kind{
 		Group: Group, Kind: "TrafficPermission", Resource: "trafficpermissions", Versions: versions, ClusterScoped: true,
-		Parse: parsePermission,
+		Parse: parsePermission, Persist: true,
 	}
 	MeshTrafficPermissions = &registry.Kind{
 		Group: Group, Kind: "MeshTrafficPermission", Resource: "meshtrafficpermissions", Versions: versions,
-		Parse: parseMeshPermission,
+		Parse: parseMeshPermission, Persist: true,
 	}
 	Dataplanes = &registry.Kind{
 		Group: Group, Kind: "Dataplane", Resource: "dataplanes", Versions: versions, Parse: parseDataplane,
+		Persist: true,
 	}
 )
 

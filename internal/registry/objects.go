@@ -23,6 +23,8 @@ type Kind struct {
 	Versions []string
 	// ClusterScoped kinds have no namespace.
 	ClusterScoped bool
+	// Persist marks kinds whose last valid versions should survive a restart.
+	Persist bool
 	// Parse returns the object's Value from its JSON, or the errors that make it invalid. Optional.
 	Parse func(o *Object, data []byte) (any, []policy.Problem)
 }
@@ -66,6 +68,7 @@ type Object struct {
 	// Errors make the object invalid.
 	Errors []policy.Problem
 
+	data  []byte        // for kinds with Persist
 	named naming.Object // for the kinds of secure naming
 }
 
@@ -101,6 +104,9 @@ func Decode(cluster string, kind *Kind, data []byte, namespace string) *Object {
 		o.Errors = Problems(err)
 	} else if kind.Parse != nil {
 		o.Value, o.Errors = kind.Parse(o, data)
+	}
+	if kind.Persist {
+		o.data = data
 	}
 	if as, ok := namingKinds[kind]; ok && len(o.Errors) == 0 {
 		if o.named, err = namingkube.Decode(as, data, o.Namespace); err != nil {

@@ -28,6 +28,7 @@ type Registry struct {
 	mu       sync.RWMutex // guards the rest
 	objects  map[part]map[Name]*Object
 	invalid  map[Key]*Object
+	restored map[Key]*Object          // until their kind is listed
 	slices   map[Key]map[Name]*Object // by Service
 	services map[Key]map[Name]int     // by pod: the Services whose slices name it
 	watches  map[*Watch]bool
@@ -82,6 +83,7 @@ func (r *Registry) replace(cluster string, kind *Kind, all []*Object) {
 			r.set(Key{cluster, kind, name}, nil)
 		}
 	}
+	maps.DeleteFunc(r.restored, func(k Key, _ *Object) bool { return k.Cluster == cluster && k.Kind == kind })
 	maps.DeleteFunc(r.invalid, func(k Key, _ *Object) bool { return k.Cluster == cluster && k.Kind == kind && !listed[k.Name] })
 	if to := r.namingOf(cluster, kind); to != nil {
 		named := make([]naming.Object, 0, len(all))
@@ -116,6 +118,9 @@ func (r *Registry) Drop(key Key) {
 func (r *Registry) put(o *Object) {
 	if len(o.Errors) > 0 {
 		r.invalid[o.Key] = o
+		if good := r.restored[o.Key]; good != nil && good.UID == o.UID {
+			r.set(o.Key, good)
+		}
 		return
 	}
 	delete(r.invalid, o.Key)

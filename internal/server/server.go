@@ -216,7 +216,8 @@ func (s *Server) openNaming() (err error) {
 		return err
 	}
 	s.mesh, err = c.mesh.Open(meshes.Env{
-		Naming: s.naming, Policies: s.policies.Attacher(), ActorOf: adminsocket.ActorOf, Logger: s.logger,
+		GoodFile: c.meshObjects(),
+		Naming:   s.naming, Policies: s.policies.Attacher(), ActorOf: adminsocket.ActorOf, Logger: s.logger,
 		Metrics: s.registry, TrustDomains: meshes.TrustDomains(s.authority.Document, c.domain, c.aliases),
 		Webhook: webhook.Env{
 			Own: s.own, Leader: s.authority.Drives, Logger: s.logger,

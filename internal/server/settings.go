@@ -110,6 +110,9 @@ func (s *Settings) rootsFile() string { return s.stateStore.Beside("roots.pem") 
 // PolicyObjects is the file with the last valid version of each policy.
 func (s *Settings) PolicyObjects() string { return s.stateStore.Beside("policy-objects.json") }
 
+// meshObjects is the file with the last valid version of each rule and permission of the mesh.
+func (s *Settings) meshObjects() string { return s.stateStore.Beside("mesh-objects.json") }
+
 // PolicyKeys is the JWKS cache file.
 func (s *Settings) PolicyKeys() string { return s.stateStore.Beside("policy-keys.json") }
 
@@ -247,7 +250,7 @@ func (s *Settings) checkFiles() error {
 		{Field: "the roots file for agents",
 			Path: s.rootsFile()}, {Field: "the admin socket", Path: s.AdminSocket()}, {Field: "the JWKS cache",
 			Path: s.PolicyKeys()}, {Field: "the policy cache",
-			Path: s.PolicyObjects()},
+			Path: s.PolicyObjects()}, {Field: "the mesh cache", Path: s.meshObjects()},
 	}
 	file, err := filepath.Abs(s.file)
 	if err != nil {

@@ -31,6 +31,8 @@ type Env struct {
 	Naming       *naming.Controller
 	// Policies is nil if policies are not configured.
 	Policies *attach.Attacher
+	// GoodFile keeps the last valid objects across restarts. Optional.
+	GoodFile string
 	ActorOf  access.ActorFunc
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer
@@ -121,6 +123,11 @@ func (c *Controller) Run(ctx context.Context) error {
 		defer c.wds.Close()
 	}
 	g, ctx := errgroup.WithContext(ctx)
+	if c.env.GoodFile != "" {
+		c.restore()
+		changes := c.registry.Watch()
+		g.Go(func() error { return c.save(ctx, changes) })
+	}
 	for _, cluster := range c.clusters {
 		g.Go(func() error { return cluster.Run(ctx) })
 	}

@@ -68,8 +68,13 @@ func startMesh(t *testing.T, config Config, known ...clusters.Config) (*Controll
 	})
 	must(err)
 	policies := attach.New(policy.Mesh{}, "test")
+	var goodFile string
+	if len(config.Files) > 0 {
+		goodFile = config.Files[0] + ".good"
+	}
 	c, err := settings.Open(Env{
-		Naming: names, Policies: policies, Logger: logger, Metrics: metrics,
+		GoodFile: goodFile,
+		Naming:   names, Policies: policies, Logger: logger, Metrics: metrics,
 		ActorOf: func(context.Context) (string, error) { return "test", nil },
 	})
 	must(err)
@@ -219,5 +224,10 @@ func TestInvalidObjectsKeepTheLastGoodVersion(t *testing.T) {
 		if why := m.Trouble(); why != "" {
 			t.Errorf("after the fix: %s", why)
 		}
+		m.write(rule("mode: STRICT"))
+		m.Controller, m.policies = startMesh(t, Config{Files: []string{m.file}}) // a restart
+		m.setPolicies("")
+		m.write(rule("mode: STRICT"))
+		m.expect("web", "80/httpISTIO_MUTUAL ")
 	})
 }

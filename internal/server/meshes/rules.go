@@ -18,7 +18,7 @@ import (
 
 var destinationRules = &registry.Kind{
 	Group: "networking.istio.io", Kind: "DestinationRule", Resource: "destinationrules",
-	Versions: []string{"v1", "v1beta1"}, Parse: parseRule,
+	Versions: []string{"v1", "v1beta1"}, Parse: parseRule, Persist: true,
 }
 
 // ruleSpec is the Value of a DestinationRule. Only its TLS settings apply.

@@ -1,0 +1,46 @@
+package registry
+
+import (
+	"encoding/json"
+	"slices"
+)
+
+// Saved is the valid version of an object whose kind has Persist set.
+type Saved struct {
+	Cluster   string          `json:"cluster"`
+	Kind      string          `json:"kind"`
+	Namespace string          `json:"namespace,omitempty"`
+	Source    string          `json:"source,omitempty"`
+	Object    json.RawMessage `json:"object"`
+}
+
+// Persistent returns the kinds that have Persist set.
+func (r *Registry) Persistent() []*Kind {
+	return slices.DeleteFunc(slices.Clone(r.kinds), func(k *Kind) bool { return !k.Persist })
+}
+
+// Save returns the objects in effect, for Restore after a restart.
+func (r *Registry) Save() (all []Saved) {
+	for _, kind := range r.Persistent() {
+		for _, o := range r.List(kind) {
+			all = append(all, Saved{o.Cluster, kind.Kind, o.Namespace, o.Source, o.data})
+		}
+	}
+	return all
+}
+
+// Restore supplies the last valid versions of objects that turn out to be invalid when they are first listed. Call it
+// before the sources start.
+func (r *Registry) Restore(all []Saved) {
+	r.restored = map[Key]*Object{}
+	for _, kind := range r.Persistent() {
+		for _, s := range all {
+			if s.Kind != kind.Kind {
+				continue
+			}
+			if o := Decode(s.Cluster, kind, s.Object, s.Namespace); len(o.Errors) == 0 {
+				o.Source, r.restored[o.Key] = s.Source, o
+			}
+		}
+	}
+}

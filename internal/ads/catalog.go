@@ -107,6 +107,10 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 		}
 	}
 	for _, name := range u.Removed {
+		if name == mesh.SettingsKey {
+			put[name] = &entry{settings: new(mesh.Settings)}
+			continue
+		}
 		delete(c.delayed, name)
 		c.set(name, nil, dirty)
 	}
@@ -133,7 +137,16 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 		taken := func(a dialed) bool { return c.claims[a.address][0] != name }
 		put[name] = &entry{destination: d, addresses: slices.DeleteFunc(c.addressesOf(d), taken)}
 	}
+	if u.Full && put[mesh.SettingsKey] == nil {
+		put[mesh.SettingsKey] = &entry{settings: new(mesh.Settings)}
+	}
 	c.entries.Apply(put, removed)
+}
+
+// known reports whether a server has sent the table. From then on, there are always settings.
+func (c *catalog) known() bool {
+	_, ok := c.entries.Get(mesh.SettingsKey)
+	return ok
 }
 
 func (c *catalog) clusterName() string { return c.cluster.Load().(string) }

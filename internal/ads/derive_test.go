@@ -51,11 +51,11 @@ func TestEndpointsOfOtherNamesAreNotSent(t *testing.T) {
 	before := outbound(destination("spiffe://td/a", true), nil, style{})
 	after := outbound(destination("spiffe://td/b", true), nil, style{})
 	old, next := before.endpoints[0], after.endpoints[0]
-	s := &stream{sent: map[key]*resources{keyOf("shop/web"): after}, subscribed: map[key]struct{}{keyOf(old.Name): {}}}
+	s := &stream{sent: map[key]*resources{keyOf("shop/web"): after}, subscribed: []key{keyOf(old.Name)}}
 	if s.asked = []string{old.Name}; len(s.wanted([]*resource{next})) > 0 {
 		t.Error("a proxy with the previous cluster got endpoints")
 	}
-	s.subscribed[keyOf(next.Name)], s.asked = struct{}{}, []string{next.Name}
+	s.subscribed, s.asked = []key{keyOf(next.Name)}, []string{next.Name}
 	if !slices.Equal(s.wanted(nil), []*resource{next}) {
 		t.Error("a proxy with the new cluster did not get its endpoints")
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"github.com/prometheus/client_golang/prometheus"
@@ -49,10 +50,11 @@ type Config struct {
 // Server is the ADS service.
 type Server struct {
 	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
-	cfg     Config
-	catalog catalog
-	needed  chan struct{} // closed when the first proxy connects
-	need    sync.Once
+	cfg      Config
+	catalog  catalog
+	needed   chan struct{} // closed when the first proxy connects
+	need     sync.Once
+	starting chan struct{} // holds a value for each proxy that has its turn
 
 	pushes, nacks *prometheus.CounterVec
 
@@ -66,6 +68,7 @@ func New(cfg Config) *Server {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	s := &Server{cfg: cfg, needed: make(chan struct{}), streams: map[*stream]bool{}}
+	s.starting = make(chan struct{}, concurrentStarts)
 	s.catalog.cluster.Store(cfg.Cluster)
 	f := promauto.With(cfg.Metrics)
 	counter := func(name, help string) *prometheus.CounterVec {
@@ -117,6 +120,22 @@ func (s *Server) DeltaAggregatedResources(conn deltaConn) error {
 		s.cfg.Logger.Warn("proxy refused", "error", err.Error())
 		return status.Error(codes.PermissionDenied, "ADS is not served to this caller; see the agent's log")
 	}
+	s.need.Do(func() { close(s.needed) })
+	st := newStream(s, w)
+	s.mu.Lock()
+	s.streams[st] = true
+	s.mu.Unlock()
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.streams, st)
+	}()
+	// Requests stay unread until they can be answered: those of a proxy that reconnects list all its resources.
+	if err := st.awaitData(conn.Context()); err != nil {
+		return err
+	}
+	started := s.takeTurn(conn.Context())
+	defer started()
 	first, err := conn.Recv()
 	if err != nil {
 		return err
@@ -126,17 +145,29 @@ func (s *Server) DeltaAggregatedResources(conn deltaConn) error {
 		s.cfg.Logger.Warn("proxy refused", "workload", w.Name, "error", err.Error())
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
-	s.need.Do(func() { close(s.needed) })
-	st := newStream(s, w, proxy)
-	s.mu.Lock()
-	s.streams[st] = true
-	s.mu.Unlock()
-	defer func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		delete(s.streams, st)
-	}()
-	return st.serve(conn, first)
+	st.own.proxy = proxy
+	return st.serve(conn, first, started)
+}
+
+// A proxy's first exchange takes megabytes, so only a few run at once. The time limits keep a slow or stuck proxy from
+// delaying the others for long.
+const (
+	concurrentStarts = 4
+	longestTurn      = 2 * time.Second
+	longestWait      = 30 * time.Second
+)
+
+// takeTurn waits until a proxy may start, and returns a function that ends its turn. It may be called repeatedly.
+func (s *Server) takeTurn(ctx context.Context) (end func()) {
+	select {
+	case s.starting <- struct{}{}:
+		end = sync.OnceFunc(func() { <-s.starting })
+		time.AfterFunc(longestTurn, end)
+		return end
+	case <-time.After(longestWait):
+	case <-ctx.Done():
+	}
+	return func() {}
 }
 
 // Status describes a connected proxy.

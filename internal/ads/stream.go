@@ -1,6 +1,7 @@
 package ads
 
 import (
+	"context"
 	"errors"
 	"hash/maphash"
 	"io"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/feed"
 	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/policy"
 )
 
 const (
@@ -43,8 +45,8 @@ type stream struct {
 
 	mu                             sync.Mutex // guards the rest
 	clusters, endpoints, listeners subscription
-	subscribed                     map[key]struct{} // EDS names
-	asked                          []string         // those that were subscribed to since the last update
+	subscribed                     []key    // EDS names, sorted
+	asked                          []string // those that were subscribed to since the last update
 	waitsFor                       string
 
 	own      own
@@ -58,26 +60,26 @@ type stream struct {
 // inputs are the channels that are closed when a stream's inputs change.
 type inputs struct{ client, policies, trust, catalog <-chan struct{} }
 
-func newStream(s *Server, w *Workload, p *Proxy) *stream {
+func newStream(s *Server, w *Workload) *stream {
 	return &stream{
-		server: s, workload: w, wake: make(chan struct{}, 1), subscribed: map[key]struct{}{},
+		server: s, workload: w, wake: make(chan struct{}, 1),
 		clusters:  subscription{url: ClusterType, kind: "cluster"},
 		endpoints: subscription{url: EndpointType, kind: "endpoint", started: true},
 		listeners: subscription{url: ListenerType, kind: "listener"},
-		own:       own{proxy: p, name: w.Name, related: map[string]*mesh.Destination{}},
+		own:       own{name: w.Name, related: map[string]*mesh.Destination{}},
 		ownSent:   none, sent: map[key]*resources{},
 	}
 }
 
 // serve runs until the stream closes. Requests are read separately, so that a proxy that writes before it reads cannot
-// block responses.
-func (s *stream) serve(conn deltaConn, first *discoveryv3.DeltaDiscoveryRequest) error {
-	failed := make(chan error, 1)
+// block responses. It calls started whenever the proxy has been sent its listeners.
+func (s *stream) serve(conn deltaConn, first *discoveryv3.DeltaDiscoveryRequest, started func()) error {
+	err, failed := s.handle(first), make(chan error, 1)
 	go func() {
-		var err error
-		for r := first; err == nil; {
-			if err = s.handle(r); err == nil {
-				r, err = conn.Recv()
+		for err == nil {
+			var r *discoveryv3.DeltaDiscoveryRequest
+			if r, err = conn.Recv(); err == nil {
+				err = s.handle(r)
 			}
 		}
 		failed <- err
@@ -89,6 +91,9 @@ func (s *stream) serve(conn deltaConn, first *discoveryv3.DeltaDiscoveryRequest)
 				return err
 			}
 			s.server.pushes.WithLabelValues(s.subscription(r.TypeUrl).kind).Inc()
+		}
+		if s.listeners.started { // only this goroutine writes it
+			started()
 		}
 		select {
 		case <-s.wake:
@@ -144,11 +149,17 @@ func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
 	}
 	if sub == &s.endpoints {
 		for _, name := range r.GetResourceNamesUnsubscribe() {
-			delete(s.subscribed, keyOf(name))
+			if i, found := slices.BinarySearch(s.subscribed, keyOf(name)); found {
+				s.subscribed = slices.Delete(s.subscribed, i, i+1)
+			}
 			delete(sub.rejected, name)
 		}
-		for _, name := range r.GetResourceNamesSubscribe() {
-			s.subscribed[keyOf(name)], s.asked, due = struct{}{}, append(s.asked, name), true
+		if names := r.GetResourceNamesSubscribe(); len(names) > 0 {
+			for _, name := range names {
+				s.subscribed = append(s.subscribed, keyOf(name))
+			}
+			slices.Sort(s.subscribed)
+			s.subscribed, s.asked, due = slices.Compact(s.subscribed), append(s.asked, names...), true
 		}
 		if max(len(s.subscribed), len(s.asked)) > maxEndpointSubscriptions {
 			return status.Errorf(codes.ResourceExhausted, "more than %d EDS names", maxEndpointSubscriptions)
@@ -216,24 +227,62 @@ func rank(listener *resource) int {
 	return 1
 }
 
-// read takes in the workload's state, and returns the changes of the catalog. It sets waitsFor if data is missing.
-func (s *stream) read() (u feed.Update[*entry], changed inputs) {
-	client, clientChanged := s.workload.Client()
-	policies, policiesChanged := s.workload.Policies()
-	trust, trustChanged := s.workload.Trust()
-	changed = inputs{client: clientChanged, policies: policiesChanged, trust: trustChanged}
-	o := &s.own
+// state is a workload's current state.
+type state struct {
+	client   mesh.Client
+	policies *policy.Effective
+	trust    *Trust
+}
+
+// poll returns the workload's state, and sets waitsFor if data is missing.
+func (s *stream) poll() (is state, changed inputs) {
+	is.client, changed.client = s.workload.Client()
+	is.policies, changed.policies = s.workload.Policies()
+	is.trust, changed.trust = s.workload.Trust()
+	changed.catalog = s.server.catalog.entries.Changed()
 	if s.style == nil {
-		o.client = client // for name
+		s.own.client = is.client // for name
 	}
-	if trust == nil {
+	switch {
+	case is.trust == nil:
 		s.waitsFor = "a certificate"
-		return u, changed
-	}
-	if policies == nil {
+	case is.policies == nil:
 		s.waitsFor = "policies"
+	case !s.server.catalog.known():
+		s.waitsFor = "the mesh's services"
+	default:
+		s.waitsFor = ""
+	}
+	return is, changed
+}
+
+// awaitData returns once the proxy can be configured.
+func (s *stream) awaitData(ctx context.Context) error {
+	for {
+		s.mu.Lock()
+		_, changed := s.poll()
+		waits := s.waitsFor != ""
+		s.mu.Unlock()
+		if !waits {
+			return nil
+		}
+		select {
+		case <-changed.policies:
+		case <-changed.trust:
+		case <-changed.catalog:
+		case <-ctx.Done():
+			return status.FromContextError(ctx.Err()).Err()
+		}
+	}
+}
+
+// read takes in the workload's state, and returns the changes of the catalog, unless waitsFor is set.
+func (s *stream) read() (u feed.Update[*entry], changed inputs) {
+	is, changed := s.poll()
+	if s.waitsFor != "" {
 		return u, changed
 	}
+	o, client, policies, trust := &s.own, is.client, is.policies, is.trust
 	client.Cluster = o.client.Cluster
 	next := &style{trust: *trust, captured: o.proxy.captured(), noLog: o.proxy.NoAccessLog}
 	if s.style == nil || !s.style.equal(next) || !reflect.DeepEqual(client, o.client) ||
@@ -244,16 +293,13 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 		o.policies, s.ownStale = policies, true
 		o.modes.set(&policies.Set().Peer)
 	}
-	if u, changed.catalog = s.server.catalog.entries.Since(s.version); u.Version == 0 {
-		s.waitsFor = "the mesh's services"
-		return u, changed
-	}
+	u, changed.catalog = s.server.catalog.entries.Since(s.version)
 	if cluster := s.server.catalog.clusterName(); cluster != o.client.Cluster {
 		if o.client.Cluster = cluster; !u.Full {
 			u, changed.catalog = s.server.catalog.entries.Since(0)
 		}
 	}
-	s.waitsFor, s.version = "", u.Version
+	s.version = u.Version
 	return u, changed
 }
 
@@ -338,7 +384,7 @@ func (s *stream) wanted(changed []*resource) (out []*resource) {
 		s.asked = nil
 	}
 	return slices.DeleteFunc(changed, func(r *resource) bool {
-		_, subscribed := s.subscribed[keyOf(r.Name)]
+		_, subscribed := slices.BinarySearch(s.subscribed, keyOf(r.Name))
 		return !subscribed
 	})
 }

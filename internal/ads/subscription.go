@@ -7,14 +7,15 @@ import (
 	"strings"
 
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/internal/text"
 )
 
 const (
 	// responseBytes is the size at which an update is split. gRPC copies each response, and all proxies of a node ask
-	// for everything at once when their agent restarts.
-	responseBytes = 64 << 10
+	// for everything at once when their agent restarts. Above 32 KiB, its pool would take a buffer of 1 MiB.
+	responseBytes = 31 << 10
 	// maxUnanswered bounds what is remembered for a client that does not answer.
 	maxUnanswered = 4096
 	maxNACKBytes  = 1000
@@ -87,8 +88,10 @@ func (s *subscription) first(all []*resource) (c changes) {
 func (s *subscription) send(out []*response, put []*resource) []*response {
 	for s.requested && (len(put) > 0 || !s.started) {
 		n := 0
-		for size := 0; n < len(put) && size < responseBytes; n++ {
-			size += len(put[n].Resource.Value)
+		for size := 0; n < len(put); n++ {
+			if size += proto.Size(put[n]) + 4; size > responseBytes && n > 0 {
+				break
+			}
 			delete(s.rejected, put[n].Name)
 		}
 		out, put = append(out, s.respond(put[:n], nil)), put[n:]

@@ -140,8 +140,9 @@ func TestNode(t *testing.T) {
 	s := &nodeSite{T: t, api: apiserver.Start(t, ""), dir: t.TempDir(), listen: process.FreeAddr(t), metrics: process.FreeAddr(t)}
 	s.binary = must(parts.Binary(t.Context(), t.TempDir()))
 	s.write("policies/none.txt", "")
+	s.write("services.yaml", nodeServices)
 	s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, state: {sqlite: state.db},
-  auditLog: audit.jsonl, issuanceLog: log, policy: {files: [policies]},
+  auditLog: audit.jsonl, issuanceLog: log, policy: {files: [policies]}, mesh: {files: [services.yaml]},
   clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q, nodeAgents: [default/agent]}]}`,
 		s.listen, s.metrics, s.api.Issuer, s.api.AdminKubeconfig))
 	s.admin("authority", "init")
@@ -168,6 +169,8 @@ func TestNode(t *testing.T) {
 			t.Errorf("%s: its owner got %d secrets, another pod %d", name, owner, other)
 		}
 	}
+
+	s.checkADS(web1, remote)
 
 	t.Log("a deleted pod is evicted and disconnected")
 	stream, _ := s.subscribe(web2, sds.NameDefault)

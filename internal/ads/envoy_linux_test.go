@@ -165,14 +165,16 @@ func TestOutbound(t *testing.T) {
 			want     string
 		}{
 			{"auto", web(httpPort, true), mesh.TLS{}, []string{id("web")}, "mtls client"},
-			{"ipv6", mesh.Endpoint{Address: "fd00::2", Port: httpPort, MTLS: true}, mesh.TLS{}, []string{id("web")}, "mtls client"},
+			{"ipv6", mesh.Endpoint{Address: "fd00::2", Port: httpPort, MTLS: true}, mesh.TLS{},
+				[]string{id("web")}, "mtls client"},
 			{"no-proxy", web(barePort, false), mesh.TLS{}, nil, "plain"},
 			{"wrong-identity", web(httpPort, true), mesh.TLS{}, []string{id("other")}, "503"},
 			{"no-identity", web(httpPort, true), mesh.TLS{}, nil, "503"},
 			{"not-ready", mesh.Endpoint{Address: webIP, Port: barePort, NotReady: true}, mesh.TLS{}, nil, "503"},
 			{"other-cluster", mesh.Endpoint{Address: webIP, Port: barePort, Cluster: "west"}, mesh.TLS{}, nil, "503"},
 			{"disable", web(httpPort, true), mesh.TLS{Mode: mesh.Disable}, nil, "plain"},
-			{"mesh", web(httpPort, false), mesh.TLS{Mode: mesh.MeshMutual, SANs: []string{id("web")}}, nil, "mtls client"},
+			{"mesh", web(httpPort, false), mesh.TLS{Mode: mesh.MeshMutual, SANs: []string{id("web")}}, nil,
+				"mtls client"},
 			{"own", external, mesh.TLS{Mode: mesh.Simple, CAFile: ca}, nil, `tls "own.example" 0`},
 			{"wrong-name", external, mesh.TLS{Mode: mesh.Simple, CAFile: ca}, nil, "503"},
 			{"skip", external, mesh.TLS{Mode: mesh.Simple, SkipVerify: true}, nil, `tls "skip.example" 0`},
@@ -261,7 +263,8 @@ func TestNewIdentityLosesNoRequest(t *testing.T) {
 func allowOnly(account string) func(*policy.Set) {
 	return func(s *policy.Set) {
 		who := policy.Match{
-			Field: policy.FieldPrincipal, Values: []policy.Value{{Type: policy.Exact, Text: "td/ns/shop/sa/" + account}},
+			Field:  policy.FieldPrincipal,
+			Values: []policy.Value{{Type: policy.Exact, Text: "td/ns/shop/sa/" + account}},
 		}
 		s.Authorizations = []*policy.Authorization{{
 			Ref: policy.Ref{Kind: "AuthorizationPolicy", Namespace: "shop", Name: "only"}, Action: policy.Allow,

@@ -33,7 +33,9 @@ var (
 )
 
 func listenerFilter(name string, m proto.Message) *listenerv3.ListenerFilter {
-	return &listenerv3.ListenerFilter{Name: name, ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: pack(m)}}
+	return &listenerv3.ListenerFilter{
+		Name: name, ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: pack(m)},
+	}
 }
 
 func networkFilter(name string, m proto.Message) *listenerv3.Filter {
@@ -66,7 +68,9 @@ func httpProxy(
 		StreamIdleTimeout: noTimeout, GenerateRequestId: wrapperspb.Bool(false), Proxy_100Continue: true,
 		ServerHeaderTransformation: hcmv3.HttpConnectionManager_PASS_THROUGH,
 		UpgradeConfigs:             []*hcmv3.HttpConnectionManager_UpgradeConfig{{UpgradeType: "websocket"}},
-		HttpProtocolOptions:        &corev3.Http1ProtocolOptions{AcceptHttp_10: true, DefaultHostForHttp_10: "localhost"},
+		HttpProtocolOptions: &corev3.Http1ProtocolOptions{
+			AcceptHttp_10: true, DefaultHostForHttp_10: "localhost",
+		},
 	}
 }
 

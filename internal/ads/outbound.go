@@ -149,5 +149,6 @@ func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, noLo
 }
 
 func tcpChain(cluster string, logs []*accesslogv3.AccessLog) *listenerv3.FilterChain {
-	return &listenerv3.FilterChain{Filters: []*listenerv3.Filter{networkFilter("tcp", tcpProxy("outbound", cluster, logs))}}
+	proxy := networkFilter("tcp", tcpProxy("outbound", cluster, logs))
+	return &listenerv3.FilterChain{Filters: []*listenerv3.Filter{proxy}}
 }

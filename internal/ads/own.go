@@ -114,7 +114,8 @@ func (o *own) resources() *resources {
 	}
 	for _, in := range o.proxy.Inbound {
 		c := newCluster(fmt.Sprintf("inbound|%d||", in.Port), clusterv3.Cluster_STATIC)
-		c.LoadAssignment = assignment(c.Name, []*endpointv3.LbEndpoint{endpointAt(hostPort(loopback.String(), in.Port))})
+		application := endpointAt(hostPort(loopback.String(), in.Port))
+		c.LoadAssignment = assignment(c.Name, []*endpointv3.LbEndpoint{application})
 		cluster(c)
 		listener(o.explicitInbound(in, c.Name))
 	}

@@ -57,8 +57,10 @@ func newWorld(t *testing.T) *world {
 	}
 	w := &world{table: new(mesh.Table), ca: pkitest.New(t, "root", nil)}
 	w.client, w.web = w.newPod(t, "client"), w.newPod(t, "web")
-	w.client.ip(fmt.Sprintf("link add eth0 type veth peer name eth0 netns /proc/%d/fd/%d", os.Getpid(), w.web.netns.Fd()))
-	w.web.ip("link set lo up", "link set eth0 up", "addr add "+webIP+"/24 dev eth0", "addr add fd00::2/64 dev eth0 nodad")
+	w.client.ip(fmt.Sprintf("link add eth0 type veth peer name eth0 netns /proc/%d/fd/%d",
+		os.Getpid(), w.web.netns.Fd()))
+	w.web.ip("link set lo up", "link set eth0 up", "addr add "+webIP+"/24 dev eth0",
+		"addr add fd00::2/64 dev eth0 nodad")
 	w.client.ip("link set lo up", "link set eth0 up", "addr add "+clientIP+"/24 dev eth0",
 		"addr add fd00::1/64 dev eth0 nodad", "route add default via "+webIP)
 	w.serveApplication()

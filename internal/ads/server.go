@@ -109,7 +109,9 @@ func (s *Server) Run(ctx context.Context) {
 }
 
 // StreamAggregatedResources refuses the state-of-the-world protocol, in which one change resends every cluster.
-func (s *Server) StreamAggregatedResources(discoveryv3.AggregatedDiscoveryService_StreamAggregatedResourcesServer) error {
+func (s *Server) StreamAggregatedResources(
+	discoveryv3.AggregatedDiscoveryService_StreamAggregatedResourcesServer,
+) error {
 	return status.Error(codes.Unimplemented, "use api_type DELTA_GRPC, as `chancery proxy bootstrap` does")
 }
 

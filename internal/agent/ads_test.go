@@ -22,7 +22,8 @@ const nodeServices = `{apiVersion: v1, kind: Service, metadata: {name: db, names
 func (s *nodeSite) checkADS(local, remote *corev1.Pod) {
 	clusters := func(p *corev1.Pod) ([]*discoveryv3.Resource, error) {
 		s.caller.Store(string(p.UID))
-		conn := must(grpc.NewClient("unix:"+s.dir+"/s/a.sock", grpc.WithTransportCredentials(insecure.NewCredentials())))
+		conn := must(grpc.NewClient("unix:"+s.dir+"/s/a.sock",
+			grpc.WithTransportCredentials(insecure.NewCredentials())))
 		defer conn.Close()
 		ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
 		defer cancel()

@@ -29,8 +29,8 @@ func bootstrapCommand(defaultSocket string) *cobra.Command {
 	b := new(bootstrapFlags)
 	cmd := &cobra.Command{
 		Use: "bootstrap", Short: "Write the bootstrap of an Envoy that the agent configures", Args: cli.NoArgs,
-		Long: "Writes the JSON file to start a stock Envoy with: envoy -c FILE. The proxy expects captured traffic on\n" +
-			"ports 15001 and 15006. With --inbound or --outbound it needs no capture, and has only those listeners.",
+		Long: "Writes the JSON file to start a stock Envoy with: envoy -c FILE. The proxy expects captured traffic\n" +
+			"on ports 15001 and 15006. With --inbound or --outbound it has only those listeners, without capture.",
 		Example: "  chancery proxy bootstrap --out envoy.json\n" +
 			"  chancery proxy bootstrap --inbound 8443=8080 --outbound 5432=shop/db:5432 --out envoy.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -133,7 +133,8 @@ func interfaceIPs() (ips []netip.Addr, _ error) {
 	all, err := net.InterfaceAddrs()
 	for _, a := range all {
 		// Capture adds ::6 to the loopback interface.
-		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() && p.Addr().String() != "::6" {
+		p, err := netip.ParsePrefix(a.String())
+		if err == nil && p.Addr().IsGlobalUnicast() && p.Addr().String() != "::6" {
 			ips = append(ips, p.Addr())
 		}
 	}

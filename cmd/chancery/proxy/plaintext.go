@@ -22,8 +22,8 @@ func plaintextCommand() *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use: "plaintext [FILE]...", Short: "Show the clients that STRICT would lock out", Args: cobra.ArbitraryArgs,
-		Long: "Reads proxies' access logs from files or standard input, and lists the clients that reached them without\n" +
-			"mesh mTLS.\n\n" +
+		Long: "Reads proxies' access logs from files or standard input, and lists the clients that reached them\n" +
+			"without mesh mTLS.\n\n" +
 			"Exit code 0: all logged traffic used mTLS. 2: some did not. 1: an error, such as logs without traffic.",
 		Example: "  kubectl logs -n shop -l app=cart --all-containers --tail=-1 | chancery proxy plaintext",
 		RunE: func(cmd *cobra.Command, files []string) error {

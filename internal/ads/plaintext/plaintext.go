@@ -132,7 +132,9 @@ func (s *Scanner) add(line []byte) bool {
 
 // Report returns what was read. It is an error if no sender was found and the logs do not show that there is none.
 func (s *Scanner) Report() (*Report, error) {
-	r := &Report{Senders: []Sender{}, Workloads: slices.Sorted(maps.Keys(s.workloads)), MTLS: s.mtls, Damaged: s.damaged}
+	r := &Report{
+		Senders: []Sender{}, Workloads: slices.Sorted(maps.Keys(s.workloads)), MTLS: s.mtls, Damaged: s.damaged,
+	}
 	for _, sender := range s.senders {
 		r.Senders = append(r.Senders, *sender)
 	}

@@ -24,7 +24,8 @@ const serviceYAML = `---
  metadata: {namespace: %[1]s, name: %[2]s, annotations: {alpha.istio.io/kubernetes-serviceaccounts: %[2]s}}}
 ---
 {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, ports: [{name: http, port: 8080}],
- metadata: {namespace: %[1]s, name: %[2]s, labels: {kubernetes.io/service-name: %[2]s, security.istio.io/tlsMode: istio}},
+ metadata: {namespace: %[1]s, name: %[2]s,
+   labels: {kubernetes.io/service-name: %[2]s, security.istio.io/tlsMode: istio}},
  endpoints: [{addresses: [%[4]s]}]}
 `
 
@@ -84,7 +85,7 @@ func measureAgent(ctx context.Context, dir string) {
 		}
 		peak = max(peak, parts.Must(parts.ReadMemory(agent.PID())).Private)
 	}
-	fmt.Printf("agent with %d proxies: configured in %.1f s; peak private memory %.0f MB (target 150), with one %.0f MB\n",
+	fmt.Printf("agent with %d proxies: ready in %.1f s; peak private memory %.0f MB (target 150), with one %.0f MB\n",
 		*pods, time.Since(began).Seconds(), peak, one)
 }
 
@@ -95,7 +96,9 @@ func (p *proxy) subscribe(ctx context.Context, names []string) {
 		Recv() (*discoveryv3.DiscoveryResponse, error)
 	}
 	get := func(s stream, message, name string) {
-		r := &discoveryv3.DiscoveryRequest{TypeUrl: "type.googleapis.com/envoy." + message, ResourceNames: []string{name}}
+		r := &discoveryv3.DiscoveryRequest{
+			TypeUrl: "type.googleapis.com/envoy." + message, ResourceNames: []string{name},
+		}
 		parts.Check(s.Send(r))
 		answer := parts.Must(s.Recv())
 		r.VersionInfo, r.ResponseNonce = answer.VersionInfo, answer.Nonce
@@ -113,6 +116,8 @@ func (p *proxy) subscribe(ctx context.Context, names []string) {
 		ofService := func(r *discoveryv3.Resource) bool { return strings.ContainsAny(r.Name, "/|") }
 		p.fetch(ads.ClusterType, nil, ofService)
 		p.fetch(ads.EndpointType, names, each)
-		p.fetch(ads.ListenerType, nil, func(r *discoveryv3.Resource) bool { return strings.HasPrefix(r.Name, "outbound|") })
+		p.fetch(ads.ListenerType, nil, func(r *discoveryv3.Resource) bool {
+			return strings.HasPrefix(r.Name, "outbound|")
+		})
 	}
 }

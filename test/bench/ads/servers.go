@@ -54,8 +54,9 @@ func startOurs(g *grpc.Server) (change func(revision int)) {
 			p.Endpoints = append(p.Endpoints, mesh.Endpoint{Address: a, Port: 8080, MTLS: true})
 		}
 		return &mesh.Resource{Destination: &mesh.Destination{
-			Name: name(service), Ports: []mesh.Port{p}, Identities: []string{fmt.Sprint("spiffe://td/ns/a/sa/", service)},
-			Addresses: map[string][]netip.Addr{"": {netip.MustParseAddr(ip(240, service+1))}},
+			Name: name(service), Ports: []mesh.Port{p},
+			Identities: []string{fmt.Sprint("spiffe://td/ns/a/sa/", service)},
+			Addresses:  map[string][]netip.Addr{"": {netip.MustParseAddr(ip(240, service+1))}},
 		}}
 	}
 	table, all := new(mesh.Table), map[string]*mesh.Resource{}
@@ -86,7 +87,9 @@ func startSnapshot(g *grpc.Server) (change func(revision int)) {
 	assignment := func(service, revision int) types.Resource {
 		group := new(endpointv3.LocalityLbEndpoints)
 		for _, a := range addresses(service, revision) {
-			address := &corev3.SocketAddress{Address: a, PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: 8080}}
+			address := &corev3.SocketAddress{
+				Address: a, PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: 8080},
+			}
 			group.LbEndpoints = append(group.LbEndpoints, &endpointv3.LbEndpoint{
 				HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{
 					Address: &corev3.Address{Address: &corev3.Address_SocketAddress{SocketAddress: address}},

@@ -13,7 +13,8 @@ const (
 // testInjection follows the injection guide: two unchanged applications go from plaintext to STRICT under traffic.
 func testInjection(n *node) {
 	n.step("install")
-	n.sh(`ctr -n k8s.io images tag images.test/envoy:1 "docker.io/$(awk '/proxyImage:/ {print $2}' deploy/helm/chancery/values.yaml)"
+	n.sh(`default=$(awk '/proxyImage:/ {print $2}' deploy/helm/chancery/values.yaml)
+		ctr -n k8s.io images tag images.test/envoy:1 "docker.io/$default"
 		mkdir -m 777 /results
 		kubectl apply -f test/cluster/testdata/web.yaml`)
 	n.sh(n.documented(injectionGuide, "Enable injection") + " --set server.replicas=1")

@@ -17,8 +17,8 @@ func captureCommand(defaultSocket string) *cobra.Command {
 	b := bootstrapFlags{socket: defaultSocket, admin: strconv.Itoa(ads.AdminPort), ready: strconv.Itoa(ads.ReadyPort)}
 	cmd := &cobra.Command{
 		Use: "capture", Short: "Redirect this pod's TCP traffic to its proxy", Args: cli.NoArgs,
-		Long: "Redirect this pod's TCP traffic to its proxy. This runs in an injected init container, needs NET_ADMIN,\n" +
-			"and refuses to change a node's network namespace. Running it again replaces the rules.",
+		Long: "Redirect this pod's TCP traffic to its proxy. This runs in an injected init container, needs " +
+			"NET_ADMIN,\nand refuses to change a node's network namespace. Running it again replaces the rules.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var bad error
 			node := parseFlag(&bad, "node-ip", nodeIPs, capture.ParseAddresses)

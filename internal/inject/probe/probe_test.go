@@ -64,6 +64,7 @@ func TestProbes(t *testing.T) {
 	secureRPC := serveHealth(t, grpc.Creds(credentials.NewServerTLSFromCert(&secure.TLS.Certificates[0])))
 	l := listen(t)
 	closed.Close()
+	ownPort := http.Header{"X-Port": {fmt.Sprint(web)}}
 	targets := Targets{
 		"/200/tcp":          {Protocol: "tcp", Port: web},
 		"/503/tcp":          {Protocol: "tcp", Port: port(closed)},
@@ -71,7 +72,7 @@ func TestProbes(t *testing.T) {
 		"/200/host":         {Protocol: "http", Port: web, Path: "/host", Header: http.Header{"Host": {"web"}}},
 		"/503/http":         {Protocol: "http", Port: web, Path: "/down"},
 		"/503/redirect":     {Protocol: "http", Port: web, Path: "/moved"},
-		"/200/other-host":   {Protocol: "http", Port: web, Path: "/away", Header: http.Header{"X-Port": {fmt.Sprint(web)}}},
+		"/200/other-host":   {Protocol: "http", Port: web, Path: "/away", Header: ownPort},
 		"/200/h2c":          {Protocol: "h2c", Port: web, Path: "/h2"},
 		"/200/https":        {Protocol: "https", Port: port(secure.Listener), Path: "/up?a=b"},
 		"/200/grpc":         {Protocol: "grpc", Port: rpc},

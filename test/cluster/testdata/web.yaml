@@ -29,5 +29,6 @@ spec:
         args: [serve]
         ports: [{name: http, containerPort: 8080}]
         startupProbe: {tcpSocket: {port: http}, periodSeconds: 1, timeoutSeconds: 10, failureThreshold: 60}
-        readinessProbe: {httpGet: {port: http, path: /healthz}, periodSeconds: 1, timeoutSeconds: 10, failureThreshold: 1}
+        readinessProbe:
+          {httpGet: {port: http, path: /healthz}, periodSeconds: 1, timeoutSeconds: 10, failureThreshold: 1}
         livenessProbe: {grpc: {port: 9090}, periodSeconds: 1, timeoutSeconds: 10, failureThreshold: 1}

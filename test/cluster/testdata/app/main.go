@@ -64,7 +64,8 @@ func call(ctx context.Context, url, file string) {
 	for i, tick := 0, time.Tick(50*time.Millisecond); ctx.Err() == nil; i++ {
 		client := http.Client{Transport: transports[i%2], Timeout: 30 * time.Second}
 		if err := post(&client, url); err != nil {
-			fmt.Fprintf(out, "lost %s %s, request %d: %v\n", time.Now().Format(time.StampMilli), os.Getenv("HOSTNAME"), i, err)
+			now := time.Now().Format(time.StampMilli)
+			fmt.Fprintf(out, "lost %s %s, request %d: %v\n", now, os.Getenv("HOSTNAME"), i, err)
 		} else {
 			fmt.Fprintln(out, "ok")
 		}

@@ -92,7 +92,8 @@ func (s *stream) serve(conn deltaConn, first *discoveryv3.DeltaDiscoveryRequest,
 			}
 			s.server.pushes.WithLabelValues(s.subscription(r.TypeUrl).kind).Inc()
 		}
-		if s.listeners.started { // only this goroutine writes it
+		// Only this goroutine writes these. A client that does not begin with clusters is not a starting Envoy.
+		if s.listeners.started || !s.clusters.started {
 			started()
 		}
 		select {

@@ -139,7 +139,7 @@ func (s *Server) serve(ctx context.Context, ln net.Listener, creds credentials.T
 func (s *Server) newGRPC(creds credentials.TransportCredentials) (*grpc.Server, *health.Server) {
 	g := grpc.NewServer(
 		grpc.Creds(creds),
-		grpc.MaxRecvMsgSize(8<<20), // an Envoy that reconnects to ADS lists all its resources
+		grpc.MaxRecvMsgSize(8<<20),      // an Envoy that reconnects to ADS lists all its resources
 		grpc.MaxConcurrentStreams(4096), // an Envoy opens a stream for each secret
 		// A connection without a stream costs memory and file descriptors and does nothing.
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: 5 * time.Minute}),

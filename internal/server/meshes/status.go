@@ -55,6 +55,9 @@ func (c *Controller) GetMeshStatus(
 			}
 		}
 	}
+	if c.env.Policies == nil {
+		resp.Warnings = append(resp.Warnings, "the config has no `policy`, so Envoy proxies wait for policies and stay unready")
+	}
 	resp.Warnings = append(resp.Warnings, c.kumaWarnings()...)
 	invalid := c.registry.Invalid()
 	resp.InvalidOmitted = uint32(max(len(invalid)-maxInvalid, 0))

@@ -68,7 +68,7 @@ func TestParse(t *testing.T) {
 		t.Error(p, err)
 	}
 	p, err := Parse(&Config{Clusters: []ClusterConfig{{Name: "east", TrustDomain: "other"}, {Name: "here"}}}, domain(t, "td"), known)
-	if err != nil || !slices.Equal(p.clusters, []cluster{{"east", "/east", domain(t, "other")}, {"here", "", domain(t, "td")}}) || p.root != "istio-system" || p.clusterDomain != "cluster.local" {
+	if err != nil || !slices.Equal(p.clusters, []cluster{{"east", "/east", domain(t, "other"), false}, {"here", "", domain(t, "td"), false}}) || p.root != "istio-system" || p.clusterDomain != "cluster.local" {
 		t.Errorf("%+v, %v", p, err)
 	}
 }

@@ -49,7 +49,7 @@ type Server struct {
 	grpc   *grpc.Server
 	health *health.Server
 	agents *agents.Hub
-	nodes  nodeStreams
+	nodes  chan struct{} // closed to end the node agents' other streams; may be nil
 	delay  time.Duration // of the drain
 
 	stopping atomic.Bool
@@ -77,7 +77,7 @@ func NewServer(s *Service, own func() *trust.Identity, more ...*grpc.ServiceDesc
 		g.RegisterService(desc, nil)
 	}
 	reflection.Register(g)
-	return &Server{grpc: g, health: h, agents: s.agents, nodes: s.nodes, delay: s.drainDelay}
+	return &Server{grpc: g, health: h, agents: s.agents, nodes: s.nodes.stopping, delay: s.drainDelay}
 }
 
 // serverOptions returns the limits that all listeners share.
@@ -121,8 +121,8 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 		s.health.Shutdown()
 		time.Sleep(s.delay)
 		s.agents.Close()
-		if s.nodes.stopping != nil {
-			close(s.nodes.stopping)
+		if s.nodes != nil {
+			close(s.nodes)
 		}
 		hard := time.AfterFunc(drainTime, s.grpc.Stop)
 		defer hard.Stop()

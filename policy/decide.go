@@ -64,9 +64,11 @@ func (e *Effective) Decide(q Query) Decision {
 	case v.allows > 0 && allow == nil:
 		return Decision{Outcome: Denied, Rule: -1, Why: whyNoneMatches}
 	case custom != nil && q.External != ExternalAllows:
-		return Decision{Outcome: NeedsExternal, Policy: &v.policies[custom.Policy].Ref, Rule: custom.Index, Provider: v.policies[custom.Policy].Provider, Why: whyAsk, Scope: port.Scope}
+		return Decision{Outcome: NeedsExternal, Policy: &v.policies[custom.Policy].Ref, Rule: custom.Index,
+			Provider: v.policies[custom.Policy].Provider, Why: whyAsk, Scope: port.Scope}
 	case allow != nil:
-		return Decision{Outcome: Allowed, Policy: &v.policies[allow.Policy].Ref, Rule: allow.Index, Why: whyAllow, Scope: port.Scope}
+		return Decision{Outcome: Allowed, Policy: &v.policies[allow.Policy].Ref, Rule: allow.Index, Why: whyAllow,
+			Scope: port.Scope}
 	}
 	return port
 }

@@ -134,7 +134,8 @@ func (s *Set) denials(grants []*Grant, to ...Clause) (rules []Rule) {
 // admitted returns the principals that the grants admit in a region.
 func (s *Set) admitted(grants []*Grant, region netip.Prefix) (principals []Value, everyone bool) {
 	covers := func(n Subnet) bool {
-		return within(region, n.Net) && !slices.ContainsFunc(n.Except, func(x netip.Prefix) bool { return within(region, x) })
+		return within(region, n.Net) && !slices.ContainsFunc(n.Except,
+			func(x netip.Prefix) bool { return within(region, x) })
 	}
 	for _, g := range grants {
 		switch {

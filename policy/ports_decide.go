@@ -39,7 +39,8 @@ func (s Scope) Labels() []Label {
 		if prefix != "route" {
 			kind = strings.ToLower(kind)
 		}
-		out = append(out, Label{prefix + "_group", r.Group}, Label{prefix + "_kind", kind}, Label{prefix + "_name", r.Name})
+		out = append(out, Label{prefix + "_group", r.Group}, Label{prefix + "_kind", kind},
+			Label{prefix + "_name", r.Name})
 	}
 	if add("srv", s.Server); s.Port != 0 {
 		out = append(out, Label{"srv_port", strconv.Itoa(int(s.Port))})
@@ -285,7 +286,8 @@ func (t *Trace) tryGrants(v *portView, f *Facts) {
 		x := Tried{Policy: g.Ref, Action: Allow, Rule: -1, Decided: t.Decision.Policy == &g.Ref}
 		switch {
 		case !g.Covers(f.source) && !f.source.IsValid():
-			x.Fields, x.Why = []string{string(FieldSourceIP)}, "it admits only some networks, and the address is unknown"
+			x.Fields, x.Why = []string{string(FieldSourceIP)},
+				"it admits only some networks, and the address is unknown"
 		case !g.Covers(f.source):
 			x.Fields, x.Why = []string{string(FieldSourceIP)}, fmt.Sprintf("%s is not in its networks", f.source)
 		case !v.authenticates(g, f):

@@ -38,7 +38,8 @@ func CheckService(service string) error {
 	}
 	namespace, name, _ := strings.Cut(strings.TrimPrefix(service, serviceEntry), "/")
 	if invalid(namespace) || invalid(name) {
-		return fmt.Errorf("invalid Service %.80q; it should be NAMESPACE/NAME or %sNAMESPACE/NAME", service, serviceEntry)
+		return fmt.Errorf("invalid Service %.80q; it should be NAMESPACE/NAME or %sNAMESPACE/NAME", service,
+			serviceEntry)
 	}
 	return nil
 }

@@ -103,12 +103,14 @@ func (s *meshStream) refill() {
 
 func meshFlag(field protowire.Number) []mem.Buffer {
 	flag := protowire.AppendVarint(protowire.AppendTag(nil, field, protowire.VarintType), 1)
-	return []mem.Buffer{mem.SliceBuffer(protowire.AppendBytes(protowire.AppendTag(nil, fieldMesh, protowire.BytesType), flag))}
+	return []mem.Buffer{mem.SliceBuffer(protowire.AppendBytes(protowire.AppendTag(nil, fieldMesh, protowire.BytesType),
+		flag))}
 }
 
 func meshChange(key string, value []byte) []mem.Buffer {
 	inner := protowire.AppendString(protowire.AppendTag(nil, fieldMeshKey, protowire.BytesType), key)
 	inner = protowire.AppendVarint(protowire.AppendTag(inner, fieldMeshValue, protowire.BytesType), uint64(len(value)))
-	head := protowire.AppendVarint(protowire.AppendTag(nil, fieldMesh, protowire.BytesType), uint64(len(inner)+len(value)))
+	head := protowire.AppendVarint(protowire.AppendTag(nil, fieldMesh, protowire.BytesType),
+		uint64(len(inner)+len(value)))
 	return []mem.Buffer{mem.SliceBuffer(append(head, inner...)), mem.SliceBuffer(value)}
 }

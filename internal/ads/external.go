@@ -144,8 +144,9 @@ func (o *own) namedListener(port uint16, all []*mesh.Destination) *listenerv3.Li
 		}
 	}
 	l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{
-		FilterChainMatch: &listenerv3.FilterChainMatch{TransportProtocol: "raw_buffer", ApplicationProtocols: plainHTTP},
-		Filters:          []*listenerv3.Filter{networkFilter("http", m)},
+		FilterChainMatch: &listenerv3.FilterChainMatch{TransportProtocol: "raw_buffer",
+			ApplicationProtocols: plainHTTP},
+		Filters: []*listenerv3.Filter{networkFilter("http", m)},
 	})
 	return l
 }

@@ -51,7 +51,8 @@ func (t *meshTable) Take(changes []*chanceryv1.MeshChange) {
 		default:
 			r := new(mesh.Resource)
 			if err := json.Unmarshal(c.GetValue(), r); err != nil {
-				t.logger.Warn("a server sent an invalid destination; keeping the previous one", "name", c.GetKey(), "reason", err.Error())
+				t.logger.Warn("a server sent an invalid destination; keeping the previous one", "name", c.GetKey(),
+					"reason", err.Error())
 				r, _ = t.table.Get(c.GetKey())
 			}
 			t.pending[c.GetKey()] = r

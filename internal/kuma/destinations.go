@@ -32,8 +32,9 @@ func (m *Mesh) destinations(backends []mesh.Backend) (all []*mesh.Destination) {
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		host, byAddress := strings.CutPrefix(name, HostPrefix)
 		d := &mesh.Destination{Name: name, External: &mesh.External{
-			TrustDomain: m.in.TrustDomains[0], Report: m.in.Mode == Report, ByAddress: byAddress, Backends: groups[name],
-			Egress: m.in.Egress,
+			TrustDomain: m.in.TrustDomains[0], Report: m.in.Mode == Report, ByAddress: byAddress,
+			Backends: groups[name],
+			Egress:   m.in.Egress,
 		}}
 		ip, _ := netip.ParseAddr(host)
 		if !byAddress {

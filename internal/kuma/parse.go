@@ -32,8 +32,9 @@ var (
 		Parse: parseExternal, Persist: true,
 	}
 	TrafficPermissions = &registry.Kind{
-		Group: Group, Kind: "TrafficPermission", Resource: "trafficpermissions", Versions: versions, ClusterScoped: true,
-		Parse: parsePermission, Persist: true,
+		Group: Group, Kind: "TrafficPermission", Resource: "trafficpermissions", Versions: versions,
+		ClusterScoped: true,
+		Parse:         parsePermission, Persist: true,
 	}
 	MeshTrafficPermissions = &registry.Kind{
 		Group: Group, Kind: "MeshTrafficPermission", Resource: "meshtrafficpermissions", Versions: versions,

@@ -80,7 +80,8 @@ func choose(all []*permission, tags Tags) (best *permission, matching []*permiss
 			continue
 		}
 		matching = append(matching, p)
-		if best == nil || cmp.Or(own.compare(top), p.Created.Compare(best.Created), cmp.Compare(best.Name, p.Name)) > 0 {
+		if best == nil || cmp.Or(own.compare(top), p.Created.Compare(best.Created),
+			cmp.Compare(best.Name, p.Name)) > 0 {
 			best, top = p, own
 		}
 	}

@@ -85,8 +85,9 @@ func (s *Status) Summary() []string {
 func (m *Mesh) Status(workloads []Workload, passthrough bool) *Status {
 	out := &Status{Mode: m.in.Mode, Enforced: m.in.Mode == Enforce && !passthrough, Services: []ServiceStatus{}}
 	if passthrough {
-		out.Warnings = append(out.Warnings, "permissions for external services cannot be enforced while passthrough is "+
-			"on, because a client can dial their addresses directly; set mesh.passthrough to false")
+		out.Warnings = append(out.Warnings,
+			"permissions for external services cannot be enforced while passthrough is "+
+				"on, because a client can dial their addresses directly; set mesh.passthrough to false")
 	}
 	if e := m.in.Egress; e != nil && len(e.Endpoints) == 0 {
 		out.Warnings = append(out.Warnings, "the egress "+m.in.Config.Egress+" has no ready endpoint, so no external "+

@@ -101,7 +101,8 @@ func (c *converter) convert(a *ServerAuthorization) error {
 		}
 		for _, refs := range required {
 			c.add(KindAuthorization, suffix, map[string]any{
-				"targetRef": objectRef{Group: Group, Kind: KindServer, Name: server}, "requiredAuthenticationRefs": refs,
+				"targetRef":                  objectRef{Group: Group, Kind: KindServer, Name: server},
+				"requiredAuthenticationRefs": refs,
 			})
 		}
 	}

@@ -282,7 +282,8 @@ func (p *parser) resolve(field string, r reference, kinds ...policy.Ref) (policy
 		return k, true
 	}
 	if len(groups) > 0 {
-		p.fail(field+".group", "is %q; for kind %s it should be %s", clip(r.Group), r.Kind, strings.Join(groups, " or "))
+		p.fail(field+".group", "is %q; for kind %s it should be %s", clip(r.Group), r.Kind,
+			strings.Join(groups, " or "))
 	} else {
 		p.fail(field+".kind", "%s", notOneOf(r.Kind, names))
 	}

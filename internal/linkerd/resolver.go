@@ -56,7 +56,8 @@ type boundServer struct {
 // NewResolver returns a Resolver without objects.
 func NewResolver(s Settings) *Resolver {
 	return &Resolver{
-		settings: s, defaults: s.defaultGrants(), namespaces: map[string]*namespace{}, users: map[policy.Ref]map[string]int{},
+		settings: s, defaults: s.defaultGrants(), namespaces: map[string]*namespace{},
+		users: map[policy.Ref]map[string]int{},
 		probe: []*policy.Grant{
 			{Ref: policy.Default(policy.DefaultProbe), Clients: policy.ClientsAll, Networks: subnets(s.ProbeNetworks)},
 		},
@@ -231,13 +232,17 @@ func (c *compiled) selectedBy(a *ServerAuthorization) (out []*boundServer) {
 }
 
 func (c *compiled) bindRoutes(routes []*Route) {
-	slices.SortFunc(routes, func(x, y *Route) int { return cmp.Or(x.Created.Compare(y.Created), compareRefs(x.Ref, y.Ref)) })
+	slices.SortFunc(routes, func(x, y *Route) int {
+		return cmp.Or(x.Created.Compare(y.Created),
+			compareRefs(x.Ref, y.Ref))
+	})
 	for _, route := range routes {
 		bound := route.Route
 		bound.Grants = sorted(c.byTarget[route.Ref])
 		for _, p := range route.Parents {
 			switch s := c.byName[p.Server]; {
-			case s == nil || s.broken != "" || !carries(s.Protocol, route.Ref.Kind) || slices.Contains(s.routes, &bound):
+			case s == nil || s.broken != "" || !carries(s.Protocol, route.Ref.Kind) ||
+				slices.Contains(s.routes, &bound):
 			case route.Broken != "":
 				// Without this route, its requests would fall to another that may admit more.
 				s.routes, s.broken = []*policy.Route{&bound}, route.Broken

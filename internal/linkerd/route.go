@@ -41,7 +41,8 @@ type parentRef struct {
 }
 
 func (r *parentRef) isServer() bool {
-	return strings.EqualFold(r.Kind, KindServer) && (r.Group == "" || strings.Contains(strings.ToLower(r.Group), "linkerd"))
+	return strings.EqualFold(r.Kind, KindServer) &&
+		(r.Group == "" || strings.Contains(strings.ToLower(r.Group), "linkerd"))
 }
 
 func hasServerParent(data []byte) bool {
@@ -85,7 +86,8 @@ func (p *parser) route() *Route {
 		p.fail("spec.hostnames", "has %d entries; at most %d are allowed", len(spec.Hosts), maxHosts)
 	}
 	for i, h := range spec.Hosts {
-		if _, err := netip.ParseAddr(h); err == nil || len(validation.IsDNS1123Subdomain(strings.TrimPrefix(h, "*."))) > 0 {
+		if _, err := netip.ParseAddr(h); err == nil ||
+			len(validation.IsDNS1123Subdomain(strings.TrimPrefix(h, "*."))) > 0 {
 			p.fail(index("spec.hostnames", i),
 				"invalid host %q; it should be a lower-case DNS name with an optional leading \"*.\"", clip(h))
 		}
@@ -142,7 +144,8 @@ func (p *parser) accepted(server string) bool {
 	_ = jsonv1.Unmarshal(p.Status, &status) // an unreadable status accepts nothing
 	for _, s := range status.Parents {
 		r := &s.ParentRef
-		if s.ControllerName != Controller || !r.isServer() || r.Name != server || r.Port != nil || r.SectionName != "" ||
+		if s.ControllerName != Controller || !r.isServer() || r.Name != server || r.Port != nil ||
+			r.SectionName != "" ||
 			r.Namespace != "" && r.Namespace != p.out.Ref.Namespace {
 			continue
 		}

@@ -194,6 +194,7 @@ func (p *parser) redirect(field string, r *redirect) *policy.Redirect {
 		p.fail(field+".path.type", "%s", notOneOf(r.Path.Type, []string{"ReplaceFullPath", "ReplacePrefixMatch"}))
 	}
 	return &policy.Redirect{
-		Scheme: r.Scheme, Host: r.Host, Port: r.Port, Status: r.Status, FullPath: r.Path.Full, PathPrefix: r.Path.Prefix,
+		Scheme: r.Scheme, Host: r.Host, Port: r.Port, Status: r.Status, FullPath: r.Path.Full,
+		PathPrefix: r.Path.Prefix,
 	}
 }

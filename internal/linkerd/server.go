@@ -81,7 +81,8 @@ func (p *parser) port(value jsontext.Value) (number uint16, name string) {
 		_ = json.Unmarshal([]byte(name), &number) // the port to close; 0 closes all
 		return number, ""
 	case len(validation.IsValidPortName(name)) > 0:
-		p.fail("spec.port", "invalid port name %q; it should have at most 15 lower-case letters, digits and -", clip(name))
+		p.fail("spec.port", "invalid port name %q; it should have at most 15 lower-case letters, digits and -",
+			clip(name))
 		return 0, ""
 	}
 	return number, name

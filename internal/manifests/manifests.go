@@ -138,7 +138,8 @@ func (s Source) Read(room int64, visit func(file string)) (Content, error) {
 func Of(name string, data []byte, room int64) (Content, error) {
 	size := int64(len(data) + yamldoc.Expansion(data))
 	if size > room {
-		return Content{}, fmt.Errorf("%s: all files together exceed %d MiB; remove unneeded objects", name, MaxBytes>>20)
+		return Content{}, fmt.Errorf("%s: all files together exceed %d MiB; remove unneeded objects", name,
+			MaxBytes>>20)
 	}
 	return Content{Files: []File{{name, data}}, Size: size}, nil
 }

@@ -231,7 +231,8 @@ func (r *references) local(name string) (string, error) {
 	if remote.MatchString(name) {
 		// Only the end is shown, because a URL may have a password or token.
 		name, _, _ = strings.Cut(name[strings.LastIndex(name, "@")+1:], "?")
-		return "", fmt.Errorf("%.200s is remote, and only local files are read; copy it here, or %s", name, buildYourself)
+		return "", fmt.Errorf("%.200s is remote, and only local files are read; copy it here, or %s", name,
+			buildYourself)
 	}
 	if filepath.IsAbs(name) {
 		return name, nil

@@ -127,7 +127,8 @@ func (b *Backend) DecideAtEgress(id string) AccessRule {
 
 // ServedBy returns the backends for which a proxy is the egress.
 func (x *External) ServedBy(c Client) (all []*Backend) {
-	if x.ByAddress || x.Egress == nil || c.Namespace != x.Egress.Namespace || c.ServiceAccount != x.Egress.ServiceAccount {
+	if x.ByAddress || x.Egress == nil || c.Namespace != x.Egress.Namespace ||
+		c.ServiceAccount != x.Egress.ServiceAccount {
 		return nil
 	}
 	for i := range x.Backends {

@@ -19,7 +19,8 @@ func (r *Rule) applies(c Client) bool {
 			return false
 		}
 	}
-	return (r.Cluster == "" || r.Cluster == c.Cluster) && (len(r.Namespaces) == 0 || slices.Contains(r.Namespaces, c.Namespace))
+	return (r.Cluster == "" || r.Cluster == c.Cluster) &&
+		(len(r.Namespaces) == 0 || slices.Contains(r.Namespaces, c.Namespace))
 }
 
 // withRule applies the first rule for the client.

@@ -7,10 +7,12 @@ import (
 // Istio's kinds that name identities. They have no Value, and supply no endpoints.
 var (
 	ServiceEntries = &Kind{
-		Group: "networking.istio.io", Kind: "ServiceEntry", Resource: "serviceentries", Versions: []string{"v1", "v1beta1"},
+		Group: "networking.istio.io", Kind: "ServiceEntry", Resource: "serviceentries",
+		Versions: []string{"v1", "v1beta1"},
 	}
 	WorkloadEntries = &Kind{
-		Group: "networking.istio.io", Kind: "WorkloadEntry", Resource: "workloadentries", Versions: []string{"v1", "v1beta1"},
+		Group: "networking.istio.io", Kind: "WorkloadEntry", Resource: "workloadentries",
+		Versions: []string{"v1", "v1beta1"},
 	}
 )
 

@@ -154,7 +154,8 @@ func parsePod(o *Object, data []byte) (any, []policy.Problem) {
 	if err := json.Unmarshal(data, &in); err != nil {
 		return nil, Problems(err)
 	}
-	p := &Pod{Account: cmp.Or(in.Spec.ServiceAccountName, "default"), Node: in.Spec.NodeName, HostNetwork: in.Spec.HostNetwork}
+	p := &Pod{Account: cmp.Or(in.Spec.ServiceAccountName, "default"), Node: in.Spec.NodeName,
+		HostNetwork: in.Spec.HostNetwork}
 	texts := []string{in.Status.PodIP}
 	for _, ip := range in.Status.PodIPs {
 		texts = append(texts, ip.IP)
@@ -164,7 +165,8 @@ func parsePod(o *Object, data []byte) (any, []policy.Problem) {
 	}
 	if owners := in.Metadata.OwnerReferences; len(owners) > 0 {
 		p.OwnerKind, p.OwnerName = owners[0].Kind, owners[0].Name
-		if name, ok := strings.CutSuffix(p.OwnerName, "-"+o.Labels["pod-template-hash"]); ok && p.OwnerKind == "ReplicaSet" {
+		if name, ok := strings.CutSuffix(p.OwnerName, "-"+o.Labels["pod-template-hash"]); ok &&
+			p.OwnerKind == "ReplicaSet" {
 			p.OwnerKind, p.OwnerName = "Deployment", name
 		}
 	}
@@ -228,8 +230,9 @@ func parseService(_ *Object, data []byte) (any, []policy.Problem) {
 	}
 	spec := &in.Spec
 	s := &Service{
-		Headless: spec.ClusterIP == "None", External: spec.Type == "ExternalName", TrafficDistribution: spec.TrafficDistribution,
-		NodeLocal: spec.InternalTrafficPolicy == "Local", PublishNotReady: spec.PublishNotReadyAddresses,
+		Headless: spec.ClusterIP == "None", External: spec.Type == "ExternalName",
+		TrafficDistribution: spec.TrafficDistribution,
+		NodeLocal:           spec.InternalTrafficPolicy == "Local", PublishNotReady: spec.PublishNotReadyAddresses,
 	}
 	for i, p := range spec.Ports {
 		port := ServicePort{Name: p.Name, Number: p.Port, Protocol: protocolOf(cmp.Or(p.AppProtocol, p.Name), p.Port)}
@@ -240,7 +243,8 @@ func parseService(_ *Object, data []byte) (any, []policy.Problem) {
 		switch {
 		case cmp.Or(p.Protocol, "TCP") != "TCP":
 		case p.Port == 0 || slices.ContainsFunc(s.Ports, func(q ServicePort) bool { return q.Number == p.Port }):
-			return nil, []policy.Problem{{Field: fmt.Sprintf("spec.ports[%d].port", i), Message: "is missing or repeated"}}
+			return nil, []policy.Problem{{Field: fmt.Sprintf("spec.ports[%d].port", i),
+				Message: "is missing or repeated"}}
 		default:
 			s.Ports = append(s.Ports, port)
 		}
@@ -319,7 +323,8 @@ func parseSlice(o *Object, data []byte) (any, []policy.Problem) {
 		if len(all) == 0 {
 			continue
 		}
-		one := SliceEndpoint{Address: all[0], Ready: e.Conditions.Ready == nil || *e.Conditions.Ready, Node: e.NodeName, Zone: e.Zone}
+		one := SliceEndpoint{Address: all[0], Ready: e.Conditions.Ready == nil || *e.Conditions.Ready, Node: e.NodeName,
+			Zone: e.Zone}
 		if t := e.TargetRef; t.Kind == "Pod" && cmp.Or(t.Namespace, o.Namespace) == o.Namespace {
 			one.Pod = t.Name
 		}

@@ -84,7 +84,10 @@ func (r *Registry) replace(cluster string, kind *Kind, all []*Object) {
 		}
 	}
 	maps.DeleteFunc(r.restored, func(k Key, _ *Object) bool { return k.Cluster == cluster && k.Kind == kind })
-	maps.DeleteFunc(r.invalid, func(k Key, _ *Object) bool { return k.Cluster == cluster && k.Kind == kind && !listed[k.Name] })
+	maps.DeleteFunc(r.invalid, func(k Key, _ *Object) bool {
+		return k.Cluster == cluster && k.Kind == kind &&
+			!listed[k.Name]
+	})
 	if to := r.namingOf(cluster, kind); to != nil {
 		named := make([]naming.Object, 0, len(all))
 		for _, o := range r.objects[at] {
@@ -152,7 +155,8 @@ func (r *Registry) set(key Key, o *Object) {
 
 func (o *Object) same(p *Object) bool {
 	return o.UID == p.UID && o.Created.Equal(p.Created) && o.Source == p.Source && maps.Equal(o.Labels, p.Labels) &&
-		maps.Equal(o.Annotations, p.Annotations) && reflect.DeepEqual(o.Value, p.Value) && reflect.DeepEqual(o.named, p.named)
+		maps.Equal(o.Annotations, p.Annotations) && reflect.DeepEqual(o.Value, p.Value) &&
+		reflect.DeepEqual(o.named, p.named)
 }
 
 // index adds or removes a slice, and returns its Service.
@@ -253,7 +257,8 @@ func (r *Registry) Service(name Name) (all []Instance) {
 		for _, slice := range slices.SortedFunc(maps.Keys(owned), Name.compare) {
 			endpoints := owned[slice].Value.(*Slice).Endpoints
 			for i := range endpoints {
-				in.Endpoints = append(in.Endpoints, Endpoint{&endpoints[i], owned[slice], pods[Name{name.Namespace, endpoints[i].Pod}]})
+				in.Endpoints = append(in.Endpoints,
+					Endpoint{&endpoints[i], owned[slice], pods[Name{name.Namespace, endpoints[i].Pod}]})
 			}
 		}
 		all = append(all, in)
@@ -284,7 +289,8 @@ func (r *Registry) Invalid() (all []Status) {
 		all = append(all, Status{key, o.Source, o.Errors, r.objects[part{key.Cluster, key.Kind}][key.Name] != nil})
 	}
 	slices.SortFunc(all, func(x, y Status) int {
-		return cmp.Or(x.Name.compare(y.Name), strings.Compare(x.Kind.Kind, y.Kind.Kind), strings.Compare(x.Cluster, y.Cluster))
+		return cmp.Or(x.Name.compare(y.Name), strings.Compare(x.Kind.Kind, y.Kind.Kind),
+			strings.Compare(x.Cluster, y.Cluster))
 	})
 	return all
 }

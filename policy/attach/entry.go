@@ -91,7 +91,8 @@ func keyOf(w policy.Workload) string {
 }
 
 func compareRefs(x, y policy.Ref) int {
-	return cmp.Or(strings.Compare(x.Namespace, y.Namespace), strings.Compare(x.Name, y.Name), strings.Compare(x.Kind, y.Kind),
+	return cmp.Or(strings.Compare(x.Namespace, y.Namespace), strings.Compare(x.Name, y.Name),
+		strings.Compare(x.Kind, y.Kind),
 		strings.Compare(x.Group, y.Group))
 }
 

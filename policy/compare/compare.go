@@ -148,7 +148,8 @@ type comparison struct {
 
 func (c *comparison) run(ctx context.Context, o Options, peers *peers, limit int) *Result {
 	t := &tally{sides: [2]*policy.Effective{c.Old, c.New}, max: limit, maxPair: o.MaxPair,
-		result: Result{Changed: map[policy.Outcome]Count{}}, listed: map[portPeer]int{}, changed: map[portOutcome][]span{}}
+		result: Result{Changed: map[policy.Outcome]Count{}}, listed: map[portPeer]int{},
+		changed: map[portOutcome][]span{}}
 	b := &budget{ctx: ctx, left: o.MaxSteps}
 	var known []uint16
 	for _, port := range c.Workload.Ports {
@@ -166,7 +167,8 @@ func (c *comparison) run(ctx context.Context, o Options, peers *peers, limit int
 	for len(ports) > 0 {
 		s := &search{tally: t, capability: capability(ports[0]), linkerd: o.Capability == policy.Linkerd,
 			seen: map[string]bool{}}
-		s.ports = slices.DeleteFunc(slices.Clone(ports), func(port uint16) bool { return capability(port) != s.capability })
+		s.ports = slices.DeleteFunc(slices.Clone(ports),
+			func(port uint16) bool { return capability(port) != s.capability })
 		ports = slices.DeleteFunc(ports, func(port uint16) bool { return capability(port) == s.capability })
 		s.shapes = newShapes(s, peers, b)
 		s.wide = c.settings || s.allows[0] != s.allows[1] || slices.ContainsFunc(s.ports, func(port uint16) bool {

@@ -197,7 +197,8 @@ func pathsOf(m policy.RouteMatch) (paths, bound []policy.Value) {
 			bound = []policy.Value{prefix(service + m.RPC.Method)}
 		}
 	case m.Path.Type == policy.Regex:
-		paths = slices.DeleteFunc(examples(m.Path), func(v policy.Value) bool { return !strings.HasPrefix(v.Text, "/") })
+		paths = slices.DeleteFunc(examples(m.Path),
+			func(v policy.Value) bool { return !strings.HasPrefix(v.Text, "/") })
 		if re, err := regexp.Compile(strings.TrimPrefix(text, "^")); err == nil {
 			literal, _ := re.LiteralPrefix()
 			bound = []policy.Value{prefix(literal)}

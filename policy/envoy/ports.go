@@ -62,10 +62,12 @@ func (s *stack) addPort(e *policy.Effective, p *policy.PortPolicy, port uint16, 
 		}
 	}
 	if !slices.Contains(routeRefs(p), policy.DefaultRoute().Ref) {
-		s.deny.active[scope.String()+",route_not_found"] = rbacPolicy(allRules(on, notRule(anyRule(all))), anyPrincipal(true))
+		s.deny.active[scope.String()+",route_not_found"] = rbacPolicy(allRules(on, notRule(anyRule(all))),
+			anyPrincipal(true))
 	}
 	if len(unsupported) > 0 {
-		s.deny.active[scope.String()+",route_unsupported"] = rbacPolicy(allRules(on, anyRule(unsupported)), anyPrincipal(true))
+		s.deny.active[scope.String()+",route_unsupported"] = rbacPolicy(allRules(on, anyRule(unsupported)),
+			anyPrincipal(true))
 	}
 	for i, r := range p.Routes {
 		scope.Route = &r.Ref

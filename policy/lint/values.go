@@ -210,7 +210,8 @@ func (l *linter) takesPlaintext(ref policy.Ref) (string, bool) {
 			}
 		}
 		for _, p := range w.Ports {
-			if mode, _ := l.Effectives[i].Mode(p.Number); mode != policy.Strict && grantsPlaintext(*set.Port(p.Number)) {
+			if mode, _ := l.Effectives[i].Mode(p.Number); mode != policy.Strict &&
+				grantsPlaintext(*set.Port(p.Number)) {
 				return fmt.Sprintf(" on %s:%d, which accepts plaintext (%s)", w, p.Number, mode), true
 			}
 		}

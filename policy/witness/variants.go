@@ -95,7 +95,8 @@ func (p *Probe) Near(m *policy.Match, set *policy.Set) []Probe {
 				continue
 			}
 			for _, a := range Outside(v.Net) {
-				out = append(out, p.With(m, policy.Value{Type: policy.Network, Net: netip.PrefixFrom(a, a.BitLen())}, set))
+				out = append(out, p.With(m, policy.Value{Type: policy.Network, Net: netip.PrefixFrom(a, a.BitLen())},
+					set))
 			}
 		}
 	}

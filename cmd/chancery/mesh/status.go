@@ -69,8 +69,9 @@ func statusCommand() *cobra.Command {
 
 func statusOf(r *chanceryv1.GetMeshStatusResponse) *statusJSON {
 	s := &statusJSON{
-		Synced: r.GetSynced(), Services: r.GetServices(), Endpoints: r.GetEndpoints(), MTLSEndpoints: r.GetMtlsEndpoints(),
-		Passthrough: r.GetPassthrough(), SourceErrors: r.GetSourceErrors(), Omitted: r.GetInvalidOmitted(),
+		Synced: r.GetSynced(), Services: r.GetServices(), Endpoints: r.GetEndpoints(),
+		MTLSEndpoints: r.GetMtlsEndpoints(),
+		Passthrough:   r.GetPassthrough(), SourceErrors: r.GetSourceErrors(), Omitted: r.GetInvalidOmitted(),
 		Warnings: r.GetWarnings(),
 	}
 	for _, o := range r.GetInvalid() {

@@ -113,7 +113,8 @@ func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 	for _, one := range w.Workloads {
 		for _, why := range settings.Warnings(&one.Workload) {
 			if !slices.Contains(ignore, lint.Reading) {
-				r.warn(problemJSON{Lint: lint.Reading, Source: one.Source, Message: fmt.Sprintf("workload %s: %s", one, why)})
+				r.warn(problemJSON{Lint: lint.Reading, Source: one.Source,
+					Message: fmt.Sprintf("workload %s: %s", one, why)})
 			}
 		}
 	}

@@ -69,7 +69,8 @@ func convert(cmd *cobra.Command, f *SourceFlags, format string) error {
 			stderr.Line("note: %s has a selector, and its replacement covers only the Servers that match now", c.From)
 		}
 		if c.ClusterNetworks && w.Linkerd == nil {
-			stderr.Line("note: %s is limited to the default cluster networks; if yours differ, use --linkerd-config", c.From)
+			stderr.Line("note: %s is limited to the default cluster networks; if yours differ, use --linkerd-config",
+				c.From)
 		}
 	}
 	if err := writeManifests(cmd.OutOrStdout(), manifests, format); err != nil || left == 0 {

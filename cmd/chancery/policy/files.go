@@ -170,7 +170,8 @@ func (w *World) document(d yamldoc.Document, file string, kinds Kinds) error {
 		return err
 	}
 	if why := suspect(d); why != "" {
-		w.Notes = append(w.Notes, fmt.Sprintf("%s: %s %s of %s is skipped: %s", d.At(file), d.Kind, d.Name, d.APIVersion, why))
+		w.Notes = append(w.Notes, fmt.Sprintf("%s: %s %s of %s is skipped: %s", d.At(file), d.Kind, d.Name,
+			d.APIVersion, why))
 	}
 	return nil
 }

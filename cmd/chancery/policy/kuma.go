@@ -63,7 +63,8 @@ func (w *World) kumaDocument(d yamldoc.Document, source string) bool {
 	}
 	kind := kuma.KindOf(d)
 	if d.Kind == "Service" && d.Group() == "" {
-		if o := registry.Decode(cluster, kuma.Selectors, d.JSON, cmp.Or(w.DefaultNamespace, "default")); o.Errors == nil {
+		if o := registry.Decode(cluster, kuma.Selectors, d.JSON,
+			cmp.Or(w.DefaultNamespace, "default")); o.Errors == nil {
 			k.services = append(k.services, o)
 		}
 	}
@@ -78,7 +79,8 @@ func (w *World) kumaDocument(d yamldoc.Document, source string) bool {
 	if key := kumaRef(o).String(); k.first[key] == "" {
 		k.first[key] = source
 	} else if source != sourceCluster {
-		o.Errors = append(o.Errors, model.Problem{Field: "name", Message: "duplicate, first defined at " + k.first[key]})
+		o.Errors = append(o.Errors, model.Problem{Field: "name",
+			Message: "duplicate, first defined at " + k.first[key]})
 	}
 	w.mentions(d.JSON)
 	k.objects = append(k.objects, o)
@@ -135,7 +137,8 @@ func (r *report) checkKuma(w *World, ignore []string) {
 	r.Notes = append(r.Notes, m.Notes()...)
 	for _, one := range m.Warnings {
 		if !slices.Contains(ignore, lint.Reading) {
-			r.warn(problemJSON{Lint: lint.Reading, Source: one.Object.Source, Object: kumaRef(one.Object), Message: one.Message})
+			r.warn(problemJSON{Lint: lint.Reading, Source: one.Object.Source, Object: kumaRef(one.Object),
+				Message: one.Message})
 		}
 	}
 }

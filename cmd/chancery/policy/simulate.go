@@ -276,7 +276,8 @@ func (r *replayer) line(text []byte) {
 	}
 	port := r.port
 	v := j.judge.Decide(record, port)
-	g := &replayGroup{To: j.workload.String(), From: peerOf(record), Request: "connection", Then: record.Then, Decision: v.Decision, Lacks: v.Lacks, Line: r.number}
+	g := &replayGroup{To: j.workload.String(), From: peerOf(record), Request: "connection", Then: record.Then,
+		Decision: v.Decision, Lacks: v.Lacks, Line: r.number}
 	if port == 0 {
 		port = record.Port
 	}

@@ -52,7 +52,8 @@ type Wrong struct {
 
 // Parser returns the parser for the world's settings.
 func (w *World) Parser() frontend.Parser {
-	return frontend.Parser{DefaultNamespace: w.DefaultNamespace, RootNamespace: w.Mesh.RootNamespace, Linkerd: w.Linkerd}
+	return frontend.Parser{DefaultNamespace: w.DefaultNamespace, RootNamespace: w.Mesh.RootNamespace,
+		Linkerd: w.Linkerd}
 }
 
 // resolve joins the pods of each workload, except where these volatile labels tell them apart, and applies Services.

@@ -62,7 +62,8 @@ func metadata(r policy.Ref, kind string) *meta.Metadata {
 	if r.Kind == policy.KindDefault {
 		return &meta.Metadata{Kind: &meta.Metadata_Default{Default: r.Name}}
 	}
-	return &meta.Metadata{Kind: &meta.Metadata_Resource{Resource: &meta.Resource{Group: r.Group, Kind: kind, Name: r.Name}}}
+	return &meta.Metadata{Kind: &meta.Metadata_Resource{Resource: &meta.Resource{Group: r.Group, Kind: kind,
+		Name: r.Name}}}
 }
 
 var allNetworks = []policy.Subnet{{Net: netip.MustParsePrefix("0.0.0.0/0")}, {Net: netip.MustParsePrefix("::/0")}}
@@ -85,7 +86,8 @@ func network(n netip.Prefix) *pbnet.IPNetwork {
 	if n.Addr().Is4() {
 		ip.Ip = &pbnet.IPAddress_Ipv4{Ipv4: binary.BigEndian.Uint32(b)}
 	} else {
-		ip.Ip = &pbnet.IPAddress_Ipv6{Ipv6: &pbnet.IPv6{First: binary.BigEndian.Uint64(b), Last: binary.BigEndian.Uint64(b[8:])}}
+		ip.Ip = &pbnet.IPAddress_Ipv6{Ipv6: &pbnet.IPv6{First: binary.BigEndian.Uint64(b),
+			Last: binary.BigEndian.Uint64(b[8:])}}
 	}
 	return &pbnet.IPNetwork{Ip: ip, PrefixLen: uint32(n.Bits())}
 }

@@ -64,7 +64,8 @@ func anchor(expr string) string { return "^(?:" + expr + ")$" }
 
 func grpcMatch(m policy.RouteMatch) *grpcroute.GrpcRouteMatch {
 	return &grpcroute.GrpcRouteMatch{
-		Rpc: &grpcroute.GrpcRpcMatch{Service: m.RPC.Service, Method: m.RPC.Method}, Headers: each(m.Headers, headerMatch),
+		Rpc:     &grpcroute.GrpcRpcMatch{Service: m.RPC.Service, Method: m.RPC.Method},
+		Headers: each(m.Headers, headerMatch),
 	}
 }
 
@@ -77,7 +78,8 @@ func headerMatch(h policy.NamedValue) *httproute.HeaderMatch {
 
 func queryMatch(q policy.NamedValue) *httproute.QueryParamMatch {
 	if q.Value.Type == policy.Regex {
-		return &httproute.QueryParamMatch{Name: q.Name, Value: &httproute.QueryParamMatch_Regex{Regex: anchor(q.Value.Text)}}
+		return &httproute.QueryParamMatch{Name: q.Name,
+			Value: &httproute.QueryParamMatch_Regex{Regex: anchor(q.Value.Text)}}
 	}
 	return &httproute.QueryParamMatch{Name: q.Name, Value: &httproute.QueryParamMatch_Exact{Exact: q.Value.Text}}
 }

@@ -67,7 +67,8 @@ func (s *Service) watch(ctx context.Context, spec *pb.PortSpec, send func(*pb.Se
 		return err
 	}
 	if key.Namespace != namespace {
-		return status.Errorf(codes.PermissionDenied, "service account %s/%s cannot read the policies of namespace %.100q",
+		return status.Errorf(codes.PermissionDenied,
+			"service account %s/%s cannot read the policies of namespace %.100q",
 			namespace, account, key.Namespace)
 	}
 	s.watches.Add(1)

@@ -99,7 +99,8 @@ func Parse(c *Config, known *clusters.Clusters) (*Settings, error) {
 	}
 	for i, one := range c.Clusters {
 		field := fmt.Sprintf("mesh.clusters[%d].name", i)
-		if one.Name == "" || slices.ContainsFunc(c.Clusters[:i], func(o ClusterConfig) bool { return o.Name == one.Name }) {
+		if one.Name == "" || slices.ContainsFunc(c.Clusters[:i],
+			func(o ClusterConfig) bool { return o.Name == one.Name }) {
 			return nil, fmt.Errorf("%s: is missing or listed twice", field)
 		}
 		found, err := known.WithServer(field, one.Name)

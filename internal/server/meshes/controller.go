@@ -81,7 +81,8 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	}
 	if len(s.config.Files) > 0 {
 		c.files = policies.NewWatcher(policies.FilesConfig{
-			Paths: s.config.Files, Take: c.takeFile, Gone: func(path string) { delete(c.fileKinds, path) }, Logger: env.Logger,
+			Paths: s.config.Files, Take: c.takeFile, Gone: func(path string) { delete(c.fileKinds, path) },
+			Logger: env.Logger,
 		})
 	}
 	var err error

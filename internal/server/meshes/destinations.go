@@ -139,7 +139,8 @@ func (c *Controller) endpoints(in registry.Instance, p registry.ServicePort, clu
 				continue // names come before endpoints
 			}
 		}
-		all = append(all, mesh.Endpoint{Address: e.Address.String(), Port: port, Cluster: cluster, NotReady: !e.Ready, MTLS: mtls})
+		all = append(all, mesh.Endpoint{Address: e.Address.String(), Port: port, Cluster: cluster, NotReady: !e.Ready,
+			MTLS: mtls})
 	}
 	return all
 }
@@ -157,9 +158,13 @@ func (c *Controller) disabled(w policy.Workload, port uint16) bool {
 // distinct sorts endpoints and drops repeated ones, which occur while one moves between slices. A ready one stays.
 func distinct(all []mesh.Endpoint) []mesh.Endpoint {
 	compare := func(x, y mesh.Endpoint) int {
-		return cmp.Or(strings.Compare(x.Cluster, y.Cluster), strings.Compare(x.Address, y.Address), cmp.Compare(x.Port, y.Port))
+		return cmp.Or(strings.Compare(x.Cluster, y.Cluster), strings.Compare(x.Address, y.Address),
+			cmp.Compare(x.Port, y.Port))
 	}
 	rank := map[bool]int{true: 1}
-	slices.SortStableFunc(all, func(x, y mesh.Endpoint) int { return cmp.Or(compare(x, y), rank[x.NotReady]-rank[y.NotReady]) })
+	slices.SortStableFunc(all, func(x,
+		y mesh.Endpoint) int {
+		return cmp.Or(compare(x, y), rank[x.NotReady]-rank[y.NotReady])
+	})
 	return slices.CompactFunc(all, func(x, y mesh.Endpoint) bool { return compare(x, y) == 0 })
 }

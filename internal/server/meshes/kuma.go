@@ -130,8 +130,9 @@ func (c *Controller) kumaWorkloads() (all []kuma.Workload) {
 		}
 		pod := o.Value.(*registry.Pod)
 		all = append(all, kuma.Workload{
-			Name:   o.Namespace + "/" + cmp.Or(pod.OwnerName, o.Name.Name),
-			Client: mesh.Client{Cluster: o.Cluster, Namespace: o.Namespace, ServiceAccount: pod.Account, Labels: o.Labels},
+			Name: o.Namespace + "/" + cmp.Or(pod.OwnerName, o.Name.Name),
+			Client: mesh.Client{Cluster: o.Cluster, Namespace: o.Namespace, ServiceAccount: pod.Account,
+				Labels: o.Labels},
 		})
 	}
 	return all

@@ -46,7 +46,8 @@ func parseRule(o *registry.Object, data []byte) (_ any, problems []policy.Proble
 	if in.GetHost() == "" || strings.Contains(strings.TrimPrefix(in.GetHost(), "*"), "*") {
 		fail("spec.host", "is %.80q; it should be a name, with an optional leading *", in.GetHost())
 	}
-	s := &ruleSpec{host: strings.ToLower(in.GetHost()), rule: mesh.Rule{Labels: in.GetWorkloadSelector().GetMatchLabels()}}
+	s := &ruleSpec{host: strings.ToLower(in.GetHost()),
+		rule: mesh.Rule{Labels: in.GetWorkloadSelector().GetMatchLabels()}}
 	if !slices.Contains(in.GetExportTo(), "*") {
 		for _, ns := range in.GetExportTo() {
 			s.exportTo = append(s.exportTo, strings.Replace(ns, ".", o.Namespace, 1))
@@ -122,7 +123,8 @@ func (c *Controller) rulesFor(service registry.Name, host string, all []*destina
 	var own, exported, root []mesh.Rule
 	for _, r := range all {
 		suffix, wild := strings.CutPrefix(r.host, "*")
-		if !(r.host == host || wild && strings.HasSuffix(host, suffix) || r.host == service.Name && r.Namespace == service.Namespace) {
+		if !(r.host == host || wild && strings.HasSuffix(host, suffix) || r.host == service.Name &&
+			r.Namespace == service.Namespace) {
 			continue
 		}
 		rule := r.rule

@@ -56,7 +56,8 @@ func (c *Controller) GetMeshStatus(
 		}
 	}
 	if c.env.Policies == nil {
-		resp.Warnings = append(resp.Warnings, "the config has no `policy`, so Envoy proxies wait for policies and stay unready")
+		resp.Warnings = append(resp.Warnings,
+			"the config has no `policy`, so Envoy proxies wait for policies and stay unready")
 	}
 	resp.Warnings = append(resp.Warnings, c.kumaWarnings()...)
 	invalid := c.registry.Invalid()
@@ -88,7 +89,8 @@ func (c *Controller) Trouble() string {
 	all := c.trouble(time.Minute)
 	if invalid := c.registry.Invalid(); len(invalid) > 0 {
 		s := invalid[0]
-		all = append(all, fmt.Sprintf("%d invalid objects, such as %s %s: %s", len(invalid), s.Kind.Kind, s.Name, s.Errors[0]))
+		all = append(all, fmt.Sprintf("%d invalid objects, such as %s %s: %s", len(invalid), s.Kind.Kind, s.Name,
+			s.Errors[0]))
 	}
 	return strings.Join(all[:min(len(all), 5)], "; ")
 }

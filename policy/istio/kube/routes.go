@@ -70,7 +70,10 @@ func (k *Kind) routeStatus(e *entry, o Outcome, now time.Time) (next status, c c
 		}
 		p := parentStatus{ParentRef: e.parents[parent.Index], Controller: k.Controller}
 		var was []condition
-		if i := slices.IndexFunc(ours, func(x parentStatus) bool { return sameJSON(x.ParentRef, p.ParentRef) }); i >= 0 {
+		if i := slices.IndexFunc(ours, func(x parentStatus) bool {
+			return sameJSON(x.ParentRef,
+				p.ParentRef)
+		}); i >= 0 {
 			was = ours[i].Conditions
 			ours = slices.Delete(ours, i, i+1)
 		}

@@ -56,7 +56,8 @@ func linkerdWatch(ctx context.Context, out io.Writer) error {
 			defer s.Attacher.Follow(w).Close()
 		}
 		index := liveHeap() - before
-		took := linkerdFanOut(ctx, s, specs, func(edit int) { s.Attacher.Put("", linkerdParse(linkerdShared, edit)[0]) })
+		took := linkerdFanOut(ctx, s, specs,
+			func(edit int) { s.Attacher.Put("", linkerdParse(linkerdShared, edit)[0]) })
 		floor := &broadcast{message: bench.Must(s.GetPort(
 			metadata.NewIncomingContext(ctx, metadata.Pairs("ns", specs[0].namespace)), specs[0].PortSpec))}
 		bare := linkerdFanOut(ctx, floor, specs, func(int) { floor.changed.Notify() })
@@ -67,7 +68,8 @@ func linkerdWatch(ctx context.Context, out io.Writer) error {
 		median, bareMedian := took[len(took)/2], bare[len(bare)/2]
 		fmt.Fprintf(out, "policy linkerd namespaces=%d policies=%d pods=%d time=%dms max=%dms floor=%dms ratio=%.1f "+
 			"index=%dMB target=1000ms,100MB %s\n", namespaces, linkerdPolicies, linkerdPods, median.Milliseconds(),
-			took[len(took)-1].Milliseconds(), bareMedian.Milliseconds(), float64(median)/float64(bareMedian), index>>20, result)
+			took[len(took)-1].Milliseconds(), bareMedian.Milliseconds(), float64(median)/float64(bareMedian), index>>20,
+			result)
 	}
 	return ctx.Err()
 }
@@ -108,7 +110,8 @@ func linkerdMesh(namespaces int) (*inbound.Service, []watched) {
 		}
 		all = append(all, &policy.Workload{
 			Namespace: namespace, Name: name, ServiceAccount: "app",
-			Labels: map[string]string{"app": fmt.Sprint("app-", app), "pod-template-hash": fmt.Sprint(app), "tier": "web"},
+			Labels: map[string]string{"app": fmt.Sprint("app-", app), "pod-template-hash": fmt.Sprint(app),
+				"tier": "web"},
 			Pod: &policy.Pod{
 				PortNames: map[string][]uint16{"http": {8080}}, Probes: map[uint16][]string{8080: {"/live", "/ready"}},
 			},
@@ -124,7 +127,8 @@ func linkerdMesh(namespaces int) (*inbound.Service, []watched) {
 func linkerdFanOut(
 	ctx context.Context, s pb.InboundServerPoliciesServer, specs []watched, edit func(int),
 ) (took []time.Duration) {
-	server, listener := grpc.NewServer(grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(4<<10)), bench.Must(net.Listen("tcp", "127.0.0.1:0"))
+	server, listener := grpc.NewServer(grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(4<<10)),
+		bench.Must(net.Listen("tcp", "127.0.0.1:0"))
 	pb.RegisterInboundServerPoliciesServer(server, s)
 	go server.Serve(listener)
 	defer server.Stop()

@@ -116,7 +116,8 @@ func scale(ctx context.Context, out io.Writer) error {
 				if strings.Contains(string(text), "INCOMPLETE") {
 					incomplete[c.name] = " (incomplete)"
 				} else if err != nil || !strings.Contains(string(text), c.want) {
-					return fmt.Errorf("%s, %s of %d: no %q (%v): %s", l.name, c.name, n, c.want, err, text[max(0, len(text)-500):])
+					return fmt.Errorf("%s, %s of %d: no %q (%v): %s", l.name, c.name, n, c.want, err,
+						text[max(0, len(text)-500):])
 				}
 				times[c.name] = append(times[c.name], cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime())
 			}

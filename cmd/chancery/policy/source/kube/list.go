@@ -42,7 +42,8 @@ type Cluster struct {
 var serviceKinds = []frontend.Kind{
 	{Kind: "Service", Resource: "services", Versions: []string{"v1"}},
 	{Kind: "Namespace", Resource: "namespaces", Versions: []string{"v1"}},
-	{Group: "networking.istio.io", Kind: "ServiceEntry", Resource: "serviceentries", Versions: []string{"v1", "v1beta1"}},
+	{Group: "networking.istio.io", Kind: "ServiceEntry", Resource: "serviceentries",
+		Versions: []string{"v1", "v1beta1"}},
 }
 
 var errForbidden = errors.New("the kubeconfig's user needs permission to list pods and policies")
@@ -95,7 +96,8 @@ func (r *reader) cluster(ctx context.Context) (out *Cluster, err error) {
 		out.Services = append(out.Services, objects...)
 	}
 	for _, k := range []*registry.Kind{kuma.ExternalServices, kuma.TrafficPermissions, kuma.MeshTrafficPermissions} {
-		objects, err := r.kind(ctx, frontend.Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource, Versions: k.Versions})
+		objects, err := r.kind(ctx, frontend.Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource,
+			Versions: k.Versions})
 		if errors.Is(err, errForbidden) {
 			out.KumaNotes = append(out.KumaNotes, "the kubeconfig's user may not list "+k.Resource+"."+k.Group+
 				": results for external services are incomplete")

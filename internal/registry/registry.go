@@ -215,11 +215,12 @@ func (r *Registry) List(kind *Kind) (all []*Object) {
 		all = slices.AppendSeq(all, maps.Values(r.objects[part{cluster, kind}]))
 	}
 	r.mu.RUnlock()
-	slices.SortStableFunc(all, func(x, y *Object) int { return x.Name.compare(y.Name) })
+	slices.SortStableFunc(all, func(x, y *Object) int { return x.Name.Compare(y.Name) })
 	return all
 }
 
-func (n Name) compare(o Name) int {
+// Compare orders by namespace, then name.
+func (n Name) Compare(o Name) int {
 	return cmp.Or(strings.Compare(n.Namespace, o.Namespace), strings.Compare(n.Name, o.Name))
 }
 
@@ -254,7 +255,7 @@ func (r *Registry) Service(name Name) (all []Instance) {
 		}
 		in := Instance{Object: o, Service: o.Value.(*Service)}
 		owned, pods := r.slices[o.Key], r.objects[part{cluster, Pods}]
-		for _, slice := range slices.SortedFunc(maps.Keys(owned), Name.compare) {
+		for _, slice := range slices.SortedFunc(maps.Keys(owned), Name.Compare) {
 			endpoints := owned[slice].Value.(*Slice).Endpoints
 			for i := range endpoints {
 				in.Endpoints = append(in.Endpoints,
@@ -264,13 +265,6 @@ func (r *Registry) Service(name Name) (all []Instance) {
 		all = append(all, in)
 	}
 	return all
-}
-
-// ServicesOf returns the sorted names of the Services in a pod's cluster that have it as an endpoint.
-func (r *Registry) ServicesOf(pod Key) []Name {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	return slices.SortedFunc(maps.Keys(r.services[pod]), Name.compare)
 }
 
 // Status describes an invalid object.
@@ -289,7 +283,7 @@ func (r *Registry) Invalid() (all []Status) {
 		all = append(all, Status{key, o.Source, o.Errors, r.objects[part{key.Cluster, key.Kind}][key.Name] != nil})
 	}
 	slices.SortFunc(all, func(x, y Status) int {
-		return cmp.Or(x.Name.compare(y.Name), strings.Compare(x.Kind.Kind, y.Kind.Kind),
+		return cmp.Or(x.Name.Compare(y.Name), strings.Compare(x.Kind.Kind, y.Kind.Kind),
 			strings.Compare(x.Cluster, y.Cluster))
 	})
 	return all

@@ -218,7 +218,8 @@ func (s *Server) openNaming() (err error) {
 	s.mesh, err = c.mesh.Open(meshes.Env{
 		GoodFile: c.meshObjects(),
 		Naming:   s.naming, Policies: s.policies.Attacher(), ActorOf: adminsocket.ActorOf, Logger: s.logger,
-		Metrics: s.registry, TrustDomains: meshes.TrustDomains(s.authority.Document, c.domain, c.aliases),
+		Metrics:      s.registry,
+		TrustDomains: func() []string { return policies.LocalDomains(s.authority.Document(), c.domain, c.aliases) },
 		Webhook: webhook.Env{
 			Own: s.own, Leader: s.authority.Drives, Logger: s.logger,
 			Roots: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(c.domain) },

@@ -78,17 +78,13 @@ func (b *builder) buildPod(key registry.Key) *Resource {
 	}
 	var salt string
 	isWaypoint, memberships := false, b.memberships[key]
-	for _, name := range slices.SortedFunc(maps.Keys(memberships), compareNames) {
+	for _, name := range slices.SortedFunc(maps.Keys(memberships), registry.Name.Compare) {
 		m := memberships[name]
 		b.join(w, name, m)
 		salt, isWaypoint = salt+m.salt(name), isWaypoint || m.waypoint
 	}
 	b.setWaypoint(w, o, isWaypoint)
 	return workloadResource(w, salt)
-}
-
-func compareNames(x, y registry.Name) int {
-	return cmp.Or(cmp.Compare(x.Namespace, y.Namespace), cmp.Compare(x.Name, y.Name))
 }
 
 // setWaypoint sets the waypoint for connections to a pod's address or, if it is a waypoint itself, its binding.

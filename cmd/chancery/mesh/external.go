@@ -47,7 +47,7 @@ func externalCommand() *cobra.Command {
 		},
 	}
 	server.Add(cmd)
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "output format: text or json")
+	cli.AddFormat(cmd, &format)
 	return cmd
 }
 

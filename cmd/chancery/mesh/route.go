@@ -64,7 +64,7 @@ func routeCommand() *cobra.Command {
 	server.Add(cmd)
 	cmd.Flags().StringVar(&q.From, "from", "", "the client, as [CLUSTER/]NAMESPACE/POD")
 	cmd.Flags().StringVar(&q.To, "to", "", "the destination, as NAMESPACE/SERVICE[:PORT] or IP:PORT")
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "output format: text or json")
+	cli.AddFormat(cmd, &format)
 	cmd.MarkFlagRequired("from")
 	cmd.MarkFlagRequired("to")
 	return cmd
@@ -85,10 +85,10 @@ func routeOf(r *chanceryv1.ExplainRouteResponse) *routeJSON {
 func (r *routeJSON) write(out io.Writer, format string) error {
 	if format != "json" {
 		for _, step := range r.Steps {
-			fmt.Fprintln(out, printable(step))
+			fmt.Fprintln(out, process.Printable(step))
 		}
 		for _, h := range r.Hops {
-			fmt.Fprintf(out, "%5.1f%%  %s\n", 100*h.Share, printable(h.String()))
+			fmt.Fprintf(out, "%5.1f%%  %s\n", 100*h.Share, process.Printable(h.String()))
 		}
 	} else if err := process.WriteJSON(out, r); err != nil {
 		return err

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"unicode"
 
 	"github.com/spf13/cobra"
 
@@ -63,7 +62,7 @@ func statusCommand() *cobra.Command {
 		},
 	}
 	server.Add(cmd)
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "output format: text or json")
+	cli.AddFormat(cmd, &format)
 	return cmd
 }
 
@@ -96,7 +95,7 @@ func (s *statusJSON) write(out io.Writer, format string) error {
 }
 
 func (s *statusJSON) print(out io.Writer) {
-	line := func(format string, args ...any) { fmt.Fprintln(out, printable(fmt.Sprintf(format, args...))) }
+	line := func(format string, args ...any) { fmt.Fprintln(out, process.Printable(fmt.Sprintf(format, args...))) }
 	for _, why := range s.SourceErrors {
 		line("error: %s", why)
 	}
@@ -120,14 +119,4 @@ func (s *statusJSON) print(out io.Writer) {
 	}
 	line("%d services with %d endpoints, %d of them with mTLS; passthrough is %s", s.Services, s.Endpoints,
 		s.MTLSEndpoints, map[bool]string{true: "on", false: "off"}[s.Passthrough])
-}
-
-// printable replaces the control characters in text that comes from users' objects.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
-			return '?'
-		}
-		return r
-	}, s)
 }

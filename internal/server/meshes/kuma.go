@@ -11,37 +11,16 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/kuma"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/registry"
 	"github.com/chancery-project/chancery/internal/yamldoc"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // kumaState is what the Controller has published for Kuma's objects.
 type kumaState struct {
 	compiled atomic.Pointer[kuma.Mesh]
 	domains  []string // owned by publish
-}
-
-// TrustDomains returns a function for Env.TrustDomains.
-func TrustDomains(current func() *document.Document, own trust.Domain, aliases []trust.Domain) func() []string {
-	return func() (all []string) {
-		doc := current()
-		domains := append([]trust.Domain{doc.Present(own), own}, aliases...)
-		if b, err := doc.Bundle(own); err == nil {
-			for _, k := range b.Kin() {
-				domains = append(domains, k.Domain())
-			}
-		}
-		for _, d := range domains {
-			if !slices.Contains(all, d.String()) {
-				all = append(all, d.String())
-			}
-		}
-		return all
-	}
 }
 
 // kumaKinds returns the kinds that Kuma's permissions need besides the built-in ones.

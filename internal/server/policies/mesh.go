@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
 	istiomesh "github.com/chancery-project/chancery/policy/istio/mesh"
@@ -70,7 +71,7 @@ func (d *Controller) takeMesh(file string, data []byte) error {
 
 // meshNow returns the current mesh-wide settings.
 func (d *Controller) meshNow() policy.Mesh {
-	own, others := d.domains()
+	local := LocalDomains(d.env.Document(), d.env.Domain, d.env.Aliases)
 	m := &d.mesh
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -89,10 +90,7 @@ func (d *Controller) meshNow() policy.Mesh {
 	if next.Paths == "" {
 		next.Paths = policy.PathBase
 	}
-	next.TrustDomains = []string{own.String()}
-	for _, o := range others {
-		next.TrustDomains = append(next.TrustDomains, o.String())
-	}
+	next.TrustDomains = local
 	next.Foreign = d.foreign()
 	for _, o := range m.file.TrustDomains {
 		// a federated trust domain is never an alias
@@ -103,26 +101,22 @@ func (d *Controller) meshNow() policy.Mesh {
 	return next
 }
 
-// domains returns the current trust domain and its aliases: former and future names, and the configured ones.
-func (d *Controller) domains() (own trust.Domain, others []trust.Domain) {
-	doc := d.env.Document()
-	own = doc.Present(d.env.Domain)
-	add := func(o trust.Domain) {
-		if o != own && !slices.Contains(others, o) {
-			others = append(others, o)
-		}
-	}
-	add(d.env.Domain)
-	if b, err := doc.Bundle(d.env.Domain); err == nil {
-		add(b.Domain())
+// LocalDomains returns the current trust domain, followed by its aliases: former and future names, and the configured
+// ones.
+func LocalDomains(doc *document.Document, configured trust.Domain, aliases []trust.Domain) (names []string) {
+	all := []trust.Domain{doc.Present(configured), configured}
+	if b, err := doc.Bundle(configured); err == nil {
+		all = append(all, b.Domain())
 		for _, k := range b.Kin() {
-			add(k.Domain())
+			all = append(all, k.Domain())
 		}
 	}
-	for _, a := range d.env.Aliases {
-		add(a)
+	for _, d := range append(all, aliases...) {
+		if !slices.Contains(names, d.String()) {
+			names = append(names, d.String())
+		}
 	}
-	return own, others
+	return names
 }
 
 // foreign returns the configured and imported federated trust domains, sorted.

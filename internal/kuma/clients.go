@@ -78,7 +78,8 @@ func parseDataplane(o *registry.Object, data []byte) (any, []policy.Problem) {
 	return p.result(out)
 }
 
-// Selectors is the kind Service again, for what gives its pods their tags.
+// Selectors is the kind Service again, for what gives its pods their tags. It is separate from registry.Services so
+// that a Service with an invalid address or annotation keeps its tags, and a Deny on them still matches.
 var Selectors = &registry.Kind{Kind: "Service", Resource: "services", Versions: []string{"v1"}, Parse: parseSelector}
 
 // selecting is the Value of Selectors.

@@ -109,7 +109,7 @@ func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 	if len(w.Workloads) == 0 && len(w.Objects) > 0 {
 		r.Notes = append(r.Notes, "no workloads were loaded: lints that need them were skipped (docs/policy.md#lints)")
 	}
-	settings := w.linkerdSettings()
+	settings := w.Parser().LinkerdSettings()
 	for _, one := range w.Workloads {
 		for _, why := range settings.Warnings(&one.Workload) {
 			if !slices.Contains(ignore, lint.Reading) {

@@ -50,7 +50,7 @@ func convert(cmd *cobra.Command, f *SourceFlags, format string) error {
 	if err != nil {
 		return err
 	}
-	all := w.linkerdSettings().Convert(w.Objects)
+	all := w.Parser().LinkerdSettings().Convert(w.Objects)
 	if len(all) == 0 && !f.AllowEmpty {
 		return errors.New("no ServerAuthorization found; use --allow-empty to accept that")
 	}
@@ -78,13 +78,6 @@ func convert(cmd *cobra.Command, f *SourceFlags, format string) error {
 	}
 	err = fmt.Errorf("%d of %d ServerAuthorizations were not converted", left, len(all))
 	return &cli.ExitError{Code: failed, Err: err}
-}
-
-func (w *World) linkerdSettings() linkerd.Settings {
-	if w.Linkerd == nil {
-		return linkerd.Defaults()
-	}
-	return *w.Linkerd
 }
 
 func writeManifests(out io.Writer, all []linkerd.Manifest, format string) error {

@@ -141,12 +141,7 @@ func (q *explainFlags) run(cmd *cobra.Command) error {
 	}
 	e = e.ForService(query.Service)
 	x.From = assert.PeerName(query.Peer)
-	if labels := t.Decision.Scope.Labels(); len(labels) > 0 {
-		x.Labels = map[string]string{}
-		for _, l := range labels {
-			x.Labels[l.Name] = l.Value
-		}
-	}
+	x.Labels = labelsOf(t.Decision.Scope)
 	if n := len(e.Set().Authorizations) + len(e.Set().Requests); q.call.Linkerd && n > 0 {
 		w.Notes = append(w.Notes, "Istio policies select this workload, and Linkerd's proxy does not enforce them")
 	}

@@ -41,10 +41,11 @@ var (
 		FilterMetadata: map[string]*structpb.Struct{"envoy.transport_socket_match": plaintextMark},
 	}
 	plaintextMatch = []*clusterv3.Cluster_TransportSocketMatch{{
-		Name: "plaintext", Match: plaintextMark, TransportSocket: &corev3.TransportSocket{
-			Name: "raw", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: pack(&rawv3.RawBuffer{})},
-		},
+		Name: "plaintext", Match: plaintextMark, TransportSocket: rawSocket,
 	}}
+	rawSocket = &corev3.TransportSocket{
+		Name: "raw", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: pack(&rawv3.RawBuffer{})},
+	}
 )
 
 func httpOptions(o *upstreamv3.HttpProtocolOptions) map[string]*anypb.Any {

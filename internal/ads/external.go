@@ -12,7 +12,6 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-	rawv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/raw_buffer/v3"
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -67,9 +66,7 @@ func hostHeader(address string) string {
 // backendSocket returns the transport for connections to an external backend itself.
 func backendSocket(b *mesh.Backend) *corev3.TransportSocket {
 	if b.TLS.Mode == mesh.Disable {
-		return &corev3.TransportSocket{
-			Name: "raw", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: pack(&rawv3.RawBuffer{})},
-		}
+		return rawSocket
 	}
 	socket, c := fileClient(b.TLS, ""), new(tlsv3.UpstreamTlsContext)
 	if socket.GetTypedConfig().UnmarshalTo(c) != nil || c.GetCommonTlsContext().GetValidationContext() == nil {

@@ -179,10 +179,7 @@ func (o *own) inboundListener(address netip.AddrPort, cluster, scope string, pla
 		TrafficDirection: corev3.TrafficDirection_INBOUND,
 	}
 	detect(l, tlsInspector, httpInspector)
-	roots := localRoots
-	if o.proxy.Federated {
-		roots = allRoots
-	}
+	roots := o.proxy.clientRoots()
 	l.FilterChains = []*listenerv3.FilterChain{
 		{
 			Name: mtlsHTTPChain, Filters: o.inboundHTTP(mtlsHTTPChain, cluster, scope),

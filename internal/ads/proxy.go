@@ -11,15 +11,16 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
+	"github.com/chancery-project/chancery/internal/capture"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
 // Ports that traffic capture and probes rely on.
 const (
-	AdminPort    = 15000
-	OutboundPort = 15001
-	InboundPort  = 15006
-	ReadyPort    = 15021
+	AdminPort    = capture.AdminPort
+	OutboundPort = capture.OutboundPort
+	InboundPort  = capture.InboundPort
+	ReadyPort    = capture.ReadyPort
 )
 
 const (
@@ -58,6 +59,14 @@ type Outbound struct {
 }
 
 func (p *Proxy) captured() bool { return len(p.Inbound)+len(p.Outbound) == 0 }
+
+// clientRoots names the secret that the proxy verifies its clients with.
+func (p *Proxy) clientRoots() string {
+	if p.Federated {
+		return allRoots
+	}
+	return localRoots
+}
 
 func (p *Proxy) hasIPv6() bool { return slices.ContainsFunc(p.IPs, netip.Addr.Is6) }
 

@@ -21,6 +21,8 @@ type Caller struct {
 	PodName, PodUID           string // empty if the token is not bound to a pod
 	Node                      string // empty if not known
 
+	Machine, MachineUID string // name and UID of an enrolled machine; empty for other callers
+
 	CredentialID string    // "JTI=<uuid>" of a token, as in the API server's own audit log; or the SVID's serial
 	AttestedAt   time.Time // when the caller last authenticated with a token
 	Ends         time.Time // expiry of the credential; zero if not known

@@ -423,7 +423,7 @@ type SyncRequest struct {
 	// Absent from agents that keep no table of consumers.
 	Consumers *ConsumersState `protobuf:"bytes,6,opt,name=consumers,proto3" json:"consumers,omitempty"`
 	// What the agent can read of an update, as bits. 1: Bundle.kin; an agent without it counts as behind during a
-	// migration. 2: port policies; an agent without it gets them as DENY policies.
+	// migration. 2: port policies; an agent without it gets them as DENY policies. 4: SyncUpdate.jwt.
 	Reads uint32 `protobuf:"varint,7,opt,name=reads,proto3" json:"reads,omitempty"`
 	// The services whose naming the agent wants, "NS/NAME", at most 2,000, in order.
 	Services []string `protobuf:"bytes,8,rep,name=services,proto3" json:"services,omitempty"`
@@ -436,7 +436,11 @@ type SyncRequest struct {
 	// Set by a node agent, which wants SyncUpdate.node.
 	Node bool `protobuf:"varint,12,opt,name=node,proto3" json:"node,omitempty"`
 	// Set by an agent that wants SyncUpdate.mesh.
-	Mesh          bool `protobuf:"varint,13,opt,name=mesh,proto3" json:"mesh,omitempty"`
+	Mesh bool `protobuf:"varint,13,opt,name=mesh,proto3" json:"mesh,omitempty"`
+	// Set by a machine's agent, which wants SyncUpdate.registrations.
+	Machine bool `protobuf:"varint,14,opt,name=machine,proto3" json:"machine,omitempty"`
+	// The version of the JWTBundles that the agent serves; 0 if it has none.
+	JwtVersion    uint64 `protobuf:"varint,15,opt,name=jwt_version,json=jwtVersion,proto3" json:"jwt_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -560,6 +564,20 @@ func (x *SyncRequest) GetMesh() bool {
 		return x.Mesh
 	}
 	return false
+}
+
+func (x *SyncRequest) GetMachine() bool {
+	if x != nil {
+		return x.Machine
+	}
+	return false
+}
+
+func (x *SyncRequest) GetJwtVersion() uint64 {
+	if x != nil {
+		return x.JwtVersion
+	}
+	return 0
 }
 
 // NodePods lists all pending and running pods of a node agent's node. The node is that of the agent's own pod.
@@ -1223,7 +1241,12 @@ type SyncUpdate struct {
 	// Sent to node agents at the start of a stream and after each change. An update of version 0 may bring this alone.
 	Node *NodePods `protobuf:"bytes,12,opt,name=node,proto3" json:"node,omitempty"`
 	// Changes of the mesh's destinations. They may span several updates, and apply together at the one that is complete.
-	Mesh          []*MeshChange `protobuf:"bytes,13,rep,name=mesh,proto3" json:"mesh,omitempty"`
+	Mesh []*MeshChange `protobuf:"bytes,13,rep,name=mesh,proto3" json:"mesh,omitempty"`
+	// Sent to machines at the start of a stream and after each change. An update of version 0 may bring this alone.
+	Registrations *MachineRegistrations `protobuf:"bytes,14,opt,name=registrations,proto3" json:"registrations,omitempty"`
+	// Sent at the start of a stream and after each change, if there is any JWT key. An update of version 0 may bring
+	// this alone.
+	Jwt           *SignedJWTBundles `protobuf:"bytes,15,opt,name=jwt,proto3" json:"jwt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1345,6 +1368,20 @@ func (x *SyncUpdate) GetNode() *NodePods {
 func (x *SyncUpdate) GetMesh() []*MeshChange {
 	if x != nil {
 		return x.Mesh
+	}
+	return nil
+}
+
+func (x *SyncUpdate) GetRegistrations() *MachineRegistrations {
+	if x != nil {
+		return x.Registrations
+	}
+	return nil
+}
+
+func (x *SyncUpdate) GetJwt() *SignedJWTBundles {
+	if x != nil {
+		return x.Jwt
 	}
 	return nil
 }
@@ -2024,7 +2061,9 @@ type CertificateRequest struct {
 	// comes first. Absent: when the certificate ends that the connection shows.
 	ReplacesUntil *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=replaces_until,json=replacesUntil,proto3" json:"replaces_until,omitempty"`
 	// Set by a node agent: the pod of its node that the certificate is for. spiffe_id must be that pod's identity.
-	PodUid        string `protobuf:"bytes,5,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
+	PodUid string `protobuf:"bytes,5,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
+	// Set by a machine's agent: the ID of the registration that the certificate is for.
+	Registration  string `protobuf:"bytes,6,opt,name=registration,proto3" json:"registration,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2090,6 +2129,13 @@ func (x *CertificateRequest) GetReplacesUntil() *timestamppb.Timestamp {
 func (x *CertificateRequest) GetPodUid() string {
 	if x != nil {
 		return x.PodUid
+	}
+	return ""
+}
+
+func (x *CertificateRequest) GetRegistration() string {
+	if x != nil {
+		return x.Registration
 	}
 	return ""
 }
@@ -7984,7 +8030,7 @@ var File_chancery_proto protoreflect.FileDescriptor
 
 const file_chancery_proto_rawDesc = "" +
 	"\n" +
-	"\x0echancery.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x12\n" +
+	"\x0echancery.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12chancery_jwt.proto\x1a\x1bchancery_registration.proto\"\x12\n" +
 	"\x10GetBundleRequest\"V\n" +
 	"\fSignedBundle\x12\x16\n" +
 	"\x06bundle\x18\x01 \x01(\fR\x06bundle\x12\x1c\n" +
@@ -8013,7 +8059,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x03why\x18\x03 \x01(\tR\x03why\"V\n" +
 	"\aReissue\x12\x18\n" +
 	"\aissuers\x18\x01 \x03(\fR\aissuers\x121\n" +
-	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within\"\x85\x04\n" +
+	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within\"\xc0\x04\n" +
 	"\vSyncRequest\x12\"\n" +
 	"\facknowledged\x18\x01 \x01(\x04R\facknowledged\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\tR\arefused\x12/\n" +
@@ -8028,7 +8074,10 @@ const file_chancery_proto_rawDesc = "" +
 	" \x03(\tR\vformerNames\x129\n" +
 	"\tworkloads\x18\v \x03(\v2\x1b.chancery.v1.PolicyWorkloadR\tworkloads\x12\x12\n" +
 	"\x04node\x18\f \x01(\bR\x04node\x12\x12\n" +
-	"\x04mesh\x18\r \x01(\bR\x04mesh\"^\n" +
+	"\x04mesh\x18\r \x01(\bR\x04mesh\x12\x18\n" +
+	"\amachine\x18\x0e \x01(\bR\amachine\x12\x1f\n" +
+	"\vjwt_version\x18\x0f \x01(\x04R\n" +
+	"jwtVersion\"^\n" +
 	"\bNodePods\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12(\n" +
 	"\x04pods\x18\x02 \x03(\v2\x14.chancery.v1.NodePodR\x04pods\x12\x14\n" +
@@ -8088,7 +8137,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x16\n" +
 	"\x06serial\x18\x02 \x01(\fR\x06serial\x12)\n" +
 	"\x10certificate_hash\x18\x03 \x01(\fR\x0fcertificateHash\x127\n" +
-	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\"\xd6\x04\n" +
+	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\"\xd0\x05\n" +
 	"\n" +
 	"SyncUpdate\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12+\n" +
@@ -8106,7 +8155,9 @@ const file_chancery_proto_rawDesc = "" +
 	" \x03(\v2\x1e.chancery.v1.ServiceIdentitiesR\x06naming\x122\n" +
 	"\bpolicies\x18\v \x03(\v2\x16.chancery.v1.PolicySetR\bpolicies\x12)\n" +
 	"\x04node\x18\f \x01(\v2\x15.chancery.v1.NodePodsR\x04node\x12+\n" +
-	"\x04mesh\x18\r \x03(\v2\x17.chancery.v1.MeshChangeR\x04mesh\"j\n" +
+	"\x04mesh\x18\r \x03(\v2\x17.chancery.v1.MeshChangeR\x04mesh\x12G\n" +
+	"\rregistrations\x18\x0e \x01(\v2!.chancery.v1.MachineRegistrationsR\rregistrations\x12/\n" +
+	"\x03jwt\x18\x0f \x01(\v2\x1d.chancery.v1.SignedJWTBundlesR\x03jwt\"j\n" +
 	"\n" +
 	"MeshChange\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -8154,13 +8205,14 @@ const file_chancery_proto_rawDesc = "" +
 	"\tlast_good\x18\x06 \x01(\bR\blastGood\"a\n" +
 	"\fIssueRequest\x12;\n" +
 	"\brequests\x18\x01 \x03(\v2\x1f.chancery.v1.CertificateRequestR\brequests\x12\x14\n" +
-	"\x05agent\x18\x02 \x01(\fR\x05agent\"\xd6\x01\n" +
+	"\x05agent\x18\x02 \x01(\fR\x05agent\"\xfa\x01\n" +
 	"\x12CertificateRequest\x12\x10\n" +
 	"\x03csr\x18\x01 \x01(\fR\x03csr\x12\x1b\n" +
 	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x125\n" +
 	"\blifetime\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\blifetime\x12A\n" +
 	"\x0ereplaces_until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\rreplacesUntil\x12\x17\n" +
-	"\apod_uid\x18\x05 \x01(\tR\x06podUid\"\xcd\x01\n" +
+	"\apod_uid\x18\x05 \x01(\tR\x06podUid\x12\"\n" +
+	"\fregistration\x18\x06 \x01(\tR\fregistration\"\xcd\x01\n" +
 	"\rIssueResponse\x12-\n" +
 	"\aresults\x18\x01 \x03(\v2\x13.chancery.v1.ResultR\aresults\x12+\n" +
 	"\x06bundle\x18\x02 \x01(\v2\x13.chancery.v1.BundleR\x06bundle\x12 \n" +
@@ -8801,6 +8853,8 @@ var file_chancery_proto_goTypes = []any{
 	(*GetStatusResponse_Cluster)(nil),        // 110: chancery.v1.GetStatusResponse.Cluster
 	(*timestamppb.Timestamp)(nil),            // 111: google.protobuf.Timestamp
 	(*durationpb.Duration)(nil),              // 112: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 113: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 114: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
 	111, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
@@ -8828,165 +8882,167 @@ var file_chancery_proto_depIdxs = []int32{
 	12,  // 22: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
 	7,   // 23: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
 	16,  // 24: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	21,  // 25: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
-	24,  // 26: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
-	26,  // 27: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	112, // 28: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	111, // 29: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
-	28,  // 30: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
-	31,  // 31: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
-	1,   // 32: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
-	30,  // 33: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
-	29,  // 34: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	112, // 35: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	111, // 36: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	32,  // 37: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
-	34,  // 38: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	39,  // 39: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	112, // 40: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	112, // 41: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	44,  // 42: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
-	44,  // 43: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	111, // 44: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
-	43,  // 45: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	111, // 46: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	111, // 47: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	111, // 48: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	111, // 49: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
-	45,  // 50: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
-	46,  // 51: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	111, // 52: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	112, // 53: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	111, // 54: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	111, // 55: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	49,  // 56: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	111, // 57: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	111, // 58: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	111, // 59: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	56,  // 60: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	112, // 61: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	59,  // 62: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	111, // 63: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	64,  // 64: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	56,  // 65: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	111, // 66: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	111, // 67: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	67,  // 68: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	14,  // 69: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	74,  // 70: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	75,  // 71: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	111, // 72: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	111, // 73: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	111, // 74: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	100, // 75: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	103, // 76: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	112, // 77: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	104, // 78: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	105, // 79: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	107, // 80: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	108, // 81: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	110, // 82: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	109, // 83: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	102, // 84: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	44,  // 85: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	97,  // 86: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	98,  // 87: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	99,  // 88: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	106, // 89: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	80,  // 90: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	111, // 91: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	111, // 92: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	81,  // 93: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	111, // 94: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	111, // 95: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	111, // 96: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	112, // 97: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	80,  // 98: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	88,  // 99: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	89,  // 100: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	111, // 101: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	92,  // 102: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	11,  // 103: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	111, // 104: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	81,  // 105: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	111, // 106: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	101, // 107: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	111, // 108: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	111, // 109: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	49,  // 110: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	111, // 111: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	111, // 112: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	111, // 113: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	111, // 114: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	112, // 115: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	111, // 116: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	112, // 117: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	111, // 118: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	111, // 119: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	111, // 120: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	111, // 121: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	111, // 122: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	25,  // 123: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	6,   // 124: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 125: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	22,  // 126: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	19,  // 127: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	17,  // 128: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	72,  // 129: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	68,  // 130: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	70,  // 131: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	57,  // 132: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	60,  // 133: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	62,  // 134: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	65,  // 135: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	76,  // 136: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	47,  // 137: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	50,  // 138: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	54,  // 139: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	37,  // 140: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	37,  // 141: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	40,  // 142: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	78,  // 143: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	82,  // 144: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	84,  // 145: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	86,  // 146: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	90,  // 147: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	93,  // 148: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	41,  // 149: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	52,  // 150: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	27,  // 151: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	15,  // 152: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 153: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	23,  // 154: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	20,  // 155: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	18,  // 156: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	73,  // 157: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	69,  // 158: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	71,  // 159: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	58,  // 160: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	61,  // 161: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	63,  // 162: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	66,  // 163: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	77,  // 164: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	48,  // 165: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	51,  // 166: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	55,  // 167: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	38,  // 168: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	42,  // 169: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	42,  // 170: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	79,  // 171: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	83,  // 172: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	85,  // 173: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	87,  // 174: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	91,  // 175: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	94,  // 176: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	42,  // 177: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	53,  // 178: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	151, // [151:179] is the sub-list for method output_type
-	123, // [123:151] is the sub-list for method input_type
-	123, // [123:123] is the sub-list for extension type_name
-	123, // [123:123] is the sub-list for extension extendee
-	0,   // [0:123] is the sub-list for field type_name
+	113, // 25: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	114, // 26: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	21,  // 27: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
+	24,  // 28: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
+	26,  // 29: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
+	112, // 30: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	111, // 31: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	28,  // 32: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
+	31,  // 33: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
+	1,   // 34: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
+	30,  // 35: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
+	29,  // 36: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
+	112, // 37: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	111, // 38: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	32,  // 39: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
+	34,  // 40: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
+	39,  // 41: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
+	112, // 42: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	112, // 43: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	44,  // 44: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
+	44,  // 45: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
+	111, // 46: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	43,  // 47: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
+	111, // 48: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	111, // 49: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	111, // 50: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	111, // 51: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	45,  // 52: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
+	46,  // 53: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
+	111, // 54: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	112, // 55: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	111, // 56: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	111, // 57: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	49,  // 58: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	111, // 59: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	111, // 60: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	111, // 61: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	56,  // 62: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	112, // 63: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	59,  // 64: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	111, // 65: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	64,  // 66: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	56,  // 67: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	111, // 68: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	111, // 69: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	67,  // 70: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	14,  // 71: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	74,  // 72: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	75,  // 73: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	111, // 74: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	111, // 75: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	111, // 76: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	100, // 77: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	103, // 78: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	112, // 79: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	104, // 80: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	105, // 81: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	107, // 82: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	108, // 83: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	110, // 84: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	109, // 85: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	102, // 86: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	44,  // 87: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	97,  // 88: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	98,  // 89: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	99,  // 90: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	106, // 91: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	80,  // 92: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	111, // 93: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	111, // 94: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	81,  // 95: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	111, // 96: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	111, // 97: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	111, // 98: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	112, // 99: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	80,  // 100: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	88,  // 101: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	89,  // 102: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	111, // 103: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	92,  // 104: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	11,  // 105: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	111, // 106: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	81,  // 107: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	111, // 108: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	101, // 109: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	111, // 110: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	111, // 111: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	49,  // 112: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	111, // 113: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	111, // 114: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	111, // 115: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	111, // 116: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	112, // 117: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	111, // 118: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	112, // 119: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	111, // 120: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	111, // 121: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	111, // 122: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	111, // 123: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	111, // 124: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	25,  // 125: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	6,   // 126: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 127: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	22,  // 128: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	19,  // 129: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	17,  // 130: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	72,  // 131: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	68,  // 132: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	70,  // 133: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	57,  // 134: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	60,  // 135: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	62,  // 136: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	65,  // 137: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	76,  // 138: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	47,  // 139: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	50,  // 140: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	54,  // 141: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	37,  // 142: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	37,  // 143: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	40,  // 144: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	78,  // 145: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	82,  // 146: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	84,  // 147: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	86,  // 148: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	90,  // 149: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	93,  // 150: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	41,  // 151: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	52,  // 152: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	27,  // 153: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	15,  // 154: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 155: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	23,  // 156: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	20,  // 157: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	18,  // 158: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	73,  // 159: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	69,  // 160: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	71,  // 161: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	58,  // 162: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	61,  // 163: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	63,  // 164: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	66,  // 165: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	77,  // 166: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	48,  // 167: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	51,  // 168: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	55,  // 169: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	38,  // 170: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	42,  // 171: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	42,  // 172: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	79,  // 173: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	83,  // 174: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	85,  // 175: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	87,  // 176: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	91,  // 177: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	94,  // 178: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	42,  // 179: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	53,  // 180: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	153, // [153:181] is the sub-list for method output_type
+	125, // [125:153] is the sub-list for method input_type
+	125, // [125:125] is the sub-list for extension type_name
+	125, // [125:125] is the sub-list for extension extendee
+	0,   // [0:125] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -8994,6 +9050,8 @@ func file_chancery_proto_init() {
 	if File_chancery_proto != nil {
 		return
 	}
+	file_chancery_jwt_proto_init()
+	file_chancery_registration_proto_init()
 	file_chancery_proto_msgTypes[28].OneofWrappers = []any{
 		(*Result_Certificate)(nil),
 		(*Result_Refusal)(nil),

@@ -90,10 +90,9 @@ func (d *Document) Clone() *Document {
 		n.Logs[i].DeclaredDead = clone(n.Logs[i].DeclaredDead)
 	}
 	n.Driver, n.Imported = clone(d.Driver), clone(d.Imported)
-	n.Foreign = maps.Clone(d.Foreign)
-	for name, f := range n.Foreign {
-		n.Foreign[name] = clone(f)
-	}
+	n.Foreign = cloneMap(d.Foreign, clone)
+	n.Machines, n.JoinTokens = cloneMap(d.Machines, (*Machine).clone), cloneMap(d.JoinTokens, (*JoinToken).clone)
+	n.Registrations = cloneMap(d.Registrations, (*Registration).clone)
 	if d.Domains == nil {
 		return &n
 	}
@@ -119,7 +118,7 @@ func (s *DomainState) clone() *DomainState {
 		r := &n.Revocations[i]
 		r.IssuedBefore, r.Restored, r.Until = clone(r.IssuedBefore), clone(r.Restored), clone(r.Until)
 	}
-	n.Former = slices.Clone(s.Former)
+	n.Former, n.JWTKeys = slices.Clone(s.Former), cloneJWTKeys(s.JWTKeys)
 	n.Requested, n.CRL, n.BundleKey = clone(s.Requested), clone(s.CRL), clone(s.BundleKey)
 	if n.Rotation = clone(s.Rotation); n.Rotation != nil {
 		n.Rotation.unshare()
@@ -141,6 +140,16 @@ func clone[T any](p *T) *T {
 	}
 	n := *p
 	return &n
+}
+
+func cloneMap[T any](m map[string]*T, clone func(*T) *T) map[string]*T {
+	n := maps.Clone(m)
+	for key, v := range n {
+		if v != nil {
+			n[key] = clone(v)
+		}
+	}
+	return n
 }
 
 // Rotating returns the rotation in progress, or nil. Callers must not change it.

@@ -23,9 +23,11 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Format is the newest document format that this binary reads. A document is written in the lowest format that can
-// express it; see Needs.
-const Format = 4
+// Document formats. A document is written in the lowest format that can express it; see Needs.
+const (
+	Format    = 4 // adds migrations and federation
+	MaxFormat = 5 // adds machines and JWT keys; the newest that this binary reads
+)
 
 // Document is the authority document: the state that all replicas must agree on. It is kept in a compare-and-swap
 // store, authenticated, with sealed keys.
@@ -44,6 +46,10 @@ type Document struct {
 	Imported *Import `json:"imported,omitempty"` // the last restore
 	// Foreign holds the bundles of federated trust domains, by name.
 	Foreign map[string]*FederatedDomain `json:"foreign,omitempty"`
+	// Machines holds the machines outside Kubernetes, and JoinTokens the tokens that they enroll with.
+	Machines      map[string]*Machine      `json:"machines,omitempty"`      // by name
+	JoinTokens    map[string]*JoinToken    `json:"joinTokens,omitempty"`    // by ID
+	Registrations map[string]*Registration `json:"registrations,omitempty"` // by ID
 }
 
 // DomainState holds the authorities of one trust domain lineage: the trust domains that one CA has had through
@@ -64,6 +70,7 @@ type DomainState struct {
 	Below     []DownstreamIssuers `json:"below,omitempty"`  // issuers of downstream CAs
 	Domain    string              `json:"domain,omitempty"` // current trust domain; empty if it is still the first
 	Former    []string            `json:"former,omitempty"` // former trust domains, in order
+	JWTKeys   []JWTKey            `json:"jwtKeys,omitempty"`
 }
 
 // BundleKey is the Ed25519 key that signs bundles. Agents pin its public key at enrollment, so a stolen root key is not
@@ -225,9 +232,9 @@ func Decode(data []byte, version uint64, s *keys.Sealer) (*Document, error) {
 	if err := json.Unmarshal(e.Document, &format); err != nil {
 		return nil, fmt.Errorf("authority document: %w", err)
 	}
-	if format.Format > Format {
+	if format.Format > MaxFormat {
 		return nil, fmt.Errorf("authority document has format %d; this binary supports up to %d: use a newer one",
-			format.Format, Format)
+			format.Format, MaxFormat)
 	}
 	d := new(Document)
 	if err := strictjson.Unmarshal(e.Document, d); err != nil {

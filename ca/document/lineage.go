@@ -24,8 +24,11 @@ const MaxForeign = 128
 const legacyFormat = 3
 
 // Needs returns the lowest format that can express the document, so that older servers keep working until a new feature
-// is used. A migration or federation requires that all servers read Format; see board.Lagging.
+// is used. Such a feature requires that all servers read its format; see board.Lagging.
 func (d *Document) Needs() int {
+	if len(d.Machines)+len(d.JoinTokens)+len(d.Registrations) > 0 || d.hasJWTKeys() {
+		return MaxFormat
+	}
 	if len(d.Foreign) > 0 {
 		return Format
 	}

@@ -315,7 +315,7 @@ func (s *Server) openState(ctx context.Context) (err error) {
 		return err
 	}
 	s.board = board.Open(board.Config{
-		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(), Format: document.Format,
+		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(), Format: document.MaxFormat,
 		Logger: s.logger,
 	})
 	s.parent, err = c.parent.Open(ParentEnv{

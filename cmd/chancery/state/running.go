@@ -33,7 +33,8 @@ const quiet = board.Beat + 30*time.Second
 // readBoard fails if a replica has recently written its status record.
 func (r *restoring) readBoard(ctx context.Context) error {
 	b := board.Open(board.Config{
-		Store: r.store, Sealer: r.sealer, Domain: r.settings.Domain(), Replica: "state-import", Format: document.Format,
+		Store: r.store, Sealer: r.sealer, Domain: r.settings.Domain(), Replica: "state-import",
+		Format: document.MaxFormat,
 		Logger: slog.New(slog.DiscardHandler),
 	})
 	if err := b.Read(ctx); err != nil {

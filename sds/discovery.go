@@ -26,7 +26,7 @@ func (s *secretService) StreamSecrets(stream secretv3.SecretDiscoveryService_Str
 		return err
 	}
 	defer s.close(sub)
-	return xds.Follow(stream, sub.pump, handler(sub, sub.Handle), func(v *View) error {
+	in, push := withdrawable(s.Server, stream, func(v *View) error {
 		s.prepare(sub, v)
 		d := s.compare(sub, v)
 		sub.mu.Lock()
@@ -38,6 +38,7 @@ func (s *secretService) StreamSecrets(stream secretv3.SecretDiscoveryService_Str
 		s.cfg.Metrics.pushes.WithLabelValues(sub.api).Inc()
 		return stream.Send(resp)
 	})
+	return xds.Follow(in, sub.pump, handler(sub, sub.Handle), push)
 }
 
 // DeltaSecrets serves delta SDS. Each response holds the changed resources and the names that have none.
@@ -47,7 +48,7 @@ func (s *secretService) DeltaSecrets(stream secretv3.SecretDiscoveryService_Delt
 		return err
 	}
 	defer s.close(sub)
-	return xds.Follow(stream, sub.pump, handler(sub, sub.HandleDelta), func(v *View) error {
+	in, push := withdrawable(s.Server, stream, func(v *View) error {
 		s.prepare(sub, v)
 		for { // removing a validation context takes two responses; see NobodyAnswer
 			d := s.compare(sub, v)
@@ -63,6 +64,7 @@ func (s *secretService) DeltaSecrets(stream secretv3.SecretDiscoveryService_Delt
 			}
 		}
 	})
+	return xds.Follow(in, sub.pump, handler(sub, sub.HandleDelta), push)
 }
 
 // handler returns a function that applies each request of a stream under its lock.
@@ -97,6 +99,9 @@ func (s *secretService) FetchSecrets(
 		return nil, err
 	}
 	seen, _ = source() // subscribing may have changed the view
+	if seen.Withdrawn != "" {
+		return nil, s.denied(seen.Withdrawn)
+	}
 	s.prepare(sub, seen)
 	d := s.compare(sub, seen)
 	if len(d.Full) == 0 && len(d.Absent) == 0 {

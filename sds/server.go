@@ -48,6 +48,9 @@ type Config struct {
 	// Pods attributes connections to pods, in node mode. Optional.
 	Pods *socket.Pods
 
+	// Withdraws must be set if a view can have Withdrawn.
+	Withdraws bool
+
 	// Also lists other gRPC services to serve on the socket. Each must authorize its own callers.
 	Also []Service
 
@@ -242,8 +245,7 @@ func (s *Server) attest(ctx context.Context) (Peer, Source, error) {
 	if r, ok := errors.AsType[*Refused](err); ok {
 		reason = r.Reason
 	}
-	s.cfg.Metrics.refusals.WithLabelValues(reason).Inc()
 	s.cfg.Logger.Warn("caller refused", "uid", p.UID, "gid", p.GID, "pid", p.PID, "reason", reason,
 		"error", err.Error())
-	return Peer{}, nil, status.Errorf(codes.PermissionDenied, "no identity issued: %s", reason)
+	return Peer{}, nil, s.denied(reason)
 }

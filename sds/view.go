@@ -33,6 +33,10 @@ type View struct {
 
 	// Pod is the caller's pod, in node mode. It is the same in all views of one caller.
 	Pod *Pod
+
+	// Withdrawn, if set, closes the caller's streams with PermissionDenied. It is a reason as in Refused. See
+	// Config.Withdraws.
+	Withdrawn string
 }
 
 // Pod is the pod that a view is for.

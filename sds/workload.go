@@ -56,6 +56,8 @@ func deliver[T any](
 		seen, changed := source()
 		now, kept := version(seen), false
 		switch {
+		case seen.Withdrawn != "":
+			return s.denied(seen.Withdrawn)
 		case now == "" && sent != "":
 			return status.Error(codes.PermissionDenied,
 				"no identity issued: all of the caller's identities were withdrawn")

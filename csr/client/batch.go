@@ -56,8 +56,15 @@ func (c *Client) IssuePod(ctx context.Context, r PodRequest) ([]*x509.Certificat
 		return nil, nil, err
 	}
 	req.PodUid = r.UID
-	if !r.Replaces.IsZero() {
-		req.ReplacesUntil = timestamppb.New(r.Replaces)
+	return c.issueBatched(ctx, req, r.Replaces)
+}
+
+// issueBatched queues a request and waits for its result.
+func (c *Client) issueBatched(
+	ctx context.Context, req *chanceryv1.CertificateRequest, replaces time.Time,
+) ([]*x509.Certificate, *trust.Bundle, error) {
+	if !replaces.IsZero() {
+		req.ReplacesUntil = timestamppb.New(replaces)
 	}
 	item, q := &queued{ctx: ctx, req: req, done: make(chan struct{})}, &c.batches
 	q.mu.Lock()
@@ -79,7 +86,7 @@ func (c *Client) IssuePod(ctx context.Context, r PodRequest) ([]*x509.Certificat
 	}
 }
 
-// next removes a batch from the queue, pods without an SVID first. If it is empty, the calling sender must exit.
+// next removes a batch from the queue, first SVIDs before renewals. If it is empty, the calling sender must exit.
 func (q *batchQueue) next() []*queued {
 	q.mu.Lock()
 	defer q.mu.Unlock()

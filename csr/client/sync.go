@@ -99,6 +99,10 @@ type SyncConfig struct {
 	Applied func(*chanceryv1.SyncUpdate)
 	// Pods makes this a node agent's stream, and receives each list of the node's pods.
 	Pods func(*chanceryv1.NodePods)
+	// Registrations makes this a machine agent's stream, and receives each list of the machine's registrations.
+	Registrations func(*chanceryv1.MachineRegistrations)
+	// Refused is called when a server refuses or closes the stream with a reason. Optional.
+	Refused func(*Refused)
 	// Reconnect closes the stream when it receives a value, so that another server is tried. Optional.
 	Reconnect <-chan struct{}
 }
@@ -131,6 +135,7 @@ func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 		if ctx.Err() != nil {
 			return nil
 		}
+		s.reportRefusal(err)
 		wait, say := p.after(err, time.Since(began))
 		if say != "" && warnings.Allow() {
 			c.config.Logger.Warn(say, "server", strings.Join(c.config.Servers, ","), "reason", err.Error(), "retry_in",
@@ -234,7 +239,7 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 		case <-next.moved:
 		case <-next.subscriptions:
 		case <-next.wait:
-			if s.Pods != nil {
+			if s.servesMany() {
 				w.retry() // changes of the served SVIDs were not watched meanwhile
 			}
 		case <-again.C:
@@ -253,10 +258,13 @@ func (c *Client) follow(ctx context.Context, conn *grpc.ClientConn, s SyncConfig
 	}
 }
 
-// handleUpdate applies an update. One with version 0 has only subscribed resources and pods.
+// handleUpdate applies an update. One with version 0 has only subscribed resources, pods and registrations.
 func (w *syncStream) handleUpdate(u *chanceryv1.SyncUpdate) {
 	if w.config.Pods != nil && u.GetNode() != nil {
 		w.config.Pods(u.GetNode())
+	}
+	if w.config.Registrations != nil && u.GetRegistrations() != nil {
+		w.config.Registrations(u.GetRegistrations())
 	}
 	for _, r := range w.types {
 		r.receive(u)
@@ -306,7 +314,8 @@ type wakeups struct {
 // sendRequest sends the agent's state if it has changed. Changes to consumers alone are sent at most once a second, but
 // at once when the last consumer reaches the newest generation. It returns the events to wait for.
 func (w *syncStream) sendRequest() (next wakeups, err error) {
-	if w.state.Node = w.config.Pods != nil; w.state.Node {
+	w.state.Node, w.state.Machine = w.config.Pods != nil, w.config.Registrations != nil
+	if w.config.servesMany() {
 		if left := nodeReportInterval - time.Since(w.sentAt); left > 0 {
 			return wakeups{wait: time.After(left)}, nil
 		}

@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -16,10 +15,8 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
-	"github.com/chancery-project/chancery/trust"
 )
 
 const (
@@ -32,29 +29,20 @@ const (
 
 // node serves every pod of a node over one Sync stream.
 type node struct {
-	settings *Settings
-	config   KeeperConfig
-	client   *client.Client
-	cache    *svidCache
-	conns    *socket.Pods
-	policies *nodePolicies
-	latency  prometheus.Histogram
-
-	workers   sync.WaitGroup // the goroutines of all pods
-	changed   notify.Signal  // a pod or an SVID changed
+	pool
+	conns     *socket.Pods
+	policies  *nodePolicies
+	latency   prometheus.Histogram
 	reconnect chan struct{}
-
-	mu      sync.Mutex      // guards the rest
-	pods    map[string]*pod // by UID
-	bundle  *trust.Bundle   // the latest from Sync or the cache
-	listErr error           // why pods may be out of date
+	pods      map[string]*pod // by UID; guarded by mu
 }
 
 func newNode(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Registerer) (_ *node, err error) {
 	n := &node{
-		settings: s, config: c, cache: cache, conns: &socket.Pods{Of: s.podUID},
-		reconnect: make(chan struct{}), pods: map[string]*pod{},
-		listErr: errors.New("no server has listed the pods of this node yet"),
+		pool: pool{
+			settings: s, config: c, cache: cache, listErr: errors.New("no server has listed the pods of this node yet"),
+		},
+		conns: &socket.Pods{Of: s.podUID}, reconnect: make(chan struct{}), pods: map[string]*pod{},
 		latency: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "chancery_agent_pod_ready_seconds",
 			Help: "Seconds from learning of a pod to receiving its first SVID (node mode).",
@@ -63,8 +51,14 @@ func newNode(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Regis
 	if n.policies, err = newNodePolicies(n, reg); err != nil {
 		return nil, err
 	}
-	c.Client.Agent, c.Client.Logger, c.Client.Policies = c.Table.ID(), c.Logger, n.policies
-	n.client = client.New(c.Client)
+	n.config.Client.Policies = n.policies
+	n.connect()
+	n.members = func() (all []*poolMember) {
+		for _, p := range n.all() {
+			all = append(all, p.poolMember)
+		}
+		return all
+	}
 	cache.entries = n.cacheEntries
 	reg.MustRegister(n.latency, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_agent_pods", Help: "Pods that the agent serves on this node (node mode).",
@@ -75,18 +69,14 @@ func newNode(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Regis
 func (n *node) run(ctx context.Context) error {
 	defer n.workers.Wait()
 	g, ctx := errgroup.WithContext(ctx)
-	n.restore(ctx)
-	g.Go(func() error { return n.cache.run(ctx) })
+	n.restore(func(e cacheEntry) {
+		if e.Pod != nil {
+			n.addPod(ctx, e)
+		}
+	})
 	g.Go(func() error { n.releaseTerminated(ctx); return nil })
-	g.Go(func() error { return n.config.Table.Run(ctx) })
-	g.Go(func() error { return n.config.Client.Naming.Run(ctx) })
-	g.Go(func() error {
-		return n.client.Sync(ctx, client.SyncConfig{
-			Pods:  func(list *chanceryv1.NodePods) { n.setPods(ctx, list) },
-			Apply: n.apply, Applied: n.cache.setUpdate, Reissue: n.reissue,
-			Connected: n.reconnected, Reconnect: n.reconnect,
-			Served: n.served, Consumers: n.evidence, NotEnforcing: n.notices, Names: n.names,
-		})
+	n.follow(ctx, g, client.SyncConfig{
+		Pods: func(list *chanceryv1.NodePods) { n.setPods(ctx, list) }, Reconnect: n.reconnect,
 	})
 	return g.Wait()
 }
@@ -98,19 +88,6 @@ func (n *node) all() []*pod {
 	n.mu.Unlock()
 	slices.SortFunc(pods, func(a, b *pod) int { return strings.Compare(a.uid, b.uid) })
 	return pods
-}
-
-func (n *node) restore(ctx context.Context) {
-	bundle, entries := n.cache.load(n.client)
-	defer n.changed.Notify()
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.bundle = bundle
-	for _, e := range entries {
-		if e.Pod != nil {
-			n.addPod(ctx, e)
-		}
-	}
 }
 
 func (n *node) cacheEntries() (entries []cacheEntry, changed <-chan struct{}) {
@@ -191,36 +168,14 @@ func (n *node) configure(c *sds.Config) {
 		if err != nil {
 			return nil, err
 		}
-		return p.source, nil
+		return p.views.current, nil
 	}
 }
 
-// keepers returns those that have an SVID.
-func (n *node) keepers() (all []*Keeper) {
-	for _, p := range n.all() {
-		if p.identity() != nil {
-			all = append(all, p.Keeper)
-		}
-	}
-	return all
-}
-
-// ready requires a pod list from a server, so that a rollout stops at an agent that serves only from its cache. One
-// valid SVID is enough: a revoked workload must not make its node's agent unready.
-func (n *node) ready() error {
-	n.mu.Lock()
-	err := n.listErr
-	n.mu.Unlock()
-	if err == nil && !slices.ContainsFunc(n.keepers(), func(k *Keeper) bool { return ready(k) == nil }) {
-		return errors.New("no pod has a valid SVID")
-	}
-	return err
-}
+func (n *node) ready() error { return n.readyFor(kindPod) }
 
 func (n *node) pages() map[string]func() string {
-	pages := map[string]func() string{"/checkpoints": func() string {
-		return strings.Join(n.client.Checkpoints(), "\n")
-	}}
+	pages := map[string]func() string{"/checkpoints": n.checkpoints}
 	if addr, err := netip.ParseAddrPort(n.settings.Metrics); err == nil && addr.Addr().IsLoopback() {
 		pages["/policies"] = n.policies.String // elsewhere, any pod could read the policies of the others
 	}

@@ -28,7 +28,7 @@ func newViews(k *Keeper, naming map[string][]trust.ID) *views {
 type views struct {
 	keeper  *Keeper
 	naming  map[string][]trust.ID // from the config
-	evicted <-chan struct{}       // closed when the pod is gone; nil in sidecar mode
+	evicted <-chan struct{}       // closed when the member is gone; nil in sidecar mode
 
 	mu      sync.Mutex // guards all below
 	of      inputs
@@ -55,6 +55,9 @@ func (v *views) current() (*sds.View, <-chan struct{}) {
 	defer v.mu.Unlock()
 	select {
 	case <-v.evicted:
+		if v.view.Pod == nil {
+			return &sds.View{}, nil
+		}
 		return &sds.View{Pod: &sds.Pod{Name: v.view.Pod.Name}}, nil
 	default:
 	}

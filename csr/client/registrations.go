@@ -1,0 +1,41 @@
+package client
+
+import (
+	"context"
+	"crypto"
+	"crypto/x509"
+	"errors"
+	"time"
+
+	"github.com/chancery-project/chancery/trust"
+)
+
+// RegistrationRequest is a machine agent's request for the certificate of a registration.
+type RegistrationRequest struct {
+	ID           trust.ID
+	Registration string
+	Key          crypto.Signer
+	Replaces     time.Time // expiry of the registration's current SVID; zero if it has none
+}
+
+// IssueRegistration is like IssuePod, for a registration of the agent's machine.
+func (c *Client) IssueRegistration(
+	ctx context.Context, r RegistrationRequest,
+) ([]*x509.Certificate, *trust.Bundle, error) {
+	req, err := c.request(r.ID, r.Key)
+	if err != nil {
+		return nil, nil, err
+	}
+	req.Registration = r.Registration
+	return c.issueBatched(ctx, req, r.Replaces)
+}
+
+// servesMany reports whether the stream is that of a node's or a machine's agent.
+func (s *SyncConfig) servesMany() bool { return s.Pods != nil || s.Registrations != nil }
+
+// reportRefusal passes the error of a stream to Refused if it is a server's refusal.
+func (s *SyncConfig) reportRefusal(err error) {
+	if r, ok := errors.AsType[*Refused](err); ok && s.Refused != nil {
+		s.Refused(r)
+	}
+}

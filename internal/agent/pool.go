@@ -1,0 +1,235 @@
+package agent
+
+import (
+	"context"
+	"crypto"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/rotate"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// pool keeps the SVIDs of many identities, with one Sync stream and one cache. Node mode and machine mode embed it.
+type pool struct {
+	settings *Settings
+	config   KeeperConfig
+	client   *client.Client
+	cache    *svidCache
+	members  func() []*poolMember // in a stable order; it takes mu
+
+	workers sync.WaitGroup // the goroutines of all members
+	changed notify.Signal  // a member or an SVID changed
+
+	mu      sync.Mutex    // guards the rest, and the embedding mode's members
+	bundle  *trust.Bundle // the latest from Sync or the cache
+	listErr error         // why the members may be out of date
+}
+
+// poolMember is one identity of a pool.
+type poolMember struct {
+	*Keeper
+	kind, name string          // "pod" and NAMESPACE/NAME, or "registration" and its ID
+	ctx        context.Context // canceled on eviction and on shutdown
+	evict      func()
+	views      *views
+}
+
+const kindPod = "pod"
+
+func (m *poolMember) String() string { return m.kind + " " + m.name }
+
+func (m *poolMember) identity() *trust.Identity {
+	id, _ := m.Current()
+	return id
+}
+
+// memberConfig describes a new member.
+type memberConfig struct {
+	kind, name string
+	id         trust.ID
+	cached     cacheEntry // the SVID to begin with, if any
+	// issue requests a certificate. replaces is the expiry of the current SVID, or zero.
+	issue   func(_ context.Context, _ crypto.Signer, replaces time.Time) ([]*x509.Certificate, *trust.Bundle, error)
+	observe func(error) // receives the result of each attempt
+}
+
+// connect creates the client. The caller has finished p.config.Client.
+func (p *pool) connect() {
+	c := p.config.Client
+	c.Agent, c.Logger = p.config.Table.ID(), p.config.Logger
+	p.client = client.New(c)
+}
+
+// start begins to keep an SVID, until the member is evicted or ctx is canceled. p.mu is held.
+func (p *pool) start(ctx context.Context, c memberConfig) *poolMember {
+	m := &poolMember{Keeper: unconnectedKeeper(p.config), kind: c.kind, name: c.name}
+	m.logger = m.logger.With(c.kind, c.name)
+	m.Keeper.Keeper = rotate.NewKeeper(rotate.KeeperConfig{
+		ID: c.id, Logger: m.logger,
+		Issue: func(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
+			var replaces time.Time
+			if old := m.identity(); old != nil {
+				replaces = old.NotAfter()
+			}
+			chain, bundle, err := c.issue(ctx, key, replaces)
+			return rotate.Issued{Chain: chain, Bundle: bundle}, err
+		},
+		Observe: func(err error) {
+			p.config.Observe(err)
+			if c.observe(err); err == nil {
+				p.changed.Notify()
+			}
+		},
+	})
+	if p.bundle != nil {
+		m.Adopt(p.bundle) // cannot fail: the bundle is verified and there is no SVID yet
+		c.cached.restore(m.Keeper, p.bundle)
+	}
+
+	// Shutdown is not eviction: it must not tell workloads that their identity was withdrawn.
+	evicted := make(chan struct{})
+	ctx, cancel := context.WithCancel(ctx)
+	m.ctx, m.evict = ctx, func() { cancel(); close(evicted) }
+	m.views = newViews(m.Keeper, p.settings.naming)
+	m.views.evicted = evicted
+	p.workers.Go(func() { m.Keeper.Keeper.Run(ctx) })
+	return m
+}
+
+// restore loads the cache, and calls add for each entry with p.mu held.
+func (p *pool) restore(add func(cacheEntry)) {
+	bundle, entries := p.cache.load(p.client)
+	defer p.changed.Notify()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.bundle = bundle
+	for _, e := range entries {
+		add(e)
+	}
+}
+
+// follow runs the Sync stream and saves the agent's state until ctx is canceled. s has the mode's own callbacks.
+func (p *pool) follow(ctx context.Context, g *errgroup.Group, s client.SyncConfig) {
+	s.Apply, s.Applied, s.Reissue, s.Connected = p.apply, p.cache.setUpdate, p.reissue, p.reconnected
+	s.Served, s.Consumers, s.NotEnforcing, s.Names = p.served, p.evidence, p.notices, p.names
+	g.Go(func() error { return p.cache.run(ctx) })
+	g.Go(func() error { return p.config.Table.Run(ctx) })
+	g.Go(func() error { return p.config.Client.Naming.Run(ctx) })
+	g.Go(func() error { return p.client.Sync(ctx, s) })
+}
+
+// apply gives new roots and CRLs to every member. One that cannot take them yet does not hold up the others.
+func (p *pool) apply(b *trust.Bundle) (first error) {
+	p.mu.Lock()
+	p.bundle = b
+	p.mu.Unlock()
+	for _, m := range p.members() {
+		if err := m.apply(b); err != nil && first == nil {
+			first = fmt.Errorf("%s: %w", m, err)
+		}
+	}
+	return first
+}
+
+func (p *pool) latestBundle() *trust.Bundle {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.bundle
+}
+
+func (p *pool) reissue(issuers [][]byte, within time.Duration) {
+	for _, m := range p.members() {
+		m.reissue(issuers, within)
+	}
+}
+
+func (p *pool) reconnected() {
+	for _, m := range p.members() {
+		m.reconnected()
+	}
+}
+
+func (p *pool) served() (ids []*trust.Identity, changed <-chan struct{}) {
+	changed = p.changed.Next()
+	for _, m := range p.members() {
+		if id := m.identity(); id != nil {
+			ids = append(ids, id)
+		}
+	}
+	return ids, changed
+}
+
+// evidence covers every SVID that the agent holds or has handed out, including those of evicted members.
+func (p *pool) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
+	changed := p.config.Table.Changed()
+	var generation uint64
+	if b := p.latestBundle(); b != nil {
+		generation = b.Generation()
+	}
+	// SVIDs are read before the table: one that is handed out and replaced in between then appears in the table.
+	members := p.members()
+	ids := make([]*trust.Identity, len(members))
+	for i, m := range members {
+		if ids[i] = m.identity(); ids[i] != nil {
+			generation = min(generation, ids[i].Bundle.Generation())
+		}
+	}
+	s := consumersState(p.config.Table, generation)
+	for i, m := range members {
+		pod := ""
+		if m.kind == kindPod {
+			pod = m.name
+		}
+		addHeld(s, ids[i], pod)
+	}
+	return s, changed
+}
+
+func (p *pool) notices() []string {
+	out := p.config.NotEnforcing()
+	for _, m := range p.members() {
+		if why := m.Withheld(); why != "" {
+			out = append(out, fmt.Sprintf("CRLs are not served to %s: %s", m, why))
+		}
+	}
+	return out
+}
+
+func (p *pool) names() (unknown, former []string) {
+	return namesOf(p.config.Streams(), p.latestBundle())
+}
+
+// keepers returns those that have an SVID.
+func (p *pool) keepers() (all []*Keeper) {
+	for _, m := range p.members() {
+		if m.identity() != nil {
+			all = append(all, m.Keeper)
+		}
+	}
+	return all
+}
+
+// readyFor requires a list of members from a server, so that a rollout stops at an agent that serves only from its
+// cache. One valid SVID is enough: a revoked workload must not make the agent unready.
+func (p *pool) readyFor(kind string) error {
+	p.mu.Lock()
+	err := p.listErr
+	p.mu.Unlock()
+	if err == nil && !slices.ContainsFunc(p.keepers(), func(k *Keeper) bool { return ready(k) == nil }) {
+		return errors.New("no " + kind + " has a valid SVID")
+	}
+	return err
+}
+
+func (p *pool) checkpoints() string { return strings.Join(p.client.Checkpoints(), "\n") }

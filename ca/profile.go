@@ -43,7 +43,7 @@ type ProfileConfig struct {
 	// Default: all four.
 	KeyTypes []string `json:"keyTypes,omitempty"`
 	// IDPaths lists patterns of the SPIFFE ID paths that may be issued. They are matched segment by segment, and a
-	// segment `*` matches any one segment. Default: `[/ns/*/sa/*]`.
+	// segment `*` matches any one segment. Default: `[/ns/*/sa/*]`, and any path for machines and registrations.
 	IDPaths []string `json:"idPaths,omitempty"`
 	// KeyEncipherment adds the keyEncipherment usage to RSA certificates, for TLS 1.2 peers that use RSA key exchange.
 	// Default: `false`.
@@ -56,6 +56,7 @@ type Profile struct {
 	defaultTTL, maxTTL, backdate time.Duration
 	keyTypes                     []KeyType
 	paths                        [][]string
+	defaultPaths, anyPath        bool // see ForMachines
 	keyEncipherment              bool
 	names                        bool      // DNS names and IPs may be asked for: only the server's own profile
 	ca                           bool      // signing certificates: only the root and issuer profiles
@@ -65,7 +66,7 @@ type Profile struct {
 
 // NewProfile checks a profile; name goes into errors and the audit log.
 func NewProfile(name string, c ProfileConfig) (*Profile, error) {
-	p := &Profile{name: name, keyEncipherment: c.KeyEncipherment}
+	p := &Profile{name: name, keyEncipherment: c.KeyEncipherment, defaultPaths: len(c.IDPaths) == 0}
 	var err error
 	if p.maxTTL, err = duration(c.MaxTTL, DefaultMaxTTL); err != nil {
 		return nil, fmt.Errorf("profile %s: maxTTL: %w", name, err)
@@ -181,7 +182,7 @@ func (p *Profile) allows(r *Request, kt KeyType) error {
 	if r.ID.IsZero() {
 		return fmt.Errorf("%w: no SPIFFE ID given", ErrName)
 	}
-	if !slices.ContainsFunc(p.paths, func(pat []string) bool { return matchPath(pat, r.ID.Path()) }) {
+	if !p.AllowsPath(r.ID) {
 		return fmt.Errorf("%w: profile %s does not issue the ID %s; allowed paths are %s", ErrName, p.name, r.ID,
 			p.pathList())
 	}
@@ -196,8 +197,16 @@ func (p *Profile) allows(r *Request, kt KeyType) error {
 
 // AllowsPath reports whether the profile issues an ID of this path, whatever its trust domain.
 func (p *Profile) AllowsPath(id trust.ID) bool {
-	return !id.IsZero() && id.Path() != "" &&
-		slices.ContainsFunc(p.paths, func(pat []string) bool { return matchPath(pat, id.Path()) })
+	return !id.IsZero() && id.Path() != "" && (p.anyPath && !id.Reserved() ||
+		slices.ContainsFunc(p.paths, func(pat []string) bool { return matchPath(pat, id.Path()) }))
+}
+
+// ForMachines returns the profile for machines and their workloads. An admin chooses their IDs, so it issues any path
+// that is not reserved, unless IDPaths was set.
+func (p *Profile) ForMachines() *Profile {
+	next := *p
+	next.anyPath = p.defaultPaths
+	return &next
 }
 
 func (p *Profile) pathList() string {

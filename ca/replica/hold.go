@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -74,6 +75,7 @@ type Hold struct {
 	changed  chan struct{} // see Changed
 	wake     chan struct{} // see Wake
 	driving  chan struct{} // see Driving
+	adopted  notify.Signal // see NextDocument
 
 	unfit func() error // see OnDrive
 	term  uint64       // this process's last term as leader, or 0; owned by TakeLease
@@ -157,6 +159,10 @@ func (h *Hold) Domain() trust.Domain { return h.config.Domain }
 
 // Changed is signaled after each change of the document, except those by ChangeQuietly.
 func (h *Hold) Changed() <-chan struct{} { return h.changed }
+
+// NextDocument returns a channel that is closed when a newer document is in use. Unlike Changed, it serves any number
+// of waiters. Call it before Document.
+func (h *Hold) NextDocument() <-chan struct{} { return h.adopted.Next() }
 
 // Fresh returns when the store last confirmed the current document, and the error of the last attempt. While that
 // fails, issuing continues and changes are blocked.
@@ -375,6 +381,7 @@ func (h *Hold) adopt(ctx context.Context, next *document.Document, data []byte, 
 	if h.take != nil {
 		h.take(ctx, next)
 	}
+	h.adopted.Notify()
 	if err := h.putMark(); err != nil { // retried at the next poll
 		h.config.Logger.Error(
 			"failed to write the high-water mark; a rollback of the authority document would go undetected after "+

@@ -149,7 +149,7 @@ func (r *keyring) find(ctx context.Context, kid string, alg jose.SignatureAlgori
 			Detail: fmt.Sprintf("no key %.80q for %s, and loading keys failed: %v", kid, alg, err),
 		}
 	}
-	return nil, refuse(csr.ReasonTokenKey, "the cluster has no key %.80q for %s", kid, alg)
+	return nil, refuse(csr.ReasonTokenKey, "the issuer has no key %.80q for %s", kid, alg)
 }
 
 // reloadSome is reload for whoever can send a token: one load in 10 s. In between it returns how the last one ended.

@@ -46,7 +46,7 @@ func ReadFile(path string) ([]byte, error) {
 }
 
 // IsBlank reports whether a file holds only white space, in any encoding that Decode reads.
-func IsBlank(data []byte) bool { return strings.TrimSpace(text(data)) == "" }
+func IsBlank(data []byte) bool { return strings.TrimSpace(Text(data)) == "" }
 
 // Decode returns the objects in a file. It reads PEM with any line ends, indentation and surrounding text, in UTF-8 or
 // UTF-16; DER; and base64 of either. A damaged block is an error, so that no part of a file is skipped silently.
@@ -56,7 +56,7 @@ func Decode(data []byte) ([]*pem.Block, error) {
 		if blocks := decodeDER(data); blocks != nil {
 			return blocks, nil
 		}
-		s := text(data)
+		s := Text(data)
 		if strings.Contains(s, "-----BEGIN") {
 			return decodePEM(s)
 		}
@@ -68,7 +68,8 @@ func Decode(data []byte) ([]*pem.Block, error) {
 	return nil, errors.New("no PEM block found, and the data is neither DER nor base64")
 }
 
-func text(data []byte) string {
+// Text decodes a file in UTF-8 or UTF-16, with or without a byte order mark.
+func Text(data []byte) string {
 	fallback := encoding.Nop.NewDecoder()
 	if len(data) > 1 && data[0] != 0 && data[1] == 0 {
 		fallback = unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM).NewDecoder()

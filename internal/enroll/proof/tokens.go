@@ -1,0 +1,70 @@
+package proof
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+
+	"cloud.google.com/go/compute/metadata"
+
+	"github.com/chancery-project/chancery/internal/pki"
+)
+
+// FileToken reads an OIDC token from a file.
+func FileToken(path string) (string, error) {
+	return readFile(path, func(data []byte) (string, error) { return cleanToken(pki.Text(data)) })
+}
+
+// GCEToken requests an ID token of the VM's service account, with the claims about the instance, from the metadata
+// server. The variable GCE_METADATA_HOST overrides that server's address.
+func GCEToken(ctx context.Context, audience string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, httpTimeout)
+	defer cancel()
+	query := url.Values{"audience": {audience}, "format": {"full"}}.Encode()
+	token, err := metadata.NewClient(nil).GetWithContext(ctx, "instance/service-accounts/default/identity?"+query)
+	if _, ok := errors.AsType[metadata.NotDefinedError](err); ok {
+		return "", errors.New("the GCE metadata server has no ID token; attach a service account to the VM")
+	}
+	if err != nil {
+		return "", fmt.Errorf("requesting an ID token from the GCE metadata server: %w", err)
+	}
+	return cleanToken(token)
+}
+
+// GitHubToken requests an ID token of the running GitHub Actions job.
+func GitHubToken(ctx context.Context, audience string) (string, error) {
+	u, err := url.Parse(os.Getenv("ACTIONS_ID_TOKEN_REQUEST_URL"))
+	secret := os.Getenv("ACTIONS_ID_TOKEN_REQUEST_TOKEN")
+	if err != nil || u.Host == "" || secret == "" {
+		return "", errors.New("ACTIONS_ID_TOKEN_REQUEST_URL or its token is not set; give the job the permission " +
+			"id-token: write")
+	}
+	query := u.Query()
+	query.Set("audience", audience)
+	u.RawQuery = query.Encode()
+	client := httpClient(nil)
+	defer client.CloseIdleConnections()
+	data, err := get(ctx, client, u.String(), http.Header{"Authorization": {"Bearer " + secret}})
+	if err != nil {
+		return "", fmt.Errorf("requesting an ID token from GitHub Actions: %w", err)
+	}
+	var response struct{ Value string }
+	if json.Unmarshal(data, &response) != nil {
+		return "", errors.New("requesting an ID token from GitHub Actions: the response is not JSON")
+	}
+	return cleanToken(response.Value)
+}
+
+// cleanToken removes white space, including line wrapping, and the quotes that jq leaves.
+func cleanToken(s string) (string, error) {
+	token := strings.Trim(strings.Join(strings.Fields(s), ""), `"`)
+	if strings.Count(token, ".") != 2 || strings.ContainsAny(token, `{:"`) {
+		return "", errors.New("expected only an ID token: three base64url parts separated by dots")
+	}
+	return token, nil
+}

@@ -23,6 +23,9 @@ type grant struct {
 // pod on its node (ImpersonatedIdentity). The caller's own identity is issued in the trust domain that the migration
 // plan assigns. One requested by name, over Istio's API or by a node agent, is issued exactly or not at all.
 func (s *Service) identity(ctx context.Context, call *IssuerCall, c caller, a certRequest) (grant, *Denial) {
+	if c.Machine != "" || a.registration != "" {
+		return s.registeredIdentity(call, c, a)
+	}
 	if a.identity == "" && a.pod == "" {
 		return planned(call, c.ID, &c.attestation)
 	}

@@ -61,6 +61,8 @@ type Config struct {
 	Outgoing func() *trust.Identity
 	// MinTLSVersion is a version constant of crypto/tls. 0 means TLS 1.3.
 	MinTLSVersion uint16
+	// Registrations authorizes the requests of machines. Optional.
+	Registrations Registrations
 }
 
 // Service answers certificate requests. Its methods are safe for concurrent use.
@@ -91,6 +93,9 @@ type Service struct {
 	outgoing    func() *trust.Identity
 	minTLS      uint16
 	nodes       nodeStreams
+
+	registrations  Registrations
+	machineProfile *ca.Profile
 }
 
 // NewService returns a service.
@@ -128,6 +133,9 @@ func NewService(c Config) (*Service, error) {
 		log:       c.Log, sampler: c.Sampler, logger: c.Logger, metrics: c.Metrics,
 		denials: rate.NewLimiter(1, 1000), faults: rate.NewLimiter(1, 1000),
 		anonymous: rate.NewLimiter(rate.Every(time.Minute), 100),
+	}
+	if s.registrations = c.Registrations; s.registrations != nil {
+		s.machineProfile = c.Profile.ForMachines()
 	}
 	s.ledger.WatchPods(s.running)
 	return s, nil
@@ -176,6 +184,8 @@ type certRequest struct {
 	agent    []byte          // ID of the consumer table that will track the certificate; empty for a client without one
 	pod      string          // UID of the pod that a node agent requests it for
 	linkerd  *linkerdRequest // replaces csr
+
+	registration string // ID of the registration that a machine requests it for
 }
 
 // issue authorizes one request of an authenticated caller and signs it with the call's issuer.
@@ -195,6 +205,9 @@ func (s *Service) issue(
 		return nil, nil, id, d
 	}
 	profile, request := s.profile, ca.Request{ID: id, TTL: a.lifetime, Attestation: g.att, Requester: c.requester()}
+	if c.Machine != "" {
+		profile = s.machineProfile
+	}
 	if l := a.linkerd; l != nil {
 		profile, request.DNSIdentity, request.PublicKey, d = l.profile, l.name, l.csr.PublicKey, checkPossession(l.csr)
 	} else {

@@ -43,7 +43,8 @@ func (s *Service) recordRefusal(c caller, asked string, d *Denial) {
 	switch d.Reason {
 	case ReasonDomain:
 		s.ledger.RefusedDomain(c.client(asked, true))
-	case ReasonRevoked, ReasonSVIDRevoked, ReasonPodGone, ReasonAccountGone, ReasonNotOnNode, ReasonNoCredential:
+	case ReasonRevoked, ReasonSVIDRevoked, ReasonPodGone, ReasonAccountGone, ReasonNotOnNode, ReasonNoCredential,
+		ReasonRegistration:
 	default:
 		switch d.Code {
 		case codes.Unauthenticated, codes.PermissionDenied, codes.InvalidArgument, codes.FailedPrecondition:

@@ -57,8 +57,8 @@ func (s *Service) sync(g grpc.ServerStream) error {
 		}
 		err := s.agents.Serve(agents.Caller{
 			ID: c.ID.String(), Remote: c.remote, Place: place, Pod: string(c.attestation.PodHash), Ends: c.Ends,
-			MaxAge: s.maxAge,
-			Node:   &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
+			MaxAge: s.maxAge, Machine: s.machineOf(c),
+			Node: &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
 		}, g)
 		if !errors.Is(err, agents.ErrBusy) {
 			return err
@@ -132,6 +132,7 @@ func (s *Service) result(
 	if d == nil {
 		shared, cert, id, d = s.issue(ctx, call, c, certRequest{
 			csr: r.GetCsr(), identity: r.GetSpiffeId(), lifetime: ttl, api: apiNative, agent: agent, pod: r.GetPodUid(),
+			registration: r.GetRegistration(),
 		})
 	}
 	if d != nil {

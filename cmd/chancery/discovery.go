@@ -36,6 +36,7 @@ var (
 		"authority show", "doctor", "log audit", "log prove", "log search",
 		"mesh route", "mesh status", "naming list", "naming show",
 		"policy check", "policy compile", "policy diff", "policy explain", "policy simulate", "policy status",
+		"registration list",
 		"replica list", "revoke list", "rotate plan", "rotate status", "server", "status", "trust diff",
 		"trust export", "trust list", "trust migrate plan", "trust migrate status", "trust show",
 	}

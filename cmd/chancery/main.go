@@ -28,6 +28,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/naming"
 	"github.com/chancery-project/chancery/cmd/chancery/policy"
 	"github.com/chancery-project/chancery/cmd/chancery/proxy"
+	"github.com/chancery-project/chancery/cmd/chancery/registration"
 	"github.com/chancery-project/chancery/cmd/chancery/replica"
 	"github.com/chancery-project/chancery/cmd/chancery/revoke"
 	"github.com/chancery-project/chancery/cmd/chancery/rotate"
@@ -94,6 +95,7 @@ func newRoot() *cobra.Command {
 		mesh.Command(),
 		status.Command(), doctor.Command(), state.Command(), replica.Command(), policy.Command(), versionCommand(b))
 	root.AddCommand(proxy.Command(agentconfig.DefaultSocket))
+	root.AddCommand(registration.Command())
 	walk(root, addCompletions)
 	return root
 }

@@ -122,6 +122,8 @@ type stream struct {
 
 	node Node
 	pods *chanceryv1.NodePods // waiting to be sent
+
+	machine Machine // nil for other callers
 }
 
 // New returns a hub that has nothing to send yet.

@@ -33,6 +33,8 @@ type Caller struct {
 	MaxAge time.Duration
 	// Node is used if the caller requests the pods of its node. Optional.
 	Node Node
+	// Machine is set if the caller is an enrolled machine.
+	Machine Machine
 }
 
 // Rate limit for reading an agent's messages. Excess messages wait in the transport.
@@ -46,7 +48,7 @@ var ErrBusy = errors.New("too many Sync streams")
 
 // Serve serves one stream until it closes, at the latest shortly after the caller's credential expires.
 func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
-	s := &stream{id: c.ID, node: c.Node, remote: c.Remote, place: c.ID + " " + c.Place}
+	s := &stream{id: c.ID, node: c.Node, machine: c.Machine, remote: c.Remote, place: c.ID + " " + c.Place}
 	s.timer = time.NewTimer(time.Hour) // reset whenever something is due
 	defer s.timer.Stop()
 	if err := h.join(s); err != nil {

@@ -47,6 +47,9 @@ func Serve(ctx context.Context, l net.Listener, admin chanceryv1.AdminServer) er
 	if sealing, ok := admin.(chanceryv1.SealingServer); ok {
 		chanceryv1.RegisterSealingServer(g, sealing)
 	}
+	if more, ok := admin.(interface{ Register(grpc.ServiceRegistrar) }); ok {
+		more.Register(g)
+	}
 	stop := context.AfterFunc(ctx, g.Stop)
 	defer stop()
 	if err := g.Serve(l); err != nil {

@@ -1,6 +1,9 @@
 package server
 
 import (
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/server/admin"
 )
 
@@ -11,6 +14,9 @@ func (s *Server) service() admin.Service {
 		Mesh:      s.mesh,
 		Authority: s.authority, Log: s.log, Report: s.report, Replicas: s.replicas,
 		Export: s.exporter().Export, Reseal: s.reseal,
+		More: map[*grpc.ServiceDesc]any{
+			&registrationsv1.Registrations_ServiceDesc: s.registrations,
+		},
 	}
 }
 

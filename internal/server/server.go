@@ -37,6 +37,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/policies"
 	"github.com/chancery-project/chancery/internal/server/proxies"
 	"github.com/chancery-project/chancery/internal/server/publishing"
+	"github.com/chancery-project/chancery/internal/server/registrations"
 	"github.com/chancery-project/chancery/internal/server/signing"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/internal/webhook"
@@ -83,7 +84,8 @@ type Server struct {
 	metrics     net.Listener // set by Listen
 	admin       net.Listener // set by Listen
 
-	outgoingCert outgoingCertificate
+	outgoingCert  outgoingCertificate
+	registrations *registrations.Registry
 }
 
 // Open assembles a server. It reports missing dependencies before anything listens, and config errors before it touches
@@ -130,7 +132,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		Revocations: s.distributor.Revoked, Agents: s.distributor.Agents(), Checkpoints: s.distributor.Checkpoints,
 		Bundles: s.distributor.Bundles(), Tainted: s.distributor.Tainted,
 		MaxConnectionAge: settings.connections.MaxAge, DrainDelay: settings.connections.DrainDelay,
-		Outgoing: s.outgoing, MinTLSVersion: settings.minTLS,
+		Outgoing: s.outgoing, MinTLSVersion: settings.minTLS, Registrations: s.openRegistrations(),
 	})
 	if err != nil {
 		return nil, err

@@ -3,6 +3,8 @@ package admin
 import (
 	"context"
 
+	"google.golang.org/grpc"
+
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
@@ -30,6 +32,16 @@ type Service struct {
 	Replicas   *Replicas
 	Export     func(context.Context) ([]byte, error) // see Exporter
 	Reseal     func(context.Context) (remaining []string, err error)
+
+	// More holds further services for the admin socket, with their implementations.
+	More map[*grpc.ServiceDesc]any
+}
+
+// Register registers the services in More.
+func (s Service) Register(r grpc.ServiceRegistrar) {
+	for desc, implementation := range s.More {
+		r.RegisterService(desc, implementation)
+	}
 }
 
 // Desk gives the distributor embedded in Service the field name that released programs use.

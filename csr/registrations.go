@@ -1,0 +1,82 @@
+package csr
+
+import (
+	"cmp"
+	"fmt"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// MachineRegistration is the ID of the implicit registration of a machine's own identity.
+const MachineRegistration = "machine"
+
+// ReasonRegistration means that the requested registration does not exist, or does not apply to the caller.
+const ReasonRegistration = "REGISTRATION_UNKNOWN"
+
+// Registrations holds the registrations of machines. Its methods do not block, and are safe for concurrent use.
+type Registrations interface {
+	// Identity returns the ID, in the current trust domain, that a registration grants to an enrolled machine.
+	Identity(machine, uid, registration string) (id trust.ID, ok bool)
+	// Of returns a machine's registrations, and a channel that is closed when they may have changed.
+	Of(machine, uid string) (*chanceryv1.MachineRegistrations, <-chan struct{})
+}
+
+// registeredIdentity authorizes every request of a machine, and every request that names a registration. The identity
+// follows a migration's plan. Revoking a machine's own identity also stops it from obtaining those of its workloads.
+func (s *Service) registeredIdentity(call *IssuerCall, c caller, a certRequest) (grant, *Denial) {
+	switch {
+	case c.Machine == "" || s.registrations == nil:
+		return grant{}, notAllowed("%s is not an enrolled machine, so it cannot request a registration", c.ID)
+	case a.pod != "":
+		return grant{}, notAllowed("machine %s cannot request the identity of a pod", c.Machine)
+	}
+	if d := s.notRevoked(c.ID, nil); d != nil {
+		return grant{}, d
+	}
+	registration := cmp.Or(a.registration, MachineRegistration)
+	id, ok := s.registrations.Identity(c.Machine, c.MachineUID, registration)
+	if !ok {
+		return grant{}, &Denial{
+			Code: codes.PermissionDenied, Reason: ReasonRegistration,
+			Detail:     fmt.Sprintf("machine %s has no registration %.80q", c.Machine, registration),
+			RetryAfter: defaultRetry, // the agent may have it from a replica with a newer document
+		}
+	}
+	if a.identity == "" {
+		return planned(call, id, &c.attestation)
+	}
+	asked, err := trust.ParseID(a.identity)
+	if err == nil {
+		err = call.Check(asked)
+	}
+	switch {
+	case err != nil:
+		return grant{}, notAllowed("%v", err)
+	case asked.Path() != id.Path():
+		return grant{}, notAllowed("registration %s grants %s, not %s", registration, id, asked)
+	case a.api == agents.Istio:
+		return exactly(call, asked, &c.attestation)
+	}
+	return planned(call, id, &c.attestation)
+}
+
+// machineOf returns the machine of a Sync stream, or nil if the caller is not one.
+func (s *Service) machineOf(c caller) agents.Machine {
+	if c.Machine == "" || s.registrations == nil {
+		return nil
+	}
+	return callerMachine{s.registrations, c.Machine, c.MachineUID}
+}
+
+type callerMachine struct {
+	source    Registrations
+	name, uid string
+}
+
+func (m callerMachine) Registrations() (*chanceryv1.MachineRegistrations, <-chan struct{}) {
+	return m.source.Of(m.name, m.uid)
+}

@@ -1,0 +1,15 @@
+package server
+
+import (
+	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/server/registrations"
+)
+
+// openRegistrations follows openNaming, which creates s.notes.
+func (s *Server) openRegistrations() *registrations.Registry {
+	s.registrations = registrations.New(registrations.Config{
+		Authority: s.authority, CheckFormat: s.board.CheckFormat, Profile: s.settings.profile, Log: s.log,
+		ActorOf: adminsocket.ActorOf, Note: s.notes.Note,
+	})
+	return s.registrations
+}

@@ -1,0 +1,120 @@
+package registrations
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/selector"
+	"github.com/chancery-project/chancery/trust"
+)
+
+const (
+	maxHint = 1024 // the Workload API's limit
+	// maxPerTarget keeps a machine's own registrations and its group's within the SVIDs that an agent may report.
+	maxPerTarget = 400
+	// maxBytes limits all registrations together, about 2,500 typical ones. In Kubernetes the whole document must fit
+	// in 1 MiB after compression, and rotations and revocations must always find room.
+	maxBytes = 512 << 10
+)
+
+var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,252}$`)
+
+// parse validates a request.
+func (g *Registry) parse(q *registrationsv1.CreateRegistrationRequest) (*document.Registration, error) {
+	id, err := g.parseID(q.GetSpiffeId())
+	if err != nil {
+		return nil, err
+	}
+	set, err := selector.ParseAll(q.GetSelectors())
+	switch name := q.GetMachine() + q.GetGroup(); {
+	case (q.GetMachine() == "") == (q.GetGroup() == ""):
+		return nil, errors.New("specify either --machine NAME or --group GROUP")
+	case !validName.MatchString(name):
+		return nil, fmt.Errorf("%.80q is not a valid name: use letters, digits, '.', '_' and '-'", name)
+	case err != nil:
+		return nil, err
+	case len(set) == 0:
+		return nil, errors.New("specify at least one --selector, such as user:www-data or unit:web.service")
+	case len(q.GetHint()) > maxHint || strings.ContainsFunc(q.GetHint(), unicode.IsControl):
+		return nil, fmt.Errorf("the hint must have at most %d bytes and no control characters", maxHint)
+	}
+	return &document.Registration{
+		Path: id.Path(), Machine: q.GetMachine(), Group: q.GetGroup(), Selectors: set.Strings(), Hint: q.GetHint(),
+		Created: time.Now().UTC(),
+	}, nil
+}
+
+// parseID reads a path, or a SPIFFE ID in one of the CA's trust domains.
+func (g *Registry) parseID(text string) (trust.ID, error) {
+	doc, lineage := g.config.Authority.Document(), g.config.Authority.Domain()
+	domain := doc.Present(lineage)
+	if strings.HasPrefix(text, "/") {
+		text = domain.URI() + text
+	} else if !strings.Contains(text, "://") {
+		return trust.ID{}, fmt.Errorf("--id must be a SPIFFE ID or a path such as /web, not %.80q", text)
+	}
+	id, err := trust.ParseID(text)
+	if err != nil {
+		return trust.ID{}, err
+	}
+	switch of, known := doc.Line(id.Domain()); {
+	case !known || of != lineage:
+		return trust.ID{}, fmt.Errorf("%s is not in trust domain %s", id, domain)
+	case id.Reserved():
+		return trust.ID{}, fmt.Errorf("%s is reserved for Chancery itself; choose a path outside /chancery", id)
+	case !g.config.Profile.ForMachines().AllowsPath(id):
+		return trust.ID{}, fmt.Errorf("%s matches no pattern of profile.idPaths in the server's config", id)
+	}
+	return id, nil
+}
+
+// idOf derives a registration's ID from its contents, so that an ID never changes its meaning.
+func idOf(r *document.Registration) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "chancery registration v1\n%s\n%s\n%s\n%s\n%s", r.Path, r.Machine, r.Group,
+		r.Hint, strings.Join(r.Selectors, "\n")))
+	return hex.EncodeToString(sum[:10])
+}
+
+// add adds a new registration to a document, if it fits.
+func add(doc *document.Document, id string, r *document.Registration) error {
+	count := 0
+	for otherID, other := range doc.Registrations {
+		if targetOf(other) != targetOf(r) {
+			continue
+		}
+		if other.Path == r.Path && slices.Equal(other.Selectors, r.Selectors) {
+			return fmt.Errorf("registration %s differs only in its hint, %q; delete it first", otherID, other.Hint)
+		}
+		count++
+	}
+	if count >= maxPerTarget {
+		return fmt.Errorf("%s already has %d registrations, which is the limit", targetOf(r), count)
+	}
+	if doc.Registrations == nil {
+		doc.Registrations = map[string]*document.Registration{}
+	}
+	doc.Registrations[id] = r
+	data, err := json.Marshal(doc.Registrations)
+	if err == nil && len(data) > maxBytes {
+		return fmt.Errorf("the registrations would exceed their limit of %d KiB; delete some, or register groups "+
+			"instead of single machines", maxBytes>>10)
+	}
+	return err
+}
+
+func (t target) String() string {
+	if t.group != "" {
+		return "group " + t.group
+	}
+	return "machine " + t.machine
+}

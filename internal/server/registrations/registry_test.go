@@ -1,0 +1,239 @@
+package registrations
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/ca/store"
+	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/trust"
+)
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+type request = pb.CreateRegistrationRequest
+
+// fixture is a registry on a real store, with the machines a and b in the group web, and c in none.
+type fixture struct {
+	*Registry
+	t       *testing.T
+	replica replica.Config
+	logPath string
+}
+
+func newFixture(t *testing.T) *fixture {
+	dir := t.TempDir()
+	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
+	t.Cleanup(func() { st.Close() })
+	f := &fixture{t: t, logPath: filepath.Join(dir, "audit.jsonl"), replica: replica.Config{
+		Name: "one", Domain: must(trust.ParseDomain("td")), Store: st,
+		Sealer: must(keys.CreateSealer(filepath.Join(dir, "key"))),
+	}}
+	doc := document.New()
+	doc.State(f.replica.Domain)
+	if err := st.Create(t.Context(), doc.Version, must(doc.Encode(f.replica.Sealer))); err != nil {
+		t.Fatal(err)
+	}
+	log := must(audit.Open(f.logPath))
+	t.Cleanup(func() { log.Close() })
+	f.Registry = New(Config{
+		Authority: must(replica.Open(t.Context(), f.replica)), Log: log, Note: func(string, string) {},
+		Profile:     must(ca.NewProfile("workload", ca.ProfileConfig{})),
+		CheckFormat: func(*document.Document) error { return nil },
+		ActorOf:     func(context.Context) (string, error) { return "alice", nil },
+	})
+	f.change(func(d *document.Document) {
+		d.Machines = map[string]*document.Machine{
+			"a": {UID: "1", Path: "/machine/a", Group: "web"}, "b": {UID: "1", Path: "/machine/b", Group: "web"},
+			"c": {UID: "1", Path: "/machine/c"},
+		}
+	})
+	return f
+}
+
+func (f *fixture) change(do func(*document.Document)) {
+	err := f.config.Authority.Change(f.t.Context(), func(d *document.Document) error { do(d); return nil })
+	if err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+func (f *fixture) create(path, machine, group string) *pb.RegistrationInfo {
+	q := &request{SpiffeId: path, Machine: machine, Group: group, Selectors: []string{"uid:1"}}
+	return must(f.CreateRegistration(f.t.Context(), q)).GetRegistration()
+}
+
+// expect checks a machine's list, and that exactly the listed registrations are granted.
+func (f *fixture) expect(machine, uid, want string) {
+	f.t.Helper()
+	list, _ := f.Of(machine, uid)
+	var got []string
+	listed := map[string]string{}
+	for _, r := range list.GetRegistrations() {
+		got, listed[r.GetId()] = append(got, strings.TrimPrefix(r.GetSpiffeId(), "spiffe://")), r.GetSpiffeId()
+	}
+	if list.GetEvicted() {
+		got = append(got, "evicted")
+	}
+	if strings.Join(got, " ") != want {
+		f.t.Errorf("machine %s has %q, want %q", machine, got, want)
+	}
+	ids := []string{"machine", "", "unknown"}
+	for id := range f.config.Authority.Document().Registrations {
+		ids = append(ids, id)
+	}
+	for _, r := range ids {
+		if id, ok := f.Identity(machine, uid, r); id.String() != listed[r] || ok != (listed[r] != "") {
+			f.t.Errorf("registration %q grants %q to machine %s, want %q", r, id, machine, listed[r])
+		}
+	}
+}
+
+func wantError(t *testing.T, err error, want string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
+	}
+}
+
+func TestAMachineGetsItsOwnRegistrationsAndItsGroups(t *testing.T) {
+	f := newFixture(t)
+	group := f.create("/z", "", "web")
+	f.create("spiffe://td/y", "a", "")
+	f.create("/x", "web", "")
+	f.create("/w", "", "c")
+	f.expect("a", "1", "td/z td/y td/machine/a")
+	f.expect("b", "1", "td/z td/machine/b")
+	f.expect("c", "1", "td/machine/c")
+	for q, want := range map[*pb.ListRegistrationsRequest][]uint32{
+		{}: {2, 1, 0, 0}, {Machine: "a"}: {2, 1}, {Machine: "web"}: {0}, {Group: "web"}: {2}, {Group: "a"}: nil,
+	} {
+		var got []uint32
+		for _, r := range must(f.ListRegistrations(t.Context(), q)).GetRegistrations() {
+			got = append(got, r.GetMachines())
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("list %v: machine counts %v, want %v", q, got, want)
+		}
+	}
+
+	must(f.DeleteRegistration(t.Context(), &pb.DeleteRegistrationRequest{Id: group.GetId()}))
+	f.expect("a", "1", "td/y td/machine/a")
+	_, err := f.DeleteRegistration(t.Context(), &pb.DeleteRegistrationRequest{Id: group.GetId()})
+	wantError(t, err, "no registration has the ID")
+	log := string(must(os.ReadFile(f.logPath)))
+	for _, want := range []string{"create " + group.GetId() + ": /z on group web", `delete \"` + group.GetId()} {
+		if !strings.Contains(log, `"actor":"alice","detail":"registration `+want) {
+			t.Errorf("the audit log lacks %q:\n%s", want, log)
+		}
+	}
+}
+
+func TestRegistrationsFollowTheNameAndTheTrustDomain(t *testing.T) {
+	f := newFixture(t)
+	f.create("/db", "c", "")
+	f.change(func(d *document.Document) { delete(d.Machines, "c") })
+	f.expect("c", "1", "evicted")
+	f.change(func(d *document.Document) { d.Machines["c"] = &document.Machine{UID: "2", Path: "/new"} })
+	f.expect("c", "1", "evicted")
+	f.expect("c", "2", "td/db td/new")
+	f.change(func(d *document.Document) { d.State(f.replica.Domain).Domain = "next" })
+	f.create("spiffe://next/cache", "c", "")
+	f.expect("c", "2", "next/db next/cache next/new")
+}
+
+func TestAnotherReplicaSeesARegistration(t *testing.T) {
+	f := newFixture(t)
+	c := f.replica
+	c.Name = "two"
+	hold := must(replica.Open(t.Context(), c))
+	other := &fixture{t: t, Registry: New(Config{Authority: hold})}
+	_, changed := other.Of("c", "1")
+	f.create("/db", "c", "")
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error)
+	go func() { done <- hold.Run(ctx) }()
+	hold.Wake()
+	<-changed
+	other.expect("c", "1", "td/db td/machine/c")
+	cancel()
+	<-done
+}
+
+func TestCreatingTwiceChangesNothing(t *testing.T) {
+	f := newFixture(t)
+	first := must(f.CreateRegistration(t.Context(),
+		&request{SpiffeId: "/a", Machine: "a", Selectors: []string{"uid:1", "gid:2"}}))
+	version := f.config.Authority.Document().Version
+	again := &request{SpiffeId: "spiffe://td/a", Machine: "a", Selectors: []string{"gid:02", "uid:1"}}
+	second := must(f.CreateRegistration(t.Context(), again))
+	if first.GetExisted() || !second.GetExisted() || first.Registration.String() != second.Registration.String() ||
+		f.config.Authority.Document().Version != version {
+		t.Errorf("got %v, then %v", first, second)
+	}
+	again.Hint = "other"
+	_, err := f.CreateRegistration(t.Context(), again)
+	wantError(t, err, first.GetRegistration().GetId()+" differs only in its hint")
+}
+
+func TestRefusalsStoreNothing(t *testing.T) {
+	for want, spoil := range map[string]func(*fixture, *request){
+		"reserved":               func(_ *fixture, q *request) { q.SpiffeId = "/chancery/server" },
+		"outside /chancery":      func(_ *fixture, q *request) { q.SpiffeId = "spiffe://td/chancery" },
+		"not in trust domain td": func(_ *fixture, q *request) { q.SpiffeId = "spiffe://other/a" },
+		"a path such as":         func(_ *fixture, q *request) { q.SpiffeId = "web" },
+		"segment":                func(_ *fixture, q *request) { q.SpiffeId = "/a/../chancery" },
+		"either --machine":       func(_ *fixture, q *request) { q.Group = "web" },
+		"or --group":             func(_ *fixture, q *request) { q.Machine = "" },
+		"not a valid name":       func(_ *fixture, q *request) { q.Machine = "a b" },
+		"at least one":           func(_ *fixture, q *request) { q.Selectors = nil },
+		"TYPE:VALUE":             func(_ *fixture, q *request) { q.Selectors = []string{"1000"} },
+		"1024 bytes":             func(_ *fixture, q *request) { q.Hint = strings.Repeat("a", 1025) },
+		"control characters":     func(_ *fixture, q *request) { q.Hint = "a\nuid:2" },
+		"closed":                 func(f *fixture, _ *request) { f.config.Log.Close() },
+		"profile.idPaths": func(f *fixture, _ *request) {
+			f.config.Profile = must(ca.NewProfile("workload", ca.ProfileConfig{IDPaths: []string{"/vm/*"}}))
+		},
+		"not an admin": func(f *fixture, _ *request) {
+			f.config.ActorOf = func(context.Context) (string, error) { return "", errors.New("not an admin") }
+		},
+		"old replica": func(f *fixture, _ *request) {
+			f.config.CheckFormat = func(*document.Document) error { return errors.New("old replica") }
+		},
+		"already has 400": func(f *fixture, _ *request) { f.fill(maxPerTarget, "a") },
+		"512 KiB":         func(f *fixture, _ *request) { f.fill(7000, "b") },
+	} {
+		f, q := newFixture(t), &request{SpiffeId: "/a", Machine: "a", Selectors: []string{"uid:1"}}
+		spoil(f, q)
+		version := f.config.Authority.Document().Version
+		_, err := f.CreateRegistration(t.Context(), q)
+		if wantError(t, err, want); f.config.Authority.Document().Version != version {
+			t.Errorf("%s: the document changed", want)
+		}
+	}
+}
+
+func (f *fixture) fill(n int, machine string) {
+	f.change(func(d *document.Document) {
+		d.Registrations = map[string]*document.Registration{}
+		for i := range n {
+			d.Registrations[fmt.Sprint(i)] = &document.Registration{Path: fmt.Sprint("/", i), Machine: machine}
+		}
+	})
+}

@@ -1,6 +1,6 @@
 // Package sds serves identities and trust bundles on the agent's Unix socket: to proxies over Envoy SDS v3 (state of
-// the world, delta and fetch), and to workloads over the X.509 profile of the SPIFFE Workload API. It also serves gRPC
-// health and reflection.
+// the world, delta and fetch), and to workloads over the X.509 and JWT profiles of the SPIFFE Workload API. It also
+// serves gRPC health and reflection.
 //
 // Config.Attest identifies each caller and returns a Source of Views. Every response is built from one View, so its
 // key, chain and bundle always match. Server.Streams reports what each stream was sent and has acknowledged.

@@ -26,7 +26,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		streams: f.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "chancery_agent_streams",
 			Help: "Open SDS and Workload API streams, by API (sds_sotw, sds_delta, workload_x509_svid, " +
-				"workload_x509_bundles).",
+				"workload_x509_bundles, workload_jwt_bundles).",
 		}, []string{"api"}),
 		pushes: counter("pushes_total", "Responses sent on SDS and Workload API streams, by API.", "api"),
 		acks:   counter("acks_total", "SDS responses that a proxy acknowledged (ACK), by API.", "api"),

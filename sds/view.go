@@ -17,6 +17,10 @@ type View struct {
 	// Hints holds the Workload API hint for each of Identities. It may be shorter.
 	Hints []string
 
+	// JWT holds the source of JWT-SVIDs for each of Identities; each must be comparable. If it is shorter, the JWT
+	// methods of the Workload API return Unimplemented.
+	JWT []JWTSource
+
 	// Bundles lists the trust bundles with their CRLs: first the local one, which includes the CA's other trust domains
 	// (Kin), then the federated ones.
 	Bundles []*trust.Bundle

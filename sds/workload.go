@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// workloadService is the SPIFFE Workload API, X.509 profile. Each message on a stream is the full state, sent only
-// when it differs from the one before.
+// workloadService is the SPIFFE Workload API. Each message on a stream is the full state, sent only when it
+// differs from the one before.
 type workloadService struct {
 	workload.UnimplementedSpiffeWorkloadAPIServer
 	*Server
@@ -20,6 +20,9 @@ type workloadService struct {
 // HeaderKeysInMemory is a gRPC header. A Workload API client that sets it to "true" promises not to export its private
 // keys, so rotations stop waiting for it when it exits.
 const HeaderKeysInMemory = "chancery-keys-in-memory"
+
+var errWithdrawn = status.Error(codes.PermissionDenied,
+	"no identity issued: all of the caller's identities were withdrawn")
 
 // FetchX509SVID streams the caller's SVIDs. A caller that has no SVID yet waits. One that loses its last SVID gets
 // PermissionDenied (Workload API, section 4.1).
@@ -59,8 +62,7 @@ func deliver[T any](
 		case seen.Withdrawn != "":
 			return s.denied(seen.Withdrawn)
 		case now == "" && sent != "":
-			return status.Error(codes.PermissionDenied,
-				"no identity issued: all of the caller's identities were withdrawn")
+			return errWithdrawn
 		case now == sent:
 		case api == APIX509SVID && !s.recordSVIDs(sub, seen): // the caller keeps its current SVID
 			kept = true

@@ -124,7 +124,7 @@ func TestWorkloadAPIRefusals(t *testing.T) {
 	wit, err := api.FetchWITBundles(ctx, new(workload.WITBundlesRequest))
 	must(t, err)
 	_, err = wit.Recv()
-	wantCode(t, err, codes.Unimplemented, "X.509 profile only")
+	wantCode(t, err, codes.Unimplemented, "WIT-SVID profile")
 	stream, err := api.FetchX509SVID(ctx, new(workload.X509SVIDRequest))
 	must(t, err)
 	r, err := stream.Recv()

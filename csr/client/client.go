@@ -59,6 +59,7 @@ type Config struct {
 	Naming   *NamingTable                              // secure naming; nil = no subscriptions
 	Policies Policies                                  // policies; nil = no subscriptions
 	Mesh     Mesh                                      // destinations; nil = no subscription
+	JWT      JWTBundles                                // JWT keys; nil = no subscription
 	Agent    []byte                                    // 16-byte ID of the consumer table; nil = none
 	RootsAt  string                                    // names the source of Roots in messages
 	Resolver *net.Resolver                             // resolves Servers; nil = net.DefaultResolver
@@ -80,6 +81,7 @@ type Client struct {
 	servers Servers
 	active  ActiveConnection
 	batches batchQueue
+	jwt     jwtCalls
 
 	mu          sync.Mutex               // guards all below
 	last        *trust.Bundle            // with the newest CRLs; nil before the first

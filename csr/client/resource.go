@@ -33,6 +33,9 @@ func (c *Config) resourceTypes() (types []resourceType) {
 	if c.Mesh != nil {
 		types = append(types, meshResource{c.Mesh})
 	}
+	if c.JWT != nil {
+		types = append(types, &jwtResource{table: c.JWT, anchor: c.Anchor, logger: c.Logger})
+	}
 	return types
 }
 

@@ -67,8 +67,8 @@ const (
 	maxWithin = time.Hour
 
 	maxServed     = 1000
-	maxBatchBytes = 4 << 20 // each for naming, policies, the mesh and pods
-	maxUpdate     = trust.MaxCRLBytes + trust.MaxSignedBundle + trust.MaxSignedFederation + 4*maxBatchBytes + 1<<20
+	maxBatchBytes = 4 << 20 // each for naming, policies, the mesh, pods and JWT bundles
+	maxUpdate     = trust.MaxCRLBytes + trust.MaxSignedBundle + trust.MaxSignedFederation + 5*maxBatchBytes + 1<<20
 	readsKin      = 1 // bits of SyncRequest.reads
 	readsPorts    = 2
 	maxNames      = 20   // of unknown trust domains, and of former ones

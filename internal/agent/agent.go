@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/agent/jwtsvid"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
@@ -61,6 +62,7 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 		NotEnforcing: func() []string { return NotEnforcing(server.Streams()) },
 		Streams:      func() []sds.StreamStatus { return server.Streams() },
 	}
+	config.EnableJWT(jwtsvid.NewCache(registry), s.Bundle+suffixJWT)
 	m, err := s.newMode(config, registry)
 	if err != nil {
 		return err

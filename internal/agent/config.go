@@ -23,6 +23,7 @@ const maxServers = 16 // entries in servers
 // Suffixes of the files stored next to the bundle file.
 const (
 	suffixFederation = ".federation"
+	suffixJWT        = ".jwt"
 	suffixNaming     = ".naming"
 	suffixPolicies   = ".policies"
 )
@@ -223,6 +224,7 @@ func (s *Settings) checkPresent() error {
 		{Field: "cache.file", Path: cache.File}, {Field: "cache.keyFile", Path: cache.KeyFile},
 		{Field: "socket", Path: s.Socket}, {Field: "consumers", Path: s.Consumers}, {Field: "bundle", Path: s.Bundle},
 		{Field: "bundle with " + suffixFederation, Path: s.Bundle + suffixFederation},
+		{Field: "bundle with " + suffixJWT, Path: s.Bundle + suffixJWT},
 		{Field: "bundle with " + suffixNaming, Path: s.Bundle + suffixNaming},
 		{Field: "bundle with " + suffixPolicies, Path: s.Bundle + suffixPolicies},
 		{Field: "addrFile", Path: s.AddrFile}},

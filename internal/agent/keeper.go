@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/agent/jwtsvid"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds"
@@ -26,7 +27,8 @@ import (
 type Keeper struct {
 	*rotate.Keeper
 	client       *client.Client
-	cache        *svidCache // nil if there is none
+	cache        *svidCache      // nil if there is none
+	jwt          *jwtsvid.Source // nil: no JWT-SVIDs
 	logger       *slog.Logger
 	notEnforcing func() []string
 	table        *consumers.Table // nil if there is none
@@ -50,6 +52,8 @@ type KeeperConfig struct {
 	NotEnforcing func() []string           // as in client.SyncConfig
 	Table        *consumers.Table          // records the identity's consumers; optional
 	Streams      func() []sds.StreamStatus // the open streams, to report the names in use; optional
+
+	jwt *jwtsvid.Config // see EnableJWT
 }
 
 // NewKeeper connects an SVID rotator and a client. The client authenticates with the rotator's SVID and supplies its
@@ -65,6 +69,7 @@ func NewKeeper(c KeeperConfig) *Keeper {
 	}
 	c.Client.Logger = c.Logger
 	k.client = client.New(c.Client)
+	k.jwt = c.jwtSource(context.Background(), jwtsvid.Identity{ID: c.Client.ID}, k.client, c.Logger)
 	k.Keeper = rotate.NewKeeper(rotate.KeeperConfig{
 		ID: c.Client.ID, Logger: c.Logger, Observe: c.Observe,
 		Issue: func(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {

@@ -50,7 +50,7 @@ func (n *node) addPod(ctx context.Context, e cacheEntry) {
 	p.spec.Store(spec)
 	seen, first := time.Now(), len(e.Chain) == 0
 	p.poolMember = n.start(ctx, memberConfig{
-		kind: kindPod, name: name, id: id, cached: e,
+		kind: kindPod, name: name, id: id, podUID: p.uid, cached: e,
 		issue: func(ctx context.Context, key crypto.Signer, old time.Time) ([]*x509.Certificate, *trust.Bundle, error) {
 			return n.client.IssuePod(ctx, client.PodRequest{ID: id, UID: p.uid, Key: key, Replaces: old})
 		},

@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/agent/jwtsvid"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/trust"
@@ -59,6 +60,8 @@ type memberConfig struct {
 	kind, name string
 	id         trust.ID
 	cached     cacheEntry // the SVID to begin with, if any
+	// podUID or registration selects the identity in requests for JWT-SVIDs.
+	podUID, registration string
 	// issue requests a certificate. replaces is the expiry of the current SVID, or zero.
 	issue   func(_ context.Context, _ crypto.Signer, replaces time.Time) ([]*x509.Certificate, *trust.Bundle, error)
 	observe func(error) // receives the result of each attempt
@@ -101,6 +104,8 @@ func (p *pool) start(ctx context.Context, c memberConfig) *poolMember {
 	evicted := make(chan struct{})
 	ctx, cancel := context.WithCancel(ctx)
 	m.ctx, m.evict = ctx, func() { cancel(); close(evicted) }
+	m.jwt = p.config.jwtSource(ctx,
+		jwtsvid.Identity{ID: c.id, PodUID: c.podUID, Registration: c.registration}, p.client, m.logger)
 	m.views = newViews(m.Keeper, p.settings.naming)
 	m.views.evicted = evicted
 	p.workers.Go(func() { m.Keeper.Keeper.Run(ctx) })

@@ -108,6 +108,9 @@ func (v *views) make(in inputs) *sds.View {
 	}
 	if id := in.id; id != nil {
 		next.Identities, next.Bundles = []*trust.Identity{id}, []*trust.Bundle{id.Bundle}
+		if v.keeper.jwt != nil {
+			next.JWT = []sds.JWTSource{v.keeper.jwt}
+		}
 		for _, b := range in.foreign {
 			if id.Bundle.Of(b.Domain()) == nil { // a trust domain that became local is verified by local roots only
 				next.Bundles = append(next.Bundles, b)

@@ -25,9 +25,8 @@ func guard(ctx context.Context, method string) error {
 		return status.Errorf(codes.InvalidArgument,
 			"metadata %q is missing; the SPIFFE Workload API requires it to be \"true\"", SecurityHeader)
 	}
-	if !strings.HasPrefix(path.Base(method), "FetchX509") {
-		return status.Errorf(codes.Unimplemented,
-			"%s: this agent serves the X.509 profile only (FetchX509SVID, FetchX509Bundles)", path.Base(method))
+	if strings.HasPrefix(path.Base(method), "FetchWIT") {
+		return status.Errorf(codes.Unimplemented, "%s: this agent does not serve the WIT-SVID profile", path.Base(method))
 	}
 	return nil
 }

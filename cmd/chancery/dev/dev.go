@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/agent/jwtsvid"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/server/clusters"
@@ -162,7 +163,7 @@ func (d *dev) serve(ctx context.Context, s *server.Server, settings *server.Sett
 		d.say("Server listens on %s (gRPC, TLS 1.3) and serves metrics on http://%s/metrics.", listen, metrics)
 		return d.agent(ctx, s, settings, newUsers(usersConfig{
 			tokens: tokens, files: d.path(socketName), onChange: d.printRenewed, logger: d.logger,
-			observe: agent.CountRenewals(s.Registry()),
+			observe: agent.CountRenewals(s.Registry()), jwt: jwtsvid.NewCache(s.Registry()),
 			client: client.Config{
 				Servers: []string{listen.String()}, Roots: rootsOf(s), Cluster: clusterName, TTL: d.flags.ttl,
 				Metrics: client.NewMetrics(s.Registry()),

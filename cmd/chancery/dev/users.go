@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/agent/jwtsvid"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/trust"
@@ -31,6 +32,7 @@ type usersConfig struct {
 	notEnforcing func() []string
 	onChange     func(*trust.Identity) // called with each new SVID
 	policies     bool                  // serve the policies of each user's workload
+	jwt          *jwtsvid.Cache        // used only with files
 	files        string                // path prefix of the per-user cache files; empty for memory only
 }
 
@@ -126,8 +128,12 @@ func (u *users) member(uid uint32) (*member, error) {
 		m.rules = u.enforce(uid, account)
 		c.Policies = m.rules.Table
 	}
-	m.keeper = agent.NewKeeper(agent.KeeperConfig{Client: c, Logger: u.logger, Observe: u.observe,
-		NotEnforcing: u.notEnforcing, Table: m.table})
+	config := agent.KeeperConfig{Client: c, Logger: u.logger, Observe: u.observe,
+		NotEnforcing: u.notEnforcing, Table: m.table}
+	if u.files != "" {
+		config.EnableJWT(u.jwt, fmt.Sprintf("%s.jwt.%d", u.files, uid))
+	}
+	m.keeper = agent.NewKeeper(config)
 	m.source = agent.SourceOf(m.keeper, nil)
 	u.all[uid] = m
 	u.added <- m // never blocks: the capacity is maxUsers

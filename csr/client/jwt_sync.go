@@ -1,0 +1,71 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/trust"
+)
+
+const readsJWT = 4 // bit of SyncRequest.reads
+
+// JWTBundles receives the keys that verify JWT-SVIDs.
+type JWTBundles interface {
+	// Take verifies and applies signed bundles. The error is a *trust.Older if they are older than the current ones.
+	// It is called with nil if a server has none.
+	Take(*chanceryv1.SignedJWTBundles) error
+	// Version returns that of the bundles that are served, or 0.
+	Version() uint64
+}
+
+// jwtResource applies the JWT bundles of one stream. They are verified with the bundle key, which the same update or a
+// later one may pin. So they wait for the next request, which follows each update and acknowledges them.
+type jwtResource struct {
+	table  JWTBundles
+	anchor *Anchor
+	logger *slog.Logger
+
+	latest  *chanceryv1.SignedJWTBundles // nil if the server has sent none
+	pending bool                         // latest has not been offered to the table
+	err     error                        // of the last offer
+}
+
+func (r *jwtResource) receive(u *chanceryv1.SyncUpdate) {
+	if u.GetJwt() != nil || r.latest == nil && u.GetVersion() != 0 {
+		r.latest, r.pending = u.GetJwt(), true
+	}
+	r.apply()
+}
+
+func (r *jwtResource) apply() {
+	if !r.pending || r.latest != nil && !r.anchor.Pinned() {
+		return
+	}
+	before := r.err
+	r.pending, r.err = false, r.table.Take(r.latest)
+	if r.err == nil || before != nil && before.Error() == r.err.Error() {
+		return
+	}
+	level := slog.LevelError
+	if r.stale() {
+		level = slog.LevelInfo
+	}
+	r.logger.Log(context.Background(), level, "rejected JWT bundles from the server; keeping the previous ones",
+		"reason", r.err.Error())
+}
+
+func (r *jwtResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
+	r.apply()
+	m.Reads |= readsJWT
+	m.JwtVersion = r.table.Version()
+	return nil
+}
+
+func (r *jwtResource) stale() bool {
+	_, older := errors.AsType[*trust.Older](r.err)
+	return older
+}
+
+func (*jwtResource) disconnected() {}

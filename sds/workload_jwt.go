@@ -1,0 +1,248 @@
+package sds
+
+import (
+	"bytes"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/chancery-project/chancery/trust"
+)
+
+// APIJWTBundles labels the metrics of FetchJWTBundles streams.
+const APIJWTBundles = "workload_jwt_bundles"
+
+const (
+	// The limits of the server, which a request must meet before it can cost memory or a call.
+	maxAudiences     = 16
+	maxAudienceBytes = 1024
+	// identityWait is how long a unary call waits for the caller's first identity.
+	identityWait = 5 * time.Second
+
+	emptyKeySet = `{"keys":[]}`
+)
+
+// JWTSource supplies the JWT profile for one identity. Its errors are gRPC statuses that are sent to the caller. It
+// must be safe for concurrent use.
+type JWTSource interface {
+	// Token returns a JWT-SVID and its subject. current is the identity's X.509-SVID. The audiences are unique.
+	Token(ctx context.Context, current *trust.Identity, audiences []string) (subject trust.ID, token string, err error)
+	// Bundles returns the key set of each trust domain, and a channel that is closed when they change. It may wait
+	// briefly for the first ones. The caller must not modify them.
+	Bundles(ctx context.Context) (map[trust.Domain][]byte, <-chan struct{})
+	// Validate returns the subject and the claims of a JWT-SVID that is valid for the audience.
+	Validate(ctx context.Context, token, audience string) (trust.ID, map[string]any, error)
+}
+
+var errNoJWT = status.Error(codes.Unimplemented, "this agent serves the X.509 profile only")
+
+// FetchJWTSVID returns a token for each of the caller's identities, or for the requested one.
+func (s *workloadService) FetchJWTSVID(
+	ctx context.Context, req *workload.JWTSVIDRequest,
+) (*workload.JWTSVIDResponse, error) {
+	view, source, err := s.jwtView(ctx)
+	if err != nil {
+		return nil, err
+	}
+	audiences, err := uniqueAudiences(req.GetAudience())
+	if err != nil {
+		return nil, err
+	}
+	selected, err := view.selectIdentities(req.GetSpiffeId())
+	if err != nil {
+		return nil, err
+	}
+	svids, errs := make([]*workload.JWTSVID, len(selected)), make([]error, len(selected))
+	fetch := func(n int) {
+		i := selected[n]
+		subject, token, err := view.JWT[i].Token(ctx, view.Identities[i], audiences)
+		svids[n], errs[n] = &workload.JWTSVID{SpiffeId: subject.String(), Svid: token, Hint: view.Hint(i)}, err
+	}
+	var others sync.WaitGroup
+	for n := 1; n < len(selected); n++ {
+		others.Go(func() { fetch(n) })
+	}
+	fetch(0)
+	others.Wait()
+
+	latest, _ := source()
+	resp, denial := new(workload.JWTSVIDResponse), errWithdrawn
+	for n, err := range errs {
+		switch {
+		case status.Code(err) == codes.PermissionDenied: // the caller's other identities are still authorized
+			denial = err
+		case err != nil:
+			return nil, err
+		case slices.Contains(latest.JWT, view.JWT[selected[n]]): // not withdrawn while the token was signed
+			resp.Svids = append(resp.Svids, svids[n])
+		}
+	}
+	if len(resp.Svids) == 0 {
+		return nil, denial
+	}
+	return resp, nil
+}
+
+// uniqueAudiences validates a request's audiences and removes duplicates.
+func uniqueAudiences(requested []string) (unique []string, _ error) {
+	if len(requested) == 0 {
+		return nil, status.Error(codes.InvalidArgument, "audience is required")
+	}
+	if len(requested) > maxAudiences {
+		return nil, status.Errorf(codes.InvalidArgument, "%d audiences; the limit is %d", len(requested), maxAudiences)
+	}
+	for _, a := range requested {
+		if a == "" || len(a) > maxAudienceBytes {
+			return nil, status.Errorf(codes.InvalidArgument,
+				"an audience has %d bytes; it must have 1 to %d", len(a), maxAudienceBytes)
+		}
+		if !slices.Contains(unique, a) {
+			unique = append(unique, a)
+		}
+	}
+	return unique, nil
+}
+
+// selectIdentities returns the index of the requested identity, or of all if none is requested.
+func (v *View) selectIdentities(requested string) (indexes []int, _ error) {
+	if requested == "" {
+		for i := range v.Identities {
+			indexes = append(indexes, i)
+		}
+		return indexes, nil
+	}
+	if _, err := trust.ParseID(requested); err != nil {
+		return nil, status.Errorf(codes.InvalidArgument, "spiffe_id: %v", err)
+	}
+	if i := slices.Index(v.Identities, v.identity(requested)); i >= 0 {
+		return []int{i}, nil
+	}
+	return nil, status.Errorf(codes.PermissionDenied, "no identity issued: the caller is not %s", requested)
+}
+
+// ValidateJWTSVID validates a token on the caller's behalf.
+func (s *workloadService) ValidateJWTSVID(
+	ctx context.Context, req *workload.ValidateJWTSVIDRequest,
+) (*workload.ValidateJWTSVIDResponse, error) {
+	view, _, err := s.jwtView(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case req.GetAudience() == "":
+		return nil, status.Error(codes.InvalidArgument, "audience is required")
+	case req.GetSvid() == "":
+		return nil, status.Error(codes.InvalidArgument, "svid is required")
+	}
+	subject, claims, err := view.JWT[0].Validate(ctx, req.GetSvid(), req.GetAudience())
+	if err != nil {
+		return nil, err
+	}
+	encoded, err := structpb.NewStruct(claims)
+	if err != nil { // its text would quote a claim
+		return nil, status.Error(codes.InvalidArgument, "the token's claims cannot be represented in protobuf")
+	}
+	return &workload.ValidateJWTSVIDResponse{SpiffeId: subject.String(), Claims: encoded}, nil
+}
+
+// jwtView attests the caller of a unary method, and returns a view with at least one identity.
+func (s *Server) jwtView(ctx context.Context) (*View, Source, error) {
+	_, source, err := s.attest(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	var timeout <-chan time.Time
+	for {
+		view, changed := source()
+		if err := s.checkJWTView(view, changed == nil); err != nil || len(view.Identities) > 0 {
+			return view, source, err
+		}
+		if timeout == nil {
+			timeout = time.After(identityWait)
+		}
+		select {
+		case <-changed:
+		case <-timeout:
+			return nil, nil, status.Error(codes.Unavailable, "the agent has no identity for the caller yet; see its log")
+		case <-ctx.Done():
+			return nil, nil, status.FromContextError(ctx.Err()).Err()
+		case <-s.stopping:
+			return nil, nil, errStopping
+		}
+	}
+}
+
+// checkJWTView returns an error if a view cannot serve the JWT profile. A view without identities is one only if final
+// is set; otherwise they are still being issued.
+func (s *Server) checkJWTView(v *View, final bool) error {
+	switch {
+	case v.Withdrawn != "":
+		return s.denied(v.Withdrawn)
+	case len(v.Identities) == 0 && final:
+		return errWithdrawn
+	case len(v.JWT) < len(v.Identities):
+		return errNoJWT
+	}
+	return nil
+}
+
+// FetchJWTBundles streams the JWT keys of all trust domains that the caller may verify. The stream is no consumer of
+// roots, so root rotations do not wait for it.
+func (s *workloadService) FetchJWTBundles(
+	_ *workload.JWTBundlesRequest, stream workload.SpiffeWorkloadAPI_FetchJWTBundlesServer,
+) error {
+	ctx := stream.Context()
+	_, source, err := s.attest(ctx)
+	if err != nil {
+		return err
+	}
+	open := s.cfg.Metrics.streams.WithLabelValues(APIJWTBundles)
+	open.Inc()
+	defer open.Dec()
+	var sent map[string][]byte
+	for {
+		view, changed := source()
+		if err := s.checkJWTView(view, changed == nil || sent != nil); err != nil {
+			return err
+		}
+		var rotated <-chan struct{}
+		if len(view.Identities) > 0 {
+			var sets map[trust.Domain][]byte
+			sets, rotated = view.JWT[0].Bundles(ctx)
+			if next := jwtBundlesOf(view, sets); !maps.EqualFunc(next, sent, bytes.Equal) {
+				if err := stream.Send(&workload.JWTBundlesResponse{Bundles: next}); err != nil {
+					return err
+				}
+				s.cfg.Metrics.pushes.WithLabelValues(APIJWTBundles).Inc()
+				sent = next
+			}
+		}
+		select {
+		case <-changed:
+		case <-rotated:
+		case <-ctx.Done():
+			return status.FromContextError(ctx.Err()).Err()
+		case <-s.stopping:
+			return errStopping
+		}
+	}
+}
+
+// jwtBundlesOf returns the key sets by trust domain ID. The caller's own trust domain is always present, even without
+// keys: the standard requires it, and go-spiffe's BundleSource waits for it.
+func jwtBundlesOf(v *View, sets map[trust.Domain][]byte) map[string][]byte {
+	out := make(map[string][]byte, len(sets)+1)
+	for _, id := range v.Identities {
+		out[id.ID.Domain().URI()] = []byte(emptyKeySet)
+	}
+	for domain, set := range sets {
+		out[domain.URI()] = set
+	}
+	return out
+}

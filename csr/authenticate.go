@@ -102,6 +102,9 @@ func (s *Service) authenticate(ctx context.Context) (caller, *Denial) {
 		return caller{remote: cred.remote},
 			unauthenticated(ReasonNoCredential, "send a token as authorization: Bearer TOKEN, or a client certificate")
 	}
+	if cred.cluster == MachineCluster && s.machines != nil {
+		return s.byMachine(ctx, cred)
+	}
 	var c caller
 	if cred.token != "" {
 		if c, denial = s.byToken(ctx, cred); denial == nil {
@@ -309,7 +312,7 @@ func (s *Service) notTainted(paths [][]*x509.Certificate) *Denial {
 
 // stillAllowed repeats the checks just before signing, because a request may have waited in the queue or in its batch.
 func (s *Service) stillAllowed(id trust.ID, c caller) *Denial {
-	if d := cmp.Or(s.notRevoked(id, c.shown), s.notTainted(c.paths)); d != nil {
+	if d := cmp.Or(s.notRevoked(id, c.shown), s.notTainted(c.paths), s.stillEnrolled(c)); d != nil {
 		return d
 	}
 	if _, err := s.issuers(); err != nil { // for example, one that has since learned of a taint

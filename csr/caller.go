@@ -13,7 +13,7 @@ import (
 // Caller is an authenticated requester, as proved by its credential. All of it goes into the audit log.
 type Caller struct {
 	ID      trust.ID
-	Method  string // MethodToken or MethodMTLS
+	Method  string // MethodToken, MethodMTLS or MethodMachine
 	Cluster string // name of the cluster that authenticated the caller
 
 	Namespace, ServiceAccount string

@@ -63,6 +63,8 @@ type Config struct {
 	MinTLSVersion uint16
 	// Registrations authorizes the requests of machines. Optional.
 	Registrations Registrations
+	// Machines authenticates machines outside Kubernetes. With it, Clusters may be empty. Optional.
+	Machines Machines
 }
 
 // Service answers certificate requests. Its methods are safe for concurrent use.
@@ -72,6 +74,7 @@ type Service struct {
 	aliases     []trust.Domain
 	profile     *ca.Profile
 	clusters    map[string]ClusterConfig
+	machines    Machines // may be nil
 	admission   *admission.Admission
 	log         *audit.Log
 	sampler     *ca.Sampler
@@ -100,7 +103,7 @@ type Service struct {
 
 // NewService returns a service.
 func NewService(c Config) (*Service, error) {
-	if len(c.Clusters) == 0 {
+	if len(c.Clusters) == 0 && c.Machines == nil {
 		return nil, errors.New("no clusters configured: no caller could authenticate")
 	}
 	if c.Present == nil {
@@ -127,7 +130,7 @@ func NewService(c Config) (*Service, error) {
 	s := &Service{
 		maxAge: c.MaxConnectionAge, drainDelay: c.DrainDelay, outgoing: c.Outgoing, minTLS: c.MinTLSVersion,
 		revocations: c.Revocations, agents: c.Agents, ledger: c.Agents.Ledger(), checkpoints: c.Checkpoints,
-		bundles: c.Bundles, tainted: c.Tainted,
+		bundles: c.Bundles, tainted: c.Tainted, machines: c.Machines,
 		present: c.Present, issuers: c.Issuers, aliases: c.Aliases, profile: c.Profile, clusters: c.Clusters,
 		admission: admission.New(c.Admission),
 		log:       c.Log, sampler: c.Sampler, logger: c.Logger, metrics: c.Metrics,

@@ -40,11 +40,14 @@ func (c caller) client(identity string, exact bool) evidence.Client {
 
 // recordRefusal skips transient refusals, and those of workloads that are meant to get no certificate.
 func (s *Service) recordRefusal(c caller, asked string, d *Denial) {
+	if c.Method == MethodEnroll {
+		return
+	}
 	switch d.Reason {
 	case ReasonDomain:
 		s.ledger.RefusedDomain(c.client(asked, true))
 	case ReasonRevoked, ReasonSVIDRevoked, ReasonPodGone, ReasonAccountGone, ReasonNotOnNode, ReasonNoCredential,
-		ReasonRegistration:
+		ReasonRegistration, ReasonMachineUnknown:
 	default:
 		switch d.Code {
 		case codes.Unauthenticated, codes.PermissionDenied, codes.InvalidArgument, codes.FailedPrecondition:

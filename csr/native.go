@@ -59,7 +59,7 @@ func (s *Service) sync(g grpc.ServerStream) error {
 			ID: c.ID.String(), Remote: c.remote, Place: place, Pod: string(c.attestation.PodHash), Ends: c.Ends,
 			MaxAge: s.maxAge, Machine: s.machineOf(c),
 			Node: &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
-		}, g)
+		}, s.untilEvicted(c, g))
 		if !errors.Is(err, agents.ErrBusy) {
 			return err
 		}

@@ -63,10 +63,11 @@ func NewServer(s *Service, own func() *trust.Identity, more ...*grpc.ServiceDesc
 		message = maxNodeMessage
 	}
 	ours := append([]string{s.istioService().ServiceName, s.nativeService().ServiceName}, s.nodes.services...)
+	reading := MaxPublicCalls * maxMessage / message
 	g := grpc.NewServer(append(s.serverOptions(s.credentials(own)),
 		grpc.MaxRecvMsgSize(message), grpc.ForceServerCodecV2(agents.NewCodec()),
-		grpc.InTapHandle(limitPublicCalls(MaxPublicCalls*maxMessage/message,
-			[]string{chanceryv1.Issuance_GetBundle_FullMethodName}, ours)),
+		grpc.InTapHandle(limitEnrollment(reading,
+			limitPublicCalls(reading, []string{chanceryv1.Issuance_GetBundle_FullMethodName}, ours))),
 	)...)
 	h := health.NewServer()
 	h.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)

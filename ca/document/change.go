@@ -91,7 +91,7 @@ func (d *Document) Clone() *Document {
 	}
 	n.Driver, n.Imported = clone(d.Driver), clone(d.Imported)
 	n.Foreign = cloneMap(d.Foreign, clone)
-	n.Machines, n.JoinTokens = cloneMap(d.Machines, (*Machine).clone), cloneMap(d.JoinTokens, (*JoinToken).clone)
+	n.unshareEnrollment()
 	n.Registrations = cloneMap(d.Registrations, (*Registration).clone)
 	if d.Domains == nil {
 		return &n

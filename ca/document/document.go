@@ -50,6 +50,10 @@ type Document struct {
 	Machines      map[string]*Machine      `json:"machines,omitempty"`      // by name
 	JoinTokens    map[string]*JoinToken    `json:"joinTokens,omitempty"`    // by ID
 	Registrations map[string]*Registration `json:"registrations,omitempty"` // by ID
+	// UsedTokens holds the digests of the OIDC tokens and certificate proofs that have enrolled a machine, with their
+	// expiry.
+	UsedTokens map[string]time.Time `json:"usedTokens,omitempty"`
+	Evictions  map[string]*Eviction `json:"evictions,omitempty"` // by the machine's name
 }
 
 // DomainState holds the authorities of one trust domain lineage: the trust domains that one CA has had through

@@ -26,7 +26,7 @@ const legacyFormat = 3
 // Needs returns the lowest format that can express the document, so that older servers keep working until a new feature
 // is used. Such a feature requires that all servers read its format; see board.Lagging.
 func (d *Document) Needs() int {
-	if len(d.Machines)+len(d.JoinTokens)+len(d.Registrations) > 0 || d.hasJWTKeys() {
+	if d.hasEnrollment() || len(d.Registrations) > 0 || d.hasJWTKeys() {
 		return MaxFormat
 	}
 	if len(d.Foreign) > 0 {

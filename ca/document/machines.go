@@ -1,6 +1,7 @@
 package document
 
 import (
+	"maps"
 	"slices"
 	"time"
 )
@@ -10,16 +11,35 @@ type Machine struct {
 	UID       string    `json:"uid"`                 // differs between enrollments of one name
 	Key       []byte    `json:"key"`                 // Ed25519 public key
 	Path      string    `json:"path"`                // of its SPIFFE ID
-	Selectors []string  `json:"selectors,omitempty"` // of the processes that get that ID; none: root and the agent's user
+	Selectors []string  `json:"selectors,omitempty"` // of the processes that get that ID; none: root and agent's user
 	Group     string    `json:"group,omitempty"`     // for registrations that apply to several machines
 	Method    string    `json:"method"`              // how it enrolled
+	Subject   string    `json:"subject,omitempty"`   // whom its credential named, or the ID of its join token
 	Enrolled  time.Time `json:"enrolled"`
+	Expires   time.Time `json:"expires,omitzero"` // zero: enrolled until it is evicted
 }
 
-// JoinToken lets one machine enroll.
+// Expired reports whether the machine's enrollment had a lifetime that is over.
+func (m *Machine) Expired(now time.Time) bool { return !m.Expires.IsZero() && !now.Before(m.Expires) }
+
+// JoinToken lets one machine enroll. It is kept until it expires, so that a replay is recognized.
 type JoinToken struct {
 	Hash    []byte    `json:"hash"` // SHA-256 of the secret
 	Expires time.Time `json:"expires"`
+	Used    time.Time `json:"used,omitzero"`
+
+	// The machine that it enrolls.
+	Name      string   `json:"name"`
+	Path      string   `json:"path"`
+	Selectors []string `json:"selectors,omitempty"`
+	Group     string   `json:"group,omitempty"`
+}
+
+// Eviction keeps an evicted machine from enrolling again with a credential that it still has.
+type Eviction struct {
+	Method  string    `json:"method"`
+	Subject string    `json:"subject"`
+	Time    time.Time `json:"time"`
 }
 
 func (m *Machine) clone() *Machine {
@@ -28,4 +48,19 @@ func (m *Machine) clone() *Machine {
 	return &n
 }
 
-func (t *JoinToken) clone() *JoinToken { return clone(t) }
+func (t *JoinToken) clone() *JoinToken {
+	n := *t
+	n.Selectors = slices.Clone(t.Selectors)
+	return &n
+}
+
+// hasEnrollment reports whether the document has any state of machine enrollment.
+func (d *Document) hasEnrollment() bool {
+	return len(d.Machines)+len(d.JoinTokens)+len(d.UsedTokens)+len(d.Evictions) > 0
+}
+
+// unshareEnrollment replaces the state of machine enrollment with a deep copy.
+func (d *Document) unshareEnrollment() {
+	d.Machines, d.JoinTokens = cloneMap(d.Machines, (*Machine).clone), cloneMap(d.JoinTokens, (*JoinToken).clone)
+	d.UsedTokens, d.Evictions = maps.Clone(d.UsedTokens), cloneMap(d.Evictions, clone)
+}

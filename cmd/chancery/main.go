@@ -23,7 +23,9 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/doctor"
 	"github.com/chancery-project/chancery/cmd/chancery/inspect"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/join"
 	"github.com/chancery-project/chancery/cmd/chancery/log"
+	"github.com/chancery-project/chancery/cmd/chancery/machine"
 	"github.com/chancery-project/chancery/cmd/chancery/mesh"
 	"github.com/chancery-project/chancery/cmd/chancery/naming"
 	"github.com/chancery-project/chancery/cmd/chancery/policy"
@@ -96,6 +98,7 @@ func newRoot() *cobra.Command {
 		status.Command(), doctor.Command(), state.Command(), replica.Command(), policy.Command(), versionCommand(b))
 	root.AddCommand(proxy.Command(agentconfig.DefaultSocket))
 	root.AddCommand(registration.Command())
+	root.AddCommand(join.Command(), machine.Command(), machine.TokenCommand())
 	walk(root, addCompletions)
 	return root
 }

@@ -3,8 +3,10 @@ package server
 import (
 	"google.golang.org/grpc"
 
+	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/server/admin"
+	"github.com/chancery-project/chancery/internal/server/machines"
 )
 
 // service assembles the admin service.
@@ -15,6 +17,7 @@ func (s *Server) service() admin.Service {
 		Authority: s.authority, Log: s.log, Report: s.report, Replicas: s.replicas,
 		Export: s.exporter().Export, Reseal: s.reseal,
 		More: map[*grpc.ServiceDesc]any{
+			&machinesv1.Machines_ServiceDesc:           machines.Service{Registry: s.machines},
 			&registrationsv1.Registrations_ServiceDesc: s.registrations,
 		},
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/federating"
 	"github.com/chancery-project/chancery/internal/server/logs"
+	"github.com/chancery-project/chancery/internal/server/machines"
 	"github.com/chancery-project/chancery/internal/server/meshes"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
@@ -98,10 +99,12 @@ type Config struct {
 	Linkerd *proxies.Config `json:"linkerd,omitempty"`
 	// Profile sets the lifetimes and key types of workload certificates.
 	Profile ca.ProfileConfig `json:"profile,omitzero"`
-	// Clusters lists the clusters whose tokens are accepted. Required. Each needs one of `jwksFile`, `discovery`,
-	// `kubeconfig` and `inCluster`. Only the last two watch pods; otherwise a token is accepted until it expires. The
-	// server is ready once every cluster has been; a later outage fails only that cluster's requests.
-	Clusters []clusters.Config `json:"clusters"`
+	// Machines configures the enrollment of machines outside Kubernetes (docs/machines.md). Join tokens need none.
+	Machines *machines.Config `json:"machines,omitempty"`
+	// Clusters lists the Kubernetes clusters whose tokens are accepted, if any. Each needs one of `jwksFile`,
+	// `discovery`, `kubeconfig` and `inCluster`. Only the last two watch pods; otherwise a token is accepted until it
+	// expires. The server is ready once every cluster has been; a later outage fails only that cluster's requests.
+	Clusters []clusters.Config `json:"clusters,omitempty"`
 	// Signing makes the leader sign Kubernetes certificate requests (docs/kubernetes.md).
 	Signing *signing.Config `json:"signing,omitempty"`
 	// Publishing makes the leader publish the local roots to Kubernetes (docs/kubernetes.md). After publishing a new
@@ -148,7 +151,7 @@ func (c *Config) setDefaults(file string) error {
 		paths = append(paths, c.Federation[i].Paths()...)
 	}
 	paths = append(append(paths, c.BundleEndpoint.Paths()...), c.Policy.Paths()...)
-	paths = append(paths, c.Mesh.Paths()...)
+	paths = append(append(paths, c.Mesh.Paths()...), c.Machines.Paths()...)
 	if err := process.Absolute(file, paths...); err != nil {
 		return err
 	}

@@ -182,7 +182,7 @@ func TestConfigErrors(t *testing.T) {
 		{"state:", "admission: {maxQueue: -1}\nstate:", "admission", "not be negative"},
 		{"state:", "admission: {perNode: {burst: 3}}\nstate:", "admission.perNode", "above 0"},
 		{"state:", "admission: {global: {perSecond: -3}}\nstate:", "admission.global", "above 0"},
-		{minimal[strings.Index(minimal, "clusters:"):], "clusters: []", "clusters", "list the clusters whose tokens"},
+		{minimal[strings.Index(minimal, "clusters:"):], "clusters: [{name: '@machines'}]", "clusters[0].name", "reserved"},
 		{minimal[strings.Index(minimal, "clusters:"):], cluster + ", tokenReview: sometimes}", "clusters[0]", "never, fallback or always"},
 		{minimal[strings.Index(minimal, "clusters:"):], cluster + ", maxRenewalAge: 1 day}", "clusters[0].maxRenewalAge", "like 90s"},
 		{minimal[strings.Index(minimal, "clusters:"):], cluster + ", maxRenewalAge: -1h}", "clusters[0].maxRenewalAge", "negative"},

@@ -32,6 +32,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/federating"
 	"github.com/chancery-project/chancery/internal/server/logs"
+	"github.com/chancery-project/chancery/internal/server/machines"
 	"github.com/chancery-project/chancery/internal/server/meshes"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
@@ -64,6 +65,7 @@ type Server struct {
 	rotation    *staged.Manager
 	rotations   *admin.Rotations
 	federation  *federating.Controller
+	machines    *machines.Registry
 	mesh        *meshes.Controller   // nil if not configured
 	naming      *naming.Controller   // nil if not configured
 	policies    *policies.Controller // nil if not configured
@@ -116,7 +118,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		return nil, settings.configError(err)
 	}
 	s.openRotation(byName)
-	if err := s.openFederation(); err != nil {
+	if err := errors.Join(s.openFederation(), s.openMachines()); err != nil {
 		return nil, settings.configError(err)
 	}
 	s.replicas = admin.OpenReplicas(admin.ReplicasConfig{
@@ -132,7 +134,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		Revocations: s.distributor.Revoked, Agents: s.distributor.Agents(), Checkpoints: s.distributor.Checkpoints,
 		Bundles: s.distributor.Bundles(), Tainted: s.distributor.Tainted,
 		MaxConnectionAge: settings.connections.MaxAge, DrainDelay: settings.connections.DrainDelay,
-		Outgoing: s.outgoing, MinTLSVersion: settings.minTLS, Registrations: s.openRegistrations(),
+		Outgoing: s.outgoing, MinTLSVersion: settings.minTLS, Registrations: s.openRegistrations(), Machines: s.machines,
 	})
 	if err != nil {
 		return nil, err
@@ -157,6 +159,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	below = append(below, s.mesh.ServeZtunnel(meshes.ZtunnelEnv{
 		Service: service, Policies: s.policies.Follow(), Linkerd: settings.Linkerd != nil, Domain: s.authority.Present,
 	})...)
+	below = append(below, service.EnrollmentService(s.machines.Enroll))
 	s.grpc = csr.NewServer(service, s.own, append(below, s.distributor.SiblingService())...)
 	if err := s.openLinkerd(service); err != nil {
 		return nil, settings.configError(err)
@@ -456,6 +459,7 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 	g.Go(func() error { return s.rootsFile().Run(ctx) })
 	g.Go(func() error { return s.replicas.Run(ctx) })
 	g.Go(func() error { return s.federation.Run(ctx) })
+	g.Go(func() error { return s.machines.Run(ctx) })
 	g.Go(func() error {
 		return s.store.Watch(ctx, func() {
 			s.authority.Wake()

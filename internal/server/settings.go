@@ -186,6 +186,9 @@ func (s *Settings) parse() (err error) {
 	if s.grants, err = ParseDownstream(s.Issuers, s.domain); err != nil {
 		return err
 	}
+	if err := s.Machines.Check(); err != nil {
+		return err
+	}
 	if err := siblings.Check(s.Siblings); err != nil {
 		return err
 	}
@@ -213,10 +216,6 @@ func (s *Settings) checkPresent() error {
 	switch {
 	case s.AuditLog == "":
 		return errors.New("auditLog is missing; set a file, such as audit.jsonl")
-	case len(s.Clusters) == 0:
-		return errors.New(
-			"clusters is empty, so no caller could request a certificate; list the clusters whose tokens are " +
-				"accepted")
 	case s.Issuer != nil && s.Issuer.CACerts != "" && s.Issuer.TLS != "":
 		return errors.New("issuer: cacerts and tls are both set; set the one that matches the directory's layout")
 	case s.Issuer != nil && s.Issuer.CACerts == "" && s.Issuer.TLS == "":

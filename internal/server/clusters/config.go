@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -67,6 +68,9 @@ func Parse(configs []Config) (*Clusters, error) {
 		if first, twice := seen[c.Name]; twice {
 			return nil, fmt.Errorf("%s.name: %q is already the name of clusters[%d]; names must be unique",
 				field, c.Name, first)
+		}
+		if c.Name == csr.MachineCluster {
+			return nil, fmt.Errorf("%s.name: %s is reserved for machines outside Kubernetes", field, c.Name)
 		}
 		seen[c.Name] = i
 		if c.Kubeconfig != "" && c.InCluster {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -138,10 +139,12 @@ func (d Distributor) predicate(p *chanceryv1.Predicate) (out authority.Predicate
 	switch {
 	case !ok && len(d.config.Clusters) == 1:
 		cluster, name = d.config.Clusters[0], node
+	case !ok && len(d.config.Clusters) == 0:
+		cluster, name = csr.MachineCluster, node
 	case !ok:
 		return out, fmt.Errorf("node %.80q: several clusters are configured; use CLUSTER/NODE", node)
 	}
-	if !slices.Contains(d.config.Clusters, cluster) {
+	if !slices.Contains(d.config.Clusters, cluster) && cluster != csr.MachineCluster {
 		return out, fmt.Errorf("node %.80q: cluster %.80q is not configured; configured clusters: %v",
 			node, cluster, d.config.Clusters)
 	}

@@ -1,0 +1,88 @@
+package join
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/pki"
+)
+
+// TokenEnv names the environment variable that holds a join token. It is used if no flag gives a credential.
+const TokenEnv = "CHANCERY_JOIN_TOKEN"
+
+// Flags select the credential and the servers of an enrollment.
+type Flags struct {
+	// Token is a join token, or - for standard input. Add defines no flag for it: the command sets it from an argument
+	// or a flag of its own.
+	Token   string
+	Servers []string
+
+	tokenFile string
+	method    methodFlags
+}
+
+// Add adds the flags to a command.
+func (f *Flags) Add(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.tokenFile, "token-file", "", "file that holds a join token")
+	cmd.Flags().StringSliceVar(&f.Servers, "server", nil,
+		"HOST:PORT of a server; may be repeated (default: those in the join token)")
+	f.method.add(cmd)
+}
+
+// Given reports whether the flags or the environment name a credential.
+func (f *Flags) Given() bool {
+	return f.Token != "" || f.tokenFile != "" || f.method.given() || os.Getenv(TokenEnv) != ""
+}
+
+// Options reads the join token, if there is one, and returns the options for enroll.Join. The caller sets StateDir.
+func (f *Flags) Options(stdin io.Reader) (o enroll.Options, err error) {
+	o.Servers = f.Servers
+	switch {
+	case !f.Given():
+		return o, errors.New("no credential: give a join token from `chancery join-token create`, or --method")
+	case f.Token != "" && f.tokenFile != "":
+		return o, errors.New("both a join token and --token-file were given; use one")
+	case f.Token == "-":
+		o.Token, err = readToken(stdin, "standard input")
+	case f.Token != "":
+		o.Token = f.Token
+	case f.tokenFile != "":
+		o.Token, err = readTokenFile(f.tokenFile)
+	case !f.method.given():
+		o.Token = os.Getenv(TokenEnv)
+	}
+	if err != nil {
+		return o, err
+	}
+	return o, f.method.apply(&o)
+}
+
+func readTokenFile(path string) (string, error) {
+	if _, err := enroll.ParseJoinToken(path); err == nil {
+		return "", errors.New("--token-file takes the path of a file, not the token itself")
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		return "", fmt.Errorf("reading the join token: %w", err)
+	}
+	defer file.Close()
+	return readToken(file, path)
+}
+
+func readToken(r io.Reader, name string) (string, error) {
+	data, err := io.ReadAll(io.LimitReader(r, 2*enroll.MaxJoinToken+4)) // enough for UTF-16
+	if err != nil {
+		return "", fmt.Errorf("reading the join token from %s: %w", name, err)
+	}
+	token := strings.TrimSpace(pki.Text(data))
+	if token == "" {
+		return "", fmt.Errorf("%s is empty; expected a join token", name)
+	}
+	return token, nil
+}

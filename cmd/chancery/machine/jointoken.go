@@ -1,0 +1,115 @@
+package machine
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+// TokenCommand returns `chancery join-token`.
+func TokenCommand() *cobra.Command {
+	cmd := &cobra.Command{Use: "join-token", Short: "Manage the single-use tokens that machines enroll with",
+		Args: cli.Group, RunE: cli.Help}
+	cmd.AddCommand(createCommand(), withServer(&cobra.Command{
+		Use: "list", Short: "List the join tokens that have not expired, without their secrets", Args: cli.NoArgs,
+	}, listTokens), withServer(&cobra.Command{
+		Use: "delete ID", Short: "Delete an unused join token", Args: cli.OneArg,
+	}, deleteToken))
+	return cmd
+}
+
+// joinToken is a token in JSON output.
+type joinToken struct {
+	ID        string    `json:"id"`
+	Name      string    `json:"name"`
+	SPIFFEID  string    `json:"spiffeId"`
+	Group     string    `json:"group,omitempty"`
+	Selectors []string  `json:"selectors,omitempty"`
+	Expires   time.Time `json:"expires"`
+	Used      bool      `json:"used"`
+	// only from `create`
+	Servers []string `json:"servers,omitempty"`
+	Token   string   `json:"token,omitempty"`
+}
+
+func tokenOf(t *machinesv1.JoinTokenInfo) joinToken {
+	return joinToken{
+		ID: t.GetId(), Name: t.GetName(), SPIFFEID: t.GetSpiffeId(), Group: t.GetGroup(), Selectors: t.GetSelectors(),
+		Expires: timeOf(t.GetExpires()), Used: t.GetUsed(),
+	}
+}
+
+func createCommand() *cobra.Command {
+	q := new(machinesv1.CreateJoinTokenRequest)
+	var ttl time.Duration
+	cmd := withServer(&cobra.Command{
+		Use: "create [--name NAME]", Short: "Create a token that enrolls one machine", Args: cli.NoArgs,
+		Long: "Prints a token for `chancery join`. It holds the servers' addresses, the CA's pin and a secret, so " +
+			"the machine\nneeds nothing else. It works once, and cannot be printed again.",
+	}, func(ctx context.Context, in invocation) error {
+		q.Ttl = durationpb.New(ttl)
+		resp, err := in.CreateJoinToken(ctx, q)
+		if err != nil {
+			return err
+		}
+		t := tokenOf(resp.GetInfo())
+		t.Servers, t.Token = resp.GetServers(), resp.GetToken()
+		if !in.json {
+			fmt.Fprintf(in.errOut, "Join token %s enrolls machine %s (%s) at %s, once, until %s.\n",
+				t.ID, t.Name, t.SPIFFEID, strings.Join(t.Servers, ", "), when(t.Expires))
+		}
+		if host, _, _ := net.SplitHostPort(t.Servers[0]); len(q.Servers) == 0 && net.ParseIP(host).IsLoopback() {
+			fmt.Fprintln(in.errOut, "Only this host can reach that address; for others, set `listen` or use --server.")
+		}
+		return in.print(t, "%s", t.Token)
+	})
+	f := cmd.Flags()
+	f.StringVar(&q.Name, "name", "", "name of the machine (default: generated)")
+	f.StringVar(&q.Id, "id", "", "SPIFFE ID of the machine, or its path (default /machine/NAME)")
+	f.StringVar(&q.Group, "group", "", "group of the machine, for registrations")
+	f.StringArrayVar(&q.Selectors, "selector", nil,
+		"TYPE:VALUE that a process must match to get the machine's ID; may be repeated (default: root and the "+
+			"agent's user)")
+	f.StringSliceVar(&q.Servers, "server", nil,
+		"HOST:PORT at which the machine reaches a server; may be repeated (default: from the server's config)")
+	cli.AddDuration(cmd, &ttl, "ttl", time.Hour, "how long the token can be used, at most 30d")
+	return cmd
+}
+
+func listTokens(ctx context.Context, in invocation) error {
+	resp, err := in.ListJoinTokens(ctx, new(machinesv1.ListJoinTokensRequest))
+	if err != nil {
+		return err
+	}
+	tokens := []joinToken{}
+	var rows [][]string
+	for _, info := range resp.GetTokens() {
+		t, state := tokenOf(info), "unused"
+		if t.Used {
+			state = "used"
+		}
+		tokens = append(tokens, t)
+		rows = append(rows, []string{t.ID, t.Name, t.SPIFFEID, t.Group, when(t.Expires), state})
+	}
+	if in.json {
+		return process.WriteJSON(in.out, map[string]any{"tokens": tokens})
+	}
+	return table(in.out, "ID\tMACHINE\tSPIFFE ID\tGROUP\tEXPIRES\tSTATE", rows, "There are no join tokens.")
+}
+
+func deleteToken(ctx context.Context, in invocation) error {
+	id := in.args[0]
+	if _, err := in.DeleteJoinToken(ctx, &machinesv1.DeleteJoinTokenRequest{Id: id}); err != nil {
+		return err
+	}
+	return in.print(map[string]any{"id": id, "deleted": true}, "Join token %s is deleted.", id)
+}

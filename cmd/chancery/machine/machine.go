@@ -1,0 +1,185 @@
+// Package machine implements `chancery machine` and `chancery join-token`, which manage machines outside Kubernetes.
+package machine
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// timeout bounds a call to the server.
+const timeout = 2 * time.Minute
+
+// invocation is a running command with its connection to the server.
+type invocation struct {
+	machinesv1.MachinesClient
+	conn        *grpc.ClientConn
+	args        []string
+	out, errOut io.Writer
+	json        bool
+}
+
+// withServer completes a command that calls the server.
+func withServer(cmd *cobra.Command, run func(context.Context, invocation) error) *cobra.Command {
+	var server admin.Flags
+	var format string
+	server.Add(cmd)
+	cli.AddFormat(cmd, &format)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		socket, err := server.Path(cmd.Context())
+		var exit error
+		if err == nil {
+			err = adminsocket.WithConn(cmd.Context(), socket, timeout,
+				func(ctx context.Context, conn *grpc.ClientConn) error {
+					err := run(ctx, invocation{machinesv1.NewMachinesClient(conn), conn, args, cmd.OutOrStdout(),
+						cmd.ErrOrStderr(), format == "json"})
+					if _, ok := err.(*cli.ExitError); ok { // not an error of the call
+						exit, err = err, nil
+					}
+					return err
+				})
+		}
+		if err = cmp.Or(err, exit); err != nil {
+			return fmt.Errorf("%s %s: %w", cmd.Parent().Name(), cmd.Name(), err)
+		}
+		return nil
+	}
+	return cmd
+}
+
+// print writes v as JSON, or else a line of text.
+func (in invocation) print(v any, format string, args ...any) error {
+	if in.json {
+		return process.WriteJSON(in.out, v)
+	}
+	_, err := fmt.Fprintf(in.out, format+"\n", args...)
+	return err
+}
+
+// Command returns `chancery machine`.
+func Command() *cobra.Command {
+	cmd := &cobra.Command{Use: "machine", Short: "List and evict machines outside Kubernetes",
+		Args: cli.Group, RunE: cli.Help}
+	cmd.AddCommand(evictCommand(), withServer(&cobra.Command{
+		Use: "list", Short: "List enrolled machines, and evicted ones that may not enroll again", Args: cli.NoArgs,
+	}, list), withServer(&cobra.Command{
+		Use: "allow NAME", Short: "Let an evicted machine enroll again with its OIDC token or certificate",
+		Args: cli.OneArg,
+	}, allow), withServer(&cobra.Command{
+		Use: "ca-pin", Short: "Print the pin that `chancery join --ca-pin` verifies the server with", Args: cli.NoArgs,
+		Long: "Prints the fingerprint of the CA's bundle key. It is not secret, and root rotations do not change it.",
+	}, caPin))
+	return cmd
+}
+
+func allow(ctx context.Context, in invocation) error {
+	name := in.args[0]
+	if _, err := in.AllowMachine(ctx, &machinesv1.AllowMachineRequest{Name: name}); err != nil {
+		return err
+	}
+	return in.print(map[string]any{"name": name, "allowed": true}, "Machine %s may enroll again.", name)
+}
+
+func caPin(ctx context.Context, in invocation) error {
+	resp, err := in.GetCAPin(ctx, new(machinesv1.GetCAPinRequest))
+	if err != nil {
+		return err
+	}
+	return in.print(map[string]any{"pin": resp.GetPin()}, "%s", resp.GetPin())
+}
+
+// enrolled and blocked are the entries of `machine list -o json`.
+type (
+	enrolled struct {
+		Name      string    `json:"name"`
+		UID       string    `json:"uid"`
+		SPIFFEID  string    `json:"spiffeId"`
+		Group     string    `json:"group,omitempty"`
+		Selectors []string  `json:"selectors,omitempty"`
+		Method    string    `json:"method"`
+		Subject   string    `json:"subject"`
+		Enrolled  time.Time `json:"enrolled"`
+		Expires   time.Time `json:"expires,omitzero"`
+	}
+	blocked struct {
+		Name    string    `json:"name"`
+		Method  string    `json:"method"`
+		Subject string    `json:"subject"`
+		Evicted time.Time `json:"evicted"`
+	}
+)
+
+func list(ctx context.Context, in invocation) error {
+	resp, err := in.ListMachines(ctx, new(machinesv1.ListMachinesRequest))
+	if err != nil {
+		return err
+	}
+	machines, evicted := []enrolled{}, []blocked{}
+	var rows, evictedRows [][]string
+	for _, m := range resp.GetMachines() {
+		e := enrolled{m.GetName(), m.GetUid(), m.GetSpiffeId(), m.GetGroup(), m.GetSelectors(), m.GetMethod(),
+			m.GetSubject(), timeOf(m.GetEnrolled()), timeOf(m.GetExpires())}
+		machines = append(machines, e)
+		rows = append(rows, []string{e.Name, e.SPIFFEID, e.Group, e.Method, when(e.Enrolled), when(e.Expires)})
+	}
+	for _, m := range resp.GetEvicted() {
+		e := blocked{m.GetName(), m.GetMethod(), m.GetSubject(), timeOf(m.GetEvicted())}
+		evicted = append(evicted, e)
+		evictedRows = append(evictedRows, []string{e.Name, e.Method, e.Subject, when(e.Evicted)})
+	}
+	if in.json {
+		return process.WriteJSON(in.out, map[string]any{"machines": machines, "evicted": evicted})
+	}
+	err = table(in.out, "NAME\tSPIFFE ID\tGROUP\tMETHOD\tENROLLED\tEXPIRES", rows,
+		"No machine is enrolled. Start with `chancery join-token create`.")
+	if err != nil || len(evicted) == 0 {
+		return err
+	}
+	fmt.Fprintln(in.out, "\nBlocked until `chancery machine allow NAME`:")
+	return table(in.out, "NAME\tMETHOD\tSUBJECT\tEVICTED", evictedRows, "")
+}
+
+func timeOf(t *timestamppb.Timestamp) time.Time {
+	if t == nil {
+		return time.Time{}
+	}
+	return t.AsTime()
+}
+
+func when(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return text.Time(t)
+}
+
+// table prints aligned columns, or the text empty if there are no rows.
+func table(out io.Writer, header string, rows [][]string, empty string) error {
+	if len(rows) == 0 {
+		header = empty
+	}
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, header)
+	for _, row := range rows {
+		for i, cell := range row {
+			row[i] = cmp.Or(process.Printable(cell), "-")
+		}
+		fmt.Fprintln(w, strings.Join(row, "\t"))
+	}
+	return w.Flush()
+}

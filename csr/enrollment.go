@@ -1,0 +1,79 @@
+package csr
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/tap"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/trust"
+)
+
+const (
+	apiEnroll         = "enroll"
+	enrollmentService = "chancery.v1.Enrollment"
+	// enrollTimeout bounds an Enroll call, so that an unauthenticated caller cannot keep one open.
+	enrollTimeout = 15 * time.Second
+)
+
+// EnrollCall is a call of Enroll, whose credential is in the request.
+type EnrollCall struct {
+	Read func(proto.Message) error // reads the request
+
+	caller caller
+}
+
+// Verified names the machine that the call's credential is for. Later denials are audited with that name, and their
+// detail is sent to the caller.
+func (e *EnrollCall) Verified(name string, id trust.ID, credential string) {
+	e.caller.ID, e.caller.Node, e.caller.CredentialID = id, name, credential
+}
+
+// Requester describes the caller for the audit log.
+func (e *EnrollCall) Requester() audit.Requester { return e.caller.requester() }
+
+// EnrollmentService returns the chancery.v1.Enrollment service for NewServer. Its calls are counted and their denials
+// audited like certificate requests.
+func (s *Service) EnrollmentService(
+	handle func(context.Context, *EnrollCall) (proto.Message, *Denial),
+) *grpc.ServiceDesc {
+	enroll := func(ctx context.Context, read func(proto.Message) error) (proto.Message, error) {
+		start := time.Now()
+		call := &EnrollCall{
+			Read:   read,
+			caller: caller{remote: remoteOf(ctx), Caller: Caller{Method: MethodEnroll, Cluster: MachineCluster}},
+		}
+		resp, d := handle(ctx, call)
+		s.metrics.observe(apiEnroll, MethodEnroll, outcome(d), time.Since(start))
+		if d != nil {
+			s.denied(call.caller, call.caller.ID.String(), d)
+			return nil, d.status(d.message(call.caller))
+		}
+		return resp, nil
+	}
+	return &grpc.ServiceDesc{
+		ServiceName: enrollmentService, Metadata: "chancery_machines.proto", HandlerType: (*any)(nil),
+		Streams: []grpc.StreamDesc{method("Enroll", enroll)},
+	}
+}
+
+// limitEnrollment bounds the number and duration of Enroll calls, separately from the other public calls, which it
+// passes to next.
+func limitEnrollment(calls int, next tap.ServerInHandle) tap.ServerInHandle {
+	slots := make(chan struct{}, calls)
+	return func(ctx context.Context, info *tap.Info) (context.Context, error) {
+		if info.FullMethodName != "/"+enrollmentService+"/Enroll" {
+			return next(ctx, info)
+		}
+		ctx, err := takeSlot(ctx, slots, "%d enrollments are in progress; try again later")
+		if err != nil {
+			return nil, err
+		}
+		limited, cancel := context.WithTimeout(ctx, enrollTimeout)
+		context.AfterFunc(ctx, cancel)
+		return limited, nil
+	}
+}

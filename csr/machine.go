@@ -1,0 +1,107 @@
+package csr
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/ca"
+)
+
+// MachineCluster is the clusterid that enrolled machines send. In audit records, attestations and revocations, a
+// machine is the node of that name in this cluster.
+const MachineCluster = "@machines"
+
+// Authentication methods of machines.
+const (
+	MethodMachine = "machine" // a token signed by an enrolled machine's key
+	MethodEnroll  = "enroll"  // the credential of an enrollment
+)
+
+// Reasons of denials that concern machines. They are stable, like the others.
+const (
+	ReasonMachineUnknown = "MACHINE_NOT_ENROLLED" // never enrolled, evicted, expired, or replaced by a new enrollment
+	ReasonMachineEvicted = "MACHINE_EVICTED"      // may not enroll again until an admin allows it
+	ReasonMachineName    = "MACHINE_NAME_TAKEN"   // another machine is enrolled under the name
+	ReasonMachineLimit   = "MACHINE_LIMIT"        // the store has no room for more machines
+	ReasonEnrollRequest  = "ENROLLMENT_MALFORMED" // does not parse, or does not prove possession of the machine's key
+	ReasonEnrollMethod   = "METHOD_UNKNOWN"       // no enrollment method has the name
+	ReasonJoinToken      = "JOIN_TOKEN_UNKNOWN"   // never created, or deleted
+	ReasonTokenReplayed  = "TOKEN_REPLAYED"       // the join token or OIDC token has already enrolled a machine
+)
+
+// Machines verifies the tokens of enrolled machines. Both methods are safe for concurrent use and return errors of type
+// *Denial.
+type Machines interface {
+	// Authenticate verifies a token. It sets the ID, Machine, MachineUID and Ends of the result.
+	Authenticate(ctx context.Context, token string) (Caller, error)
+
+	// Enrolled checks that an authenticated machine is still enrolled. It does not block.
+	Enrolled(name, uid string) error
+}
+
+// byMachine authenticates a machine. Its client certificate is ignored, because that would outlive an eviction.
+func (s *Service) byMachine(ctx context.Context, cred credentialsOf) (caller, *Denial) {
+	if cred.token == "" {
+		return caller{remote: cred.remote}, unauthenticated(ReasonNoCredential, "a machine must send its token")
+	}
+	who, err := s.machines.Authenticate(ctx, cred.token)
+	if err != nil {
+		return caller{remote: cred.remote}, asDenial(err)
+	}
+	who.Method, who.Cluster, who.Node = MethodMachine, MachineCluster, who.Machine
+	who.CredentialID, who.AttestedAt = "UID="+who.MachineUID, time.Now()
+	c := caller{
+		Caller: who, remote: cred.remote,
+		attestation: ca.Attestation{Cluster: MachineCluster, Node: who.Machine, Time: who.AttestedAt},
+	}
+	if len(cred.certs) > 0 {
+		c.svidEnds = cred.certs[0].NotAfter
+	}
+	return c, nil
+}
+
+// stillEnrolled denies a machine that was evicted, or whose identity was revoked, since it authenticated.
+func (s *Service) stillEnrolled(c caller) *Denial {
+	if c.Method != MethodMachine {
+		return nil
+	}
+	if err := s.machines.Enrolled(c.Machine, c.MachineUID); err != nil {
+		return asDenial(err)
+	}
+	return s.notRevoked(c.ID, nil)
+}
+
+// untilEvicted returns the stream with a context that is canceled when the caller is no longer an enrolled machine. The
+// cause is the error to return.
+func (s *Service) untilEvicted(c caller, g grpc.ServerStream) grpc.ServerStream {
+	if c.Method != MethodMachine {
+		return g
+	}
+	ctx, cancel := context.WithCancelCause(g.Context())
+	go func() {
+		defer cancel(nil)
+		tick := time.NewTicker(revocationPoll)
+		defer tick.Stop()
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-tick.C:
+				if err := s.machines.Enrolled(c.Machine, c.MachineUID); err != nil {
+					d := asDenial(err)
+					cancel(d.status(d.message(c)))
+				}
+			}
+		}
+	}()
+	return streamWithContext{g, ctx}
+}
+
+type streamWithContext struct {
+	grpc.ServerStream
+	ctx context.Context
+}
+
+func (s streamWithContext) Context() context.Context { return s.ctx }

@@ -1,0 +1,41 @@
+package server
+
+import (
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strconv"
+
+	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/server/machines"
+)
+
+// openMachines follows openDistribution.
+func (s *Server) openMachines() (err error) {
+	c := s.settings
+	s.machines, err = machines.Open(c.Machines, machines.Env{
+		Replica: s.authority.Hold, Board: s.board, Store: c.stateStore.Kind(), Address: s.outsideAddress,
+		Revoked: func(id string) bool { return s.distributor.Revoked().Identity(id) },
+		Log:     s.log, ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
+	})
+	return err
+}
+
+// outsideAddress guesses where machines reach the server: at the address that it listens on or, if that is every
+// address, at the first of serverNames that is not local, or else at the host's name.
+func (s *Server) outsideAddress() string {
+	addr := s.listener.Addr().(*net.TCPAddr)
+	if !addr.IP.IsUnspecified() {
+		return addr.String()
+	}
+	names := s.settings.ServerNames
+	host, _ := os.Hostname()
+	if i := slices.IndexFunc(names, func(name string) bool {
+		ip, _ := netip.ParseAddr(name)
+		return name != "localhost" && !ip.IsLoopback()
+	}); i >= 0 {
+		host = names[i]
+	}
+	return net.JoinHostPort(host, strconv.Itoa(addr.Port))
+}

@@ -1,0 +1,102 @@
+package machines
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/enroll/proof"
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+// Config is the group `machines` of the server's config.
+type Config struct {
+	// Servers are the addresses (HOST:PORT) that join tokens carry. Default: `listen` or, if that is every interface,
+	// its port at the first of `serverNames` or at the host's name.
+	Servers []string `json:"servers,omitempty"`
+	// Methods lists the ways to enroll without a join token. Each sets exactly one of `oidc` and `x509`. Removing one
+	// does not evict its machines.
+	Methods []MethodConfig `json:"methods,omitempty"`
+}
+
+// MethodConfig is a named way to enroll.
+type MethodConfig struct {
+	// Name is what `chancery join --method` selects. Required.
+	Name string `json:"name"`
+	// Group is the group of the method's machines, for registrations. Default: none.
+	Group string `json:"group,omitempty"`
+	// Lifetime is how long a machine stays enrolled, such as 2h for CI runners. Default: until it is evicted.
+	Lifetime string `json:"lifetime,omitempty"`
+	// OIDC accepts the ID tokens of an OpenID Connect issuer. Each token enrolls one machine.
+	OIDC *proof.OIDCConfig `json:"oidc,omitempty"`
+	// X509 accepts certificates from another CA. Write access to its files allows enrolling.
+	X509 *proof.X509Config `json:"x509,omitempty"`
+}
+
+// Paths returns the fields that name files. c may be nil.
+func (c *Config) Paths() (paths []*string) {
+	if c == nil {
+		return nil
+	}
+	for _, m := range c.Methods {
+		paths = append(append(paths, m.OIDC.Paths()...), m.X509.Paths()...)
+	}
+	return paths
+}
+
+// Check validates the config without reading the files that it names. c may be nil.
+func (c *Config) Check() error {
+	if c == nil {
+		return nil
+	}
+	if len(c.Servers) > 0 {
+		if err := enroll.CheckServers(c.Servers); err != nil {
+			return fmt.Errorf("machines.servers: %w", err)
+		}
+	}
+	_, err := c.methods(nil)
+	return err
+}
+
+// methods returns the methods by name. logger may be nil.
+func (c *Config) methods(logger *slog.Logger) (map[string]*method, error) {
+	all := map[string]*method{}
+	for i, config := range c.Methods {
+		m, err := config.parse(logger)
+		if err == nil && (all[m.name] != nil || m.name == methodJoinToken) {
+			err = fmt.Errorf("the name %s is already in use", m.name)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("machines.methods[%d]: %w", i, err)
+		}
+		all[m.name] = m
+	}
+	return all, nil
+}
+
+func (c MethodConfig) parse(logger *slog.Logger) (m *method, err error) {
+	m = &method{name: c.Name, group: c.Group}
+	if err := checkName("name", c.Name); err != nil {
+		return nil, err
+	}
+	if err := checkName("group", c.Group); err != nil && c.Group != "" {
+		return nil, err
+	}
+	if m.lifetime, err = process.Duration("lifetime", c.Lifetime); err != nil {
+		return nil, err
+	}
+	switch {
+	case (c.OIDC == nil) == (c.X509 == nil):
+		return nil, errors.New("set exactly one of oidc and x509")
+	case c.OIDC != nil:
+		if m.oidc, err = proof.NewOIDC(*c.OIDC, logger); err != nil {
+			return nil, fmt.Errorf("oidc: %w", err)
+		}
+	default:
+		if m.x509, err = proof.NewX509(*c.X509); err != nil {
+			return nil, fmt.Errorf("x509: %w", err)
+		}
+	}
+	return m, nil
+}

@@ -1,0 +1,179 @@
+package machines
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// Events of the audit log.
+const (
+	EventEnrolling audit.Event = "enrolling" // a machine is about to be stored; it may be enrolled from here on
+	EventEnrolled  audit.Event = "enrolled"
+)
+
+// maxRequest bounds an EnrollRequest, which may hold a certificate chain.
+const maxRequest = 256 << 10
+
+// candidate is a machine whose credential has been verified.
+type candidate struct {
+	name       string
+	machine    document.Machine // without UID and times
+	credential string           // identifies it in the audit log
+	lifetime   time.Duration    // of the enrollment; 0 for no limit
+	limit      int              // see Registry.add
+	replaces   bool             // whether it may replace an earlier enrollment of the same subject
+
+	// check returns a denial if a document does not allow the credential, or else whether it has been used.
+	check func(d *document.Document, now time.Time) (used bool, denial *csr.Denial)
+	// spend records the use of the credential.
+	spend func(d *document.Document, now time.Time)
+}
+
+// errRetried means that an earlier call has enrolled the same key with the same credential.
+var errRetried = errors.New("already enrolled")
+
+// admit returns nil if a document lets the candidate enroll, and otherwise errRetried or a *csr.Denial.
+func (c *candidate) admit(d *document.Document, now time.Time) error {
+	used, denial := c.check(d, now)
+	have := live(d, c.name, now)
+	same := have != nil && have.Method == c.machine.Method && have.Subject == c.machine.Subject
+	switch {
+	case denial != nil:
+		return denial
+	case used && same && bytes.Equal(have.Key, c.machine.Key):
+		return errRetried
+	case used:
+		return deny(codes.Unauthenticated, csr.ReasonTokenReplayed,
+			"the token has already enrolled a machine; each enrollment needs a new one")
+	case have != nil && !(same && c.replaces):
+		return deny(codes.AlreadyExists, csr.ReasonMachineName,
+			"another machine has been enrolled as %s since %s; an admin can run `chancery machine evict %[1]s`",
+			c.name, text.Time(have.Enrolled))
+	}
+	return nil
+}
+
+// Enroll handles the Enroll RPC, for csr.Service.EnrollmentService.
+func (r *Registry) Enroll(ctx context.Context, call *csr.EnrollCall) (proto.Message, *csr.Denial) {
+	resp, err := r.enroll(ctx, call)
+	if d, ok := errors.AsType[*csr.Denial](err); ok {
+		return nil, d
+	} else if err != nil {
+		return nil, notReady(err)
+	}
+	return resp, nil
+}
+
+func (r *Registry) enroll(ctx context.Context, call *csr.EnrollCall) (*machinesv1.EnrollResponse, error) {
+	q, err := readRequest(call)
+	if err != nil {
+		return nil, err
+	}
+	var c *candidate
+	if q.GetMethod() == "" {
+		c, err = r.byJoinToken(ctx, q)
+	} else {
+		c, err = r.byMethod(ctx, q)
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.machine.Key = q.GetKey()
+	id, err := r.id(c.machine.Path)
+	if err != nil {
+		return nil, deny(codes.PermissionDenied, csr.ReasonIdentity, "%v", err)
+	}
+	call.Verified(c.name, id, c.credential)
+	if r.env.Revoked(id.String()) {
+		return nil, deny(codes.PermissionDenied, csr.ReasonRevoked, "%s is revoked until an admin restores it", id)
+	}
+	err = c.admit(r.document(), time.Now())
+	if _, denied := errors.AsType[*csr.Denial](err); denied { // an admin may just have lifted the cause
+		r.reload.wait(ctx)
+		err = c.admit(r.document(), time.Now())
+	}
+	if err == nil {
+		err = r.store(ctx, c, audit.Record{SPIFFEID: id.String(), Requester: call.Requester()})
+	}
+	if err != nil && !errors.Is(err, errRetried) {
+		return nil, err
+	}
+	d := r.document()
+	m := d.Machines[c.name]
+	if m == nil || !bytes.Equal(m.Key, q.GetKey()) {
+		return nil, deny(codes.Aborted, csr.ReasonMachineUnknown, "%s was evicted or replaced as it enrolled", c.name)
+	}
+	return &machinesv1.EnrollResponse{
+		Machine: r.describe(c.name, m), Cluster: csr.MachineCluster, Version: d.Version,
+	}, nil
+}
+
+func readRequest(call *csr.EnrollCall) (*machinesv1.EnrollRequest, error) {
+	q := new(machinesv1.EnrollRequest)
+	var problem string
+	switch err := call.Read(q); {
+	case err != nil:
+		problem = "cannot read the request: " + err.Error()
+	case proto.Size(q) > maxRequest:
+		problem = fmt.Sprintf("the request is larger than %d bytes", maxRequest)
+	case len(q.GetKey()) != ed25519.PublicKeySize ||
+		!ed25519.Verify(q.GetKey(), enroll.RequestText(q.GetMethod(), q.GetCredential()), q.GetSignature()):
+		problem = "the request is not signed by its Ed25519 key"
+	default:
+		return q, nil
+	}
+	return nil, deny(codes.InvalidArgument, csr.ReasonEnrollRequest, "%s", problem)
+}
+
+// store adds a candidate to the document and spends its credential in the same change.
+func (r *Registry) store(ctx context.Context, c *candidate, record audit.Record) error {
+	if !r.writes.Allow() {
+		d := deny(codes.ResourceExhausted, csr.ReasonBusy, "too many machines are enrolling; try again")
+		d.RetryAfter = time.Second
+		return d
+	}
+	m := c.machine
+	m.UID = rand.Text()[:16]
+	record.Event = EventEnrolling
+	record.Detail = fmt.Sprintf("machine %s (UID %s) by method %s as %s", c.name, m.UID, m.Method, m.Subject)
+	if old := live(r.document(), c.name, time.Now()); old != nil {
+		record.Detail += ", replacing UID " + old.UID
+	}
+	if err := r.env.Log.Append(record); err != nil {
+		return err
+	}
+	err := r.add(ctx, c.limit, func(next *document.Document, now time.Time) error {
+		if err := c.admit(next, now); err != nil {
+			return err
+		}
+		stored := m
+		if stored.Enrolled = now.Truncate(time.Second); c.lifetime > 0 {
+			stored.Expires = stored.Enrolled.Add(c.lifetime)
+		}
+		c.spend(next, stored.Enrolled)
+		put(&next.Machines, c.name, &stored)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	r.env.Logger.Info("machine enrolled", "machine", c.name, "spiffe_id", record.SPIFFEID, "method", m.Method,
+		"remote", record.Requester.Remote)
+	record.Event = EventEnrolled
+	return r.env.Log.Append(record)
+}

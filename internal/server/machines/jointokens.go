@@ -1,0 +1,249 @@
+package machines
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/selector"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
+)
+
+const (
+	// methodJoinToken is the Method of machines that enrolled with a join token.
+	methodJoinToken = "join-token"
+	maxTokenTTL     = 30 * 24 * time.Hour
+	// secretSize is that of the expiry in Unix seconds followed by 24 random bytes. With the expiry, a token that was
+	// pruned is still refused as expired, not as unknown.
+	secretSize = 8 + 24
+)
+
+func newSecret(expires time.Time) []byte {
+	secret := make([]byte, secretSize)
+	binary.BigEndian.PutUint64(secret, uint64(expires.Unix()))
+	rand.Read(secret[8:])
+	return secret
+}
+
+// tokenID returns the public ID and the stored hash of a secret.
+func tokenID(secret []byte) (id string, hash []byte) {
+	sum := sha256.Sum256(secret)
+	return hex.EncodeToString(sum[:6]), sum[:]
+}
+
+// byJoinToken verifies a join token.
+func (r *Registry) byJoinToken(ctx context.Context, q *machinesv1.EnrollRequest) (*candidate, error) {
+	secret := q.GetCredential()
+	if len(secret) != secretSize {
+		return nil, deny(codes.Unauthenticated, csr.ReasonTokenMalformed, "the credential is not a join token")
+	}
+	id, hash := tokenID(secret)
+	expires := time.Unix(int64(binary.BigEndian.Uint64(secret)), 0)
+	find := func(d *document.Document, now time.Time) (*document.JoinToken, *csr.Denial) {
+		if !now.Before(expires) {
+			return spentBy(d, id, q.GetKey(), expires)
+		}
+		if t := d.JoinTokens[id]; t != nil && subtle.ConstantTimeCompare(t.Hash, hash) == 1 {
+			return t, nil
+		}
+		return nil, deny(codes.Unauthenticated, csr.ReasonJoinToken, "join token %s does not exist", id)
+	}
+	t, denial := find(r.document(), time.Now())
+	if denial != nil && denial.Reason == csr.ReasonJoinToken {
+		r.reload.wait(ctx)
+		t, denial = find(r.document(), time.Now())
+		if _, outage := r.env.Replica.Fresh(); denial != nil && outage != nil {
+			return nil, outage // another replica may know the token
+		}
+	}
+	if denial != nil {
+		return nil, denial
+	}
+	return &candidate{
+		name: t.Name, credential: "join-token=" + id, limit: r.maxBytes + r.maxBytes/4, // a created token should work
+		machine: document.Machine{
+			Path: t.Path, Selectors: t.Selectors, Group: t.Group, Method: methodJoinToken, Subject: id,
+		},
+		check: func(d *document.Document, now time.Time) (bool, *csr.Denial) {
+			t, denial := find(d, now)
+			return t != nil && !t.Used.IsZero(), denial
+		},
+		spend: func(d *document.Document, now time.Time) { d.JoinTokens[id].Used = now },
+	}, nil
+}
+
+// spentBy refuses an expired token, unless it has enrolled this key: that machine missed the response and is retrying.
+func spentBy(d *document.Document, id string, key []byte, expires time.Time) (*document.JoinToken, *csr.Denial) {
+	for name, m := range d.Machines {
+		if m.Method == methodJoinToken && m.Subject == id && bytes.Equal(m.Key, key) {
+			return &document.JoinToken{Name: name, Path: m.Path, Used: m.Enrolled}, nil
+		}
+	}
+	return nil, deny(codes.Unauthenticated, csr.ReasonTokenExpired, "join token %s expired at %s", id,
+		text.Time(expires))
+}
+
+// CreateJoinToken implements chancery.v1.Machines.
+func (s Service) CreateJoinToken(
+	ctx context.Context, q *machinesv1.CreateJoinTokenRequest,
+) (*machinesv1.CreateJoinTokenResponse, error) {
+	actor, err := s.env.ActorOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	id, t, content, err := s.newToken(q)
+	if err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	key, err := s.bundleKey()
+	if err != nil {
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	}
+	d, td := s.document(), s.env.Replica.Domain()
+	content.TrustDomain, content.Generation = d.Present(td).String(), d.Of(td).Generation
+	content.Pin, _ = hex.DecodeString(trust.KeyFingerprint(key))
+	printed, err := enroll.EncodeJoinToken(content)
+	if err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	if err := access.Record(s.env.Log, actor, fmt.Sprintf(
+		"join-token create %s: machine %s, path %s, group %q, selectors %q, expires %s",
+		id, t.Name, t.Path, t.Group, t.Selectors, text.Time(t.Expires))); err != nil {
+		return nil, err
+	}
+	err = s.add(ctx, s.maxBytes, func(next *document.Document, now time.Time) error {
+		if live(next, t.Name, now) != nil {
+			return fmt.Errorf("machine %s is already enrolled; to replace it, run `chancery machine evict %[1]s` first",
+				t.Name)
+		}
+		stored := *t
+		put(&next.JoinTokens, id, &stored)
+		return nil
+	})
+	if err != nil {
+		return nil, access.ChangeError(err, "chancery join-token list")
+	}
+	return &machinesv1.CreateJoinTokenResponse{Token: printed, Info: s.tokenInfo(id, t), Servers: content.Servers}, nil
+}
+
+// newToken validates a request, and returns the token's ID, its stored form, and its secret and servers.
+func (r *Registry) newToken(
+	q *machinesv1.CreateJoinTokenRequest,
+) (id string, t *document.JoinToken, content *machinesv1.JoinTokenContent, err error) {
+	ttl := q.GetTtl().AsDuration()
+	if ttl < time.Second || ttl > maxTokenTTL {
+		return "", nil, nil, fmt.Errorf("invalid lifetime %s: a join token lasts from 1s to 30d", ttl)
+	}
+	t = &document.JoinToken{Expires: time.Now().UTC().Add(ttl).Round(time.Second), Group: q.GetGroup()}
+	content = &machinesv1.JoinTokenContent{Secret: newSecret(t.Expires), Servers: q.GetServers()}
+	if len(content.Servers) == 0 {
+		content.Servers = r.servers
+	}
+	if len(content.Servers) == 0 {
+		content.Servers = []string{r.env.Address()}
+	}
+	id, t.Hash = tokenID(content.Secret)
+	// The holder must not choose the name, because a name selects registrations.
+	t.Name = cmp.Or(q.GetName(), "m-"+id)
+	selectors, selectorErr := selector.ParseAll(q.GetSelectors())
+	t.Selectors = selectors.Strings()
+	var groupErr, pathErr error
+	if t.Group != "" {
+		groupErr = checkName("group", t.Group)
+	}
+	t.Path, pathErr = r.parsePath(cmp.Or(q.GetId(), defaultPath(t.Name)))
+	return id, t, content,
+		cmp.Or(checkName("name", t.Name), groupErr, pathErr, selectorErr, enroll.CheckServers(content.Servers))
+}
+
+// parsePath returns the path of a SPIFFE ID of this CA, which may be given as a path.
+func (r *Registry) parsePath(s string) (string, error) {
+	domains := r.document().Names(r.env.Replica.Domain())
+	if strings.HasPrefix(s, "/") {
+		s = domains[0].URI() + s
+	} else if !strings.HasPrefix(s, "spiffe:") {
+		return "", fmt.Errorf("invalid ID %.80q: expected a path such as /vm/db, or a SPIFFE ID", s)
+	}
+	switch id, err := trust.ParseID(s); {
+	case err != nil:
+		return "", err
+	case !slices.Contains(domains, id.Domain()):
+		return "", fmt.Errorf("%s is not in trust domain %s", id, domains[0])
+	case id.Reserved():
+		return "", fmt.Errorf("%s is reserved for Chancery", id)
+	default:
+		return id.Path(), nil
+	}
+}
+
+func (r *Registry) tokenInfo(id string, t *document.JoinToken) *machinesv1.JoinTokenInfo {
+	spiffeID, _ := r.id(t.Path)
+	return &machinesv1.JoinTokenInfo{
+		Id: id, Name: t.Name, SpiffeId: spiffeID.String(), Group: t.Group, Selectors: t.Selectors,
+		Expires: timestamppb.New(t.Expires), Used: !t.Used.IsZero(),
+	}
+}
+
+// ListJoinTokens implements chancery.v1.Machines.
+func (s Service) ListJoinTokens(
+	ctx context.Context, _ *machinesv1.ListJoinTokensRequest,
+) (*machinesv1.ListJoinTokensResponse, error) {
+	if err := access.Noted(ctx, s.env.ActorOf, s.env.Note, "join-token list"); err != nil {
+		return nil, err
+	}
+	resp, tokens := new(machinesv1.ListJoinTokensResponse), s.document().JoinTokens
+	for _, id := range slices.Sorted(maps.Keys(tokens)) {
+		if t := tokens[id]; time.Now().Before(t.Expires) {
+			resp.Tokens = append(resp.Tokens, s.tokenInfo(id, t))
+		}
+	}
+	return resp, nil
+}
+
+// DeleteJoinToken implements chancery.v1.Machines.
+func (s Service) DeleteJoinToken(
+	ctx context.Context, q *machinesv1.DeleteJoinTokenRequest,
+) (*machinesv1.DeleteJoinTokenResponse, error) {
+	id := q.GetId()
+	if b, err := hex.DecodeString(id); err != nil || len(b) != 6 { // it may be a secret, so it is not logged
+		return nil, status.Error(codes.InvalidArgument, "expected a token's ID, as `chancery join-token list` prints it")
+	}
+	if err := access.Audited(ctx, s.env.ActorOf, s.env.Log, "join-token delete "+id); err != nil {
+		return nil, err
+	}
+	err := s.env.Replica.Change(ctx, func(next *document.Document) error {
+		switch t := next.JoinTokens[id]; {
+		case t == nil:
+			return fmt.Errorf("there is no join token %s; `chancery join-token list` prints them", id)
+		case !t.Used.IsZero():
+			return fmt.Errorf("join token %s has already enrolled machine %s and cannot be used again; to remove the "+
+				"machine, run `chancery machine evict %[2]s`", id, t.Name)
+		}
+		delete(next.JoinTokens, id)
+		return nil
+	})
+	if err != nil {
+		return nil, access.ChangeError(err, "chancery join-token list")
+	}
+	return new(machinesv1.DeleteJoinTokenResponse), nil
+}

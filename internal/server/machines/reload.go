@@ -1,0 +1,48 @@
+package machines
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+const (
+	reloadPause   = 200 * time.Millisecond
+	reloadTimeout = 2 * time.Second
+)
+
+// reloader reads the store for callers whose machine or join token another replica may just have stored. Anyone can
+// claim that, so callers share loads, and loads are spaced out.
+type reloader struct {
+	load func(context.Context)
+
+	mu   sync.Mutex    // guards all below
+	next chan struct{} // closed when the load that has not started yet is done; nil if there is none
+	last time.Time     // when the last load started
+}
+
+// wait returns after a load that started after the call, or when ctx is canceled.
+func (r *reloader) wait(ctx context.Context) {
+	r.mu.Lock()
+	if r.next == nil {
+		r.next = make(chan struct{})
+		time.AfterFunc(reloadPause-min(time.Since(r.last), reloadPause), r.run)
+	}
+	done := r.next
+	r.mu.Unlock()
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+}
+
+func (r *reloader) run() {
+	r.mu.Lock()
+	done := r.next
+	r.next, r.last = nil, time.Now()
+	r.mu.Unlock()
+	defer close(done)
+	ctx, cancel := context.WithTimeout(context.Background(), reloadTimeout)
+	defer cancel()
+	r.load(ctx)
+}

@@ -321,7 +321,8 @@ func (sub *subscription) retryTimer() <-chan time.Time {
 	return sub.retryAt
 }
 
-// recordDelivery records what a Workload API stream was sent. That API has no ACKs, so delivery counts as one.
+// recordDelivery records what a Workload API stream was sent. That API has no ACKs, so delivery counts as one,
+// unless the client acknowledges responses itself.
 func (s *Server) recordDelivery(sub *subscription, version string, v *View) {
 	sub.mu.Lock()
 	e := sub.Names[sub.api]
@@ -342,6 +343,10 @@ func (s *Server) recordDelivery(sub *subscription, version string, v *View) {
 		for _, id := range v.Identities {
 			o.SVIDs[WorkloadName(id)] = WorkloadVersion(id)
 		}
+	}
+	if sub.acks != nil {
+		sub.acks.delivered(o)
+		return
 	}
 	sub.consumer.See(o)
 }

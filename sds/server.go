@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/api/delivery"
 	"github.com/chancery-project/chancery/internal/xds"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sds/files"
@@ -67,6 +68,8 @@ type Server struct {
 	files   *files.Watcher
 	watches Subscriptions
 	cache   SecretCache
+
+	receipts sync.Map // *acknowledgments, by the receipt of a stream's latest response
 
 	wakes    xds.Hub       // wakes SDS streams when their view changes
 	stopping chan struct{} // closed when Run's context is canceled
@@ -157,6 +160,7 @@ func (s *Server) newGRPC(creds credentials.TransportCredentials) (*grpc.Server, 
 	)
 	secretv3.RegisterSecretDiscoveryServiceServer(g, &secretService{Server: s})
 	workload.RegisterSpiffeWorkloadAPIServer(g, &workloadService{Server: s})
+	delivery.RegisterDeliveryServer(g, &deliveryService{server: s})
 	for _, also := range s.cfg.Also {
 		also.Register(g)
 	}

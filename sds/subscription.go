@@ -51,6 +51,7 @@ type subscription struct {
 	pump   *xds.Pump[*View] // nil for a Fetch call
 
 	consumer *consumers.Stream // nil if there is no consumer table
+	acks     *acknowledgments  // nil unless a Workload API client acknowledges responses
 
 	mu sync.Mutex // guards the rest, so that Streams never sees a half-applied request
 	*xds.Subscription[*entry, item]

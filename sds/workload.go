@@ -54,6 +54,8 @@ func deliver[T any](
 	if sub.consumer != nil && slices.Contains(inMemory, "true") {
 		sub.consumer.KeysInMemory()
 	}
+	sub.acks = expectAcknowledgments(stream.Context(), sub)
+	defer sub.acks.close()
 	sent := ""
 	for {
 		seen, changed := source()
@@ -68,6 +70,9 @@ func deliver[T any](
 			kept = true
 		default:
 			msg, err := render(seen)
+			if err == nil {
+				err = sub.acks.attach(msg, seen)
+			}
 			if err != nil {
 				s.cfg.Logger.Error("cannot build the Workload API response",
 					"api", api, "uid", sub.peer.UID, "reason", err.Error())

@@ -78,7 +78,7 @@ var layers = map[string][]string{
 // shared are the internal packages that import no other layer.
 var shared = []string{
 	"internal/backoff", "internal/feed", "internal/kube", "internal/notify", "internal/pki", "internal/re2", "internal/strictjson",
-	"internal/sys", "internal/text", "internal/xds", "internal/yamldoc",
+	"internal/sys", "internal/text", "internal/xds", "internal/yamldoc", "internal/api/delivery",
 }
 
 func layerOf(dir string) string {

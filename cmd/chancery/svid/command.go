@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -14,17 +13,26 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/api/delivery"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/svidfiles"
 	"github.com/chancery-project/chancery/sds"
 )
 
 // fetchTimeout bounds `svid fetch`.
 const fetchTimeout = 15 * time.Second
+
+// reconnect replaces gRPC's default, which waits up to two minutes after a long outage of the agent.
+var reconnect = grpc.ConnectParams{
+	Backoff:           backoff.Config{BaseDelay: time.Second, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 5 * time.Second},
+	MinConnectTimeout: 20 * time.Second,
+}
 
 // Command returns `chancery svid`. If no socket is specified, it tries the given default sockets in order.
 func Command(usual ...string) *cobra.Command {
@@ -32,12 +40,14 @@ func Command(usual ...string) *cobra.Command {
 		RunE: cli.Help}
 	f := flags{usual: usual}
 	fetch := &cobra.Command{
-		Use: "fetch", Short: "Print the caller's SVIDs and bundles once", Args: cli.NoArgs, PreRunE: f.check,
+		Use: "fetch [-- RELOAD-COMMAND...]", Short: "Print the caller's SVIDs and bundles once",
+		Args: reloadArgs, PreRunE: f.check,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.fetch(cmd.Context(), cmd.OutOrStdout()) },
 	}
 	watch := &cobra.Command{
-		Use: "watch", Short: "Print the caller's SVIDs and bundles at each renewal, until interrupted",
-		Args: cli.NoArgs, PreRunE: f.check,
+		Use:   "watch [-- RELOAD-COMMAND...]",
+		Short: "Print the caller's SVIDs and bundles at each renewal, until interrupted",
+		Args:  reloadArgs, PreRunE: f.check,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return process.Ended(cmd.Context(), f.watch(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr()))
 		},
@@ -49,8 +59,12 @@ func Command(usual ...string) *cobra.Command {
 		sub.Flags().StringVarP(&f.format, "output", "o", "text",
 			"text, json (watch: one object per line) or pem (includes the private key)")
 		sub.Flags().StringVar(&f.write, "write", "",
-			"also write svid.pem, svid_key.pem, bundle.pem and crl.pem (empty without CRLs) to this directory, "+
-				"atomically, with mode 0600")
+			"also write the SVID, its key, the roots and the CRLs to this directory, as one atomic set")
+		sub.Flags().StringVar(&f.id, "id", "", "use only the identity with this SPIFFE ID or path")
+		sub.Flags().StringVar(&f.hint, "hint", "", "use only the identity with this hint")
+		sub.Flags().BoolVar(&f.federated, "federated", false,
+			"add the roots of federated trust domains to the files or to -o pem")
+		f.writeFlags.register(sub)
 		cmd.AddCommand(sub)
 	}
 	return cmd
@@ -59,64 +73,24 @@ func Command(usual ...string) *cobra.Command {
 type flags struct {
 	usual                 []string
 	socket, format, write string
+	id, hint              string
+	federated             bool
+	writeFlags            writeFlags
 
-	crls crls // of the current response
+	files  svidfiles.Config // set by check
+	latest extras           // of the current response
 }
 
 // check validates the flags before anything is fetched.
-func (f *flags) check(*cobra.Command, []string) error {
-	return process.CheckFormat(f.format, "text", "json", "pem")
-}
-
-func (f *flags) fetch(ctx context.Context, out io.Writer) error {
-	client, addr, err := f.connect(ctx)
-	if err != nil {
+func (f *flags) check(cmd *cobra.Command, args []string) error {
+	if err := process.CheckFormat(f.format, "text", "json", "pem"); err != nil {
 		return err
 	}
-	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
-	defer cancel()
-	got, err := client.FetchX509Context(ctx)
-	if err != nil {
-		return explain(addr, err)
-	}
-	return f.show(out, got, false)
+	return f.checkWrite(cmd, args)
 }
 
-func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
-	client, addr, err := f.connect(ctx)
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	err = client.WatchX509Context(ctx, &watcher{f, out, stderr, addr})
-	if ctx.Err() != nil {
-		return nil // an interrupt is the normal way to stop watching
-	}
-	return explain(addr, err)
-}
-
-// watcher prints each update.
-type watcher struct {
-	flags  *flags
-	out    io.Writer
-	stderr io.Writer
-	addr   string
-}
-
-// OnX509ContextUpdate implements workloadapi.X509ContextWatcher.
-func (w *watcher) OnX509ContextUpdate(c *workloadapi.X509Context) {
-	if err := w.flags.show(w.out, c, true); err != nil {
-		fmt.Fprintf(w.stderr, "chancery: %v\n", err)
-	}
-}
-
-// OnX509ContextWatchError implements workloadapi.X509ContextWatcher. The client retries by itself.
-func (w *watcher) OnX509ContextWatchError(err error) {
-	if status.Code(err) != codes.Canceled {
-		fmt.Fprintf(w.stderr, "chancery: %v; retrying\n", explain(w.addr, err))
-	}
-}
+// exportsKey reports whether the private key leaves this process.
+func (f *flags) exportsKey() bool { return f.format == "pem" || f.write != "" }
 
 // connect finds the socket and creates a client, which connects on first use.
 func (f *flags) connect(ctx context.Context) (*workloadapi.Client, string, error) {
@@ -125,7 +99,8 @@ func (f *flags) connect(ctx context.Context) (*workloadapi.Client, string, error
 		return nil, "", err
 	}
 	client, err := workloadapi.New(ctx, workloadapi.WithAddr(addr),
-		workloadapi.WithDialOptions(grpc.WithChainStreamInterceptor(f.declareKeyUse, f.crls.intercept)))
+		workloadapi.WithDialOptions(grpc.WithConnectParams(reconnect),
+			grpc.WithChainStreamInterceptor(f.declareKeyUse, f.latest.intercept)))
 	if err != nil {
 		return nil, "", fmt.Errorf("%s: invalid agent address %q (example: unix:///run/chancery/agent.sock): %w",
 			from, addr, err)
@@ -133,13 +108,15 @@ func (f *flags) connect(ctx context.Context) (*workloadapi.Client, string, error
 	return client, addr, nil
 }
 
-// declareKeyUse tells the agent if the key is neither printed nor written, so that no rotation waits for this process.
+// declareKeyUse tells the agent what rotations must wait for: an acknowledgment if the key is printed or written, and
+// otherwise only for as long as this process runs.
 func (f *flags) declareKeyUse(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,
 	next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	if f.format != "pem" && f.write == "" {
-		ctx = metadata.AppendToOutgoingContext(ctx, sds.HeaderKeysInMemory, "true")
+	header := sds.HeaderKeysInMemory
+	if f.exportsKey() {
+		header = delivery.Header
 	}
-	return next(ctx, desc, conn, method, opts...)
+	return next(metadata.AppendToOutgoingContext(ctx, header, "true"), desc, conn, method, opts...)
 }
 
 // address returns the agent's address and its source: the flag, the environment, or a default socket that is listening.

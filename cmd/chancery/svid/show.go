@@ -40,16 +40,12 @@ type svidsJSON struct {
 	CRLs    []crlJSON           `json:"crls"`
 }
 
-// show writes and prints one response; again means that more follow.
-func (f *flags) show(out io.Writer, c *workloadapi.X509Context, again bool) error {
-	lists, err := f.crls.parse()
+// show prints one response; again means that more follow.
+func (f *flags) show(out io.Writer, r response, again bool) error {
+	c := r.X509Context
+	lists, err := r.parseCRLs()
 	if err != nil {
 		return err
-	}
-	if f.write != "" {
-		if err := writeSVID(f.write, c, f.crls.pem()); err != nil {
-			return fmt.Errorf("--write %s: %w", f.write, err)
-		}
 	}
 	var text bytes.Buffer // buffered, so that a write error is reported
 	switch {
@@ -58,7 +54,7 @@ func (f *flags) show(out io.Writer, c *workloadapi.X509Context, again bool) erro
 	case f.format == "json":
 		return process.WriteJSON(out, toJSON(c, lists))
 	case f.format == "pem":
-		if err := showPEM(&text, c); err != nil {
+		if err := showPEM(&text, c, r.roots(f.federated)); err != nil {
 			return err
 		}
 	default:
@@ -113,7 +109,7 @@ func showText(out io.Writer, c *workloadapi.X509Context, crls []*x509.Revocation
 	}
 }
 
-func showPEM(out io.Writer, c *workloadapi.X509Context) error {
+func showPEM(out io.Writer, c *workloadapi.X509Context, roots []*x509.Certificate) error {
 	for _, s := range c.SVIDs {
 		key, err := trust.EncodeKey(s.PrivateKey)
 		if err != nil {
@@ -121,20 +117,6 @@ func showPEM(out io.Writer, c *workloadapi.X509Context) error {
 		}
 		fmt.Fprintf(out, "%s%s", trust.EncodeCertificates(s.Certificates...), key)
 	}
-	roots, err := ownRoots(c)
-	if err != nil {
-		return err
-	}
-	_, err = out.Write(roots)
+	_, err := out.Write(trust.EncodeCertificates(roots...))
 	return err
-}
-
-// ownRoots returns the PEM roots of the default SVID's trust domain only: in a flat pool, a federated root could issue
-// certificates for any trust domain.
-func ownRoots(c *workloadapi.X509Context) ([]byte, error) {
-	bundle, err := c.Bundles.GetX509BundleForTrustDomain(c.DefaultSVID().ID.TrustDomain())
-	if err != nil {
-		return nil, fmt.Errorf("reading the agent's response: %w", err)
-	}
-	return trust.EncodeCertificates(bundle.X509Authorities()...), nil
 }

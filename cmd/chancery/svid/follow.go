@@ -1,0 +1,216 @@
+package svid
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/spiffe/go-spiffe/v2/workloadapi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/internal/svidfiles"
+)
+
+// watcher adapts two functions to workloadapi.X509ContextWatcher.
+type watcher struct {
+	update func(*workloadapi.X509Context)
+	fail   func(error)
+}
+
+// OnX509ContextUpdate implements workloadapi.X509ContextWatcher.
+func (w watcher) OnX509ContextUpdate(c *workloadapi.X509Context) { w.update(c) }
+
+// OnX509ContextWatchError implements workloadapi.X509ContextWatcher. The client retries by itself.
+func (w watcher) OnX509ContextWatchError(err error) {
+	if status.Code(err) != codes.Canceled {
+		w.fail(err)
+	}
+}
+
+func warn(stderr io.Writer, err error) { fmt.Fprintf(stderr, "chancery: %v\n", err) }
+
+// fetch handles one response. It watches until that is done, because an acknowledgment needs the open stream.
+func (f *flags) fetch(ctx context.Context, out io.Writer) error {
+	client, addr, err := f.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	s := &sink{flags: f, out: out}
+	defer s.close()
+	// Once this process has an SVID, rotations wait for it, so a directory in use is refused first. A missing one is
+	// created only when there is something to write.
+	if _, err := os.Stat(f.write); err == nil {
+		if err := s.open(); err != nil {
+			return err
+		}
+	}
+	stream, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	timeout := time.AfterFunc(fetchTimeout, func() { stop(context.DeadlineExceeded) })
+	defer timeout.Stop()
+	handled := false
+	_ = client.WatchX509Context(stream, watcher{fail: stop, update: func(c *workloadapi.X509Context) {
+		if handled {
+			return
+		}
+		handled = true
+		timeout.Stop()
+		defer stop(nil)
+		err = s.job(ctx, response{c, f.latest})()
+	}})
+	if !handled {
+		return explain(addr, cmp.Or(context.Cause(stream), context.Canceled))
+	}
+	return err
+}
+
+// watch handles each response until ctx is canceled.
+func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
+	client, addr, err := f.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	s := &sink{flags: f, out: out, watching: true}
+	if err := s.open(); err != nil {
+		return err
+	}
+	defer s.close()
+	following, stop := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop()
+	run := func(job func() error) {
+		if job == nil {
+			return
+		}
+		if err := job(); err != nil {
+			warn(stderr, err)
+		}
+	}
+	if s.writer != nil { // a slow reload must not delay the stream, and only the latest response matters
+		jobs := make(chan func() error, 1)
+		wg.Go(func() { s.writer.Follow(following, jobs) })
+		run = func(job func() error) {
+			select {
+			case <-jobs:
+			default:
+			}
+			jobs <- job
+		}
+	}
+	received := false
+	err = client.WatchX509Context(ctx, watcher{
+		update: func(c *workloadapi.X509Context) {
+			received = true
+			run(s.job(following, response{c, f.latest}))
+		},
+		fail: func(err error) {
+			reason := explain(addr, err)
+			if received && status.Code(err) == codes.PermissionDenied {
+				run(nil)
+				reason = fmt.Errorf("the identity was withdrawn, and its last SVID will not be renewed: %w", reason)
+			}
+			warn(stderr, fmt.Errorf("%w; retrying", reason))
+		},
+	})
+	if ctx.Err() != nil {
+		return nil // an interrupt is the normal way to stop watching
+	}
+	return explain(addr, err)
+}
+
+// sink writes and prints responses.
+type sink struct {
+	*flags
+	out      io.Writer
+	watching bool
+
+	writer        *svidfiles.Writer // nil without --write
+	ready, warned bool
+}
+
+func (s *sink) open() (err error) {
+	if s.write != "" && s.writer == nil {
+		s.writer, err = svidfiles.Open(s.files)
+	}
+	return err
+}
+
+func (s *sink) close() {
+	if s.writer != nil {
+		s.writer.Close()
+	}
+}
+
+// job returns the function that puts a response to use and reports the result to the agent. It may be called again
+// after a failure, and prints the response only once.
+func (s *sink) job(ctx context.Context, all response) func() error {
+	shown := false
+	use := func() error {
+		r, err := all.choose(s.id, s.hint)
+		if err != nil {
+			return err
+		}
+		if err := s.store(r); err != nil {
+			return err
+		}
+		if !shown {
+			err = s.show(s.out, r, s.watching)
+			shown = err == nil
+		}
+		if s.writer == nil {
+			return err
+		}
+		return cmp.Or(s.writer.Reload(ctx), err)
+	}
+	return func() error {
+		err := use()
+		return cmp.Or(err, all.acknowledge(ctx, err))
+	}
+}
+
+// store writes the files, if --write is set.
+func (s *sink) store(r response) error {
+	if err := s.open(); err != nil || s.writer == nil {
+		return err
+	}
+	if r.details == nil && r.Bundles.Len() > 1 && !s.federated && !s.warned {
+		s.warned = true
+		s.files.Warn(fmt.Errorf("this agent does not tell a migration's trust domain from a federated one, so only "+
+			"the roots of %s are written; upgrade the agent before a migration", r.DefaultSVID().ID.TrustDomain()))
+	}
+	svid := r.DefaultSVID()
+	err := s.writer.Write(svidfiles.Content{
+		Chain: svid.Certificates, Key: svid.PrivateKey, Roots: r.roots(s.federated), CRLs: r.crlPEM(),
+	})
+	if err == nil && s.watching && !s.ready {
+		s.ready = true
+		if err := notifyReady(); err != nil {
+			s.files.Warn(fmt.Errorf("notifying systemd: %w", err))
+		}
+	}
+	return err
+}
+
+// notifyReady tells systemd, under Type=notify, that the files exist and dependent units may start.
+func notifyReady() error {
+	path := os.Getenv("NOTIFY_SOCKET")
+	if path == "" {
+		return nil
+	}
+	conn, err := net.Dial("unixgram", path)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	_, err = io.WriteString(conn, "READY=1")
+	return err
+}

@@ -1,0 +1,139 @@
+package svid
+
+import (
+	"context"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
+	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
+	"github.com/spiffe/go-spiffe/v2/workloadapi"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/internal/api/delivery"
+)
+
+// ackTimeout bounds an acknowledgment.
+const ackTimeout = 5 * time.Second
+
+// response is one FetchX509SVID response.
+type response struct {
+	*workloadapi.X509Context
+	extras
+}
+
+// extras is the part of a response that go-spiffe drops, so an interceptor takes it from the message. go-spiffe
+// delivers each response before it reads the next, so the latest extras match the delivered one.
+type extras struct {
+	crls    [][]byte
+	details *delivery.DeliveryDetails // nil unless requested, and from agents without the extension
+	conn    *grpc.ClientConn
+}
+
+// intercept is a stream interceptor.
+func (e *extras) intercept(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,
+	next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	stream, err := next(ctx, desc, conn, method, opts...)
+	return &extrasStream{stream, conn, e}, err
+}
+
+type extrasStream struct {
+	grpc.ClientStream
+	conn   *grpc.ClientConn
+	latest *extras
+}
+
+// RecvMsg implements grpc.ClientStream.
+func (s *extrasStream) RecvMsg(m any) error {
+	err := s.ClientStream.RecvMsg(m)
+	if r, ok := m.(*workload.X509SVIDResponse); ok && err == nil {
+		*s.latest = extras{r.GetCrl(), delivery.DetailsOf(r), s.conn}
+	}
+	return err
+}
+
+// crlPEM returns the CRLs as concatenated PEM blocks.
+func (e extras) crlPEM() []byte {
+	var out []byte
+	for _, der := range e.crls {
+		out = append(out, pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der})...)
+	}
+	return out
+}
+
+func (e extras) parseCRLs() ([]*x509.RevocationList, error) {
+	var out []*x509.RevocationList
+	for _, der := range e.crls {
+		list, err := x509.ParseRevocationList(der)
+		if err != nil {
+			return nil, fmt.Errorf("parsing a CRL in the agent's response: %w", err)
+		}
+		out = append(out, list)
+	}
+	return out, nil
+}
+
+// acknowledge tells the agent that the response is in use, or why it is not.
+func (e extras) acknowledge(ctx context.Context, failure error) error {
+	if e.details == nil {
+		return nil
+	}
+	request := &delivery.AcknowledgeRequest{Receipt: e.details.GetReceipt()}
+	if failure != nil {
+		request.Error = strings.ToValidUTF8(failure.Error(), "?")
+	}
+	ctx, cancel := context.WithTimeout(ctx, ackTimeout)
+	defer cancel()
+	_, err := delivery.NewDeliveryClient(e.conn).Acknowledge(ctx, request)
+	if err == nil || status.Code(err) == codes.NotFound { // a newer response or stream replaces this one
+		return nil
+	}
+	return fmt.Errorf("acknowledging the update to the agent, whose rotations wait for that: %w", err)
+}
+
+func (e extras) isLocal(domain string) bool {
+	return slices.Contains(e.details.GetLocalDomains(), domain)
+}
+
+// choose keeps only the first SVID with this ID and hint, if either is set. An ID may be only a path. One in any of the
+// CA's trust domains also matches in the others, so that it survives a migration.
+func (r response) choose(id, hint string) (response, error) {
+	if id == "" && hint == "" {
+		return r, nil
+	}
+	domain, path, _ := strings.Cut(strings.TrimPrefix(id, "spiffe://"), "/")
+	var offered []string
+	for _, s := range r.SVIDs {
+		has := s.ID.TrustDomain().Name()
+		sameDomain := domain == "" || domain == has || r.isLocal(domain) && r.isLocal(has)
+		if (id == "" || sameDomain && s.ID.Path() == "/"+path) && (hint == "" || hint == s.Hint) {
+			r.X509Context = &workloadapi.X509Context{SVIDs: []*x509svid.SVID{s}, Bundles: r.Bundles}
+			return r, nil
+		}
+		offered = append(offered, fmt.Sprintf("%s (hint %q)", s.ID, s.Hint))
+	}
+	return r, fmt.Errorf("no identity matches --id %q and --hint %q; it was withdrawn or never registered. "+
+		"The agent offers %s", id, hint, strings.Join(offered, ", "))
+}
+
+// roots returns the roots of the default SVID's trust domain and of the other side of a migration. Federated roots are
+// added only on request: in a flat pool, they could issue certificates for any trust domain.
+func (r response) roots(federated bool) []*x509.Certificate {
+	var out []*x509.Certificate
+	for _, b := range r.Bundles.Bundles() { // sorted by trust domain
+		if federated || b.TrustDomain() == r.DefaultSVID().ID.TrustDomain() || r.isLocal(b.TrustDomain().Name()) {
+			for _, root := range b.X509Authorities() {
+				if !slices.ContainsFunc(out, root.Equal) {
+					out = append(out, root)
+				}
+			}
+		}
+	}
+	return out
+}

@@ -1,0 +1,119 @@
+package svid
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spiffe/go-spiffe/v2/spiffeid"
+
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/svidfiles"
+)
+
+// writeFlags are the flags that configure --write.
+type writeFlags struct {
+	formats              []string
+	passwordFile         string
+	mode, keyMode, group string
+	pidFile, signal      string
+	timeout              string
+}
+
+func (w *writeFlags) register(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringSliceVar(&w.formats, "format", []string{svidfiles.FormatPEM},
+		"what --write writes beside bundle.pem and crl.pem: pem (svid.pem, svid_key.pem), combined "+
+			"(svid_combined.pem), pkcs12 (keystore.p12, truststore.p12), or several")
+	flags.StringVar(&w.passwordFile, "password-file", "",
+		"file with the password of the PKCS#12 stores; default: the value of $"+svidfiles.PasswordEnv)
+	flags.StringVar(&w.mode, "mode", "", "mode of the files without a key, at most 0644; default: as for --key-mode")
+	flags.StringVar(&w.keyMode, "key-mode", "",
+		"mode of the files with a key, at most 0640; default: 0600, or 0640 with --group")
+	flags.StringVar(&w.group, "group", "", "group of the files, by name or number")
+	flags.StringVar(&w.pidFile, "pid-file", "", "signal the process in this file after the files change")
+	flags.StringVar(&w.signal, "signal", "HUP", "signal for --pid-file")
+	flags.StringVar(&w.timeout, "reload-timeout", "30s", "time limit of the reload command")
+}
+
+// reloadArgs is the Args of a command that takes a reload command after "--".
+func reloadArgs(cmd *cobra.Command, args []string) error {
+	if cmd.ArgsLenAtDash() == 0 {
+		return nil
+	}
+	return cli.NoArgs(cmd, args)
+}
+
+// checkWrite validates the flags that select and write an SVID. command is the reload command.
+func (f *flags) checkWrite(cmd *cobra.Command, command []string) (err error) {
+	if _, err := spiffeid.FromString(f.id); f.id != "" && err != nil &&
+		(f.id[0] != '/' || spiffeid.ValidatePath(f.id) != nil) {
+		return fmt.Errorf("invalid --id %q: expected a SPIFFE ID, or a path such as /web", f.id)
+	}
+	w, writes := &f.writeFlags, f.write != ""
+	stores := writes && slices.Contains(w.formats, svidfiles.FormatPKCS12)
+	for _, rule := range []struct {
+		flags, needs string
+		met          bool
+	}{
+		{"format mode key-mode group pid-file", "--write", writes},
+		{"federated", "--write or -o pem", f.exportsKey()},
+		{"password-file", "--write and --format pkcs12", stores},
+		{"signal", "--pid-file", w.pidFile != ""},
+		{"reload-timeout", "a reload command after --", len(command) > 0},
+	} {
+		for name := range strings.FieldsSeq(rule.flags) {
+			if !rule.met && cmd.Flags().Changed(name) {
+				return fmt.Errorf("--%s needs %s", name, rule.needs)
+			}
+		}
+	}
+	if !writes && len(command) > 0 {
+		return errors.New("a reload command needs --write")
+	}
+	known := []string{svidfiles.FormatPEM, svidfiles.FormatCombined, svidfiles.FormatPKCS12}
+	if len(w.formats) == 0 || slices.ContainsFunc(w.formats, func(s string) bool { return !slices.Contains(known, s) }) {
+		return fmt.Errorf("invalid --format %q; use %s", strings.Join(w.formats, ","), strings.Join(known, ", "))
+	}
+	stderr := cmd.ErrOrStderr()
+	f.files = svidfiles.Config{Dir: f.write, Formats: w.formats, Warn: func(err error) { warn(stderr, err) }}
+	if f.files.Access, err = svidfiles.ParseAccess(w.mode, w.keyMode, w.group); err != nil {
+		return err
+	}
+	if f.files.Reloader, err = w.reloader(command, stderr); err != nil {
+		return err
+	}
+	if stores {
+		f.files.Password, err = svidfiles.ReadPassword(w.passwordFile)
+	}
+	return err
+}
+
+// reloader returns nil if no reload is configured.
+func (w *writeFlags) reloader(command []string, output io.Writer) (svidfiles.Reloader, error) {
+	switch {
+	case w.pidFile != "" && len(command) > 0:
+		return nil, errors.New("specify --pid-file or a reload command, not both")
+	case w.pidFile != "":
+		signal, err := svidfiles.ParseSignal(w.signal)
+		return svidfiles.Signal{PIDFile: w.pidFile, Signal: signal}, err
+	case len(command) == 0:
+		return nil, nil
+	}
+	if _, err := exec.LookPath(command[0]); err != nil && strings.ContainsAny(command[0], " \t") {
+		return nil, errors.New("the reload command runs without a shell; pass the program and each argument separately")
+	} else if err != nil {
+		return nil, fmt.Errorf("reload command: %w", err)
+	}
+	timeout, err := process.Duration("--reload-timeout", w.timeout)
+	if err == nil && timeout < time.Millisecond {
+		err = fmt.Errorf("invalid --reload-timeout %q: it must be positive", w.timeout)
+	}
+	return svidfiles.Command{Args: command, Timeout: timeout, Output: output}, err
+}

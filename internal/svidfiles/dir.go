@@ -1,0 +1,318 @@
+package svidfiles
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/sys"
+)
+
+// The layout is the kubelet's: each set has its own directory, one symlink points to the current set, and readers open
+// symlinks that go through it.
+const (
+	currentLink  = "..data"
+	nextLink     = "..data.new"
+	setPrefix    = "..set-"
+	setTime      = "20060102T150405.000000000"
+	reloadedMark = "..reloaded" // exists in a set once the program has been told to reload it
+)
+
+var setName = regexp.MustCompile(`^\.\.set-\d{8}T\d{6}\.\d{9}$`)
+
+// lockWait is how long a writer waits for the directory's lock, so that one-shot writers can overlap.
+const lockWait = 2 * time.Second
+
+// file is one file of a set.
+type file struct {
+	name   string
+	data   []byte
+	secret bool
+	// equivalent reports whether stored data has the same meaning. If it is nil, the bytes must be equal.
+	equivalent func(stored []byte) bool
+}
+
+// directory is a locked output directory.
+type directory struct {
+	path   string
+	access Access
+	lock   *os.File // nil until open succeeds
+}
+
+// open creates the directory if needed and locks it. It does so again if the directory was removed or replaced.
+func (d *directory) open() error {
+	if d.locked() {
+		return nil
+	}
+	d.close()
+	_, err := os.Stat(d.path)
+	if errors.Is(err, fs.ErrNotExist) { // an existing directory keeps its mode
+		err = d.create(d.path)
+	}
+	if err != nil {
+		return err
+	}
+	f, err := os.OpenFile(d.path, os.O_RDONLY|sys.OpenDirectory, 0)
+	if err != nil {
+		return err
+	}
+	err = sys.TryLock(f)
+	for end := time.Now().Add(lockWait); errors.Is(err, sys.ErrLocked) && time.Now().Before(end); {
+		time.Sleep(20 * time.Millisecond)
+		err = sys.TryLock(f)
+	}
+	if err == nil {
+		d.lock = f
+		return nil
+	}
+	f.Close()
+	if errors.Is(err, sys.ErrLocked) {
+		return errors.New("another process is writing to this directory; stop it or choose another directory")
+	}
+	return fmt.Errorf("locking %s: %w", d.path, err)
+}
+
+// locked reports whether the path still leads to the locked directory.
+func (d *directory) locked() bool {
+	now, err := os.Stat(d.path)
+	if err != nil || d.lock == nil {
+		return false
+	}
+	held, err := d.lock.Stat()
+	return err == nil && os.SameFile(held, now)
+}
+
+// create makes a directory and its missing parents, so that the readers of the files can reach them.
+func (d *directory) create(path string) error {
+	parent := filepath.Dir(path)
+	if _, err := os.Stat(parent); errors.Is(err, fs.ErrNotExist) && parent != path {
+		if err := d.create(parent); err != nil {
+			return err
+		}
+	}
+	if err := durable.MakeDir(path); errors.Is(err, fs.ErrExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if err := d.access.apply(path, d.access.directoryMode()); err != nil {
+		return errors.Join(err, os.Remove(path))
+	}
+	return durable.SyncDirectory(parent)
+}
+
+func (d *directory) close() {
+	if d.lock != nil {
+		d.lock.Close()
+		d.lock = nil
+	}
+}
+
+func (d *directory) join(names ...string) string {
+	return filepath.Join(d.path, filepath.Join(names...))
+}
+
+// write makes files the current set, unless they already are. A crash leaves the old set or the new one. The replaced
+// set stays until the next write or sweep, for readers that are in the middle of it.
+func (d *directory) write(files []file) error {
+	if err := d.open(); err != nil {
+		return err
+	}
+	if err := d.checkForeign(files); err != nil {
+		return err
+	}
+	// Links to new names dangle until the swap, and so appear together with the rest.
+	for _, f := range files {
+		if !d.isLink(f.name) {
+			if err := symlink(filepath.Join(currentLink, f.name), d.join(f.name)); err != nil {
+				return err
+			}
+		}
+	}
+	if !d.holds(files) {
+		if err := d.replace(files); err != nil {
+			return err
+		}
+	}
+	if err := d.removeDanglingLinks(); err != nil {
+		return err
+	}
+	return durable.SyncDirectory(d.path)
+}
+
+// isLink reports whether a name is the link through which readers open the file of that name.
+func (d *directory) isLink(name string) bool {
+	target, err := os.Readlink(d.join(name))
+	return err == nil && target == filepath.Join(currentLink, name)
+}
+
+// checkForeign fails if a name that is needed is taken by a file that this package did not create.
+func (d *directory) checkForeign(files []file) error {
+	names := []string{currentLink, nextLink}
+	for _, f := range files {
+		names = append(names, f.name)
+	}
+	for _, name := range names {
+		if _, err := os.Lstat(d.join(name)); errors.Is(err, fs.ErrNotExist) {
+			continue
+		} else if err != nil {
+			return err
+		}
+		ours := d.isLink(name)
+		if name == currentLink || name == nextLink {
+			target, _ := os.Readlink(d.join(name))
+			ours = setName.MatchString(target)
+		}
+		if !ours {
+			return fmt.Errorf("%s already exists and was not created by this command; "+
+				"remove it or choose another directory", d.join(name))
+		}
+	}
+	return nil
+}
+
+// holds reports whether the current set consists of these files, with the configured permissions.
+func (d *directory) holds(files []file) bool {
+	entries, err := os.ReadDir(d.join(currentLink))
+	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == reloadedMark })
+	if err != nil || len(entries) != len(files) {
+		return false
+	}
+	for _, f := range files {
+		path := d.join(currentLink, f.name)
+		if !d.access.applied(path, d.access.modeOf(f)) {
+			return false
+		}
+		stored, err := os.ReadFile(path)
+		if err != nil || !bytes.Equal(stored, f.data) && (f.equivalent == nil || !f.equivalent(stored)) {
+			return false
+		}
+	}
+	return true
+}
+
+// replace writes a new set and swaps it in.
+func (d *directory) replace(files []file) error {
+	if err := d.sweep(); err != nil {
+		return err
+	}
+	name := setPrefix + time.Now().UTC().Format(setTime)
+	if err := durable.MakeDir(d.join(name)); err != nil {
+		return err
+	}
+	err := d.fill(d.join(name), files)
+	if err == nil {
+		err = symlink(name, d.join(nextLink))
+	}
+	if err == nil {
+		err = durable.SyncDirectory(d.path) // the set's name must be durable before the swap is
+	}
+	if err == nil {
+		err = durable.RenameFile(d.join(nextLink), d.join(currentLink))
+	}
+	if err != nil {
+		_ = d.sweep() // the next write tries again
+	}
+	return err
+}
+
+// fill writes a set. Only the owner can enter its directory until each file has its final group and mode.
+func (d *directory) fill(set string, files []file) error {
+	if err := os.Chmod(set, 0o700); err != nil { // whatever the umask
+		return err
+	}
+	for _, f := range files {
+		out, err := durable.OpenFile(filepath.Join(set, f.name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		if err != nil {
+			return err
+		}
+		if _, err = out.Write(f.data); err == nil {
+			err = d.access.apply(out.Name(), d.access.modeOf(f))
+		}
+		if err == nil {
+			err = out.Sync()
+		}
+		if err := errors.Join(err, out.Close()); err != nil {
+			return err
+		}
+	}
+	if err := d.access.apply(set, d.access.directoryMode()); err != nil {
+		return err
+	}
+	return durable.SyncDirectory(set)
+}
+
+func symlink(target, link string) error {
+	return durable.Do(durable.Step{Kind: durable.Link, Path: link, To: target},
+		func(int) error { return os.Symlink(target, link) })
+}
+
+// removeDanglingLinks removes the links to files that the current set does not have.
+func (d *directory) removeDanglingLinks() error {
+	for _, name := range fileNames {
+		if _, err := os.Stat(d.join(name)); errors.Is(err, fs.ErrNotExist) && d.isLink(name) {
+			if err := durable.RemoveFile(d.join(name)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// sweep removes all sets but the current one, including those that a crash left incomplete.
+func (d *directory) sweep() error {
+	keep, err := os.Readlink(d.join(currentLink))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	entries, err := os.ReadDir(d.path)
+	if err != nil {
+		return err
+	}
+	// After a failed sync, the link on disk may still point to a set that is about to be removed.
+	if err := durable.SyncDirectory(d.path); err != nil {
+		return err
+	}
+	for _, e := range entries {
+		name := e.Name()
+		target, _ := os.Readlink(d.join(name))
+		if e.IsDir() && setName.MatchString(name) && name != keep || name == nextLink && setName.MatchString(target) {
+			if err := durable.RemoveTree(d.join(name)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// reloaded reports whether the program has been told to reload the current set. The mark is a file, so that a reload
+// that a crash or a failure prevented is made up for by the next process.
+func (d *directory) reloaded() bool {
+	_, err := os.Lstat(d.join(currentLink, reloadedMark))
+	return err == nil
+}
+
+func (d *directory) markReloaded() error {
+	return durable.WriteNew(d.join(currentLink, reloadedMark), nil, 0o600)
+}
+
+// explainAccess adds a remedy to a file system error.
+func explainAccess(err error) error {
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("%w; the directory must be writable by this user (uid %d)", err, os.Getuid())
+	case errors.Is(err, syscall.EROFS):
+		return fmt.Errorf("%w; choose a writable directory", err)
+	case errors.Is(err, syscall.ENOTDIR):
+		return fmt.Errorf("%w; specify a directory, or a path where one can be created", err)
+	}
+	return err
+}

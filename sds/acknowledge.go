@@ -1,0 +1,133 @@
+package sds
+
+import (
+	"context"
+	"crypto/rand"
+	"slices"
+	"sync"
+
+	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/internal/api/delivery"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sds/socket"
+)
+
+// The Workload API has no ACKs, so delivery normally counts as one. That is wrong for a client that writes files for
+// another program: its write or the program's reload may fail. Such a client acknowledges responses explicitly.
+
+// acknowledgments is the state of a FetchX509SVID stream whose client acknowledges responses.
+type acknowledgments struct {
+	sub *subscription
+
+	mu       sync.Mutex          // guards all below
+	receipt  string              // of the latest response
+	latest   *consumers.Observed // what the latest response proves once acknowledged; nil while it is being sent
+	accepted bool                // the latest response was acknowledged
+	inUse    consumers.Observed  // of the last acknowledged response
+	rejected string              // the client's error, until it acknowledges a response
+}
+
+// expectAcknowledgments returns nil unless the stream's client has opted in.
+func expectAcknowledgments(ctx context.Context, sub *subscription) *acknowledgments {
+	if sub.api != APIX509SVID || !slices.Contains(metadata.ValueFromIncomingContext(ctx, delivery.Header), "true") {
+		return nil
+	}
+	return &acknowledgments{sub: sub, inUse: consumers.Observed{Contexts: map[string]uint64{sub.api: 0}}}
+}
+
+// attach adds a new receipt and the CA's trust domains to a response that is about to be sent. a may be nil.
+func (a *acknowledgments) attach(response any, v *View) error {
+	r, ok := response.(*workload.X509SVIDResponse)
+	if a == nil || !ok {
+		return nil
+	}
+	d := &delivery.DeliveryDetails{Receipt: rand.Text()}
+	if own := v.Own(); own != nil {
+		d.LocalDomains = []string{own.Domain().String()}
+		for _, b := range own.Kin() {
+			d.LocalDomains = append(d.LocalDomains, b.Domain().String())
+		}
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.sub.server.receipts.Delete(a.receipt)
+	a.sub.server.receipts.Store(d.Receipt, a)
+	a.receipt, a.latest, a.accepted = d.Receipt, nil, false
+	return delivery.Attach(r, d)
+}
+
+// close invalidates the stream's receipt. a may be nil.
+func (a *acknowledgments) close() {
+	if a == nil {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.sub.server.receipts.Delete(a.receipt)
+}
+
+// delivered records what the latest response proves. It is called again when a new bundle generation leaves the
+// response unchanged.
+func (a *acknowledgments) delivered(o consumers.Observed) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.latest = &o
+	a.report()
+}
+
+// answer records an ACK, or a NACK if failure is set. It returns false if a newer response has been sent.
+func (a *acknowledgments) answer(receipt, failure string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if receipt != a.receipt {
+		return false
+	}
+	if failure != "" && failure != a.rejected {
+		a.sub.server.cfg.Logger.Info("a workload cannot use its SVID or roots; rotations wait for it",
+			"uid", a.sub.peer.UID, "pid", a.sub.peer.PID, "reason", failure)
+	}
+	a.accepted, a.rejected = failure == "", failure
+	a.report()
+	return true
+}
+
+// report updates the consumer table. mu is held.
+func (a *acknowledgments) report() {
+	if a.accepted && a.latest != nil {
+		a.inUse = *a.latest
+	}
+	o := a.inUse
+	if a.accepted {
+		o.Taken = []string{a.sub.api}
+	} else if a.rejected != "" {
+		o.Rejected = map[string]string{a.sub.api: a.rejected}
+	}
+	if a.sub.consumer != nil {
+		a.sub.consumer.See(o)
+	}
+}
+
+// deliveryService receives acknowledgments.
+type deliveryService struct {
+	delivery.UnimplementedDeliveryServer
+	server *Server
+}
+
+// Acknowledge implements delivery.DeliveryServer. The caller was attested when it opened the receipt's stream.
+func (s *deliveryService) Acknowledge(
+	ctx context.Context, r *delivery.AcknowledgeRequest,
+) (*delivery.AcknowledgeResponse, error) {
+	found, _ := s.server.receipts.Load(r.GetReceipt())
+	a, known := found.(*acknowledgments)
+	p, ok := socket.PeerOf(ctx)
+	if !known || !ok || consumers.ProcessOf(p) != consumers.ProcessOf(a.sub.peer) ||
+		!a.answer(r.GetReceipt(), text.Clip(r.GetError(), maxNACKBytes)) {
+		return nil, status.Error(codes.NotFound, "the receipt is not that of the caller's latest response")
+	}
+	return &delivery.AcknowledgeResponse{}, nil
+}

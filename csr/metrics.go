@@ -6,8 +6,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metrics holds the endpoint's metrics. Labels have few values: api (istio, linkerd, native, enroll), authenticator
-// (token, mtls, machine, enroll, none) and outcome (ok or a reason constant).
+// Metrics holds the endpoint's metrics. Labels have few values: api (istio, linkerd, native, jwt, enroll),
+// authenticator (token, mtls, machine, enroll, none) and outcome (ok or a reason constant).
 type Metrics struct {
 	requests       *prometheus.HistogramVec
 	deniedUnlogged prometheus.Counter

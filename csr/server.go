@@ -64,6 +64,7 @@ func NewServer(s *Service, own func() *trust.Identity, more ...*grpc.ServiceDesc
 	}
 	ours := append([]string{s.istioService().ServiceName, s.nativeService().ServiceName}, s.nodes.services...)
 	reading := MaxPublicCalls * maxMessage / message
+	ours = append(ours, chanceryv1.JWTIssuance_ServiceDesc.ServiceName)
 	g := grpc.NewServer(append(s.serverOptions(s.credentials(own)),
 		grpc.MaxRecvMsgSize(message), grpc.ForceServerCodecV2(agents.NewCodec()),
 		grpc.InTapHandle(limitEnrollment(reading,

@@ -46,6 +46,8 @@ func fill(v reflect.Value, text string) {
 			f.SetBool(true)
 		case Requester:
 			fill(f, text)
+		case []string:
+			f.Set(reflect.ValueOf([]string{text, "second"}))
 		case []byte: // not part of the line
 			f.SetBytes([]byte(text))
 		default:

@@ -23,6 +23,10 @@ type Record struct {
 	Clamped   bool      `json:"clamped,omitempty"`
 	Requester Requester `json:"requester,omitzero"` // who asked
 
+	Audiences []string `json:"audiences,omitempty"` // of a JWT-SVID
+	TokenID   string   `json:"jti,omitempty"`
+	KeyID     string   `json:"kid,omitempty"`
+
 	// Certificate, in a result, is its DER. It is not part of the line: it is for the mirror (see Log.Mirror).
 	Certificate []byte `json:"-"`
 
@@ -55,6 +59,7 @@ const (
 	Issued  Event = "issued"  // it was signed
 	Failed  Event = "failed"  // signing failed after the intent; no certificate exists
 	Denied  Event = "denied"  // a request was refused; nothing was signed
+	JWT     Event = "jwt"     // a JWT-SVID is about to be signed
 	Admin   Event = "admin"   // an admin did something
 	Started Event = "started" // a server began to use this log
 )
@@ -84,6 +89,12 @@ func (r *Record) AppendJSON(b []byte) []byte {
 		b = append(b, `,"requester":`...)
 		b = append(r.Requester.append(b), '}')
 	}
+	if len(r.Audiences) > 0 {
+		list, _ := json.Marshal(r.Audiences) // strings always encode
+		b = append(append(b, `,"audiences":`...), list...)
+	}
+	b = field(b, "jti", r.TokenID)
+	b = field(b, "kid", r.KeyID)
 	b = field(b, "actor", r.Actor)
 	b = field(b, "reason", r.Reason)
 	b = field(b, "detail", r.Detail)

@@ -101,6 +101,12 @@ var Catalogue = []Entry{
 			"controller, such as istiod, manages them.",
 		"Check the permissions (deploy/kubernetes/publishing/rbac.yaml), the API server and other writers " +
 			"(docs/kubernetes.md)."},
+	{"jwt.failing", both,
+		"JWT-SVIDs are enabled, but this server has no key that may sign.",
+		"Upgrade or forget the replica that the message names, and enable `jwt` on every server (docs/jwt.md)."},
+	{"jwt.stalled", warns,
+		"A JWT key cannot be activated or removed. The active key keeps signing.",
+		"Start the replica that the message names, or run `chancery replica forget NAME`. See `chancery jwt keys`."},
 	{"mesh.failing", warns,
 		"A source of the service registry fails, or an object is invalid. Proxies keep the last good configuration.",
 		"See `chancery mesh status`."},

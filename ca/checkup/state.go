@@ -35,6 +35,7 @@ type State struct {
 	CRLs        *CRLs         `json:"crls,omitempty"`
 	Rotation    *Rotation     `json:"rotation,omitempty"` // under way
 	Clusters    []Cluster     `json:"clusters"`
+	JWT         *JWT          `json:"jwt,omitempty"` // nil if JWT-SVIDs are not in use
 	Kubernetes  Kubernetes    `json:"kubernetes,omitzero"`
 	Policies    *Policies     `json:"policies,omitempty"`
 	// Federation lists foreign trust domains; BundleEndpoint is where others get our roots.

@@ -75,6 +75,8 @@ type DomainState struct {
 	Domain    string              `json:"domain,omitempty"` // current trust domain; empty if it is still the first
 	Former    []string            `json:"former,omitempty"` // former trust domains, in order
 	JWTKeys   []JWTKey            `json:"jwtKeys,omitempty"`
+	// JWTChanges counts the changes of the published JWT keys; see Sequence.
+	JWTChanges uint64 `json:"jwtChanges,omitempty"`
 }
 
 // BundleKey is the Ed25519 key that signs bundles. Agents pin its public key at enrollment, so a stolen root key is not

@@ -19,11 +19,13 @@ func KeepExport(restored, replaced *Document) (kept []string) {
 		if old == nil {
 			continue
 		}
+		kept = append(kept, state.keepJWTTaints(old, restored.Version)...)
 		tainted := everTainted(old)
 		for i := range state.Authorities {
 			a := &state.Authorities[i]
 			if since := tainted[string(a.Kind)+a.ID]; since != nil && a.Tainted == nil {
 				a.Tainted, state.TaintedAt = since, restored.Version
+				state.taintJWTKeys(*since)
 				kept = append(kept, fmt.Sprintf("the taint of %s %s, set at %s: rotate it",
 					a.Kind, a.ID, text.Time(*since)))
 			}

@@ -1,25 +1,190 @@
 package document
 
 import (
+	"crypto"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"fmt"
 	"slices"
 	"time"
+
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
 )
 
-// JWTKey is a key that signs JWT-SVIDs.
+// JWTKey is a key that signs JWT-SVIDs. It is in every bundle from its creation until it is tainted or removed.
 type JWTKey struct {
-	ID      string    `json:"id"`
-	Public  []byte    `json:"public"` // PKIX
-	Key     []byte    `json:"key"`    // sealed PKCS#8
-	Created time.Time `json:"created"`
+	ID      string      `json:"id"`
+	State   JWTKeyState `json:"state"`
+	Public  []byte      `json:"public"`        // PKIX
+	Key     []byte      `json:"key,omitempty"` // sealed PKCS#8; dropped when the key stops signing
+	Created time.Time   `json:"created"`
+	Since   time.Time   `json:"since"` // when it entered its state
+	// TTL is the longest token lifetime that any replica has used with the key.
+	TTL time.Duration `json:"ttl"`
+	// A prepared or retiring key leaves its state once Replicas lists every live replica and Until has passed. Each
+	// replica adds itself when it has acted on the state, and may postpone Until.
+	Replicas []string  `json:"replicas,omitempty"`
+	Until    time.Time `json:"until,omitzero"`
+}
+
+// JWTKeyState is a step in the life cycle of a JWT key.
+type JWTKeyState string
+
+// The states of a JWT key.
+const (
+	JWTPrepared JWTKeyState = "prepared" // published; does not sign yet
+	JWTActive   JWTKeyState = "active"   // signs
+	JWTRetiring JWTKeyState = "retiring" // published until its tokens have expired
+	JWTTainted  JWTKeyState = "tainted"  // in no bundle; listed so that a restore cannot bring it back
+)
+
+// maxTaintedJWTKeys limits the tainted keys that are remembered.
+const maxTaintedJWTKeys = 32
+
+// NewJWTKey seals a private key for the lineage with the key line.
+func NewJWTKey(key crypto.Signer, line trust.Domain, s *keys.Sealer, now time.Time) (JWTKey, error) {
+	public, err := x509.MarshalPKIXPublicKey(key.Public())
+	if err != nil {
+		return JWTKey{}, fmt.Errorf("encoding a JWT key: %w", err)
+	}
+	pem, err := trust.EncodeKey(key)
+	if err != nil {
+		return JWTKey{}, err
+	}
+	sum := sha256.Sum256(public)
+	k := JWTKey{ID: hex.EncodeToString(sum[:16]), Public: public, Created: now.UTC()}
+	k.Key = s.Seal(pem, k.context(line))
+	k.Enter(JWTPrepared, now)
+	return k, nil
+}
+
+// context returns the associated data of the sealed key. Changing the text makes stored keys unreadable.
+func (k *JWTKey) context(line trust.Domain) string {
+	return fmt.Sprintf("jwt key %s of %s", k.ID, line)
+}
+
+// Open unseals the private key.
+func (k *JWTKey) Open(line trust.Domain, s *keys.Sealer) (crypto.Signer, error) {
+	pem, err := s.Open(k.Key, k.context(line))
+	if err != nil {
+		return nil, err
+	}
+	return trust.ParseKey(pem)
+}
+
+// Reseal seals the private key again with the primary sealing key.
+func (k *JWTKey) Reseal(line trust.Domain, s *keys.Sealer) (err error) {
+	k.Key, err = s.Reseal(k.Key, k.context(line))
+	return err
+}
+
+// Enter moves the key to a state that no replica has confirmed yet.
+func (k *JWTKey) Enter(state JWTKeyState, now time.Time) {
+	k.State, k.Since, k.Replicas, k.Until = state, now.UTC(), nil, time.Time{}
+	if state == JWTRetiring || state == JWTTainted {
+		k.Key = nil
+	}
+}
+
+// JWTKeyIn returns the first JWT key in a state, or nil. At most one is prepared, and at most one is active.
+func (s *DomainState) JWTKeyIn(state JWTKeyState) *JWTKey {
+	return s.findJWTKey(func(k JWTKey) bool { return k.State == state })
+}
+
+// JWTKey returns the JWT key with an ID, or nil.
+func (s *DomainState) JWTKey(id string) *JWTKey {
+	return s.findJWTKey(func(k JWTKey) bool { return k.ID == id })
+}
+
+func (s *DomainState) findJWTKey(match func(JWTKey) bool) *JWTKey {
+	if i := slices.IndexFunc(s.JWTKeys, match); i >= 0 {
+		return &s.JWTKeys[i]
+	}
+	return nil
+}
+
+// PublishedJWTKeys returns the JWT keys that belong in bundles, oldest first.
+func (s *DomainState) PublishedJWTKeys() []JWTKey {
+	return slices.DeleteFunc(slices.Clone(s.JWTKeys), func(k JWTKey) bool { return k.State == JWTTainted })
+}
+
+// Sequence returns the spiffe_sequence of the lineage's bundles, which grows when their roots or JWT keys change.
+func (s *DomainState) Sequence() uint64 { return s.Generation + s.JWTChanges }
+
+// AddJWTKey publishes a key.
+func (s *DomainState) AddJWTKey(k JWTKey) {
+	s.JWTKeys = append(s.JWTKeys, k)
+	s.JWTChanges++
+}
+
+// DropJWTKey removes a key.
+func (s *DomainState) DropJWTKey(id string) {
+	s.JWTKeys = slices.DeleteFunc(s.JWTKeys, func(k JWTKey) bool { return k.ID == id })
+	s.JWTChanges++
+}
+
+// ClearJWTKeys removes all that needs format 5 for JWT keys, without lowering Sequence. It raises the bundle's
+// generation, so it must not be called during a rotation.
+func (s *DomainState) ClearJWTKeys() {
+	s.Generation, s.JWTChanges, s.JWTKeys = s.Sequence()+1, 0, nil
+}
+
+// TaintJWTKey withdraws a key from all bundles, and reports whether it was published. Pointers to keys become invalid.
+func (s *DomainState) TaintJWTKey(id string, now time.Time) bool {
+	k := s.JWTKey(id)
+	if k == nil || k.State == JWTTainted {
+		return false
+	}
+	k.Enter(JWTTainted, now)
+	s.JWTChanges++
+	if len(s.JWTKeys)-len(s.PublishedJWTKeys()) > maxTaintedJWTKeys {
+		s.DropJWTKey(s.JWTKeyIn(JWTTainted).ID)
+	}
+	return true
+}
+
+// taintJWTKeys withdraws every key. Whoever obtained a root's or an issuer's key may have these too.
+func (s *DomainState) taintJWTKeys(now time.Time) {
+	for _, k := range s.PublishedJWTKeys() {
+		s.TaintJWTKey(k.ID, now)
+	}
+}
+
+// taintsJWTKey reports whether s taints a JWT key that before, which may be nil, did not.
+func (s *DomainState) taintsJWTKey(before *DomainState) bool {
+	return before != nil && slices.ContainsFunc(s.JWTKeys, func(k JWTKey) bool {
+		was := before.JWTKey(k.ID)
+		return k.State == JWTTainted && (was == nil || was.State != JWTTainted)
+	})
+}
+
+// keepJWTTaints repeats in a restored state the taints of the one that it replaces, and describes them.
+func (s *DomainState) keepJWTTaints(replaced *DomainState, version uint64) (kept []string) {
+	for _, k := range replaced.JWTKeys {
+		if k.State == JWTTainted && s.TaintJWTKey(k.ID, k.Since) {
+			s.TaintedAt = version
+			kept = append(kept, fmt.Sprintf("the taint of JWT key %s, set at %s", k.ID, text.Time(k.Since)))
+		}
+	}
+	return kept
 }
 
 func (d *Document) hasJWTKeys() bool {
 	for _, s := range d.Domains {
-		if s != nil && len(s.JWTKeys) > 0 {
+		if s != nil && (len(s.JWTKeys) > 0 || s.JWTChanges > 0) {
 			return true
 		}
 	}
 	return false
 }
 
-func cloneJWTKeys(keys []JWTKey) []JWTKey { return slices.Clone(keys) }
+func cloneJWTKeys(keys []JWTKey) []JWTKey {
+	keys = slices.Clone(keys)
+	for i := range keys {
+		keys[i].Replicas = slices.Clone(keys[i].Replicas)
+	}
+	return keys
+}

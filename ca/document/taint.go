@@ -14,8 +14,8 @@ func (s *DomainState) PublicBundleKey() []byte {
 	return s.BundleKey.Public
 }
 
-// NoteTaints sets TaintedAt if the document taints an authority that before did not. It runs on every change, so that
-// no caller can omit it.
+// NoteTaints sets TaintedAt if the document taints an authority or a JWT key that before did not. A tainted authority
+// also taints all JWT keys. It runs on every change, so that no caller can omit it.
 func (d *Document) NoteTaints(before *Document) {
 	for name, state := range d.Domains {
 		var was map[string]*time.Time
@@ -25,7 +25,11 @@ func (d *Document) NoteTaints(before *Document) {
 		for i := range state.Authorities {
 			if a := &state.Authorities[i]; a.Tainted != nil && was[string(a.Kind)+a.ID] == nil {
 				state.TaintedAt = d.Version
+				state.taintJWTKeys(*a.Tainted)
 			}
+		}
+		if state.taintsJWTKey(before.Domains[name]) {
+			state.TaintedAt = d.Version
 		}
 	}
 }

@@ -33,7 +33,7 @@ var (
 	// unannounced lists the commands that do not name a server found by fallback: those that only read, and `server`,
 	// whose standard error is its log. A new command is announced until it is added here.
 	unannounced = []string{
-		"authority show", "doctor", "log audit", "log prove", "log search",
+		"authority show", "doctor", "jwt keys", "log audit", "log prove", "log search",
 		"join-token list", "machine ca-pin", "machine list",
 		"mesh route", "mesh status", "naming list", "naming show",
 		"policy check", "policy compile", "policy diff", "policy explain", "policy simulate", "policy status",

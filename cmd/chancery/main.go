@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/inspect"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/join"
+	"github.com/chancery-project/chancery/cmd/chancery/jwt"
 	"github.com/chancery-project/chancery/cmd/chancery/log"
 	"github.com/chancery-project/chancery/cmd/chancery/machine"
 	"github.com/chancery-project/chancery/cmd/chancery/mesh"
@@ -99,6 +100,7 @@ func newRoot() *cobra.Command {
 	root.AddCommand(proxy.Command(agentconfig.DefaultSocket))
 	root.AddCommand(registration.Command())
 	root.AddCommand(join.Command(), machine.Command(), machine.TokenCommand())
+	root.AddCommand(jwt.Command(dev.DefaultAdmin()))
 	walk(root, addCompletions)
 	return root
 }

@@ -69,6 +69,7 @@ type Hub struct {
 	ending    chan struct{} // closed by Close
 	end       sync.Once     // closes ending
 	naming    naming
+	jwt       jwtType
 	policies  *PolicyRegistry
 	onUnknown atomic.Pointer[func(trust.Domain)] // see OnUnknown
 

@@ -6,6 +6,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/federating"
+	"github.com/chancery-project/chancery/internal/server/jwtkeys"
 	"github.com/chancery-project/chancery/internal/server/logs"
 	"github.com/chancery-project/chancery/internal/server/machines"
 	"github.com/chancery-project/chancery/internal/server/meshes"
@@ -38,7 +39,7 @@ type Config struct {
 	// the reason and /debug/pprof/ is served. Default 127.0.0.1:9443.
 	Metrics string `json:"metrics,omitempty"`
 	// AddrFile is a file written once the server listens, with a line NAME=HOST:PORT for listen, metrics and, if
-	// configured, bundleEndpoint, policyWebhook, injectionWebhook and linkerd.
+	// configured, bundleEndpoint, policyWebhook, injectionWebhook, jwtDiscovery and linkerd.
 	AddrFile string `json:"addrFile,omitempty"`
 	// State is the store of the authority document (docs/state.md). Set exactly one of `sqlite`, `postgres` and
 	// `kubernetes`; several servers can share the last two. Write access to the store allows rolling the state back or
@@ -97,6 +98,9 @@ type Config struct {
 	// Linkerd sets the names and defaults of Linkerd's policies, and serves Linkerd proxies
 	// (docs/linkerd-identity.md).
 	Linkerd *proxies.Config `json:"linkerd,omitempty"`
+	// JWT enables JWT-SVIDs (docs/jwt.md); `jwt: {}` uses the defaults. Once a key exists, servers of versions without
+	// JWT-SVIDs cannot read the state.
+	JWT *jwtkeys.Config `json:"jwt,omitempty"`
 	// Profile sets the lifetimes and key types of workload certificates.
 	Profile ca.ProfileConfig `json:"profile,omitzero"`
 	// Machines configures the enrollment of machines outside Kubernetes (docs/machines.md). Join tokens need none.

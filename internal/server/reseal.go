@@ -91,6 +91,9 @@ func resealDocument(d *document.Document, sealer *keys.Sealer) error {
 		if err == nil && state.BundleKey != nil {
 			state.BundleKey, err = document.ResealedBundleKey(*state.BundleKey, line, sealer)
 		}
+		for i := 0; err == nil && i < len(state.JWTKeys); i++ {
+			err = state.JWTKeys[i].Reseal(line, sealer)
+		}
 		if err != nil {
 			return err
 		}

@@ -31,6 +31,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/federating"
+	"github.com/chancery-project/chancery/internal/server/jwtkeys"
 	"github.com/chancery-project/chancery/internal/server/logs"
 	"github.com/chancery-project/chancery/internal/server/machines"
 	"github.com/chancery-project/chancery/internal/server/meshes"
@@ -66,6 +67,7 @@ type Server struct {
 	rotations   *admin.Rotations
 	federation  *federating.Controller
 	machines    *machines.Registry
+	jwt         *jwtkeys.Controller
 	mesh        *meshes.Controller   // nil if not configured
 	naming      *naming.Controller   // nil if not configured
 	policies    *policies.Controller // nil if not configured
@@ -160,6 +162,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		Service: service, Policies: s.policies.Follow(), Linkerd: settings.Linkerd != nil, Domain: s.authority.Present,
 	})...)
 	below = append(below, service.EnrollmentService(s.machines.Enroll))
+	below = append(below, service.JWTService(s.jwt))
 	s.grpc = csr.NewServer(service, s.own, append(below, s.distributor.SiblingService())...)
 	if err := s.openLinkerd(service); err != nil {
 		return nil, settings.configError(err)
@@ -259,7 +262,9 @@ func (s *Server) openRotation(byName map[string]csr.ClusterConfig) {
 // openFederation follows openNaming, which creates s.notes.
 func (s *Server) openFederation() (err error) {
 	c := s.settings
+	s.openJWT()
 	s.federation, err = federating.Open(federating.Config{
+		Wrap:  s.jwt.WithDiscovery,
 		Place: c.federation, Domain: c.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log, Own: s.own,
 		ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Notes: s.board.All, Logger: s.logger, Metrics: s.registry,
 	})
@@ -436,7 +441,7 @@ func (s *Server) Listen() (listen, metrics net.Addr, err error) {
 		return nil, nil, err
 	}
 	if err := errors.Join(
-		s.federation.Listen(), s.policies.Listen(), s.proxies.Listen(), s.mesh.Injection().Listen(),
+		s.federation.Listen(), s.policies.Listen(), s.proxies.Listen(), s.mesh.Injection().Listen(), s.jwt.Listen(),
 	); err != nil {
 		return nil, nil, s.settings.configError(err)
 	}
@@ -460,6 +465,7 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 	g.Go(func() error { return s.replicas.Run(ctx) })
 	g.Go(func() error { return s.federation.Run(ctx) })
 	g.Go(func() error { return s.machines.Run(ctx) })
+	g.Go(func() error { return s.jwt.Run(ctx) })
 	g.Go(func() error {
 		return s.store.Watch(ctx, func() {
 			s.authority.Wake()
@@ -506,7 +512,7 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 func (s *Server) watchReady(ctx context.Context, started func()) error {
 	addrs := fmt.Sprintf("%s%s%s%slisten=%s\nmetrics=%s\n", s.federation.AddrLine(), s.policies.AddrLine(),
 		s.mesh.Injection().AddrLine(), s.proxies.AddrLine(), s.listener.Addr(), s.metrics.Addr())
-	if err := process.WriteAddrFile(s.settings.AddrFile, addrs); err != nil {
+	if err := process.WriteAddrFile(s.settings.AddrFile, s.jwt.AddrLine()+addrs); err != nil {
 		return err
 	}
 	WatchReadiness(ctx, ReadinessConfig{
@@ -528,6 +534,7 @@ func (s *Server) Close() {
 		}
 	}
 	s.federation.Close()
+	s.jwt.Close()
 	s.policies.Close()
 	s.mesh.Injection().Close()
 	s.proxies.Close()

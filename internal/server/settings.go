@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/admin"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/federating"
+	"github.com/chancery-project/chancery/internal/server/jwtkeys"
 	"github.com/chancery-project/chancery/internal/server/meshes"
 	"github.com/chancery-project/chancery/internal/server/naming"
 	"github.com/chancery-project/chancery/internal/server/policies"
@@ -54,6 +55,7 @@ type Settings struct {
 	mesh        *meshes.Settings // nil if not configured
 	stateStore  *stores.Settings // where the state is stored
 	federation  *federating.Settings
+	jwt         *jwtkeys.Settings // nil if not configured
 	signing     *signing.Plan
 	publishing  *publishing.Plan
 }
@@ -146,6 +148,9 @@ func (s *Settings) parse() (err error) {
 	}
 	if s.rotation, err = admin.ParseRotation(s.Rotation.AtLeast(s.federation.Readers()), s.profile.MaxTTL(),
 		s.lifetimes.Root, s.Issuer != nil || s.Parent != nil); err != nil {
+		return err
+	}
+	if s.jwt, err = jwtkeys.Parse(s.JWT); err != nil {
 		return err
 	}
 	if s.admission, err = ParseAdmission(s.Admission); err != nil {

@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/server/clusters"
+	"github.com/chancery-project/chancery/internal/server/jwtkeys"
 	"github.com/chancery-project/chancery/internal/server/stores"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/trust"
@@ -111,7 +112,7 @@ func (d *dev) open(ctx context.Context) (*server.Server, *server.Settings, error
 // settings writes the server's config as a file, so that every command that takes -c works on a dev server too.
 func (d *dev) settings() (*server.Settings, error) {
 	data, err := yaml.Marshal(&server.Config{
-		Policy:      d.policyConfig(),
+		Policy: d.policyConfig(), JWT: new(jwtkeys.Config),
 		TrustDomain: domainName, Listen: d.pick(d.flags.listen, d.pickListen),
 		Metrics: d.pick(d.flags.metrics, d.pickMetrics),
 		State:   stores.Config{SQLite: "state.db"}, AuditLog: "audit.jsonl", IssuanceLog: "log",

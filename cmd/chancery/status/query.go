@@ -52,7 +52,11 @@ func Ask(ctx context.Context, socket string) (*checkup.State, error) {
 	if err != nil {
 		return nil, fmt.Errorf("querying the server on admin socket %s: %w", socket, err)
 	}
-	return stateOf(resp)
+	s, err := stateOf(resp)
+	if err == nil {
+		s.JWT, err = askJWT(ctx, conn)
+	}
+	return s, err
 }
 
 // stateOf converts a status response.

@@ -136,6 +136,9 @@ func (d Distributor) Bundles() *answers.Bundles { return d.bundles }
 // BundleKey returns the public key that agents pin, and why it cannot sign.
 func (d Distributor) BundleKey() ([]byte, error) { return d.source.Key() }
 
+// BundleSigner returns the signer of the bundle key, or why it cannot sign.
+func (d Distributor) BundleSigner() (*trust.BundleSigner, error) { return d.source.Signer() }
+
 // Tainted reports whether a certificate's key is that of an authority that is tainted.
 func (d Distributor) Tainted(cert *x509.Certificate) bool { return d.source.Tainted(cert) }
 

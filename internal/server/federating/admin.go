@@ -228,18 +228,18 @@ func (d *Controller) ours(k *known) (all []*chanceryv1.TrustedDomain, err error)
 			}
 		}
 	}
-	for i, b := range append([]*trust.Bundle{k.own}, k.own.Kin()...) {
+	for i, b := range k.served {
 		one := &chanceryv1.TrustedDomain{
-			TrustDomain: b.Domain().String(), Standing: Kin, Sequence: b.Generation(), Since: timestamppb.New(since),
+			TrustDomain: b.Domain.String(), Standing: Kin, Sequence: b.Sequence, Since: timestamppb.New(since),
 		}
 		switch {
 		case i == 0:
 			one.Standing = Own
-		case len(b.Roots()) == 0:
+		case len(b.Roots) == 0:
 			one.Standing = Former
 		}
-		if one.Bundle, err = spiffebundle.FromTrust(b, d.config.Place.hint).Marshal(); err != nil {
-			return nil, fmt.Errorf("bundle of %s: %w", b.Domain(), err)
+		if one.Bundle, err = b.Marshal(); err != nil {
+			return nil, fmt.Errorf("bundle of %s: %w", b.Domain, err)
 		}
 		all = append(all, one)
 	}

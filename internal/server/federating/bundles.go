@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/server/jwtkeys"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -12,7 +13,8 @@ import (
 // known holds the parsed bundles of one version of the document.
 type known struct {
 	document *document.Document
-	own      *trust.Bundle // with migration bundles; nil if invalid
+	own      *trust.Bundle          // with migration bundles; nil if invalid
+	served   []*spiffebundle.Bundle // the same with the JWT keys, the current trust domain first
 	ownErr   error
 	foreign  map[trust.Domain]*federated
 }
@@ -35,6 +37,9 @@ func (d *Controller) known() *known {
 		was.own.Generation() == k.own.Generation() && was.own.SameRoots(k.own) {
 		k.own = was.own
 	}
+	if k.ownErr == nil {
+		k.served, k.ownErr = jwtkeys.SPIFFEBundles(doc, d.config.Domain, d.config.Place.hint)
+	}
 	for name, stored := range doc.Foreign {
 		td, err := trust.ParseDomain(name)
 		if err != nil {
@@ -56,10 +61,10 @@ func (d *Controller) known() *known {
 	return k
 }
 
-// bundle returns the local bundle, with its migration bundles.
-func (d *Controller) bundle() (*trust.Bundle, error) {
+// bundles returns the bundles of this CA's trust domains.
+func (d *Controller) bundles() ([]*spiffebundle.Bundle, error) {
 	k := d.known()
-	return k.own, k.ownErr
+	return k.served, k.ownErr
 }
 
 // verifier returns the local or federated bundle that verifies a relationship's endpoint, or the bootstrap bundle until

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
 	"sync/atomic"
 	"time"
 
@@ -42,7 +43,8 @@ type Config struct {
 	Own       func() *trust.Identity // the server's own certificate; nil if it has none
 	ActorOf   access.ActorFunc
 	Note      access.NoteFunc
-	Notes     func() []board.Note // replica status records, to check format support; optional
+	Notes     func() []board.Note             // replica status records, to check format support; optional
+	Wrap      func(http.Handler) http.Handler // adds paths to the bundle endpoint; optional
 	Logger    *slog.Logger
 	Metrics   prometheus.Registerer // nil: none
 }
@@ -159,7 +161,12 @@ func (d *Controller) Run(ctx context.Context) error {
 		if d.pair != nil {
 			g.Go(func() error { d.pair.run(ctx); return nil })
 		}
-		h := endpoint.New(endpoint.Config{Bundle: d.bundle, RefreshHint: d.config.Place.hint, Logger: d.config.Logger})
+		var h http.Handler = endpoint.New(endpoint.Config{
+			Bundles: d.bundles, RefreshHint: d.config.Place.hint, Logger: d.config.Logger,
+		})
+		if d.config.Wrap != nil {
+			h = d.config.Wrap(h)
+		}
 		g.Go(func() error { return endpoint.Serve(ctx, d.listener, d.tls(), h, d.config.Logger) })
 	}
 	return g.Wait()

@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -30,6 +31,9 @@ type Config struct {
 	// Bundle returns the current trust domain's bundle, with its migration bundles. It is called for each request and
 	// should be cheap. Responses are cached while it returns the same bundle.
 	Bundle func() (*trust.Bundle, error)
+	// Bundles replaces Bundle, for bundles that have more than roots. It returns one for each trust domain, the current
+	// one first. Responses are cached while it returns the same pointers.
+	Bundles func() ([]*spiffebundle.Bundle, error)
 	// RefreshHint is the polling interval suggested to clients.
 	RefreshHint time.Duration
 	Logger      *slog.Logger
@@ -43,7 +47,8 @@ type Handler struct {
 
 // pages are what is served of a bundle, by path.
 type pages struct {
-	of     *trust.Bundle
+	of     *trust.Bundle // nil with Config.Bundles
+	from   []*spiffebundle.Bundle
 	byPath map[string]page
 }
 
@@ -90,6 +95,16 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // current returns the pages of the bundle that there is now.
 func (h *Handler) current() (*pages, error) {
+	if h.config.Bundles != nil {
+		all, err := h.config.Bundles()
+		if err != nil {
+			return nil, err
+		}
+		if have := h.pages.Load(); have != nil && slices.Equal(have.from, all) {
+			return have, nil
+		}
+		return h.render(nil, all)
+	}
 	b, err := h.config.Bundle()
 	if err != nil {
 		return nil, err
@@ -97,16 +112,25 @@ func (h *Handler) current() (*pages, error) {
 	if have := h.pages.Load(); have != nil && (have.of == b || have.of.Generation() == b.Generation() && have.of.SameRoots(b)) {
 		return have, nil
 	}
-	next := &pages{of: b, byPath: map[string]page{}}
-	for i, one := range append([]*trust.Bundle{b}, b.Kin()...) {
+	var all []*spiffebundle.Bundle
+	for _, one := range append([]*trust.Bundle{b}, b.Kin()...) {
+		all = append(all, spiffebundle.FromTrust(one, h.config.RefreshHint))
+	}
+	return h.render(b, all)
+}
+
+// render encodes and caches the pages.
+func (h *Handler) render(of *trust.Bundle, all []*spiffebundle.Bundle) (*pages, error) {
+	next := &pages{of: of, from: all, byPath: map[string]page{}}
+	for i, one := range all {
 		// A former domain is served with no roots, so that its federation peers stop trusting it.
-		body, err := spiffebundle.FromTrust(one, h.config.RefreshHint).Marshal()
+		body, err := one.Marshal()
 		if err != nil {
 			return nil, err
 		}
 		sum := sha256.Sum256(body)
 		p := page{body, `"` + hex.EncodeToString(sum[:16]) + `"`}
-		next.byPath["/"+one.Domain().String()] = p
+		next.byPath["/"+one.Domain.String()] = p
 		if i == 0 {
 			next.byPath["/"] = p
 		}
@@ -146,16 +170,31 @@ var suites = []uint16{
 func Serve(ctx context.Context, l net.Listener, config *tls.Config, h http.Handler, logger *slog.Logger) error {
 	config = config.Clone()
 	config.MinVersion, config.CipherSuites = tls.VersionTLS12, suites
+	return serve(ctx, l, config, h, logger)
+}
+
+// ServePlain is Serve without TLS, for a listener behind a proxy that terminates it.
+func ServePlain(ctx context.Context, l net.Listener, h http.Handler, logger *slog.Logger) error {
+	return serve(ctx, l, nil, h, logger)
+}
+
+func serve(ctx context.Context, l net.Listener, config *tls.Config, h http.Handler, logger *slog.Logger) (err error) {
 	s := &http.Server{
-		Handler: h, TLSConfig: config, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
-		ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug), // each failed handshake of anybody
+		Handler: h, TLSConfig: config, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
+		MaxHeaderBytes: maxHeader,
+		ErrorLog:       slog.NewLogLogger(logger.Handler(), slog.LevelDebug), // each failed handshake of anybody
 	}
 	s.Protocols = new(http.Protocols)
 	s.Protocols.SetHTTP1(true) // an answer or two for each connection
 	stop := context.AfterFunc(ctx, func() { s.Close() })
 	defer stop()
-	if err := s.ServeTLS(netutil.LimitListener(l, maxConnections), "", ""); err != nil && !errors.Is(err, http.ErrServerClosed) {
-		return fmt.Errorf("serving the bundle endpoint on %s: %w", l.Addr(), err)
+	if l = netutil.LimitListener(l, maxConnections); config == nil {
+		err = s.Serve(l)
+	} else {
+		err = s.ServeTLS(l, "", "")
+	}
+	if !errors.Is(err, http.ErrServerClosed) {
+		return fmt.Errorf("serving public keys on %s: %w", l.Addr(), err)
 	}
 	return nil
 }

@@ -1,0 +1,159 @@
+// Package jwt implements `chancery jwt`, which lists, rotates and taints the keys that sign JWT-SVIDs.
+package jwt
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/api/jwtv1"
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+const (
+	callTimeout = time.Minute
+	waitEvery   = 250 * time.Millisecond
+)
+
+// options are the flags of one subcommand.
+type options struct {
+	server admin.Flags
+	format string
+	wait   bool
+}
+
+// Command returns `chancery jwt`. dev is the admin socket of `chancery dev`.
+func Command(dev string) *cobra.Command {
+	cmd := &cobra.Command{Use: "jwt", Short: "Manage the keys that sign JWT-SVIDs", Args: cli.Group, RunE: cli.Help}
+	add := func(sub *cobra.Command, run func(*options, *cobra.Command, []string) error) *options {
+		o := &options{server: admin.Flags{Dev: dev}}
+		o.server.Add(sub)
+		cli.AddFormat(sub, &o.format)
+		sub.RunE = func(sub *cobra.Command, args []string) error {
+			if err := process.CheckFormat(o.format, "text", "json"); err != nil {
+				return err
+			}
+			if err := run(o, sub, args); err != nil {
+				return fmt.Errorf("jwt %s: %w", sub.Name(), err)
+			}
+			return nil
+		}
+		cmd.AddCommand(sub)
+		return o
+	}
+	add(&cobra.Command{Use: "keys", Short: "List the JWT keys and what each waits for", Args: cli.NoArgs},
+		(*options).keys)
+	rotate := &cobra.Command{
+		Use: "rotate", Short: "Replace the signing key without invalidating tokens", Args: cli.NoArgs,
+		Long: "Publishes a new key, unless one is already prepared. It signs once replicas, agents and the caches of\n" +
+			"other verifiers have it. The old key stays published until its tokens have expired.",
+	}
+	rotate.Flags().BoolVar(&add(rotate, (*options).rotate).wait, "wait", false, "wait until the new key signs")
+	add(&cobra.Command{
+		Use: "taint KEY", Short: "Withdraw a compromised key at once", Args: cli.OneArg,
+		Long: "Removes a key from all bundles, which invalidates its tokens. If it was signing, another key takes over\n" +
+			"within seconds. Fails if a replica or one of this server's agents has not confirmed the change within\n" +
+			"10s; the taint stays in effect, and the command can be repeated.",
+	}, (*options).taint)
+	return cmd
+}
+
+// call makes one call of the admin service.
+func call[Q any](
+	ctx context.Context, o *options,
+	method func(jwtv1.JWTKeysClient, context.Context, Q, ...grpc.CallOption) (*jwtv1.JWTKeyList, error), q Q,
+) (list *jwtv1.JWTKeyList, err error) {
+	socket, err := o.server.Path(ctx)
+	if err != nil {
+		return nil, err
+	}
+	err = adminsocket.WithConn(ctx, socket, callTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		list, err = method(jwtv1.NewJWTKeysClient(conn), ctx, q)
+		return err
+	})
+	return list, err
+}
+
+func (o *options) list(ctx context.Context) (*jwtv1.JWTKeyList, error) {
+	return call(ctx, o, jwtv1.JWTKeysClient.ListJWTKeys, new(jwtv1.ListJWTKeysRequest))
+}
+
+func (o *options) keys(cmd *cobra.Command, _ []string) error {
+	list, err := o.list(cmd.Context())
+	if err != nil {
+		return err
+	}
+	return printList(cmd.OutOrStdout(), o.format, list)
+}
+
+func (o *options) rotate(cmd *cobra.Command, _ []string) error {
+	list, err := call(cmd.Context(), o, jwtv1.JWTKeysClient.RotateJWTKey, new(jwtv1.RotateJWTKeyRequest))
+	if err == nil && o.wait {
+		list, err = o.awaitActive(cmd.Context(), list, cmd.ErrOrStderr())
+	}
+	if err != nil {
+		return err
+	}
+	return printList(cmd.OutOrStdout(), o.format, list)
+}
+
+// awaitActive waits until the key that list names as the next one has been activated.
+func (o *options) awaitActive(ctx context.Context, list *jwtv1.JWTKeyList, progress io.Writer) (*jwtv1.JWTKeyList, error) {
+	id, said := list.GetNext(), ""
+	for {
+		i := slices.IndexFunc(list.GetKeys(), func(k *jwtv1.JWTKeyInfo) bool { return k.GetId() == id })
+		if i < 0 || list.Keys[i].GetState() == "tainted" {
+			return nil, fmt.Errorf("key %s was withdrawn; see `chancery jwt keys%s`", id, o.server.Again())
+		}
+		if list.Keys[i].GetState() != "prepared" {
+			list.Next = id
+			return list, nil
+		}
+		if now := outlook(list.Keys[i]); now != said {
+			said = now
+			fmt.Fprintf(progress, "Key %s %s.\n", id, now)
+		}
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(waitEvery):
+		}
+		var err error
+		if list, err = o.list(ctx); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (o *options) taint(cmd *cobra.Command, args []string) error {
+	list, err := call(cmd.Context(), o, jwtv1.JWTKeysClient.TaintJWTKey, &jwtv1.TaintJWTKeyRequest{Id: args[0]})
+	if err != nil {
+		return err
+	}
+	if err := printList(cmd.OutOrStdout(), o.format, list); err != nil {
+		return err
+	}
+	var missing []string
+	if names := list.GetReplicasBehind(); len(names) > 0 {
+		missing = append(missing, "replica "+strings.Join(names, ", ")+" has not confirmed it")
+	}
+	if n := list.GetAgentsBehind(); n > 0 {
+		missing = append(missing, fmt.Sprintf("%d of this server's agents have not acknowledged it", n))
+	}
+	if list.GetError() != "" {
+		missing = append(missing, "no key signs yet")
+	}
+	if len(missing) > 0 {
+		return fmt.Errorf("the taint is stored, but %s; repeat the command to check again", strings.Join(missing, ", and "))
+	}
+	return nil
+}

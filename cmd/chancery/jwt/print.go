@@ -1,0 +1,88 @@
+package jwt
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/api/jwtv1"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// listJSON is the output with -o json.
+type listJSON struct {
+	Enabled        bool      `json:"enabled"`
+	Keys           []keyJSON `json:"keys"`
+	Next           string    `json:"next,omitempty"`
+	AgentsBehind   uint32    `json:"agentsBehind"`
+	ReplicasBehind []string  `json:"replicasBehind,omitempty"`
+	Error          string    `json:"error,omitempty"`
+	Stalled        string    `json:"stalled,omitempty"`
+}
+
+type keyJSON struct {
+	ID         string    `json:"id"`
+	State      string    `json:"state"`
+	Algorithm  string    `json:"algorithm"`
+	Created    time.Time `json:"created"`
+	Since      time.Time `json:"since"`
+	Until      time.Time `json:"until,omitzero"`
+	WaitingFor []string  `json:"waitingFor,omitempty"`
+}
+
+func toJSON(list *jwtv1.JWTKeyList) listJSON {
+	out := listJSON{
+		Enabled: list.GetEnabled(), Keys: []keyJSON{}, Next: list.GetNext(), AgentsBehind: list.GetAgentsBehind(),
+		ReplicasBehind: list.GetReplicasBehind(), Error: list.GetError(), Stalled: list.GetStalled(),
+	}
+	for _, k := range list.GetKeys() {
+		one := keyJSON{
+			ID: k.GetId(), State: k.GetState(), Algorithm: k.GetAlgorithm(), Created: k.GetCreated().AsTime(),
+			Since: k.GetSince().AsTime(), WaitingFor: k.GetWaitingFor(),
+		}
+		if k.GetUntil() != nil {
+			one.Until = k.GetUntil().AsTime()
+		}
+		out.Keys = append(out.Keys, one)
+	}
+	return out
+}
+
+func printList(out io.Writer, format string, list *jwtv1.JWTKeyList) error {
+	if format == "json" {
+		return process.WriteJSON(out, toJSON(list))
+	}
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	if len(list.GetKeys()) > 0 {
+		fmt.Fprintln(w, "KEY\tTYPE\tSTATE\tSINCE\tNEXT")
+	}
+	for _, k := range list.GetKeys() {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n",
+			k.GetId(), k.GetAlgorithm(), k.GetState(), text.Time(k.GetSince().AsTime()), outlook(k))
+	}
+	if !list.GetEnabled() {
+		fmt.Fprintln(w, "JWT-SVIDs are not enabled on this server. To enable them, add `jwt: {}` to its config.")
+	}
+	if e := list.GetError(); e != "" {
+		fmt.Fprintln(w, "This server cannot sign:", process.Printable(e))
+	}
+	if e := list.GetStalled(); e != "" {
+		fmt.Fprintln(w, "The rotation is stalled:", process.Printable(e))
+	}
+	return w.Flush()
+}
+
+// outlook says what happens to a key next.
+func outlook(k *jwtv1.JWTKeyInfo) string {
+	if names := k.GetWaitingFor(); len(names) > 0 {
+		return "waits for replica " + process.Printable(strings.Join(names, ", "))
+	}
+	if k.GetUntil() == nil {
+		return "-"
+	}
+	verbs := map[string]string{"prepared": "signs from", "active": "rotation at", "retiring": "removal at"}
+	return verbs[k.GetState()] + " " + text.Time(k.GetUntil().AsTime())
+}

@@ -1,0 +1,15 @@
+package server
+
+import (
+	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/server/jwtkeys"
+)
+
+// openJWT follows openDistribution.
+func (s *Server) openJWT() {
+	s.jwt = s.settings.jwt.Open(jwtkeys.Env{
+		Authority: s.authority, Agents: s.distributor.Agents(), Replicas: s.board, Sealer: s.sealer,
+		BundleSigner: s.distributor.BundleSigner, Readers: s.settings.federation.Readers(),
+		Log: s.log, ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
+	})
+}

@@ -1,0 +1,166 @@
+package jwtkeys
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/spiffebundle"
+)
+
+const useJWTSVID = "jwt-svid"
+
+// publicKeys returns the published keys with the given use.
+func publicKeys(s *document.DomainState, use string) ([]jose.JSONWebKey, error) {
+	all := []jose.JSONWebKey{}
+	for _, k := range s.PublishedJWTKeys() {
+		jwk, err := publicJWK(&k)
+		if err != nil {
+			return nil, err
+		}
+		jwk.Use = use
+		all = append(all, jwk)
+	}
+	return all, nil
+}
+
+// SPIFFEBundles returns the bundle of each of a CA's trust domains, the current one first. All share the JWT keys,
+// except former trust domains, which have no roots either.
+func SPIFFEBundles(doc *document.Document, td trust.Domain, hint time.Duration) ([]*spiffebundle.Bundle, error) {
+	own, err := doc.Bundle(td)
+	if err != nil {
+		return nil, err
+	}
+	state := doc.Of(td)
+	jwks, err := publicKeys(state, useJWTSVID)
+	if err != nil {
+		return nil, err
+	}
+	var keys []spiffebundle.Key
+	for _, jwk := range jwks {
+		data, err := jwk.MarshalJSON()
+		if err != nil {
+			return nil, fmt.Errorf("JWT key %s: %w", jwk.KeyID, err)
+		}
+		keys = append(keys, spiffebundle.Key{Use: useJWTSVID, ID: jwk.KeyID, JWK: data})
+	}
+	slices.SortFunc(keys, func(a, b spiffebundle.Key) int { return strings.Compare(a.ID, b.ID) })
+	var all []*spiffebundle.Bundle
+	for _, roots := range append([]*trust.Bundle{own}, own.Kin()...) {
+		b := spiffebundle.FromTrust(roots, hint)
+		if b.Sequence = state.Sequence(); len(b.Roots) > 0 {
+			b.Keys = keys
+		}
+		all = append(all, b)
+	}
+	return all, nil
+}
+
+// keySet returns a bundle's JWT keys as a JWKS, or nil if it has none. It omits invalid keys, so that one bad federated
+// key cannot make agents reject an update.
+func keySet(b *spiffebundle.Bundle) (jwks []byte, omitted []string) {
+	var keys []json.RawMessage
+	for _, k := range b.Keys {
+		if k.Use != useJWTSVID {
+			continue
+		}
+		if jwk := new(jose.JSONWebKey); jwk.UnmarshalJSON(k.JWK) != nil || !jwk.Valid() || !jwk.IsPublic() {
+			omitted = append(omitted, k.ID)
+			continue
+		}
+		keys = append(keys, json.RawMessage(k.JWK))
+	}
+	if len(keys) > 0 {
+		jwks, _ = json.Marshal(map[string]any{"keys": keys}) // the keys are valid JSON
+	}
+	return jwks, omitted
+}
+
+// published is what was last given to the hub.
+type published struct {
+	version, since uint64
+	bundles        []*chanceryv1.JWTBundle
+	federated      map[string]federatedKeys // by trust domain
+}
+
+// federatedKeys caches the JWKS of a stored bundle.
+type federatedKeys struct{ stored, jwks []byte }
+
+// publish sends the keys of a document to the agents.
+func (c *Controller) publish(doc *document.Document) error {
+	was := c.published.Load()
+	if was.version == doc.Version {
+		return nil
+	}
+	now := &published{version: doc.Version, since: doc.Version, federated: c.federatedKeys(doc, was.federated)}
+	own, err := SPIFFEBundles(doc, c.env.Authority.Domain(), 0)
+	if err != nil {
+		return err
+	}
+	add := func(td string, jwks []byte) {
+		if jwks != nil {
+			now.bundles = append(now.bundles, &chanceryv1.JWTBundle{TrustDomain: td, Jwks: jwks})
+		}
+	}
+	for _, b := range own {
+		jwks, _ := keySet(b)
+		add(b.Domain.String(), jwks)
+	}
+	for _, name := range slices.Sorted(maps.Keys(now.federated)) {
+		add(name, now.federated[name].jwks)
+	}
+	same := func(a, b *chanceryv1.JWTBundle) bool { return proto.Equal(a, b) }
+	if was.version != 0 && slices.EqualFunc(was.bundles, now.bundles, same) {
+		now.since = was.since
+	}
+	signer, err := c.env.BundleSigner()
+	if err != nil {
+		return fmt.Errorf("signing JWT bundles for agents: %w", err)
+	}
+	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(
+		&chanceryv1.JWTBundles{Version: doc.Version, Bundles: now.bundles})
+	if err != nil {
+		return fmt.Errorf("encoding JWT bundles for agents: %w", err)
+	}
+	if err := c.env.Agents.PublishJWT(agents.JWTUpdate{
+		Bundles: &chanceryv1.SignedJWTBundles{Bundles: data, Signature: signer.SignJWTBundles(data), Key: signer.Public()},
+		Version: now.version, Since: now.since, Empty: len(now.bundles) == 0,
+	}); err != nil {
+		return err
+	}
+	c.published.Store(now)
+	return nil
+}
+
+// federatedKeys returns the JWT keys of the federated bundles, parsing only those that changed.
+func (c *Controller) federatedKeys(doc *document.Document, was map[string]federatedKeys) map[string]federatedKeys {
+	all := map[string]federatedKeys{}
+	for name, f := range doc.Foreign {
+		if have, ok := was[name]; ok && bytes.Equal(have.stored, f.Bundle) {
+			all[name] = have
+			continue
+		}
+		one := federatedKeys{stored: f.Bundle}
+		td, _ := trust.ParseDomain(name)                            // checked when the document was decoded
+		if b, err := spiffebundle.Parse(td, f.Bundle); err == nil { // otherwise package federating logs it
+			var omitted []string
+			if one.jwks, omitted = keySet(b); len(omitted) > 0 {
+				c.env.Logger.Warn("ignoring invalid JWT keys of a federated bundle",
+					"trust_domain", name, "keys", fmt.Sprintf("%.40q", omitted))
+			}
+		}
+		all[name] = one
+	}
+	return all
+}

@@ -1,0 +1,148 @@
+package jwtkeys
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
+)
+
+const (
+	// urgentWait is how long a prepared key waits for confirmations while no key is active.
+	urgentWait = 3 * time.Second
+	// disableAfter is how long a leader without the group jwt keeps the keys, because during a rolling update it may be
+	// the last server with the old config.
+	disableAfter = 10 * time.Minute
+	// maxKeys limits the published keys. Verifiers limit the size of a key set.
+	maxKeys = 16
+)
+
+// action is a change that the leader makes.
+type action string
+
+const (
+	create   action = "create"
+	activate action = "activate"
+	retire   action = "retire"
+	remove   action = "remove"
+	clearAll action = "clear"
+)
+
+// step is an action on a key. The zero value means that nothing is due.
+type step struct {
+	action action
+	key    string
+}
+
+// nextStep returns the change that is due in a document.
+func (c *Controller) nextStep(doc *document.Document, now time.Time) step {
+	s := c.stateOf(doc)
+	active, prepared, published := s.JWTKeyIn(document.JWTActive), s.JWTKeyIn(document.JWTPrepared), s.PublishedJWTKeys()
+	due := func(k *document.JWTKey) bool { return len(unconfirmed(doc, k)) == 0 && !now.Before(k.Until) }
+	disabled := c.settings == nil && now.Sub(c.leading) >= disableAfter
+	switch {
+	case disabled && prepared != nil:
+		return step{remove, prepared.ID}
+	case disabled && active != nil:
+		return step{retire, active.ID}
+	case disabled && len(published) == 0 && s.JWTChanges > 0 && s.Rotation == nil:
+		return step{action: clearAll}
+	case prepared == nil:
+	case due(prepared),
+		active == nil && (len(unconfirmed(doc, prepared)) == 0 || now.Sub(prepared.Since) >= urgentWait):
+		return step{activate, prepared.ID}
+	}
+	for _, k := range published {
+		if k.State == document.JWTRetiring && due(&k) {
+			return step{remove, k.ID}
+		}
+	}
+	if c.settings != nil && prepared == nil && (active == nil || len(published) < maxKeys &&
+		(now.Sub(active.Since) >= c.settings.keyLifetime || algorithmOf(active) != c.settings.algorithm)) {
+		return step{action: create}
+	}
+	return step{}
+}
+
+// apply makes the change. fresh is the key to create.
+func (t step) apply(s *document.DomainState, fresh document.JWTKey, now time.Time) {
+	switch t.action {
+	case create:
+		s.AddJWTKey(fresh)
+	case activate:
+		if was := s.JWTKeyIn(document.JWTActive); was != nil {
+			was.Enter(document.JWTRetiring, now)
+		}
+		s.JWTKey(t.key).Enter(document.JWTActive, now)
+	case retire:
+		s.JWTKey(t.key).Enter(document.JWTRetiring, now)
+	case remove:
+		s.DropJWTKey(t.key)
+	case clearAll:
+		s.ClearJWTKeys()
+	}
+}
+
+// lead audits and makes the change that is due, if this replica is the leader.
+func (c *Controller) lead(ctx context.Context) (err error) {
+	a := c.env.Authority
+	if !a.Drives() {
+		c.leading = time.Time{}
+		return nil
+	}
+	if c.leading.IsZero() {
+		c.leading = time.Now()
+	}
+	t := c.nextStep(a.Document(), time.Now())
+	id := t.key
+	var fresh document.JWTKey
+	switch t.action {
+	case "":
+		return nil
+	case create:
+		if err := c.checkFormat(); err != nil {
+			return err
+		}
+		if fresh, err = c.generate(); err != nil {
+			return err
+		}
+		id = fresh.ID
+	case clearAll:
+		id = "history"
+	}
+	detail := fmt.Sprintf("jwt: %s key %s", t.action, id)
+	if err := c.env.Log.Append(audit.Record{Event: audit.Admin, Actor: "server " + a.Replica(), Detail: detail}); err != nil {
+		return err
+	}
+	changed := false
+	err = a.Drive(ctx, func(next *document.Document) error {
+		now := time.Now()
+		if changed = c.nextStep(next, now) == t; !changed {
+			return replica.ErrUnchanged
+		}
+		t.apply(c.stateOf(next), fresh, now)
+		return c.env.Replicas.CheckFormat(next)
+	})
+	if err == nil && changed {
+		c.env.Logger.Info("JWT keys changed", "action", string(t.action), "key", id)
+	}
+	return err
+}
+
+// formatError means that a live replica cannot read JWT keys.
+type formatError struct{ error }
+
+// checkFormat fails if adding a key would lock out a replica. It precedes the audit record, so that waiting for an
+// upgrade does not fill the log.
+func (c *Controller) checkFormat() error {
+	doc := c.env.Authority.Document()
+	if err := c.env.Replicas.CheckFormat(&document.Document{
+		Format: doc.Format, Logs: doc.Logs, Domains: map[string]*document.DomainState{"": {JWTChanges: 1}},
+	}); err != nil {
+		return formatError{err}
+	}
+	return nil
+}

@@ -170,15 +170,15 @@ var suites = []uint16{
 func Serve(ctx context.Context, l net.Listener, config *tls.Config, h http.Handler, logger *slog.Logger) error {
 	config = config.Clone()
 	config.MinVersion, config.CipherSuites = tls.VersionTLS12, suites
-	return serve(ctx, l, config, h, logger)
+	return run(ctx, l, config, h, logger)
 }
 
 // ServePlain is Serve without TLS, for a listener behind a proxy that terminates it.
 func ServePlain(ctx context.Context, l net.Listener, h http.Handler, logger *slog.Logger) error {
-	return serve(ctx, l, nil, h, logger)
+	return run(ctx, l, nil, h, logger)
 }
 
-func serve(ctx context.Context, l net.Listener, config *tls.Config, h http.Handler, logger *slog.Logger) (err error) {
+func run(ctx context.Context, l net.Listener, config *tls.Config, h http.Handler, logger *slog.Logger) (err error) {
 	s := &http.Server{
 		Handler: h, TLSConfig: config, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: maxHeader,

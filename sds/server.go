@@ -49,6 +49,9 @@ type Config struct {
 	// Pods attributes connections to pods, in node mode. Optional.
 	Pods *socket.Pods
 
+	// Executables enables Peer.SameExecutable.
+	Executables bool
+
 	// Withdraws must be set if a view can have Withdrawn.
 	Withdraws bool
 
@@ -113,7 +116,7 @@ func NewServer(cfg Config) (*Server, error) {
 // Run serves on ln, which must be a Unix socket (see Listen), until ctx is canceled or the listener fails. It closes
 // ln. On shutdown clients get Unavailable, which makes them reconnect. Run can be called only once.
 func (s *Server) Run(ctx context.Context, ln net.Listener) error {
-	return s.serve(ctx, ln, socket.Credentials{Limit: socket.NewLimit(), Pods: s.cfg.Pods})
+	return s.serve(ctx, ln, socket.Credentials{Limit: socket.NewLimit(), Pods: s.cfg.Pods, Executables: s.cfg.Executables})
 }
 
 func (s *Server) serve(ctx context.Context, ln net.Listener, creds credentials.TransportCredentials) error {

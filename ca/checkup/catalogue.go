@@ -307,6 +307,8 @@ var Catalogue = []Entry{
 		"SVID renewal is failing. Warning below a third of the lifetime; critical below a tenth or after " +
 			"expiry.",
 		"See the agent's log and the other findings. Check the server and the token."},
+	{"enrollment.unusable", criticals, "Without an enrollment a machine's agent does not start.",
+		"Run `chancery join`, with --force if the enrollment is damaged."},
 	{"token.unusable", criticals,
 		"Without a token the agent gets no first identity, and can renew only within maxRenewalAge.",
 		"Mount a projected service-account token that the agent's user can read."},

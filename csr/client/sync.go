@@ -132,10 +132,10 @@ func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 	for ctx.Err() == nil {
 		began := time.Now()
 		err := c.syncOnce(ctx, s)
+		s.reportRefusal(err)
 		if ctx.Err() != nil {
 			return nil
 		}
-		s.reportRefusal(err)
 		wait, say := p.after(err, time.Since(began))
 		if say != "" && warnings.Allow() {
 			c.config.Logger.Warn(say, "server", strings.Join(c.config.Servers, ","), "reason", err.Error(), "retry_in",

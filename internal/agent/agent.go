@@ -19,7 +19,7 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// mode is the part of an agent that differs between sidecar and node mode.
+// mode is the part of an agent that differs between sidecar, node and machine mode.
 type mode interface {
 	// configure adds the attestation of callers and the policy services.
 	configure(*sds.Config)
@@ -34,6 +34,11 @@ type mode interface {
 // Serve runs an agent as the main job of this process, until ctx is canceled.
 func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	setGCPercent()
+	if s.Machine != nil {
+		if _, err := s.LoadEnrollment(); err != nil {
+			return err
+		}
+	}
 	registry := process.NewRegistry()
 	metrics, l, err := s.listen() // the socket's lock also protects the files opened below
 	if err != nil {
@@ -79,7 +84,8 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	registry.MustRegister(Expiries(m.keepers)...)
 	registry.MustRegister(Evidence(m.keepers)...)
 	logger.Info("agent is serving",
-		"socket", s.Socket, "metrics", metrics.Addr().String(), "spiffe_id", s.Identity, "node_mode", s.Node != nil)
+		"socket", s.Socket, "metrics", metrics.Addr().String(), "spiffe_id", s.Identity, "node_mode", s.Node != nil,
+		"machine_mode", s.Machine != nil)
 	defer process.SayStopping(ctx, logger)()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return m.run(ctx) })
@@ -99,6 +105,9 @@ func (s *Settings) newMode(c KeeperConfig, reg prometheus.Registerer) (mode, err
 	}
 	if s.Node != nil {
 		return newNode(s, c, cache, reg)
+	}
+	if s.Machine != nil {
+		return newMachine(s, c, cache, reg)
 	}
 	return newSidecar(s, c, cache, reg)
 }
@@ -134,6 +143,9 @@ func (s *Settings) listen() (metrics, workloads net.Listener, err error) {
 		if err := os.MkdirAll(s.policyDir(), 0o700); err != nil {
 			return metrics, nil, s.configError(fmt.Errorf("node.stateDir: %w", err))
 		}
+	}
+	if s.Machine != nil {
+		lock = filepath.Join(s.Machine.StateDir, "socket.lock")
 	}
 	if workloads, err = socket.ListenWithLock(s.Socket, lock); err != nil {
 		return metrics, nil, s.configError(fmt.Errorf("socket: %w", err))

@@ -54,10 +54,11 @@ type cacheContent struct {
 }
 
 type cacheEntry struct {
-	Pod      *podSpec  `json:"pod,omitempty"`
-	Chain    [][]byte  `json:"chain,omitempty"`
-	Key      []byte    `json:"key,omitempty"` // PKCS #8
-	Received time.Time `json:"received,omitzero"`
+	Registration *registrationSpec `json:"registration,omitempty"`
+	Pod          *podSpec          `json:"pod,omitempty"`
+	Chain        [][]byte          `json:"chain,omitempty"`
+	Key          []byte            `json:"key,omitempty"` // PKCS #8
+	Received     time.Time         `json:"received,omitzero"`
 
 	id *trust.Identity // the source of Chain, Key and Received when saving; may be nil
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/enroll"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
@@ -31,13 +32,14 @@ const (
 // Config is the file read by `chancery agent -c FILE`. Relative paths are resolved against the file's directory.
 type Config struct {
 	// Server is the server's gRPC address, as host:port. If the name resolves to several addresses, each is used as a
-	// server. Required, unless Servers is set.
+	// server. Required, unless Servers is set. With Machine it overrides the addresses of the enrollment.
 	Server string `json:"server,omitempty"`
 	// Servers lists the gRPC addresses (host:port, at most 16) of replicas that share one state, instead of Server.
 	// Each call and each stream goes to a random one, and to the next if that fails. Default: none.
 	Servers []string `json:"servers,omitempty"`
 	// ServerRoots is a PEM file with the roots that verify the server, such as the roots.pem written by `chancery
-	// authority init`. It is reread for each connection. Anyone who can write it can impersonate the server. Required.
+	// authority init`. It is reread for each connection. Anyone who can write it can impersonate the server. Required,
+	// unless Machine is set.
 	ServerRoots string `json:"serverRoots"`
 	// TrustDomain is the trust domain of the server and the identity. After a migration it may be any trust domain that
 	// the CA has had, once the agent has pinned the bundle key. Required with Node. Default: the trust domain of
@@ -47,7 +49,7 @@ type Config struct {
 	// know exactly one cluster.
 	Cluster string `json:"cluster,omitempty"`
 	// TokenFile is the file with the service-account token. It is reread for each request. Anyone who can read it can
-	// impersonate this workload. Required.
+	// impersonate this workload. Required, unless Machine is set.
 	TokenFile string `json:"tokenFile"`
 	// Socket is the path, at most 107 bytes long, of the Unix socket that serves SDS, the SPIFFE Workload API and
 	// policies. Its directory should belong to the agent's user, because anyone who can write there can impersonate the
@@ -57,7 +59,7 @@ type Config struct {
 	// and issuer rotations rely on it. Put it on persistent storage if the agent should be recognized after a reboot.
 	// Losing it only costs time: rotations wait until the SVIDs already served expire. Anyone who can write it can make
 	// a rotation proceed before this node's proxies are ready. Default: Socket with .consumers appended, or
-	// agent.consumers in node.stateDir.
+	// agent.consumers in node.stateDir or machine.stateDir.
 	Consumers string `json:"consumers,omitempty"`
 	// Bundle is the file (mode 0600) with the latest trust bundle and the pinned bundle key. It lets an agent recover
 	// by itself if all roots were replaced while it was down. Files with the same name and the suffixes .federation,
@@ -67,13 +69,16 @@ type Config struct {
 	// appended, or agent.bundle in node.stateDir.
 	Bundle string `json:"bundle,omitempty"`
 	// Identity is the SPIFFE ID to fetch and serve, such as spiffe://cluster.local/ns/foo/sa/web. Required, unless Node
-	// is set.
+	// or Machine is set.
 	Identity string `json:"identity"`
 	// Node makes the agent serve every pod of its node instead of one identity. It requires TrustDomain, and cannot be
 	// combined with Identity, AllowUIDs, Labels, LabelsFile or Gateway. Default: none.
 	Node *NodeConfig `json:"node,omitempty"`
-	// Cache keeps SVIDs and their keys across restarts, encrypted. `{}` turns it on. Default: on in node mode,
-	// otherwise off.
+	// Machine makes the agent serve the registrations of an enrolled machine; `{}` turns it on. The enrollment takes
+	// the place of ServerRoots, TrustDomain, Cluster, TokenFile and Bundle. Default: none.
+	Machine *MachineConfig `json:"machine,omitempty"`
+	// Cache keeps SVIDs and their keys across restarts, encrypted. `{}` turns it on. Default: on in node mode
+	// and machine mode, otherwise off.
 	Cache *CacheConfig `json:"cache,omitempty"`
 	// AllowUIDs lists the Unix user IDs that are served in addition to root and the agent's own user. Default: none.
 	AllowUIDs []uint32 `json:"allowUIDs,omitempty"`
@@ -146,12 +151,14 @@ type GatewayServiceConfig struct {
 type Settings struct {
 	Config
 	file   string
-	id     trust.ID // zero in node mode
+	id     trust.ID // zero outside sidecar mode
 	domain trust.Domain
 	podUID func(sds.Peer) (string, error) // attests callers in node mode
 	ttl    time.Duration                  // 0 = the server's default
 	naming map[string][]trust.ID          // by NAMESPACE/NAME
 	rules  *policy.Workload               // the workload whose policies are served; nil if none are
+
+	enrolled *enroll.Machine // set by LoadEnrollment
 }
 
 // Load reads a config file.
@@ -168,6 +175,14 @@ func parseConfig(data []byte, file string) (*Settings, error) {
 	if err := process.DecodeConfig(data, &s.Config); err != nil {
 		return nil, s.configError(err)
 	}
+	return s.complete()
+}
+
+// complete sets the defaults and validates the result.
+func (s *Settings) complete() (*Settings, error) {
+	if err := s.checkMachine(); err != nil {
+		return nil, s.configError(err)
+	}
 	process.SetDefault(&s.Socket, DefaultSocket)
 	process.SetDefault(&s.Metrics, "127.0.0.1:9444")
 	paths := []*string{&s.ServerRoots, &s.TokenFile, &s.Socket, &s.Consumers, &s.Bundle, &s.AddrFile, &s.LabelsFile}
@@ -175,7 +190,7 @@ func parseConfig(data []byte, file string) (*Settings, error) {
 	for i := range s.Files {
 		paths = append(paths, &s.Files[i])
 	}
-	if err := process.Absolute(file, paths...); err != nil {
+	if err := process.Absolute(s.file, paths...); err != nil {
 		return nil, err
 	}
 	checks := []func() error{s.checkPresent, s.parse, s.parseIdentity, s.parseNode, s.parseNaming, s.parseWorkload}
@@ -198,8 +213,13 @@ func (s *Settings) Addresses() []string {
 	return s.Servers
 }
 
-// configError prefixes an error with the name of the config file.
-func (s *Settings) configError(err error) error { return fmt.Errorf("config %s: %w", s.file, err) }
+// configError prefixes an error with the name of the config file, if there is one.
+func (s *Settings) configError(err error) error {
+	if s.file == "" {
+		return err
+	}
+	return fmt.Errorf("config %s: %w", s.file, err)
+}
 
 func (s *Settings) checkPresent() error {
 	if s.Server != "" && len(s.Servers) > 0 {
@@ -215,7 +235,7 @@ func (s *Settings) checkPresent() error {
 		{"tokenFile", s.TokenFile, "set it to the service-account token file"},
 		{"identity", s.Identity, "set it to a SPIFFE ID such as spiffe://cluster.local/ns/NS/sa/SA"},
 	} {
-		if f.value == "" && (f.name != "identity" || s.Node == nil) {
+		if f.value == "" && s.Machine == nil && (f.name != "identity" || s.Node == nil) {
 			return fmt.Errorf("%s is missing; %s", f.name, f.like)
 		}
 	}
@@ -260,7 +280,7 @@ func (s *Settings) parse() (err error) {
 }
 
 func (s *Settings) parseIdentity() (err error) {
-	if s.Node != nil {
+	if s.Node != nil || s.Machine != nil {
 		return nil
 	}
 	if s.id, err = trust.ParseID(s.Identity); err != nil {

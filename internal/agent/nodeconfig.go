@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/chancery-project/chancery/internal/agent/attest"
+	"github.com/chancery-project/chancery/internal/enroll"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -25,14 +26,16 @@ type NodeConfig struct {
 
 // CacheConfig configures the encrypted SVID cache.
 type CacheConfig struct {
-	// File holds the encrypted SVIDs, keys, roots and CRLs. Default: the bundle file's name with .cache appended.
+	// File holds the encrypted SVIDs, keys, roots and CRLs. Default: the bundle file's name with .cache appended, or
+	// agent.cache in machine.stateDir.
 	File string `json:"file,omitempty"`
 	// KeyFile holds the cache's key and is created if it is missing. Keep it on a tmpfs, so that a copy of the disk
-	// reveals no private key. Default: /run/chancery-agent/cache.key.
+	// reveals no private key. Default: /run/chancery-agent/cache.key, or cache.key in machine.stateDir, beside the
+	// machine's own key.
 	KeyFile string `json:"keyFile,omitempty"`
 }
 
-// setStateDefaults fills in the names of the agent's own files, and returns the paths in node and cache.
+// setStateDefaults fills in the names of the agent's own files, and returns the paths in node, machine and cache.
 func (s *Settings) setStateDefaults() (paths []*string) {
 	prefix := s.Socket
 	if s.Node != nil {
@@ -40,8 +43,15 @@ func (s *Settings) setStateDefaults() (paths []*string) {
 		prefix, paths = filepath.Join(s.Node.StateDir, "agent"), append(paths, &s.Node.StateDir)
 		s.Cache = cmp.Or(s.Cache, &CacheConfig{})
 	}
+	if m := s.Machine; m != nil {
+		process.SetDefault(&m.StateDir, enroll.DefaultStateDir)
+		prefix, paths = filepath.Join(m.StateDir, "agent"), append(paths, &m.StateDir)
+		s.Cache = cmp.Or(s.Cache, &CacheConfig{})
+		process.SetDefault(&s.Cache.File, prefix+".cache")
+		process.SetDefault(&s.Cache.KeyFile, filepath.Join(m.StateDir, "cache.key"))
+	}
 	process.SetDefault(&s.Consumers, prefix+".consumers")
-	process.SetDefault(&s.Bundle, prefix+".bundle")
+	process.SetDefault(&s.Bundle, prefix+".bundle") // LoadEnrollment replaces it in machine mode
 	if s.Cache != nil {
 		process.SetDefault(&s.Cache.File, s.Bundle+".cache")
 		process.SetDefault(&s.Cache.KeyFile, "/run/chancery-agent/cache.key")

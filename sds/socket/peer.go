@@ -38,13 +38,16 @@ type Peer struct {
 	PodUID   string
 	PodError error
 
-	unverified bool // the kernel supports pidfds and gave none, so PID may already belong to another process
+	executable sys.FileID // see SameExecutable
+	unverified bool       // the kernel supports pidfds and gave none, so PID may already belong to another process
 }
 
 // Credentials are gRPC server credentials that identify the peer through the kernel. They add no encryption.
 type Credentials struct {
 	Limit *Limit // of connections; nil = none
 	Pods  *Pods  // attributes connections to pods; optional
+
+	Executables bool // record each peer's executable, for Peer.SameExecutable
 }
 
 // ServerHandshake asks the kernel for the peer's credentials.
@@ -52,6 +55,9 @@ func (cr Credentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInf
 	p, err := peerOfConn(c)
 	if err != nil {
 		return nil, nil, err
+	}
+	if cr.Executables {
+		p.executable = executableOf(p)
 	}
 	if cr.Pods != nil {
 		p.PodUID, p.PodError = cr.Pods.Of(p)

@@ -17,6 +17,9 @@ func TestMeshValues(t *testing.T) {
 		with, lacks []string
 	}{
 		{"naming.enabled=true", nil, []string{"mesh:", "inject", "nodes"}},
+		{"server.externalService=null", nil, []string{"chancery-external"}},
+		{"server.externalService.type=LoadBalancer,server.externalService.loadBalancerSourceRanges={10.0.0.0/8}",
+			[]string{"chancery-external", "type: LoadBalancer", `["10.0.0.0/8"]`}, []string{"nodePort"}},
 		{"mesh=null", nil, []string{"mesh:", "inject"}}, // as after --reuse-values from an older chart
 		{on + "naming.enabled=false", []string{
 			"passthrough: true", "- chancery-inject.ca.svc", "port: 9445}", `["kube-system","ca","chancery-agents"]`,

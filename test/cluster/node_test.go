@@ -55,12 +55,13 @@ func TestCluster(t *testing.T) {
 // node is a running one-node cluster.
 type node struct {
 	*testing.T
-	pid     int // of its init process
+	pid     int    // of its init process
+	images  string // the directory that the node sees as /images
 	started time.Time
 }
 
 func startNode(t *testing.T, tools, images string) *node {
-	n := &node{T: t, started: time.Now()}
+	n := &node{T: t, images: images, started: time.Now()}
 	mounts, err := exec.Command("findmnt", "-nf", "-t", "cgroup2", "-o", "TARGET").Output()
 	n.check(err)
 	cgroup, err := os.MkdirTemp(strings.TrimSpace(string(mounts)), "chancery-node-")

@@ -25,7 +25,7 @@ const (
 
 func testTraffic(n *node) {
 	n.step("install")
-	n.sh(n.documented(guide, "Install the chart") + fast)
+	n.sh(n.documented(guide, "Install the chart") + fast + exposed)
 	n.sh(`kubectl apply -f test/cluster/testdata/crd.yaml
 		sed 's|image: envoyproxy/.*|image: images.test/envoy:1|' deploy/examples/envoy.yaml | kubectl apply -f -
 		kubectl -n demo wait --for=condition=Ready --timeout=3m pods --all`)
@@ -35,6 +35,10 @@ func testTraffic(n *node) {
 	}
 	process.Eventually(n, timeout, "the first request succeeds", l.request)
 	stop := l.start(n)
+
+	n.step("a machine joins")
+	fromMachine := joinMachine(n)
+	fromMachine()
 
 	n.step("leaf renewal")
 	l.awaitRenewal(n)
@@ -63,6 +67,7 @@ func testTraffic(n *node) {
 	}
 	l.awaitRenewal(n)
 	stop()
+	fromMachine()
 
 	n.step("isolation")
 	testIsolation(n, l)

@@ -2,32 +2,92 @@
 package agent
 
 import (
+	"errors"
+	"fmt"
+	"slices"
+
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/enroll"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/strictjson"
 )
+
+// options are the command's flags.
+type options struct {
+	file, token, tokenFile    string
+	stateDir, socket, metrics string
+}
 
 // Command returns `chancery agent`.
 func Command() *cobra.Command {
-	var file string
+	var o options
 	var logs cli.LogFlags
 	cmd := &cobra.Command{
-		Use: "agent -c FILE", Short: "Serve SVIDs to the pods of a node, or to one workload", Args: cli.NoArgs,
+		Use: "agent (-c FILE | --join TOKEN)", Args: cli.NoArgs,
+		Short: "Serve SVIDs to the pods of a node, the processes of a machine, or one workload",
+		Long: "Serves SVIDs over SDS and the SPIFFE Workload API. A machine outside Kubernetes needs no config\n" +
+			"file: --join enrolls it, unless it is already enrolled, and --state-dir alone uses an enrollment.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			ctx := cmd.Context()
 			logger, err := logs.Logger(cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
-			settings, err := agent.Load(file)
+			settings, err := o.settings(cmd.Flags().Changed)
 			if err != nil {
 				return err
 			}
-			return process.Ended(cmd.Context(), agent.Serve(cmd.Context(), settings, logger))
+			if cmd.Flags().Changed("join") || cmd.Flags().Changed("join-file") {
+				if err := settings.Join(ctx, o.joinToken, logger); err != nil {
+					return process.Ended(ctx, err)
+				}
+			}
+			return process.Ended(ctx, agent.Serve(ctx, settings, logger))
 		},
 	}
-	cmd.Flags().StringVarP(&file, "config", "c", "", "config file (YAML)")
+	f := cmd.Flags()
+	f.StringVarP(&o.file, "config", "c", "", "config file (YAML)")
+	f.StringVar(&o.token, "join", "", "enroll this machine with a join token, unless it is already enrolled")
+	f.StringVar(&o.tokenFile, "join-file", "", "like --join, with the token in a file, where other users cannot see it")
+	f.StringVar(&o.stateDir, "state-dir", "", "without -c: the machine's state (default "+enroll.DefaultStateDir+")")
+	f.StringVar(&o.socket, "socket", "", "without -c: the socket to serve (default "+agent.DefaultSocket+")")
+	f.StringVar(&o.metrics, "metrics", "", "without -c: HOST:PORT of /metrics and /readyz (default 127.0.0.1:9444)")
 	logs.Add(cmd)
 	return cmd
+}
+
+// settings loads the config file, or describes a machine's agent by the flags.
+func (o *options) settings(given func(flag string) bool) (*agent.Settings, error) {
+	switch {
+	case given("join") && given("join-file"):
+		return nil, errors.New("--join and --join-file are both set; use one")
+	case o.file != "" && slices.ContainsFunc([]string{"state-dir", "socket", "metrics"}, given):
+		return nil, errors.New("--state-dir, --socket and --metrics cannot be combined with -c; set " +
+			"machine.stateDir, socket and metrics in the file")
+	case given("config"):
+		return agent.Load(o.file)
+	case !slices.ContainsFunc([]string{"join", "join-file", "state-dir"}, given):
+		return nil, fmt.Errorf("%w, or on a machine --join TOKEN or --state-dir DIR", process.ErrNoConfig)
+	}
+	return agent.FromConfig(agent.Config{
+		Machine: &agent.MachineConfig{StateDir: o.stateDir}, Socket: o.socket, Metrics: o.metrics,
+	})
+}
+
+func (o *options) joinToken() (string, error) {
+	token := o.token
+	if o.tokenFile != "" {
+		data, err := strictjson.Read(o.tokenFile, enroll.MaxJoinToken)
+		if err != nil {
+			return "", fmt.Errorf("reading the join token: %w", err)
+		}
+		token = string(data)
+	}
+	if token == "" {
+		return "", errors.New("the join token is empty; create one with `chancery join-token create`")
+	}
+	return token, nil
 }

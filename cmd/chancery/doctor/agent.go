@@ -1,12 +1,14 @@
 package doctor
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net"
 	"net/http"
@@ -35,6 +37,7 @@ const agentTimeout = 5 * time.Second
 type agentFacts struct {
 	Identity string      `json:"identity"`
 	Server   string      `json:"server"`
+	Machine  string      `json:"machine,omitempty"`
 	Token    *tokenFacts `json:"token,omitempty"`
 	SVIDs    []svidFacts `json:"svids"`
 }
@@ -63,18 +66,29 @@ type agentExam struct {
 
 // examineAgent goes through all checks of an agent.
 func examineAgent(ctx context.Context, s *agent.Settings, offline bool) *status.Report {
-	e := &agentExam{exam: exam{offline: offline, now: time.Now()}, agent: s, facts: agentFacts{Identity: s.Identity, Server: strings.Join(s.Addresses(), ","), SVIDs: []svidFacts{}}}
+	e := &agentExam{exam: exam{offline: offline, now: time.Now()}, agent: s, facts: agentFacts{Identity: s.Identity, SVIDs: []svidFacts{}}}
 	var err error
-	if e.id, err = trust.ParseID(s.Identity); err != nil && s.Node == nil { // the config was checked
+	if e.id, err = trust.ParseID(s.Identity); err != nil && s.Node == nil && s.Machine == nil { // the config was checked
 		e.unchecked("identity", err)
 	}
-	for _, check := range []struct {
+	type check struct {
 		name string
 		run  func(context.Context)
-	}{{"token", e.checkToken}, {"server", e.checkServer}, {"socket and identity", e.checkSocket}, {"files", e.checkAgentFiles}} {
+	}
+	credential := check{"token", e.checkToken}
+	if s.Machine != nil {
+		credential = check{"enrollment", e.checkEnrollment}
+	}
+	for _, check := range []check{
+		credential, {"server", e.checkServer}, {"socket and identity", e.checkSocket}, {"files", e.checkAgentFiles},
+	} {
+		if s.ServerRoots == "" && (check.name == "server" || check.name == "files") {
+			continue // there is no enrollment to name them
+		}
 		check.run(ctx)
 		e.checked = append(e.checked, check.name)
 	}
+	e.facts.Server = strings.Join(s.Addresses(), ",")
 	r := status.NewReport(e.findings)
 	r.Agent, r.Checked = e.facts, e.checked
 	return r
@@ -249,8 +263,8 @@ func (e *agentExam) checkSocket(ctx context.Context) {
 		return
 	}
 	conn.Close()
-	if e.agent.Node != nil {
-		e.checkNodeReady(ctx, subject)
+	if e.agent.Node != nil || e.agent.Machine != nil {
+		e.checkReady(ctx, subject)
 		return
 	}
 	got, err := workloadapi.FetchX509Context(ctx, workloadapi.WithAddr("unix://"+e.agent.Socket))
@@ -297,8 +311,8 @@ func (e *agentExam) checkAgentFiles(context.Context) {
 	}
 }
 
-// checkNodeReady queries a node agent's readiness, because its socket serves only workload pods.
-func (e *agentExam) checkNodeReady(ctx context.Context, subject string) {
+// checkReady queries the readiness of a node's or a machine's agent, because its socket serves only workloads.
+func (e *agentExam) checkReady(ctx context.Context, subject string) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+e.agent.Metrics+"/readyz", nil)
 	var resp *http.Response
 	if err == nil {
@@ -310,6 +324,7 @@ func (e *agentExam) checkNodeReady(ctx context.Context, subject string) {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		e.found("agent.no-identity", checkup.Critical, subject, "is not ready: it has no pod list or no valid SVID; see its log")
+		why, _ := io.ReadAll(io.LimitReader(resp.Body, 1024)) // the reason is given only on loopback
+		e.found("agent.no-identity", checkup.Critical, subject, "is not ready (%s); see its log", bytes.TrimSpace(why))
 	}
 }

@@ -79,7 +79,7 @@ func isAgents(data []byte) bool {
 	if yaml.Unmarshal(data, &fields) != nil {
 		return false
 	}
-	for _, name := range []string{"tokenFile", "serverRoots", "identity"} {
+	for _, name := range []string{"tokenFile", "serverRoots", "identity", "machine"} {
 		if _, ok := fields[name]; ok {
 			return true
 		}

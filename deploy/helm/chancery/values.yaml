@@ -92,6 +92,14 @@ server:
   replicas: 3
   # Merged over the generated server.yaml (docs/config.md).
   config: {}
+  # The Service chancery-external, for machines outside the cluster (docs/machine-agent.md). TLS must pass through.
+  externalService:
+    # LoadBalancer or NodePort. Empty: no Service.
+    type: ""
+    # 0: any free port.
+    nodePort: 0
+    loadBalancerSourceRanges: []
+    annotations: {}
   # A Secret in the release's namespace with an existing CA, in the format of Istio's `cacerts`.
   # It is mounted at /etc/chancery/cacerts. Set it at the first install and keep it.
   cacertsSecret: ""

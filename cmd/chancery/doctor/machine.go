@@ -1,0 +1,27 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+)
+
+// checkEnrollment takes the place of checkToken for a machine's agent. The server's address comes from the enrollment.
+func (e *agentExam) checkEnrollment(context.Context) {
+	dir := e.agent.Machine.StateDir
+	subject := "enrollment in " + dir
+	m, err := e.agent.LoadEnrollment()
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		e.unchecked(subject, err)
+	case err != nil:
+		e.found("enrollment.unusable", checkup.Critical, subject, "cannot be used: %v", err)
+	default:
+		e.facts.Identity, e.facts.Machine = m.ID.String(), m.Name
+		e.checkFolder(dir, -1)
+		e.checkFile(file{what: "machine key", path: filepath.Join(dir, "machine.json"), most: 0o600}, -1)
+	}
+}

@@ -1,0 +1,5 @@
+# /etc/chancery/server.yaml: one server without Kubernetes. See docs/config.md.
+trustDomain: example.org # CHANGE
+listen: 0.0.0.0:8443
+state: {sqlite: /var/lib/chancery/state.db}
+auditLog: /var/lib/chancery/audit.jsonl

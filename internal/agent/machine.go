@@ -1,0 +1,220 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/selector"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/sds"
+)
+
+// refusalNotEnrolled is csr.ReasonMachineUnknown. The agent does not import the server's package.
+const refusalNotEnrolled = "MACHINE_NOT_ENROLLED"
+
+var errNoMachinePolicies = errors.New("policies and proxy configuration are not served on machines; remove ECDS, " +
+	"ext_authz and ADS from the proxy's config, and authorize peers by their SPIFFE IDs")
+
+// machine serves the registrations of an enrolled machine over one Sync stream.
+type machine struct {
+	pool
+	attestor    selector.Attestor
+	services    []sds.Service
+	viewChanged notify.Signal // the view of some caller may have changed
+
+	list *registrationList // guarded by mu
+}
+
+// registrationList is an immutable snapshot of the machine's registrations.
+type registrationList struct {
+	all      []*registration // in order of preference
+	version  uint64
+	known    bool          // it came from a server or the cache
+	evicted  error         // why the machine is no longer enrolled, which is final
+	replaced chan struct{} // closed when there is a newer list
+}
+
+func newMachine(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Registerer) (_ *machine, err error) {
+	c.Client.Token, c.Client.RootsAt = s.enrolled.Token, "the enrollment, "+s.ServerRoots
+	m := &machine{
+		pool: pool{
+			settings: s, config: c, cache: cache,
+			listErr: errors.New("no server has listed the registrations of this machine yet"),
+		},
+		list: &registrationList{replaced: make(chan struct{})},
+	}
+	m.connect()
+	m.members = func() (all []*poolMember) {
+		for _, r := range m.current().all {
+			all = append(all, r.poolMember)
+		}
+		return all
+	}
+	cache.entries = m.cacheEntries
+	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "chancery_agent_registrations",
+		Help: "Registrations that the agent serves, including the machine's own identity (machine mode).",
+	}, func() float64 { return float64(len(m.current().all)) }))
+	m.services, err = RuleServices(RulesConfig{Of: m.rulesOf, Logger: c.Logger, Metrics: reg})
+	return m, err
+}
+
+func (m *machine) run(ctx context.Context) error {
+	defer m.workers.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	g, ctx := errgroup.WithContext(ctx)
+	m.restore(func(e cacheEntry) {
+		if e.Registration == nil || e.Registration.Enrollment != m.settings.enrolled.UID() {
+			return
+		}
+		if r := m.newRegistration(ctx, e); r != nil {
+			m.replaceList(&registrationList{all: append(m.list.all, r), known: true})
+		}
+	})
+	// After an eviction the agent keeps running without a server, to tell its callers and /readyz why.
+	evict := func(why string) { m.evict(why); stop() }
+	m.follow(ctx, g, client.SyncConfig{
+		Registrations: func(list *chanceryv1.MachineRegistrations) {
+			if list.GetEvicted() {
+				evict("the server removed it")
+			} else {
+				m.setRegistrations(ctx, list)
+			}
+		},
+		Refused: func(r *client.Refused) {
+			if r.Reason == refusalNotEnrolled {
+				evict(r.Error())
+			}
+		},
+	})
+	return g.Wait()
+}
+
+func (m *machine) current() *registrationList {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.list
+}
+
+// replaceList publishes a list. m.mu is held.
+func (m *machine) replaceList(next *registrationList) {
+	next.replaced = make(chan struct{})
+	close(m.list.replaced)
+	m.list = next
+	m.changed.Notify()
+}
+
+func (m *machine) cacheEntries() (entries []cacheEntry, changed <-chan struct{}) {
+	changed = m.changed.Next()
+	for _, r := range m.current().all {
+		entries = append(entries, cacheEntry{Registration: r.spec, id: r.identity()})
+	}
+	return entries, changed
+}
+
+// setRegistrations requests SVIDs for new registrations, and drops those of removed ones.
+func (m *machine) setRegistrations(ctx context.Context, list *chanceryv1.MachineRegistrations) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch {
+	case m.list.evicted != nil:
+		return
+	case list.GetError() != "":
+		m.listErr = fmt.Errorf("the server does not list the registrations of this machine: %.500s", list.GetError())
+		m.config.Logger.Warn("keeping the last registrations", "reason", m.listErr.Error())
+		return
+	case list.GetVersion() < m.list.version:
+		m.config.Logger.Info("this server has older registrations than a previous one; keeping the newer ones",
+			"version", list.GetVersion(), "newest", m.list.version)
+		return
+	}
+	gone := map[string]*registration{}
+	for _, r := range m.list.all {
+		gone[r.spec.ID] = r
+	}
+	next, seen := &registrationList{version: list.GetVersion(), known: true}, map[string]bool{}
+	for _, x := range list.GetRegistrations() {
+		spec := &registrationSpec{m.settings.enrolled.UID(), x.GetId(), x.GetSpiffeId(), x.GetSelectors(), x.GetHint()}
+		if seen[spec.ID] {
+			continue
+		}
+		seen[spec.ID] = true
+		if r := gone[spec.ID]; r != nil && r.is(spec) {
+			next.all = append(next.all, r)
+			delete(gone, spec.ID)
+		} else if r = m.newRegistration(ctx, cacheEntry{Registration: spec}); r != nil {
+			next.all = append(next.all, r)
+		}
+	}
+	m.listErr = nil
+	m.replaceList(next)
+	for _, r := range gone {
+		r.evict()
+		r.logger.Info("registration was removed; withdrew its identity", "spiffe_id", r.spec.SPIFFEID)
+	}
+}
+
+// evict withdraws all identities, from callers and from the cache.
+func (m *machine) evict(why string) {
+	err := fmt.Errorf("machine %s was evicted, or its enrollment expired or was replaced (%s); "+
+		"enroll again with `chancery join --force` and restart the agent", m.settings.enrolled.Name, why)
+	m.mu.Lock()
+	old := m.list
+	if old.evicted == nil {
+		m.listErr = err
+		m.replaceList(&registrationList{known: true, evicted: err})
+	}
+	m.mu.Unlock()
+	if old.evicted != nil {
+		return
+	}
+	for _, r := range old.all {
+		r.evict()
+	}
+	os.Remove(m.cache.file.Path) // in case the agent could not load it, and so would not replace it
+	m.cache.save()
+	m.config.Logger.Error("withdrew all identities", "reason", err.Error())
+}
+
+func (m *machine) configure(c *sds.Config) {
+	c.Attest, c.Also, c.Withdraws, c.Executables = m.attest, m.services, true, true
+}
+
+func (m *machine) rulesOf(sds.Peer) (*Rules, error) { return nil, errNoMachinePolicies }
+
+func (m *machine) ready() error { return m.readyFor(kindRegistration) }
+
+func (m *machine) pages() map[string]func() string {
+	pages := map[string]func() string{"/checkpoints": m.checkpoints}
+	if addr, err := netip.ParseAddrPort(m.settings.Metrics); err == nil && addr.Addr().IsLoopback() {
+		pages["/registrations"] = m.String
+	}
+	return pages
+}
+
+// String describes the registrations and their SVIDs, for the /registrations page.
+func (m *machine) String() string {
+	lines := []string{"machine " + m.settings.enrolled.Name}
+	if err := m.ready(); err != nil {
+		lines = append(lines, "not ready: "+err.Error())
+	}
+	for _, r := range m.current().all {
+		svid := r.spec.SPIFFEID + ", no SVID yet"
+		if id := r.identity(); id != nil {
+			svid = id.ID.String() + ", expires " + text.Time(id.NotAfter())
+		}
+		lines = append(lines, fmt.Sprintf("%s %q: %s", r, r.spec.Selectors, svid))
+	}
+	return strings.Join(lines, "\n")
+}

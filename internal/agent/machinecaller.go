@@ -1,0 +1,189 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/selector"
+	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/trust"
+)
+
+const (
+	// firstAnswerWait is how long a caller waits for the first list of registrations, and for the first SVIDs of those
+	// that it matches.
+	firstAnswerWait = 3 * time.Second
+
+	reasonNotRegistered   = "not_registered"
+	reasonNoRegistrations = "registrations_unavailable"
+	reasonEvicted         = "machine_evicted"
+	reasonWithdrawn       = "identity_withdrawn"
+)
+
+// caller is the process behind one call in machine mode.
+type caller struct {
+	machine *machine
+	peer    sds.Peer
+	// verdicts holds whether the process matches a registration. It is decided once per call, so that a stream
+	// survives an upgrade of its process's binary. Only match uses it.
+	verdicts map[*registration]bool
+
+	mu      sync.Mutex // guards the rest
+	matched []*registration
+	evicted bool
+	parts   []*sds.View // of matched
+	view    *sds.View   // built from parts
+}
+
+// attest implements sds.Attest. The source follows the registrations until ctx is canceled.
+func (m *machine) attest(ctx context.Context, peer sds.Peer) (sds.Source, error) {
+	list := m.current()
+	if !list.known {
+		select {
+		case <-list.replaced:
+		case <-time.After(firstAnswerWait):
+		case <-ctx.Done():
+		}
+		list = m.current()
+	}
+	if list.evicted != nil {
+		return nil, &sds.Refused{Reason: reasonEvicted, Err: list.evicted}
+	}
+	if !list.known {
+		return nil, &sds.Refused{Reason: reasonNoRegistrations, Err: m.ready()}
+	}
+	c := &caller{machine: m, peer: peer, view: new(sds.View)}
+	matched, err := c.match(list)
+	if failure, ok := errors.AsType[*selector.Error](err); ok {
+		return nil, &sds.Refused{Reason: failure.Reason, Err: err}
+	} else if err != nil {
+		return nil, err
+	}
+	if len(matched) == 0 {
+		return nil, &sds.Refused{Reason: reasonNotRegistered,
+			Err: errors.New("no registration matches the process; see `chancery registration list`")}
+	}
+	awaitSVIDs(ctx, matched)
+	c.matched = matched
+	go c.follow(ctx, list)
+	return c.current, nil
+}
+
+// match returns the registrations that the process matches, and an error if any could not be decided.
+func (c *caller) match(list *registrationList) (matched []*registration, failure error) {
+	process := c.machine.attestor.Process(c.peer)
+	verdicts := make(map[*registration]bool, len(list.all))
+	for _, r := range list.all {
+		ok, decided := c.verdicts[r]
+		if !decided {
+			var err error
+			if ok, err = r.matches(c.peer, process); err != nil {
+				failure = cmp.Or(failure, fmt.Errorf("%s: %w", r, err))
+				continue
+			}
+		}
+		if verdicts[r] = ok; ok {
+			matched = append(matched, r)
+		}
+	}
+	c.verdicts = verdicts
+	return matched, failure
+}
+
+// awaitSVIDs waits for the first request of each registration, so that a caller does not get a partial set with the
+// wrong default.
+func awaitSVIDs(ctx context.Context, matched []*registration) {
+	timeout := time.NewTimer(firstAnswerWait)
+	defer timeout.Stop()
+	for _, r := range matched {
+		select {
+		case <-r.tried:
+		case <-r.ctx.Done():
+		case <-timeout.C:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// follow matches the process against each new list.
+func (c *caller) follow(ctx context.Context, list *registrationList) {
+	for {
+		select {
+		case <-list.replaced:
+		case <-ctx.Done():
+			return
+		}
+		list = c.machine.current()
+		matched, err := c.match(list)
+		if err != nil {
+			c.machine.config.Logger.Warn("cannot attest a connected caller for a new registration; it does not get "+
+				"that identity", "uid", c.peer.UID, "pid", c.peer.PID, "reason", err.Error())
+		}
+		awaitSVIDs(ctx, matched)
+		c.mu.Lock()
+		same := slices.Equal(c.matched, matched) && list.evicted == nil
+		if !same {
+			c.matched, c.evicted, c.parts = matched, list.evicted != nil, nil
+		}
+		c.mu.Unlock()
+		if !same {
+			c.machine.viewChanged.Notify()
+		}
+	}
+}
+
+// current implements sds.Source.
+func (c *caller) current() (*sds.View, <-chan struct{}) {
+	changed := c.machine.viewChanged.Next()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	parts := make([]*sds.View, len(c.matched))
+	for i, r := range c.matched {
+		parts[i], _ = r.views.current()
+	}
+	if len(parts) > 0 && slices.Equal(parts, c.parts) {
+		return c.view, changed
+	}
+	next := combine(c.matched, parts)
+	next.Generation = c.view.Generation + 1
+	switch {
+	case c.evicted:
+		next.Withdrawn = reasonEvicted
+	case len(next.Identities) > 0:
+	case slices.ContainsFunc(c.matched, func(r *registration) bool { return r.ctx.Err() != nil }):
+		return c.view, changed // follow is about to find out whether another registration takes over
+	case len(c.matched) == 0 || len(c.view.Identities) > 0:
+		next.Withdrawn = reasonWithdrawn
+	}
+	c.parts, c.view = parts, next
+	return next, changed
+}
+
+// combine merges the views of registrations. Of several with one SPIFFE ID, the first counts. Roots and CRLs come from
+// the view with the newest bundle, because the others may not verify its SVID.
+func combine(matched []*registration, parts []*sds.View) *sds.View {
+	var view sds.View
+	var ids []*trust.Identity
+	var hints []string
+	var tokens []sds.JWTSource
+	seen := map[string]bool{}
+	for i, part := range parts {
+		if i == 0 || part.Own() != nil && (view.Own() == nil || part.Own().Generation() > view.Own().Generation()) {
+			view = *part
+		}
+		if path := matched[i].id.URL().Path; len(part.Identities) > 0 && !seen[path] {
+			seen[path] = true
+			ids, hints = append(ids, part.Identities[0]), append(hints, matched[i].spec.Hint)
+			tokens = append(tokens, part.JWT...)
+		}
+	}
+	view.Identities, view.Hints, view.JWT = ids, hints, tokens
+	return &view
+}

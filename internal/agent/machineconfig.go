@@ -1,0 +1,84 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/chancery-project/chancery/internal/enroll"
+)
+
+// MachineConfig configures machine mode.
+type MachineConfig struct {
+	// StateDir is the directory with the machine's enrollment, as written by `chancery join`, and the agent's files.
+	// Anyone who can read it can obtain all identities of this machine. Default: /var/lib/chancery-agent.
+	StateDir string `json:"stateDir,omitempty"`
+}
+
+// FromConfig validates a Config that does not come from a file. Paths are relative to the working directory.
+func FromConfig(c Config) (*Settings, error) { return (&Settings{Config: c}).complete() }
+
+// checkMachine rejects the keys that have no meaning in machine mode. It runs before defaults are set.
+func (s *Settings) checkMachine() error {
+	if s.Machine == nil {
+		return nil
+	}
+	const enrollment, registrations = "the enrollment determines it", "registrations determine the identities"
+	const noPolicies = "policies are not served on machines"
+	for _, f := range []struct {
+		name string
+		set  bool
+		why  string
+	}{
+		{"node", s.Node != nil, "an agent has one mode"},
+		{"identity", s.Identity != "", registrations}, {"allowUIDs", s.AllowUIDs != nil, registrations},
+		{"serverRoots", s.ServerRoots != "", enrollment}, {"tokenFile", s.TokenFile != "", enrollment},
+		{"trustDomain", s.TrustDomain != "", enrollment}, {"cluster", s.Cluster != "", enrollment},
+		{"bundle", s.Bundle != "", enrollment}, {"files", s.Files != nil, "every workload could read them"},
+		{"labels", s.Labels != nil, noPolicies}, {"labelsFile", s.LabelsFile != "", noPolicies},
+		{"gateway", s.Gateway != nil, noPolicies},
+	} {
+		if f.set {
+			return fmt.Errorf("%s cannot be combined with machine, because %s; remove one", f.name, f.why)
+		}
+	}
+	return nil
+}
+
+// Join enrolls the machine with a join token, unless it is already enrolled. token is called only if it is needed.
+func (s *Settings) Join(ctx context.Context, token func() (string, error), logger *slog.Logger) error {
+	if s.Machine == nil {
+		return s.configError(errors.New("a join token needs machine mode; add `machine: {}`"))
+	}
+	m, err := enroll.Load(s.Machine.StateDir)
+	if err == nil {
+		logger.Info("already enrolled, so the join token is not used; `chancery join --force` enrolls again",
+			"machine", m.Name)
+	}
+	if !errors.Is(err, enroll.ErrNotEnrolled) {
+		return err
+	}
+	o := enroll.Options{StateDir: s.Machine.StateDir, Servers: s.Addresses()}
+	if o.Token, err = token(); err != nil {
+		return err
+	}
+	if m, err = enroll.Join(ctx, o); err != nil {
+		return fmt.Errorf("enrolling this machine: %w", err)
+	}
+	logger.Info("machine enrolled", "machine", m.Name, "spiffe_id", m.ID.String(), "state_dir", o.StateDir)
+	return nil
+}
+
+// LoadEnrollment reads the machine's enrollment, and completes the settings from it. It needs machine mode.
+func (s *Settings) LoadEnrollment() (*enroll.Machine, error) {
+	m, err := enroll.Load(s.Machine.StateDir)
+	if err != nil {
+		return nil, err
+	}
+	if len(s.Addresses()) == 0 {
+		s.Servers = m.Servers
+	}
+	s.enrolled, s.domain, s.Cluster, s.ServerRoots, s.Bundle = m, m.Domain, m.Cluster, m.RootsFile(), m.BundleFile()
+	return m, nil
+}

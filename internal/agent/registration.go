@@ -1,0 +1,104 @@
+package agent
+
+import (
+	"context"
+	"crypto"
+	"crypto/x509"
+	"fmt"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/selector"
+	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/trust"
+)
+
+const (
+	kindRegistration = "registration"
+	// ownRegistration is the ID of the registration for the machine's own identity.
+	ownRegistration = "machine"
+
+	reasonChangedBinary = "process_changed_binary"
+)
+
+// registrationSpec is a registration as the server first described it. It is immutable.
+type registrationSpec struct {
+	Enrollment string   `json:"enrollment"` // the machine's UID, so that a new enrollment inherits no cached SVID
+	ID         string   `json:"id"`
+	SPIFFEID   string   `json:"spiffeId"`
+	Selectors  []string `json:"selectors,omitempty"`
+	Hint       string   `json:"hint,omitempty"`
+}
+
+// registration is the identity of the processes that match its selectors. They share one key.
+type registration struct {
+	*poolMember
+	spec      *registrationSpec
+	id        trust.ID
+	selectors selector.Set
+	tried     chan struct{} // closed once there is an SVID, or the first request has failed
+}
+
+// newRegistration starts keeping an SVID for e.Registration, beginning with the cached one if e has one. It returns nil
+// if the registration is invalid. m.mu is held.
+func (m *machine) newRegistration(ctx context.Context, e cacheEntry) *registration {
+	r := &registration{spec: e.Registration, tried: make(chan struct{})}
+	var err error
+	if r.id, err = trust.ParseID(r.spec.SPIFFEID); err == nil {
+		r.selectors, err = selector.ParseAll(r.spec.Selectors)
+	}
+	if err != nil {
+		m.config.Logger.Error("ignoring an invalid registration; the agent may be older than the server",
+			"registration", r.spec.ID, "reason", err.Error())
+		return nil
+	}
+	tried := sync.OnceFunc(func() { close(r.tried) })
+	r.poolMember = m.start(ctx, memberConfig{
+		kind: kindRegistration, name: r.spec.ID, id: r.id, registration: r.spec.ID, cached: e,
+		observe: func(error) { tried() },
+		issue: func(ctx context.Context, key crypto.Signer, old time.Time) ([]*x509.Certificate, *trust.Bundle, error) {
+			return m.client.IssueRegistration(ctx, client.RegistrationRequest{
+				ID: r.id, Registration: r.spec.ID, Key: key, Replaces: old,
+			})
+		},
+	})
+	if r.identity() != nil {
+		tried()
+	}
+	m.workers.Go(func() {
+		for r.ctx.Err() == nil {
+			_, changed := r.views.current()
+			m.viewChanged.Notify()
+			select {
+			case <-changed:
+			case <-r.ctx.Done():
+			}
+		}
+	})
+	return r
+}
+
+// is reports whether spec describes this registration. A migration changes only the trust domain, which the keeper
+// follows by itself.
+func (r *registration) is(spec *registrationSpec) bool {
+	id, err := trust.ParseID(spec.SPIFFEID)
+	return err == nil && id.WithDomain(r.id.Domain()) == r.id && spec.Hint == r.spec.Hint &&
+		slices.Equal(spec.Selectors, r.spec.Selectors)
+}
+
+// matches reports whether a process gets this identity. An error means that this could not be decided.
+func (r *registration) matches(peer sds.Peer, p *selector.Process) (bool, error) {
+	if r.spec.ID == ownRegistration && len(r.selectors) == 0 {
+		return peer.UID == 0 || int(peer.UID) == os.Getuid(), nil
+	}
+	ok, err := p.Matches(r.selectors)
+	byBinary := func(s selector.Selector) bool { return s.Type == selector.Path || s.Type == selector.SHA256 }
+	if ok && slices.ContainsFunc(r.selectors, byBinary) && !peer.SameExecutable() {
+		return false, &selector.Error{Reason: reasonChangedBinary,
+			Err: fmt.Errorf("process %d has executed another binary since it connected", peer.PID)}
+	}
+	return ok, err
+}

@@ -65,10 +65,10 @@ func (f *flags) fetch(ctx context.Context, out io.Writer) error {
 		defer stop(nil)
 		err = s.job(ctx, response{c, f.latest})()
 	}})
-	if !handled {
-		return explain(addr, cmp.Or(context.Cause(stream), context.Canceled))
+	if handled {
+		return err
 	}
-	return err
+	return cmp.Or(ctx.Err(), explain(addr, cmp.Or(context.Cause(stream), context.Canceled)))
 }
 
 // watch handles each response until ctx is canceled.

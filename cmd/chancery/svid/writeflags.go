@@ -78,7 +78,8 @@ func (f *flags) checkWrite(cmd *cobra.Command, command []string) (err error) {
 		return errors.New("a reload command needs --write")
 	}
 	known := []string{svidfiles.FormatPEM, svidfiles.FormatCombined, svidfiles.FormatPKCS12}
-	if len(w.formats) == 0 || slices.ContainsFunc(w.formats, func(s string) bool { return !slices.Contains(known, s) }) {
+	unknown := func(format string) bool { return !slices.Contains(known, format) }
+	if len(w.formats) == 0 || slices.ContainsFunc(w.formats, unknown) {
 		return fmt.Errorf("invalid --format %q; use %s", strings.Join(w.formats, ","), strings.Join(known, ", "))
 	}
 	stderr := cmd.ErrOrStderr()

@@ -17,9 +17,10 @@ type View struct {
 	// Hints holds the Workload API hint for each of Identities. It may be shorter.
 	Hints []string
 
-	// JWT holds the source of JWT-SVIDs for each of Identities; each must be comparable. If it is shorter, the JWT
-	// methods of the Workload API return Unimplemented.
-	JWT []JWTSource
+	// JWT holds the source of JWT-SVIDs for each of Identities; each must be comparable. JWTKeys validates tokens,
+	// also while the caller has no identity yet. Without both, the JWT methods of the Workload API are unimplemented.
+	JWT     []JWTSource
+	JWTKeys JWTKeys
 
 	// Bundles lists the trust bundles with their CRLs: first the local one, which includes the CA's other trust domains
 	// (Kin), then the federated ones.

@@ -29,11 +29,17 @@ const (
 	emptyKeySet = `{"keys":[]}`
 )
 
-// JWTSource supplies the JWT profile for one identity. Its errors are gRPC statuses that are sent to the caller. It
-// must be safe for concurrent use.
+// JWTSource supplies the JWT-SVIDs of one identity. Its errors are gRPC statuses that are sent to the caller. It must
+// be safe for concurrent use.
 type JWTSource interface {
 	// Token returns a JWT-SVID and its subject. current is the identity's X.509-SVID. The audiences are unique.
 	Token(ctx context.Context, current *trust.Identity, audiences []string) (subject trust.ID, token string, err error)
+}
+
+// JWTKeys holds the keys that verify JWT-SVIDs. The rules of JWTSource apply.
+type JWTKeys interface {
+	// Domain returns the caller's trust domain for as long as it has no identity.
+	Domain() trust.Domain
 	// Bundles returns the key set of each trust domain, and a channel that is closed when they change. It may wait
 	// briefly for the first ones. The caller must not modify them.
 	Bundles(ctx context.Context) (map[trust.Domain][]byte, <-chan struct{})
@@ -47,7 +53,7 @@ var errNoJWT = status.Error(codes.Unimplemented, "this agent serves the X.509 pr
 func (s *workloadService) FetchJWTSVID(
 	ctx context.Context, req *workload.JWTSVIDRequest,
 ) (*workload.JWTSVIDResponse, error) {
-	view, source, err := s.jwtView(ctx)
+	view, source, err := s.jwtView(ctx, func(v *View) bool { return len(v.Identities) > 0 })
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +137,7 @@ func (v *View) selectIdentities(requested string) (indexes []int, _ error) {
 func (s *workloadService) ValidateJWTSVID(
 	ctx context.Context, req *workload.ValidateJWTSVIDRequest,
 ) (*workload.ValidateJWTSVIDResponse, error) {
-	view, _, err := s.jwtView(ctx)
+	view, _, err := s.jwtView(ctx, func(v *View) bool { return v.JWTKeys != nil })
 	switch {
 	case err != nil:
 		return nil, err
@@ -140,7 +146,7 @@ func (s *workloadService) ValidateJWTSVID(
 	case req.GetSvid() == "":
 		return nil, status.Error(codes.InvalidArgument, "svid is required")
 	}
-	subject, claims, err := view.JWT[0].Validate(ctx, req.GetSvid(), req.GetAudience())
+	subject, claims, err := view.JWTKeys.Validate(ctx, req.GetSvid(), req.GetAudience())
 	if err != nil {
 		return nil, err
 	}
@@ -151,8 +157,8 @@ func (s *workloadService) ValidateJWTSVID(
 	return &workload.ValidateJWTSVIDResponse{SpiffeId: subject.String(), Claims: encoded}, nil
 }
 
-// jwtView attests the caller of a unary method, and returns a view with at least one identity.
-func (s *Server) jwtView(ctx context.Context) (*View, Source, error) {
+// jwtView attests the caller of a unary method, and returns its view once that is ready.
+func (s *Server) jwtView(ctx context.Context, ready func(*View) bool) (*View, Source, error) {
 	_, source, err := s.attest(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -160,7 +166,7 @@ func (s *Server) jwtView(ctx context.Context) (*View, Source, error) {
 	var timeout <-chan time.Time
 	for {
 		view, changed := source()
-		if err := s.checkJWTView(view, changed == nil); err != nil || len(view.Identities) > 0 {
+		if err := s.checkJWTView(view, changed == nil); err != nil || ready(view) {
 			return view, source, err
 		}
 		if timeout == nil {
@@ -178,15 +184,15 @@ func (s *Server) jwtView(ctx context.Context) (*View, Source, error) {
 	}
 }
 
-// checkJWTView returns an error if a view cannot serve the JWT profile. A view without identities is one only if final
-// is set; otherwise they are still being issued.
+// checkJWTView returns an error if a view cannot serve the JWT profile. An empty view means that the first identity is
+// still being issued, unless final is set.
 func (s *Server) checkJWTView(v *View, final bool) error {
 	switch {
 	case v.Withdrawn != "":
 		return s.denied(v.Withdrawn)
-	case len(v.Identities) == 0 && final:
+	case len(v.Identities) == 0 && v.JWTKeys == nil && final:
 		return errWithdrawn
-	case len(v.JWT) < len(v.Identities):
+	case len(v.Identities) > 0 && (v.JWTKeys == nil || len(v.JWT) != len(v.Identities)):
 		return errNoJWT
 	}
 	return nil
@@ -212,9 +218,9 @@ func (s *workloadService) FetchJWTBundles(
 			return err
 		}
 		var rotated <-chan struct{}
-		if len(view.Identities) > 0 {
+		if view.JWTKeys != nil {
 			var sets map[trust.Domain][]byte
-			sets, rotated = view.JWT[0].Bundles(ctx)
+			sets, rotated = view.JWTKeys.Bundles(ctx)
 			if next := jwtBundlesOf(view, sets); !maps.EqualFunc(next, sent, bytes.Equal) {
 				if err := stream.Send(&workload.JWTBundlesResponse{Bundles: next}); err != nil {
 					return err
@@ -238,6 +244,9 @@ func (s *workloadService) FetchJWTBundles(
 // keys: the standard requires it, and go-spiffe's BundleSource waits for it.
 func jwtBundlesOf(v *View, sets map[trust.Domain][]byte) map[string][]byte {
 	out := make(map[string][]byte, len(sets)+1)
+	if len(v.Identities) == 0 {
+		out[v.JWTKeys.Domain().URI()] = []byte(emptyKeySet)
+	}
 	for _, id := range v.Identities {
 		out[id.ID.Domain().URI()] = []byte(emptyKeySet)
 	}

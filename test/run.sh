@@ -24,6 +24,14 @@ step_static() {
 	"$staticcheck" -tags gcpkms,azurekms ./ca/keys/kms # with all three clouds, the stubs' helper would be unused
 	bash test/tools/install.sh shellcheck
 	"$CHANCERY_TOOLS/shellcheck" .ci/run test/run.sh test/cluster/testdata/*.sh
+	lint_python test/e2e/testdata/*.py
+}
+
+lint_python() {
+	bash test/tools/install.sh py-lint py-spiffe
+	"$CHANCERY_TOOLS/py-lint" -m ruff check --no-cache --line-length 120 "$@"
+	"$CHANCERY_TOOLS/py-lint" -m ruff format --no-cache --line-length 120 --diff "$@"
+	"$CHANCERY_TOOLS/py-lint" -m mypy --strict --cache-dir /dev/null --python-executable "$CHANCERY_TOOLS/py-spiffe" "$@"
 }
 
 step_generated() {

@@ -63,10 +63,10 @@ type Config struct {
 	Consumers string `json:"consumers,omitempty"`
 	// Bundle is the file (mode 0600) with the latest trust bundle and the pinned bundle key. It lets an agent recover
 	// by itself if all roots were replaced while it was down. Files with the same name and the suffixes .federation,
-	// .naming and .policies hold the bundles of federated trust domains, the identities allowed to serve the requested
-	// services, and the workload's latest policies with their observed resource versions. Anyone who can write these
-	// files can make the agent trust other roots and peers and allow other callers. Default: Socket with .bundle
-	// appended, or agent.bundle in node.stateDir.
+	// .jwt, .naming and .policies hold the bundles of federated trust domains, the JWT keys, the identities allowed to
+	// serve the requested services, and the workload's latest policies with their observed resource versions. Anyone
+	// who can write these files can make the agent trust other roots and peers and allow other callers. Default: Socket
+	// with .bundle appended, or agent.bundle in node.stateDir.
 	Bundle string `json:"bundle,omitempty"`
 	// Identity is the SPIFFE ID to fetch and serve, such as spiffe://cluster.local/ns/foo/sa/web. Required, unless Node
 	// or Machine is set.

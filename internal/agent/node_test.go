@@ -142,7 +142,7 @@ func TestNode(t *testing.T) {
 	s.write("policies/none.txt", "")
 	s.write("services.yaml", nodeServices)
 	s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, state: {sqlite: state.db},
-  auditLog: audit.jsonl, issuanceLog: log, policy: {files: [policies]}, mesh: {files: [services.yaml]},
+  auditLog: audit.jsonl, issuanceLog: log, jwt: {}, policy: {files: [policies]}, mesh: {files: [services.yaml]},
   clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q, nodeAgents: [default/agent]}]}`,
 		s.listen, s.metrics, s.api.Issuer, s.api.AdminKubeconfig))
 	s.admin("authority", "init")
@@ -171,6 +171,7 @@ func TestNode(t *testing.T) {
 	}
 
 	s.checkADS(web1, remote)
+	token := s.checkJWT(web1, web2, db)
 
 	t.Log("a deleted pod is evicted and disconnected")
 	stream, _ := s.subscribe(web2, sds.NameDefault)
@@ -193,6 +194,7 @@ func TestNode(t *testing.T) {
 	if !s.svid(web1).Certificates[0].Equal(first.Certificates[0]) {
 		t.Error("the restarted agent serves another certificate")
 	}
+	s.validJWT(web1, token, web1)
 	s.caller.Store(string(db.UID))
 	conn := must(grpc.NewClient("unix:"+s.dir+"/s/a.sock", grpc.WithTransportCredentials(insecure.NewCredentials())))
 	defer conn.Close()

@@ -19,9 +19,13 @@ func SourceOf(k *Keeper, naming map[string][]trust.ID) sds.Source {
 }
 
 func newViews(k *Keeper, naming map[string][]trust.ID) *views {
-	return &views{
+	v := &views{
 		keeper: k, naming: naming, view: &sds.View{Naming: naming, Asks: k.naming != nil}, logged: map[string]string{},
 	}
+	if k.jwt != nil {
+		v.view.JWTKeys = k.jwt
+	}
+	return v
 }
 
 // views builds one view per change.
@@ -99,7 +103,9 @@ func (v *views) make(in inputs) *sds.View {
 	if in.same(&v.of) {
 		return v.view
 	}
-	next := &sds.View{Naming: v.naming, Asks: v.view.Asks, Pod: v.view.Pod, Generation: v.view.Generation + 1}
+	next := &sds.View{
+		Naming: v.naming, Asks: v.view.Asks, Pod: v.view.Pod, JWTKeys: v.view.JWTKeys, Generation: v.view.Generation + 1,
+	}
 	if len(in.known) > 0 && len(v.naming) == 0 {
 		next.Naming = in.known // immutable, and shared by all pods
 	} else if len(in.known) > 0 {
@@ -108,7 +114,7 @@ func (v *views) make(in inputs) *sds.View {
 	}
 	if id := in.id; id != nil {
 		next.Identities, next.Bundles = []*trust.Identity{id}, []*trust.Bundle{id.Bundle}
-		if v.keeper.jwt != nil {
+		if next.JWTKeys != nil {
 			next.JWT = []sds.JWTSource{v.keeper.jwt}
 		}
 		for _, b := range in.foreign {

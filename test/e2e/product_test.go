@@ -61,6 +61,7 @@ type serverYAML struct {
 	Naming         any               `json:"naming,omitempty"` // a map
 	Policy         map[string]any    `json:"policy,omitempty"`
 	Linkerd        map[string]any    `json:"linkerd,omitempty"`
+	JWT            any               `json:"jwt,omitempty"` // a map
 	Mesh           map[string]any    `json:"mesh,omitempty"`
 }
 

@@ -36,7 +36,7 @@ var reconnect = grpc.ConnectParams{
 
 // Command returns `chancery svid`. If no socket is specified, it tries the given default sockets in order.
 func Command(usual ...string) *cobra.Command {
-	cmd := &cobra.Command{Use: "svid", Short: "Fetch X.509-SVIDs from an agent's SPIFFE Workload API", Args: cli.Group,
+	cmd := &cobra.Command{Use: "svid", Short: "Fetch SVIDs from an agent's SPIFFE Workload API", Args: cli.Group,
 		RunE: cli.Help}
 	f := flags{usual: usual}
 	fetch := &cobra.Command{
@@ -67,6 +67,7 @@ func Command(usual ...string) *cobra.Command {
 		f.writeFlags.register(sub)
 		cmd.AddCommand(sub)
 	}
+	f.addJWT(cmd, fetch)
 	return cmd
 }
 

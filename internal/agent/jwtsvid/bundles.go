@@ -7,6 +7,7 @@ import (
 	"crypto/ed25519"
 	"crypto/rsa"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -30,6 +31,8 @@ const (
 	maxFile    = 8 << 20
 	// firstWait is how long a caller waits for the first bundles.
 	firstWait = 3 * time.Second
+
+	signaturePrefix = "chancery jwt bundles v1\n" // see SignedJWTBundles; it must never change
 
 	keyUse     = "jwt-svid"
 	minRSABits = 2048 // RFC 7518, sections 3.3 and 3.5
@@ -160,9 +163,22 @@ func (s *keySets) has(domain trust.Domain, keyID string) bool {
 	return ok
 }
 
+func (f *bundlesFile) verify(pinned ed25519.PublicKey) error {
+	switch {
+	case len(pinned) != ed25519.PublicKeySize:
+		return errors.New("JWT bundles: no bundle key is pinned")
+	case !bytes.Equal(pinned, f.Key):
+		return fmt.Errorf("JWT bundles: signed by key %s, but the pinned key is %s",
+			trust.KeyFingerprint(f.Key), trust.KeyFingerprint(pinned))
+	case !ed25519.Verify(pinned, append([]byte(signaturePrefix), f.Bundles...), f.Signature):
+		return errors.New("JWT bundles: invalid signature")
+	}
+	return nil
+}
+
 // parse verifies and decodes signed bundles.
 func (b *Bundles) parse(f *bundlesFile) (*keySets, error) {
-	if err := verifyBundles(f, b.pinned()); err != nil {
+	if err := f.verify(b.pinned()); err != nil {
 		return nil, err
 	}
 	var m chanceryv1.JWTBundles
@@ -225,12 +241,4 @@ func usable(k jose.JSONWebKey) bool {
 		return key.N.BitLen() >= minRSABits
 	}
 	return false
-}
-
-func verifyBundles(f *bundlesFile, pinned ed25519.PublicKey) error {
-	if len(pinned) != ed25519.PublicKeySize || !bytes.Equal(pinned, f.Key) ||
-		!ed25519.Verify(pinned, append([]byte("chancery jwt bundles v1\n"), f.Bundles...), f.Signature) {
-		return fmt.Errorf("the JWT bundles are not signed by the pinned key")
-	}
-	return nil
 }

@@ -55,7 +55,7 @@ type Config struct {
 	Bundles *Bundles
 }
 
-// Source serves the JWT profile of the Workload API for one identity. It implements sds.JWTSource.
+// Source serves the JWT profile of the Workload API for one identity. It implements sds.JWTSource and sds.JWTKeys.
 type Source struct {
 	config   Config
 	ctx      context.Context
@@ -92,13 +92,16 @@ func (c Config) NewSource(ctx context.Context, id Identity, signer Signer, logge
 	return s
 }
 
-// Bundles implements sds.JWTSource.
+// Domain implements sds.JWTKeys.
+func (s *Source) Domain() trust.Domain { return s.identity.ID.Domain() }
+
+// Bundles implements sds.JWTKeys.
 func (s *Source) Bundles(ctx context.Context) (map[trust.Domain][]byte, <-chan struct{}) {
 	sets := s.config.Bundles.first(ctx)
 	return sets.encoded, sets.replaced
 }
 
-// Validate implements sds.JWTSource.
+// Validate implements sds.JWTKeys.
 func (s *Source) Validate(ctx context.Context, token, audience string) (trust.ID, map[string]any, error) {
 	sets := s.config.Bundles.first(ctx)
 	if !sets.known {

@@ -1,0 +1,62 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"testing"
+
+	"github.com/spiffe/go-spiffe/v2/spiffeid"
+	"github.com/spiffe/go-spiffe/v2/svid/jwtsvid"
+	"github.com/spiffe/go-spiffe/v2/workloadapi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+func TestJWTWorkloadsOnAMachine(t *testing.T) {
+	t.Parallel()
+	a := joinMachineAgent(t, startMachineServer(t, serverYAML{JWT: struct{}{}}), "vm1")
+	web := a.register(t, "/web", fmt.Sprint("uid:", os.Getuid()))
+	a.register(t, "/other", "uid:61001")
+	socket := workloadapi.WithAddr("unix://" + a.socket)
+	fetch := func(path string) ([]*jwtsvid.SVID, error) {
+		id, _ := spiffeid.FromString("spiffe://" + trustDomain + path)
+		if path == "" {
+			id = spiffeid.ID{}
+		}
+		return workloadapi.FetchJWTSVIDs(t.Context(), jwtsvid.Params{Audience: jwtAudience, Subject: id}, socket)
+	}
+	svids, err := fetch("")
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := ""
+	for _, svid := range svids {
+		valid, err := workloadapi.ValidateJWTSVID(t.Context(), svid.Marshal(), jwtAudience, socket)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got += valid.ID.Path() + "=" + svid.Hint + " "
+	}
+	if got != "/web=web /machine/vm1= " {
+		t.Errorf("got tokens for %s", got)
+	}
+	out := MustRun(t, "svid", "fetch", "--jwt", "--audience", jwtAudience, "--hint", "web", "--socket", a.socket)
+	if out != svids[0].Marshal()+"\n" {
+		t.Error("--hint selected another token")
+	}
+
+	denied := func(path string) {
+		t.Helper()
+		Eventually(t, machineWait, path+" is denied", func() error {
+			if _, err := fetch(path); status.Code(err) != codes.PermissionDenied {
+				return fmt.Errorf("got %v", err)
+			}
+			return nil
+		})
+	}
+	denied("/other")
+	a.admin(t, "registration", "delete", web)
+	denied("/web")
+	a.admin(t, "machine", "evict", "vm1")
+	denied("")
+}

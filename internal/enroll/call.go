@@ -127,9 +127,10 @@ func dial(server string, config *tls.Config) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+server, grpc.WithTransportCredentials(credentials.NewTLS(config)))
 }
 
-// remedies explain the refusals for which the server gives an unauthenticated caller only the reason.
+// remedies explain refusals of a credential, for which the server may give only the reason.
 var remedies = map[string]string{
 	"JOIN_TOKEN_UNKNOWN": "the join token was deleted, or never existed; create another",
+	"TOKEN_REPLAYED":     "the token has already enrolled a machine; each enrollment needs a new one",
 	"TOKEN_EXPIRED":      "the token has expired or is not valid yet; get a new one",
 	"METHOD_UNKNOWN":     "the server's config has no method of that name for this kind of credential",
 }

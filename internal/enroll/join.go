@@ -201,7 +201,7 @@ func (j *joiner) retry(ctx context.Context) (*enrollment, error) {
 		select {
 		case <-time.After(pause.Next()):
 		case <-ctx.Done():
-			return nil, fmt.Errorf("%w: %w", ctx.Err(), errors.Join(failed...))
+			return nil, fmt.Errorf("no server enrolled the machine (%w): %w", ctx.Err(), errors.Join(failed...))
 		}
 	}
 }

@@ -15,7 +15,8 @@ import (
 func (s *Server) openMachines() (err error) {
 	c := s.settings
 	s.machines, err = machines.Open(c.Machines, machines.Env{
-		Replica: s.authority.Hold, Board: s.board, Store: c.stateStore.Kind(), Address: s.outsideAddress,
+		Replica: s.authority.Hold, Board: s.board, Store: c.stateStore.Kind(),
+		Address: func() string { return outsideAddress(s.listener.Addr().(*net.TCPAddr), c.ServerNames) },
 		Revoked: func(id string) bool { return s.distributor.Revoked().Identity(id) },
 		Log:     s.log, ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
 	})
@@ -24,12 +25,10 @@ func (s *Server) openMachines() (err error) {
 
 // outsideAddress guesses where machines reach the server: at the address that it listens on or, if that is every
 // address, at the first of serverNames that is not local, or else at the host's name.
-func (s *Server) outsideAddress() string {
-	addr := s.listener.Addr().(*net.TCPAddr)
+func outsideAddress(addr *net.TCPAddr, names []string) string {
 	if !addr.IP.IsUnspecified() {
 		return addr.String()
 	}
-	names := s.settings.ServerNames
 	host, _ := os.Hostname()
 	if i := slices.IndexFunc(names, func(name string) bool {
 		ip, _ := netip.ParseAddr(name)

@@ -140,7 +140,7 @@ func (s Service) AllowMachine(
 	return new(machinesv1.AllowMachineResponse), s.changeMachine(ctx, "allow", q.GetName(),
 		func(next *document.Document) error {
 			if next.Evictions[q.GetName()] == nil {
-				return fmt.Errorf("%s is not blocked; `chancery machine list` prints the machines that are", q.GetName())
+				return fmt.Errorf("%s is not blocked; `chancery machine list` prints those that are", q.GetName())
 			}
 			delete(next.Evictions, q.GetName())
 			return nil

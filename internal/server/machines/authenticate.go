@@ -43,10 +43,8 @@ func (r *Registry) verify(ctx context.Context, token string) (enroll.Claims, err
 	}
 	m, err := r.enrolled(t.Name, t.UID)
 	if err != nil && t.Version > r.document().Version {
-		r.reload.wait(ctx)
-		m, err = r.enrolled(t.Name, t.UID)
-		if _, outage := r.env.Replica.Fresh(); err != nil && outage != nil {
-			return t.Claims, notReady(outage) // another replica may know the machine
+		if err = r.catchUp(ctx); err == nil {
+			m, err = r.enrolled(t.Name, t.UID)
 		}
 	}
 	if err != nil {

@@ -70,11 +70,10 @@ func (r *Registry) byJoinToken(ctx context.Context, q *machinesv1.EnrollRequest)
 	}
 	t, denial := find(r.document(), time.Now())
 	if denial != nil && denial.Reason == csr.ReasonJoinToken {
-		r.reload.wait(ctx)
-		t, denial = find(r.document(), time.Now())
-		if _, outage := r.env.Replica.Fresh(); denial != nil && outage != nil {
-			return nil, outage // another replica may know the token
+		if err := r.catchUp(ctx); err != nil {
+			return nil, err
 		}
+		t, denial = find(r.document(), time.Now())
 	}
 	if denial != nil {
 		return nil, denial
@@ -226,7 +225,7 @@ func (s Service) DeleteJoinToken(
 ) (*machinesv1.DeleteJoinTokenResponse, error) {
 	id := q.GetId()
 	if b, err := hex.DecodeString(id); err != nil || len(b) != 6 { // it may be a secret, so it is not logged
-		return nil, status.Error(codes.InvalidArgument, "expected a token's ID, as `chancery join-token list` prints it")
+		return nil, status.Error(codes.InvalidArgument, "expected a token's ID from `chancery join-token list`")
 	}
 	if err := access.Audited(ctx, s.env.ActorOf, s.env.Log, "join-token delete "+id); err != nil {
 		return nil, err

@@ -203,5 +203,7 @@ func deny(code codes.Code, reason, format string, args ...any) *csr.Denial {
 }
 
 func notReady(err error) *csr.Denial {
-	return &csr.Denial{Code: codes.Unavailable, Reason: csr.ReasonNotReady, Detail: err.Error(), RetryAfter: time.Second}
+	return &csr.Denial{
+		Code: codes.Unavailable, Reason: csr.ReasonNotReady, Detail: err.Error(), RetryAfter: time.Second,
+	}
 }

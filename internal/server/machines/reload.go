@@ -1,15 +1,36 @@
 package machines
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"sync"
 	"time"
+
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/csr"
 )
 
 const (
 	reloadPause   = 200 * time.Millisecond
 	reloadTimeout = 2 * time.Second
 )
+
+// catchUp returns nil once this replica has everything that was stored before the call. Otherwise it cannot tell that a
+// machine or token does not exist, and the error makes the caller try another replica.
+func (r *Registry) catchUp(ctx context.Context) error {
+	start := time.Now()
+	r.reload.wait(ctx)
+	confirmed, outage := r.env.Replica.Fresh()
+	switch {
+	case !confirmed.Before(start):
+		return nil
+	case ctx.Err() != nil:
+		return deny(status.FromContextError(ctx.Err()).Code(), csr.ReasonBusy, "canceled before the store was read")
+	}
+	return notReady(cmp.Or(outage, errors.New("the store did not answer in time")))
+}
 
 // reloader reads the store for callers whose machine or join token another replica may just have stored. Anyone can
 // claim that, so callers share loads, and loads are spaced out.

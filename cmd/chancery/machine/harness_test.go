@@ -1,0 +1,222 @@
+package machine
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/cmd/chancery/join"
+	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// testServer is a real server without a Kubernetes cluster, in this process.
+type testServer struct {
+	t        *testing.T
+	settings *server.Settings
+	addr     string
+}
+
+// start initializes and starts a server with further lines of config.
+func start(t *testing.T, config string) *testServer {
+	s := configure(t, "state: {sqlite: state.db}\n"+config)
+	check(t, server.Init(t.Context(), s.settings, io.Discard))
+	return s.serve()
+}
+
+func configure(t *testing.T, config string) *testServer {
+	dir, err := os.MkdirTemp("", "ca") // short enough for a socket
+	check(t, err)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	file := filepath.Join(dir, "server.yaml")
+	check(t, os.WriteFile(file, []byte("trustDomain: example.org\nlisten: 127.0.0.1:0\nmetrics: 127.0.0.1:0\n"+
+		"auditLog: audit.jsonl\n"+config), 0o600))
+	settings, err := server.Load(file)
+	check(t, err)
+	return &testServer{t: t, settings: settings}
+}
+
+func (s *testServer) serve() *testServer {
+	srv, err := server.Open(s.t.Context(), s.settings, slog.New(slog.DiscardHandler))
+	check(s.t, err)
+	s.t.Cleanup(srv.Close)
+	addr, _, err := srv.Listen()
+	check(s.t, err)
+	s.addr = addr.String()
+	ready, done := make(chan struct{}), make(chan error, 1)
+	go func() { done <- srv.Run(s.t.Context(), func() { close(ready) }) }()
+	select {
+	case <-ready:
+	case err := <-done:
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(func() { <-done })
+	eventually(s.t, "the CA has a bundle key", func() bool { _, err := s.try("machine ca-pin"); return err == nil })
+	return s
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func eventually(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("not within a minute: " + what)
+		}
+	}
+}
+
+// execute runs a command line, and returns its standard output.
+func execute(ctx context.Context, line string) (string, error) {
+	root := &cobra.Command{SilenceErrors: true, SilenceUsage: true}
+	root.AddCommand(Command(), TokenCommand(), join.Command())
+	var out strings.Builder
+	root.SetArgs(strings.Fields(line))
+	root.SetOut(&out)
+	root.SetErr(io.Discard)
+	err := root.ExecuteContext(ctx)
+	return strings.TrimSpace(out.String()), err
+}
+
+// try runs an admin command.
+func (s *testServer) try(line string) (string, error) {
+	return execute(s.t.Context(), line+" --admin "+s.settings.AdminSocket())
+}
+
+// run runs an admin command that must succeed.
+func (s *testServer) run(line string) string {
+	s.t.Helper()
+	out, err := s.try(line)
+	check(s.t, err)
+	return out
+}
+
+func (s *testServer) admin(f func(context.Context, chanceryv1.AdminClient) error) {
+	s.t.Helper()
+	check(s.t, adminsocket.With(s.t.Context(), s.settings.AdminSocket(), time.Minute, f))
+}
+
+func (s *testServer) machines() (all []enrolled) {
+	var out struct{ Machines []enrolled }
+	check(s.t, json.Unmarshal([]byte(s.run("machine list -o json")), &out))
+	return out.Machines
+}
+
+// method returns the flags that select the server and one of its methods.
+func (s *testServer) method(name string) string {
+	return fmt.Sprintf("--method %s --server %s --ca-pin %s ", name, s.addr, s.run("machine ca-pin"))
+}
+
+func joinIn(t *testing.T, dir, args string) (*enroll.Machine, error) {
+	if _, err := execute(t.Context(), "join --state-dir "+dir+" "+args); err != nil {
+		return nil, err
+	}
+	return enroll.Load(dir)
+}
+
+func mustJoin(t *testing.T, args string) *enroll.Machine {
+	t.Helper()
+	m, err := joinIn(t, t.TempDir(), args)
+	check(t, err)
+	return m
+}
+
+// records returns the audit records of an event, with a reason unless that is empty.
+func (s *testServer) records(event audit.Event, reason string) (found []audit.Record) {
+	data, err := os.ReadFile(s.settings.AuditLog)
+	check(s.t, err)
+	for line := range bytes.Lines(data) {
+		var r audit.Record
+		if json.Unmarshal(line, &r) == nil && r.Event == event && (reason == "" || r.Reason == reason) {
+			found = append(found, r)
+		}
+	}
+	return found
+}
+
+func reasonOf(err error) string {
+	if r, ok := errors.AsType[*client.Refused](err); ok {
+		return r.Reason
+	}
+	return fmt.Sprint(err)
+}
+
+// refuses checks that a call fails with a reason, and returns the audit record that it adds.
+func (s *testServer) refuses(reason string, call func() error) audit.Record {
+	s.t.Helper()
+	before := len(s.records(audit.Denied, reason))
+	if err := call(); reasonOf(err) != reason {
+		s.t.Fatalf("got %v; want %s", err, reason)
+	}
+	eventually(s.t, reason+" is audited", func() bool { return len(s.records(audit.Denied, reason)) > before })
+	return s.records(audit.Denied, reason)[before]
+}
+
+func (s *testServer) refusesJoin(reason, args string) audit.Record {
+	s.t.Helper()
+	return s.refuses(reason, func() error { _, err := joinIn(s.t, s.t.TempDir(), args); return err })
+}
+
+func (s *testServer) refusesSVID(reason string, m *enroll.Machine, edits ...func(*client.Config)) {
+	s.t.Helper()
+	s.refuses(reason, func() error { _, err := s.svid(m, edits...); return err })
+}
+
+// client returns a client that starts from a machine's state directory, as an agent does.
+func (s *testServer) client(m *enroll.Machine, edits ...func(*client.Config)) *client.Client {
+	c := client.Config{
+		Servers: []string{s.addr}, Domain: m.Domain, ID: m.ID, Cluster: m.Cluster, Token: m.Token,
+		Roots:  client.RootsFile(m.RootsFile()),
+		Anchor: pkitest.Must(client.OpenAnchor(client.AnchorConfig{File: m.BundleFile(), Domain: m.Domain})),
+	}
+	for _, edit := range edits {
+		edit(&c)
+	}
+	return client.New(c)
+}
+
+// svid requests the machine's own SVID, and verifies it.
+func (s *testServer) svid(m *enroll.Machine, edits ...func(*client.Config)) (*trust.Identity, error) {
+	key := pkitest.Must(ca.GenerateKey(ca.P256))
+	chain, bundle, err := s.client(m, edits...).Issue(s.t.Context(), key)
+	if err != nil {
+		return nil, err
+	}
+	return trust.NewIdentity(m.ID.WithDomain(bundle.Domain()), chain, key, bundle, time.Now())
+}
+
+func (s *testServer) mustSVID(m *enroll.Machine) *trust.Identity {
+	s.t.Helper()
+	id, err := s.svid(m)
+	check(s.t, err)
+	return id
+}
+
+func sharesRoot(a, b []*x509.Certificate) bool {
+	return slices.ContainsFunc(a, func(c *x509.Certificate) bool { return slices.ContainsFunc(b, c.Equal) })
+}

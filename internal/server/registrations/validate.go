@@ -27,7 +27,7 @@ const (
 	maxBytes = 512 << 10
 )
 
-var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,252}$`)
+var validName = regexp.MustCompile(`^[A-Za-z0-9][\w.-]{0,127}$`)
 
 // parse validates a request.
 func (g *Registry) parse(q *registrationsv1.CreateRegistrationRequest) (*document.Registration, error) {
@@ -40,7 +40,7 @@ func (g *Registry) parse(q *registrationsv1.CreateRegistrationRequest) (*documen
 	case (q.GetMachine() == "") == (q.GetGroup() == ""):
 		return nil, errors.New("specify either --machine NAME or --group GROUP")
 	case !validName.MatchString(name):
-		return nil, fmt.Errorf("%.80q is not a valid name: use letters, digits, '.', '_' and '-'", name)
+		return nil, fmt.Errorf("%.80q is not a valid name: use up to 128 letters, digits, '.', '_' and '-'", name)
 	case err != nil:
 		return nil, err
 	case len(set) == 0:

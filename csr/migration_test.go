@@ -35,7 +35,7 @@ type moving struct {
 	revoked *revocation.Set
 }
 
-func newMoving(t *testing.T) *moving {
+func newMoving(t *testing.T, changes ...func(*world, *csr.Config)) *moving {
 	t.Helper()
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
@@ -51,11 +51,14 @@ func newMoving(t *testing.T) *moving {
 	if !m.keeper.TakeLease(t.Context()) {
 		t.Fatal("it does not drive")
 	}
-	m.world = newWorld(t, withPods, func(_ *world, c *csr.Config) {
+	m.world = newWorld(t, withPods, func(w *world, c *csr.Config) {
 		c.Issuer, c.Issuers, c.Present = nil, m.keeper.Issuers, m.keeper.Present
 		c.Aliases = []trust.Domain{must(trust.ParseDomain("legacy.example"))}
 		c.Agents = agents.New(agents.Config{Ledger: m.ledger})
 		c.Revocations = func() *revocation.Set { return m.revoked }
+		for _, change := range changes {
+			change(w, c)
+		}
 	})
 	m.change(func(_ *document.Document, s *document.DomainState) {
 		root, issuer := s.Authorities[0].ID, s.Authorities[1].ID

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -54,7 +55,7 @@ func (g *Registry) CreateRegistration(
 		r = existing
 	}
 	return &registrationsv1.CreateRegistrationResponse{
-		Registration: g.current().info(id, r), Existed: existing != nil,
+		Registration: g.current().describer()(id, r), Existed: existing != nil,
 	}, nil
 }
 
@@ -77,9 +78,9 @@ func (g *Registry) ListRegistrations(
 	default:
 		targets = slices.Collect(maps.Keys(x.ids))
 	}
-	resp := new(registrationsv1.ListRegistrationsResponse)
+	resp, describe := new(registrationsv1.ListRegistrationsResponse), x.describer()
 	for _, id := range x.find(targets) {
-		resp.Registrations = append(resp.Registrations, x.info(id, x.doc.Registrations[id]))
+		resp.Registrations = append(resp.Registrations, describe(id, x.doc.Registrations[id]))
 	}
 	return resp, nil
 }
@@ -108,12 +109,24 @@ func (g *Registry) DeleteRegistration(
 	if err != nil {
 		return nil, access.ChangeError(err, listCommand)
 	}
-	return &registrationsv1.DeleteRegistrationResponse{Registration: g.current().info(id, deleted)}, nil
+	return &registrationsv1.DeleteRegistrationResponse{Registration: g.current().describer()(id, deleted)}, nil
 }
 
-func (x *index) info(id string, r *document.Registration) *registrationsv1.RegistrationInfo {
-	return &registrationsv1.RegistrationInfo{
-		Id: id, SpiffeId: x.domain.URI() + r.Path, Machine: r.Machine, Group: r.Group, Selectors: r.Selectors,
-		Hint: r.Hint, Created: timestamppb.New(r.Created), Machines: x.machines[targetOf(r)],
+// describer returns a function that describes a registration, with the number of machines that it applies to now.
+func (x *index) describer() func(id string, r *document.Registration) *registrationsv1.RegistrationInfo {
+	machines, now := map[target]uint32{}, time.Now()
+	for name, m := range x.doc.Machines {
+		if m.Expired(now) {
+			continue
+		}
+		for _, t := range targetsOf(name, m) {
+			machines[t]++
+		}
+	}
+	return func(id string, r *document.Registration) *registrationsv1.RegistrationInfo {
+		return &registrationsv1.RegistrationInfo{
+			Id: id, SpiffeId: x.domain.URI() + r.Path, Machine: r.Machine, Group: r.Group, Selectors: r.Selectors,
+			Hint: r.Hint, Created: timestamppb.New(r.Created), Machines: machines[targetOf(r)],
+		}
 	}
 }

@@ -63,10 +63,9 @@ func targetsOf(name string, m *document.Machine) []target {
 
 // index lets each machine's stream find its registrations in one version of the document without reading all of them.
 type index struct {
-	doc      *document.Document
-	domain   trust.Domain
-	ids      map[target][]string
-	machines map[target]uint32
+	doc    *document.Document
+	domain trust.Domain
+	ids    map[target][]string
 }
 
 // current returns the index of the document in use.
@@ -77,14 +76,9 @@ func (g *Registry) current() *index {
 	if g.index != nil && g.index.doc == doc {
 		return g.index
 	}
-	x := &index{doc, doc.Present(g.config.Authority.Domain()), map[target][]string{}, map[target]uint32{}}
+	x := &index{doc, doc.Present(g.config.Authority.Domain()), map[target][]string{}}
 	for id, r := range doc.Registrations {
 		x.ids[targetOf(r)] = append(x.ids[targetOf(r)], id)
-	}
-	for name, m := range doc.Machines {
-		for _, t := range targetsOf(name, m) {
-			x.machines[t]++
-		}
 	}
 	g.index = x
 	return x

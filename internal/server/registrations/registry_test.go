@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
@@ -61,7 +62,7 @@ func newFixture(t *testing.T) *fixture {
 	f.change(func(d *document.Document) {
 		d.Machines = map[string]*document.Machine{
 			"a": {UID: "1", Path: "/machine/a", Group: "web"}, "b": {UID: "1", Path: "/machine/b", Group: "web"},
-			"c": {UID: "1", Path: "/machine/c"},
+			"c": {UID: "1", Path: "/machine/c"}, "expired": {Group: "web", Expires: time.Unix(1, 0)},
 		}
 	})
 	return f

@@ -1,7 +1,8 @@
 // Command spire compares Chancery with SPIRE: the time from a registration to its SVID, and the rate of JWT-SVIDs.
 //
 // Each runs as a server and an agent on loopback, enrolled with a join token, and is measured through go-spiffe.
-// Settings are the defaults, except that SPIRE's limit of 500 signatures a second is off.
+// Settings are the defaults, except that Chancery's JWT-SVIDs are enabled and SPIRE's limit of 500 signatures a second
+// is off.
 package main
 
 import (

@@ -71,7 +71,7 @@ func output(ctx context.Context, binary string, args ...string) ([]byte, error) 
 func startChancery(ctx context.Context, s *system) {
 	binary := parts.Must(parts.Binary(ctx, s.dir))
 	config := s.write("server/server.yaml", `{trustDomain: %s, listen: "127.0.0.1:%d", metrics: "127.0.0.1:0",
-  addrFile: addr, state: {sqlite: state.db}, auditLog: audit.jsonl, machines: {}}`,
+  addrFile: addr, state: {sqlite: state.db}, auditLog: audit.jsonl, machines: {}, jwt: {}}`,
 		domain, parts.Must(process.FreePort()))
 	parts.Check(parts.MakeAuthority(ctx, binary, config))
 	s.server = parts.Must(parts.Start(ctx, s.dir, binary, "server", "-c", config))

@@ -59,7 +59,7 @@ func (h *Hub) JWTBehind(version uint64) (n int) {
 	h.jwt.mu.Lock()
 	defer h.jwt.mu.Unlock()
 	for s := range h.jwt.streams {
-		if s.have < version {
+		if s.have < version && !s.needsNone() {
 			n++
 		}
 	}
@@ -70,10 +70,15 @@ func (*jwtType) check(*chanceryv1.SyncRequest) error { return nil }
 
 func (t *jwtType) open(_ *stream, wake func()) subscriber { return &jwtStream{of: t, wake: wake} }
 
+// needsNone reports whether neither side has a key. The caller holds the lock.
+func (s *jwtStream) needsNone() bool {
+	return s.of.encoded == nil || s.of.current.Empty && s.sent == 0 && s.have == 0
+}
+
 // due reports whether the agent needs the current update. The caller holds the lock.
 func (s *jwtStream) due() bool {
 	u := &s.of.current
-	if s.of.encoded == nil || u.Empty && s.sent == 0 && s.have == 0 {
+	if s.needsNone() {
 		return false
 	}
 	// An agent may have a version from another server that this one skipped, with other keys.

@@ -16,10 +16,14 @@ func TestMeshValues(t *testing.T) {
 		values      string
 		with, lacks []string
 	}{
-		{"naming.enabled=true", nil, []string{"mesh:", "inject", "nodes"}},
+		{"naming.enabled=true", nil, []string{"mesh:", "inject", "nodes", "jwt"}},
 		{"server.externalService=null", nil, []string{"chancery-external"}},
 		{"server.externalService.type=LoadBalancer,server.externalService.loadBalancerSourceRanges={10.0.0.0/8}",
 			[]string{"chancery-external", "type: LoadBalancer", `["10.0.0.0/8"]`}, []string{"nodePort"}},
+		{"jwt=null", nil, []string{"jwt", "chancery-oidc"}},
+		{"jwt.enabled=true", []string{"jwt: {}"}, []string{"chancery-oidc"}},
+		{"jwt.enabled=true,jwt.config.issuer=https://id.example/a,jwt.config.discovery.maxAge=1m",
+			[]string{"issuer: https://id.example/a", "listen: :8081", "maxAge: 1m", "name: chancery-oidc"}, nil},
 		{"mesh=null", nil, []string{"mesh:", "inject"}}, // as after --reuse-values from an older chart
 		{on + "naming.enabled=false", []string{
 			"passthrough: true", "- chancery-inject.ca.svc", "port: 9445}", `["kube-system","ca","chancery-agents"]`,

@@ -208,6 +208,7 @@ type federated struct {
 	spire  *spire
 	pod    Pod
 	token  string
+	socket string // of our agent
 
 	webRoots, webCA string // with https_web: the file of those that vouch for SPIRE's endpoint, at first another CA's; and who does
 
@@ -268,6 +269,7 @@ func (f *federated) OnX509ContextWatchError(error) {}
 func (f *federated) startWorkload() {
 	f.t.Helper()
 	a := StartAgent(f.t, f.server, AgentConfig{Pod: f.pod, Token: f.token, TTL: 30 * time.Second}) // renews each 15 s or so, also from one root to the next
+	f.socket = a.Socket
 	client, err := workloadapi.New(f.t.Context(), workloadapi.WithAddr("unix://"+a.Socket))
 	if err != nil {
 		f.t.Fatal(err)
@@ -431,8 +433,10 @@ func TestFederationWithSPIRE(t *testing.T) {
 		t.Run(profile, func(t *testing.T) {
 			f := newFederated(t, profile)
 			f.begins(profile)
+			f.exchangeJWTSVIDs()
 			f.spireRotates()
 			f.weRotate()
+			f.exchangeJWTSVIDs()
 		})
 	}
 }
@@ -443,6 +447,7 @@ func newFederated(t *testing.T, profile string) *federated {
 	f := &federated{t: t}
 	relation := map[string]any{"trustDomain": spireDomain, "profile": profile}
 	cfg := serverYAML{BundleEndpoint: map[string]string{"listen": "127.0.0.1:0", "profile": profile, "refreshHint": "1m"}}
+	cfg.JWT = map[string]any{}
 	if profile == "https_web" {
 		ca, err := newTestCA("web CA")
 		if err != nil {

@@ -54,15 +54,15 @@ func Command(dev string) *cobra.Command {
 		(*options).keys)
 	rotate := &cobra.Command{
 		Use: "rotate", Short: "Replace the signing key without invalidating tokens", Args: cli.NoArgs,
-		Long: "Publishes a new key, unless one is already prepared. It signs once replicas, agents and the caches of\n" +
-			"other verifiers have it. The old key stays published until its tokens have expired.",
+		Long: "Publishes a new key, unless one is already prepared. It signs once replicas, agents and the caches\n" +
+			"of other verifiers have it. The old key stays published until its tokens have expired.",
 	}
 	rotate.Flags().BoolVar(&add(rotate, (*options).rotate).wait, "wait", false, "wait until the new key signs")
 	add(&cobra.Command{
 		Use: "taint KEY", Short: "Withdraw a compromised key at once", Args: cli.OneArg,
-		Long: "Removes a key from all bundles, which invalidates its tokens. If it was signing, another key takes over\n" +
-			"within seconds. Fails if a replica or one of this server's agents has not confirmed the change within\n" +
-			"10s; the taint stays in effect, and the command can be repeated.",
+		Long: "Removes a key from all bundles, which invalidates its tokens. If it was signing, another key takes\n" +
+			"over within seconds. Fails if a replica or one of this server's agents has not confirmed the change\n" +
+			"within 10s; the taint stays in effect, and the command can be repeated.",
 	}, (*options).taint)
 	return cmd
 }
@@ -107,7 +107,9 @@ func (o *options) rotate(cmd *cobra.Command, _ []string) error {
 }
 
 // awaitActive waits until the key that list names as the next one has been activated.
-func (o *options) awaitActive(ctx context.Context, list *jwtv1.JWTKeyList, progress io.Writer) (*jwtv1.JWTKeyList, error) {
+func (o *options) awaitActive(
+	ctx context.Context, list *jwtv1.JWTKeyList, progress io.Writer,
+) (*jwtv1.JWTKeyList, error) {
 	id, said := list.GetNext(), ""
 	for {
 		i := slices.IndexFunc(list.GetKeys(), func(k *jwtv1.JWTKeyInfo) bool { return k.GetId() == id })
@@ -153,7 +155,8 @@ func (o *options) taint(cmd *cobra.Command, args []string) error {
 		missing = append(missing, "no key signs yet")
 	}
 	if len(missing) > 0 {
-		return fmt.Errorf("the taint is stored, but %s; repeat the command to check again", strings.Join(missing, ", and "))
+		return fmt.Errorf("the taint is stored, but %s; repeat the command to check again",
+			strings.Join(missing, ", and "))
 	}
 	return nil
 }

@@ -193,6 +193,9 @@ func (w summary) document(s *checkup.State) {
 	if d.BundleKey != "" {
 		w.row("bundle key", "%s%s", d.BundleKey, orError(d.BundleKeyError))
 	}
+	if s.JWT != nil {
+		w.row("jwt key", "%s%s", cmp.Or(s.JWT.ActiveKey, "none"), orError(s.JWT.Error))
+	}
 	for _, l := range d.Logs {
 		w.row("log", "%d  %s", l.ID, cmp.Or(l.Key, "no issuance log"))
 	}

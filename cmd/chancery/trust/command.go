@@ -77,7 +77,7 @@ func listCommand(a *asking) *cobra.Command {
 		Use: "list -c FILE|--admin SOCKET", Short: "List the trusted domains", Args: cli.NoArgs,
 		Long: "Prints each trust domain with its relation (own; kin, the other domain of a migration; former; " +
 			"federated), number of\n" +
-			"roots, bundle sequence (the generation, or spiffe_sequence if federated), age, next refresh and last " +
+			"roots, bundle sequence (spiffe_sequence), age, next refresh and last " +
 			"error. Only the\n" +
 			"leader fetches bundles and knows the last two; `chancery replica list` shows which server that is.",
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -1,11 +1,13 @@
 package trust
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/hex"
 	"fmt"
 	"io"
+	"slices"
 	"text/tabwriter"
 	"time"
 
@@ -25,8 +27,9 @@ type domainJSON struct {
 	Standing     string            `json:"standing"` // own, kin, former or federated
 	Sequence     *uint64           `json:"sequence,omitempty"`
 	Roots        []rootJSON        `json:"roots"`
-	Since        *time.Time        `json:"since,omitempty"` // when this bundle came; absent if there is none yet
-	From         string            `json:"from,omitempty"`  // the URL, or the admin, that it came from
+	JWTKeys      []string          `json:"jwtKeys,omitempty"` // their IDs
+	Since        *time.Time        `json:"since,omitempty"`   // when this bundle came; absent if there is none yet
+	From         string            `json:"from,omitempty"`    // the URL, or the admin, that it came from
 	Relationship *relationshipJSON `json:"relationship,omitempty"`
 	Trouble      string            `json:"trouble,omitempty"` // why the server's bundle cannot be read
 }
@@ -68,7 +71,7 @@ func domainOf(d *chanceryv1.TrustedDomain) domainJSON {
 		if b.HasSequence {
 			x.Sequence = &b.Sequence
 		}
-		x.Roots = rootsOf(b.Roots)
+		x.Roots, x.JWTKeys = rootsOf(b.Roots), jwtKeysOf(b)
 	}
 	if r := d.GetRelationship(); r != nil {
 		x.Relationship = &relationshipJSON{
@@ -77,6 +80,18 @@ func domainOf(d *chanceryv1.TrustedDomain) domainJSON {
 		}
 	}
 	return x
+}
+
+// jwtKeysOf returns the IDs of a bundle's JWT keys, except those that one of the others has too.
+func jwtKeysOf(b *spiffebundle.Bundle, others ...*spiffebundle.Bundle) (ids []string) {
+	for _, k := range b.Keys {
+		same := func(o spiffebundle.Key) bool { return bytes.Equal(o.JWK, k.JWK) }
+		has := func(o *spiffebundle.Bundle) bool { return slices.ContainsFunc(o.Keys, same) }
+		if k.Use == "jwt-svid" && !slices.ContainsFunc(others, has) {
+			ids = append(ids, k.ID)
+		}
+	}
+	return ids
 }
 
 func rootsOf(certs []*x509.Certificate) []rootJSON {
@@ -201,6 +216,9 @@ func printDomain(out io.Writer, format string, d *chanceryv1.TrustedDomain, now 
 		l.add("  root      %s", x.Roots[i].line())
 		l.add("            SHA-256 %s", x.Roots[i].SHA256)
 	}
+	for _, id := range x.JWTKeys {
+		l.add("  JWT key   %s", id)
+	}
 	return l.print(out)
 }
 
@@ -241,6 +259,12 @@ func printDiff(out io.Writer, format string, from, to *spiffebundle.Bundle, gone
 	if len(l) == 0 {
 		l.add("The roots of %s are the same, %d.", from.Domain, len(to.Roots))
 	}
+	for _, id := range jwtKeysOf(from, to) {
+		l.add("- JWT key %s", id)
+	}
+	for _, id := range jwtKeysOf(to, from) {
+		l.add("+ JWT key %s", id)
+	}
 	if from.HasSequence && to.HasSequence && from.Sequence != to.Sequence {
 		l.add("The bundle's number changes from %d to %d.", from.Sequence, to.Sequence)
 	}
@@ -259,6 +283,9 @@ func printImported(out io.Writer, format string, b *spiffebundle.Bundle, changed
 	l.add("Imported the bundle of %s. Its identities are verified by these roots (%d):", b.Domain, len(b.Roots))
 	for _, r := range rootsOf(b.Roots) {
 		l.add("+ %s", r.line())
+	}
+	for _, id := range jwtKeysOf(b) {
+		l.add("+ JWT key %s", id)
 	}
 	for _, why := range b.Ignored {
 		l.add("Ignored: %s.", why)

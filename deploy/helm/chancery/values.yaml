@@ -31,6 +31,12 @@ policy:
   # Reject invalid policies at admission. linkerd.enabled implies it.
   webhook: false
 
+# JWT-SVIDs (docs/jwt.md). Off by default, because versions without them cannot read a state that has JWT keys.
+jwt:
+  enabled: false
+  # Keys of the group `jwt` (docs/config.md). With an issuer, the Service chancery-oidc:8081 serves OIDC discovery.
+  config: {}
+
 # The service registry, from which agents configure Envoy proxies (docs/mesh.md).
 mesh:
   enabled: false

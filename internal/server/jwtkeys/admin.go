@@ -56,7 +56,8 @@ func (s service) RotateJWTKey(ctx context.Context, _ *jwtv1.RotateJWTKeyRequest)
 	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
-	if err := access.Record(s.env.Log, actor, "jwt rotate: create key "+fresh.ID+" unless one is prepared"); err != nil {
+	detail := "jwt rotate: create key " + fresh.ID + " unless one is prepared"
+	if err := access.Record(s.env.Log, actor, detail); err != nil {
 		return nil, err
 	}
 	var id string
@@ -163,10 +164,4 @@ func (c *Controller) list() *jwtv1.JWTKeyList {
 }
 
 // agentsBehind counts this server's agents that have not acknowledged the current keys.
-func (c *Controller) agentsBehind() int {
-	p := c.published.Load()
-	if len(p.bundles) == 0 && len(c.state().JWTKeys) == 0 {
-		return 0
-	}
-	return c.env.Agents.JWTBehind(p.since)
-}
+func (c *Controller) agentsBehind() int { return c.env.Agents.JWTBehind(c.published.Load().since) }

@@ -30,7 +30,7 @@ func (c *Controller) confirm(ctx context.Context, doc *document.Document) error 
 		return err
 	}
 	return c.env.Authority.Change(ctx, func(next *document.Document) error {
-		// Only a key that is retiring in the loaded document is out of use here; next is a copy of that document.
+		// next derives from the loaded document, so Active no longer returns a key that is retiring in it.
 		if !c.confirmKeys(c.stateOf(next), delivered) {
 			return replica.ErrUnchanged
 		}

@@ -40,7 +40,8 @@ type step struct {
 // nextStep returns the change that is due in a document.
 func (c *Controller) nextStep(doc *document.Document, now time.Time) step {
 	s := c.stateOf(doc)
-	active, prepared, published := s.JWTKeyIn(document.JWTActive), s.JWTKeyIn(document.JWTPrepared), s.PublishedJWTKeys()
+	active, prepared := s.JWTKeyIn(document.JWTActive), s.JWTKeyIn(document.JWTPrepared)
+	published := s.PublishedJWTKeys()
 	due := func(k *document.JWTKey) bool { return len(unconfirmed(doc, k)) == 0 && !now.Before(k.Until) }
 	disabled := c.settings == nil && now.Sub(c.leading) >= disableAfter
 	switch {
@@ -114,7 +115,8 @@ func (c *Controller) lead(ctx context.Context) (err error) {
 		id = "history"
 	}
 	detail := fmt.Sprintf("jwt: %s key %s", t.action, id)
-	if err := c.env.Log.Append(audit.Record{Event: audit.Admin, Actor: "server " + a.Replica(), Detail: detail}); err != nil {
+	record := audit.Record{Event: audit.Admin, Actor: "server " + a.Replica(), Detail: detail}
+	if err := c.env.Log.Append(record); err != nil {
 		return err
 	}
 	changed := false

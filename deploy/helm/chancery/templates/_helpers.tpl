@@ -127,6 +127,13 @@ policy:
   webhook: {listen: ":9444"}
   {{- end }}
 {{- end }}
+{{- if (.Values.jwt).enabled }}
+{{- $jwt := deepCopy (.Values.jwt.config | default dict) }}
+{{- if $jwt.issuer }}
+{{- $_ := mergeOverwrite $jwt (dict "discovery" (dict "listen" ":8081")) }}
+{{- end }}
+jwt: {{ toJson $jwt }}
+{{- end }}
 {{- if (.Values.mesh).enabled }}
 mesh: {{ mergeOverwrite (include "chancery.meshConfig" . | fromYaml) (.Values.mesh.config | default dict) | toJson }}
 {{- end }}

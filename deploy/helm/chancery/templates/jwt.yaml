@@ -1,0 +1,25 @@
+{{- if and (.Values.jwt).enabled ((.Values.jwt).config).issuer }}
+apiVersion: v1
+kind: Service
+metadata:
+  name: chancery-oidc
+  namespace: {{ .Release.Namespace | quote }}
+spec:
+  selector: {app.kubernetes.io/name: chancery}
+  ports:
+  - {name: http, port: 8081}
+{{- if .Values.networkPolicy.enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: chancery-oidc
+  namespace: {{ .Release.Namespace | quote }}
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: chancery}
+  policyTypes: [Ingress]
+  ingress:
+  - ports: [{protocol: TCP, port: 8081}] # public keys only
+{{- end }}
+{{- end }}

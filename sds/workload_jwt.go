@@ -175,7 +175,7 @@ func (s *Server) jwtView(ctx context.Context, ready func(*View) bool) (*View, So
 		select {
 		case <-changed:
 		case <-timeout:
-			return nil, nil, status.Error(codes.Unavailable, "the agent has no identity for the caller yet; see its log")
+			return nil, nil, status.Error(codes.Unavailable, "no identity for the caller yet; see the agent's log")
 		case <-ctx.Done():
 			return nil, nil, status.FromContextError(ctx.Err()).Err()
 		case <-s.stopping:

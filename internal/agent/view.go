@@ -104,7 +104,8 @@ func (v *views) make(in inputs) *sds.View {
 		return v.view
 	}
 	next := &sds.View{
-		Naming: v.naming, Asks: v.view.Asks, Pod: v.view.Pod, JWTKeys: v.view.JWTKeys, Generation: v.view.Generation + 1,
+		Naming: v.naming, Asks: v.view.Asks, Pod: v.view.Pod, JWTKeys: v.view.JWTKeys,
+		Generation: v.view.Generation + 1,
 	}
 	if len(in.known) > 0 && len(v.naming) == 0 {
 		next.Naming = in.known // immutable, and shared by all pods

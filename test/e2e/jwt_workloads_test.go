@@ -37,7 +37,7 @@ type jwtWorkload struct {
 }
 
 // startJWTSite starts a server and two sidecar agents. A nil config leaves JWT-SVIDs disabled.
-func startJWTSite(t *testing.T, config any) (s *Server, web, db *jwtWorkload) {
+func startJWTSite(t *testing.T, config any, svidTTL time.Duration) (s *Server, web, db *jwtWorkload) {
 	t.Helper()
 	const issuer = "https://cluster.test"
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
@@ -53,7 +53,7 @@ func startJWTSite(t *testing.T, config any) (s *Server, web, db *jwtWorkload) {
 	start := func(name string) *jwtWorkload {
 		pod := Pod{Namespace: "shop", Name: name, UID: name, ServiceAccount: name, ServiceAccountUID: name, Node: "n"}
 		token := signRS256(t, key, "k", (&Kube{&apiserver.Server{Issuer: issuer}}).Claims(pod, audience))
-		w := &jwtWorkload{Agent: StartAgent(t, s, AgentConfig{Pod: pod, Token: token, TTL: time.Hour})}
+		w := &jwtWorkload{Agent: StartAgent(t, s, AgentConfig{Pod: pod, Token: token, TTL: svidTTL})}
 		w.id = pod.SPIFFEID(trustDomain)
 		w.connect(t)
 		return w
@@ -63,7 +63,7 @@ func startJWTSite(t *testing.T, config any) (s *Server, web, db *jwtWorkload) {
 
 func (w *jwtWorkload) connect(t *testing.T) {
 	t.Helper()
-	w.WaitRenewal(t, time.Minute, nil)
+	w.WaitLog(t, time.Minute, "identity renewed") // an SDS fetch would count as a consumer, which migrations wait for
 	client, err := workloadapi.New(t.Context(), workloadapi.WithAddr("unix://"+w.Socket))
 	if err != nil {
 		t.Fatal(err)
@@ -172,7 +172,7 @@ func startPySpiffe(t *testing.T, python string, sockets ...string) (stdin io.Wri
 func TestJWTWorkloadsAcrossKeyRotation(t *testing.T) {
 	t.Parallel()
 	python := Tool(t, "py-spiffe")
-	s, web, db := startJWTSite(t, map[string]any{"ttl": "20s"})
+	s, web, db := startJWTSite(t, map[string]any{"ttl": "20s"}, time.Hour)
 	oldKey := jwtKeyID(t, web.mustFetch(t))
 	stdin, fromPython := startPySpiffe(t, python, web.Socket, db.Socket)
 	stopped, fromGo := make(chan struct{}), make(chan string, 1000)
@@ -239,7 +239,7 @@ func TestJWTWorkloadsAcrossKeyRotation(t *testing.T) {
 // TestJWTWorkloadsWithoutAServer uses the default settings.
 func TestJWTWorkloadsWithoutAServer(t *testing.T) {
 	t.Parallel()
-	s, web, db := startJWTSite(t, struct{}{})
+	s, web, db := startJWTSite(t, struct{}{}, time.Hour)
 	token := web.mustFetch(t)
 	db.mustFetch(t)
 	MustRun(t, "revoke", db.id, "-c", s.Config)
@@ -268,9 +268,37 @@ func TestJWTWorkloadsWithoutAServer(t *testing.T) {
 	})
 }
 
+// TestJWTWorkloadsAcrossAMigration: a workload that names its old ID keeps getting tokens that others accept.
+func TestJWTWorkloadsAcrossAMigration(t *testing.T) {
+	t.Parallel()
+	s, web, db := startJWTSite(t, struct{}{}, 10*time.Second)
+	old := web.mustFetch(t)
+	exchange := func() error {
+		svid, err := web.client.FetchJWTSVID(t.Context(), jwtsvid.Params{Audience: jwtAudience, Subject: old.ID})
+		if err == nil {
+			err = errors.Join(db.validate(t.Context(), svid))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if svid.ID.String() != "spiffe://mesh.example"+old.ID.Path() {
+			return fmt.Errorf("the subject is %s", svid.ID)
+		}
+		return nil
+	}
+	MustRun(t, "trust", "migrate", "start", "--to", "mesh.example", "-c", s.Config)
+	Eventually(t, time.Minute, "tokens are in the new trust domain", exchange)
+	Eventually(t, time.Minute, "the old trust domain is no longer trusted", func() error {
+		if err, _ := db.validate(t.Context(), old); err == nil || !strings.Contains(err.Error(), "(trust_domain)") {
+			return errors.Join(exchange(), fmt.Errorf("its token: %v", err))
+		}
+		return exchange()
+	})
+}
+
 func TestJWTWorkloadsWhileDisabled(t *testing.T) {
 	t.Parallel()
-	_, web, _ := startJWTSite(t, nil) // its JWTSource has started
+	_, web, _ := startJWTSite(t, nil, time.Hour) // its JWTSource has started
 	_, err := web.fetch(t.Context())
 	if status.Code(err) != codes.Unimplemented || !strings.Contains(err.Error(), "not enabled") {
 		t.Errorf("got %v", err)

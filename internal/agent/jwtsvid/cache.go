@@ -71,7 +71,8 @@ func NewCache(reg prometheus.Registerer) *Cache {
 				"trust_domain, key, signature, expiry, expired, not_yet_valid, audience).",
 		}, []string{"result"}),
 		latency: f.NewHistogram(prometheus.HistogramOpts{
-			Name: "chancery_agent_jwt_sign_seconds", Help: "Duration of successful requests to a server for a JWT-SVID.",
+			Name:    "chancery_agent_jwt_sign_seconds",
+			Help:    "Duration of successful requests to a server for a JWT-SVID.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 3, 9),
 		}),
 	}

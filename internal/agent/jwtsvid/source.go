@@ -34,6 +34,8 @@ const (
 	keyWait = 5 * time.Second
 	// minRemaining is the lifetime that a cached token needs to reach its recipient.
 	minRemaining = time.Second
+
+	reasonDisabled = "JWT_NOT_ENABLED" // of the server's refusal
 )
 
 // Signer is the part of client.Client that a Source uses.
@@ -110,7 +112,8 @@ func (s *Source) Validate(ctx context.Context, token, audience string) (trust.ID
 	id, claims, why := sets.validate(token, audience, time.Now())
 	if why != nil {
 		s.config.Cache.validations.WithLabelValues(why.reason).Inc()
-		return trust.ID{}, nil, status.Errorf(codes.InvalidArgument, "invalid JWT-SVID (%s): %s", why.reason, why.detail)
+		return trust.ID{}, nil, status.Errorf(codes.InvalidArgument,
+			"invalid JWT-SVID (%s): %s", why.reason, why.detail)
 	}
 	s.config.Cache.validations.WithLabelValues("ok").Inc()
 	return id, claims, nil
@@ -311,7 +314,7 @@ func statusOf(err error) error {
 		return status.Error(codes.Unavailable, "the agent cannot get a JWT-SVID from a server; see its log")
 	case r.Code == codes.Unimplemented:
 		return status.Error(codes.Unimplemented, "the server is too old to issue JWT-SVIDs")
-	case r.Code == codes.FailedPrecondition:
+	case r.Reason == reasonDisabled:
 		return status.Error(codes.Unimplemented, r.Message)
 	case r.Code == codes.PermissionDenied:
 		return status.Errorf(r.Code, "no identity issued: %v", r)

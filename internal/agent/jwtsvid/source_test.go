@@ -237,12 +237,14 @@ func TestTokenWaitsForItsKey(t *testing.T) {
 func TestServerErrors(t *testing.T) {
 	inRig(t, func(r *rig, s *Source) {
 		for from, to := range map[codes.Code]codes.Code{
-			codes.FailedPrecondition: codes.Unimplemented, codes.Unimplemented: codes.Unimplemented,
+			codes.FailedPrecondition: codes.Unavailable, codes.Unimplemented: codes.Unimplemented,
 			codes.InvalidArgument: codes.InvalidArgument, codes.Internal: codes.Unavailable,
 		} {
 			r.err = client.Failures{{Who: "server", Err: &client.Refused{Code: from}}}
 			r.fails(s, to, "a")
 		}
+		r.err = &client.Refused{Code: codes.FailedPrecondition, Reason: reasonDisabled}
+		r.fails(s, codes.Unimplemented, "a")
 		r.err = nil
 		r.renew(must(trust.ParseID("spiffe://own.test/other")))
 		r.fails(s, codes.Unavailable, "a")

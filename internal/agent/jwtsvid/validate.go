@@ -108,7 +108,7 @@ func (s *keySets) verify(token string, domain trust.Domain, header map[string]an
 	}
 	keyID, named := header["kid"].(string)
 	if named && !s.has(domain, keyID) {
-		return rejected("key", "the token's key is not in the bundle of %s; it may have been retired or tainted", domain)
+		return rejected("key", "the token's key is not in the bundle of %s; it may be retired or tainted", domain)
 	}
 	signed, err := jose.ParseSignedCompact(token, algorithms)
 	if err != nil {

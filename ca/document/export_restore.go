@@ -11,8 +11,8 @@ import (
 )
 
 // KeepExport copies into a restored document what must survive from the one that it replaces: taints, so that a
-// compromised authority does not become usable again, and the bundle key that agents have pinned. It returns a
-// description of each item that it kept.
+// compromised authority does not become usable again, the bundle key that agents have pinned, and what stops a
+// credential from enrolling again. It returns a description of each item that it kept.
 func KeepExport(restored, replaced *Document) (kept []string) {
 	for _, name := range slices.Sorted(maps.Keys(restored.Domains)) {
 		state, old := restored.Domains[name], replaced.Domains[name]
@@ -35,7 +35,7 @@ func KeepExport(restored, replaced *Document) (kept []string) {
 			kept = append(kept, "the bundle key "+trust.KeyFingerprint(old.BundleKey.Public))
 		}
 	}
-	return kept
+	return append(kept, restored.keepRefusals(replaced)...)
 }
 
 // everTainted returns when each authority was tainted, by kind and ID. It includes those that a compromise rotation has

@@ -59,6 +59,28 @@ func (d *Document) hasEnrollment() bool {
 	return len(d.Machines)+len(d.JoinTokens)+len(d.UsedTokens)+len(d.Evictions) > 0
 }
 
+// keepRefusals copies the used tokens and the evictions of the document that a restored one replaces, and describes the
+// evictions.
+func (d *Document) keepRefusals(replaced *Document) (kept []string) {
+	if d.UsedTokens == nil {
+		d.UsedTokens = maps.Clone(replaced.UsedTokens)
+	}
+	maps.Copy(d.UsedTokens, replaced.UsedTokens)
+	for _, name := range slices.Sorted(maps.Keys(replaced.Evictions)) {
+		e := replaced.Evictions[name]
+		if m := d.Machines[name]; d.Evictions[name] != nil || m != nil && m.Enrolled.After(e.Time) {
+			continue
+		}
+		if d.Evictions == nil {
+			d.Evictions = map[string]*Eviction{}
+		}
+		d.Evictions[name] = clone(e)
+		delete(d.Machines, name)
+		kept = append(kept, "the eviction of machine "+name)
+	}
+	return kept
+}
+
 // unshareEnrollment replaces the state of machine enrollment with a deep copy.
 func (d *Document) unshareEnrollment() {
 	d.Machines, d.JoinTokens = cloneMap(d.Machines, (*Machine).clone), cloneMap(d.JoinTokens, (*JoinToken).clone)

@@ -2,6 +2,7 @@ package document
 
 import (
 	"fmt"
+	"maps"
 	"time"
 )
 
@@ -14,7 +15,7 @@ type Import struct {
 }
 
 // ReissueBy is like Reissue, and records who restored the export. Replicas stay listed: one that lost its log or
-// high-water mark must be forgotten explicitly.
+// high-water mark must be forgotten explicitly. Unused join tokens are dropped.
 func (d *Document) ReissueBy(seen uint64, by Import) (*Document, error) {
 	if by.Actor == "" || len(by.Actor) > maxActor {
 		return nil, fmt.Errorf("the actor's name has %d bytes; it must have 1 to %d", len(by.Actor), maxActor)
@@ -25,5 +26,7 @@ func (d *Document) ReissueBy(seen uint64, by Import) (*Document, error) {
 	}
 	by.Version = d.Version
 	n.Imported = &by
+	// Such a token may have been used after the export.
+	maps.DeleteFunc(n.JoinTokens, func(_ string, t *JoinToken) bool { return t.Used.IsZero() })
 	return n, nil
 }

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -15,7 +14,6 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // importReport describes what an import does and what it loses. It is the output of `state import -o json`.
@@ -49,6 +47,10 @@ func (r *restoring) report(ctx context.Context, next *document.Document, kept []
 			"Keys tainted after the export are not tainted in it: rotate any compromised key again.",
 			"Revocations made after the export are lost. Find them in the audit logs " +
 				`(event "admin", detail "revoke") and revoke them again.`,
+		}
+		if len(r.from.Machines) > 0 {
+			report.Warnings = append(report.Warnings, "Machines evicted and registrations deleted after the export "+
+				"are back. Find them in the audit logs, and remove them again.")
 		}
 	} else {
 		report.ReplacedVersion, report.Lost = r.version, append(report.Lost, lost(r.present, r.from)...)
@@ -95,40 +97,6 @@ func (r *restoring) printReport(out io.Writer, report *importReport) {
 	for _, warning := range report.Warnings {
 		say("%s", warning)
 	}
-}
-
-// lost lists what is in has but not in gets.
-func lost(has, gets *document.Document) (all []string) {
-	for _, name := range slices.Sorted(maps.Keys(has.Domains)) {
-		old, now := has.Domains[name], gets.Domains[name]
-		if now == nil {
-			all = append(all, "trust domain "+name)
-			continue
-		}
-		for i := range old.Authorities {
-			a := &old.Authorities[i]
-			if !slices.ContainsFunc(now.Authorities, func(b document.Authority) bool { return a.ID == b.ID }) {
-				all = append(all, fmt.Sprintf("%s %s (%s) of %s", a.Kind, a.ID, a.State, name))
-			}
-		}
-		if had, gets := old.PublicBundleKey(), now.PublicBundleKey(); had != nil && gets != nil &&
-			!bytes.Equal(had, gets) {
-			all = append(all, fmt.Sprintf("the bundle key %s: agents that pinned it reject roots and CRLs signed by %s",
-				trust.KeyFingerprint(had), trust.KeyFingerprint(gets)))
-		}
-		for i := range old.Revocations {
-			v := &old.Revocations[i]
-			at := slices.IndexFunc(now.Revocations, func(b document.Revocation) bool { return v.ID == b.ID })
-			switch {
-			case at < 0 && v.Restored == nil:
-				all = append(all, fmt.Sprintf("the revocation of %s by %s at %s: revoke it again", v.Predicate.String(),
-					v.Actor, v.Time.UTC().Format(time.RFC3339)))
-			case at >= 0 && v.Restored != nil && now.Revocations[at].Restored == nil:
-				all = append(all, fmt.Sprintf("the restoration of %s: restore it again", v.Predicate.String()))
-			}
-		}
-	}
-	return all
 }
 
 // keyTime bounds the key store lookups.

@@ -14,7 +14,7 @@ const readsJWT = 4 // bit of SyncRequest.reads
 // JWTBundles receives the keys that verify JWT-SVIDs.
 type JWTBundles interface {
 	// Take verifies and applies signed bundles. The error is a *trust.Older if they are older than the current ones.
-	// It is called with nil if a server has none.
+	// It is called with nil for updates of a stream that has brought none so far.
 	Take(*chanceryv1.SignedJWTBundles) error
 	// Version returns that of the bundles that are served, or 0.
 	Version() uint64

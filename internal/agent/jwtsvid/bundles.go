@@ -31,6 +31,9 @@ const (
 	maxFile    = 8 << 20
 	// firstWait is how long a caller waits for the first bundles.
 	firstWait = 3 * time.Second
+	// absenceWait is how long JWT bundles may follow a stream's first update, which a server sends before it has read
+	// the subscription. A server without keys sends none.
+	absenceWait = 2 * time.Second
 
 	signaturePrefix = "chancery jwt bundles v1\n" // see SignedJWTBundles; it must never change
 
@@ -96,7 +99,7 @@ func (b *Bundles) Take(m *chanceryv1.SignedJWTBundles) error {
 	old := b.current.Load()
 	if m == nil { // only a signed set can remove keys
 		if !old.known {
-			b.replace(&keySets{known: true, replaced: make(chan struct{})})
+			time.AfterFunc(absenceWait, b.assumeNone)
 		}
 		return nil
 	}
@@ -116,6 +119,15 @@ func (b *Bundles) Take(m *chanceryv1.SignedJWTBundles) error {
 			"the JWT bundles are from document version %d; version %d was already seen", next.version, old.version))
 	}
 	return fmt.Errorf("the same key signed two different sets of JWT bundles of version %d", next.version)
+}
+
+// assumeNone concludes that there are no keys, unless some have arrived.
+func (b *Bundles) assumeNone() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.current.Load().known {
+		b.replace(&keySets{known: true, replaced: make(chan struct{})})
+	}
 }
 
 func (b *Bundles) replace(next *keySets) { close(b.current.Swap(next).replaced) }

@@ -289,8 +289,16 @@ func TestCallersWaitForTheFirstBundles(t *testing.T) {
 		s := r.source(r.t.Context())
 		_, _, err := s.Validate(r.t.Context(), "token", "a")
 		r.check(status.Code(err) == codes.Unavailable, "a token was judged without bundles")
+		r.Bundles.Take(nil) // the roots arrive first
 		time.AfterFunc(time.Second, func() { publish(r.t, r.Bundles, bundleOf("own.test", newJWK("k1"))) })
 		sets, _ := s.Bundles(r.t.Context())
 		r.check(len(sets) == 1, "the first answer has no keys")
+		time.Sleep(absenceWait)
+		r.check(r.Bundles.Version() == 1, "the keys were lost")
+
+		r.Bundles = OpenBundles("", pinned, discard)
+		r.Bundles.Take(nil)
+		_, _, err = r.source(r.t.Context()).Validate(r.t.Context(), "token", "a")
+		r.check(status.Code(err) == codes.InvalidArgument, "a server without keys leaves the agent unavailable")
 	})
 }

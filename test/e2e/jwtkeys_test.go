@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -36,10 +37,19 @@ type jwtServer struct {
 }
 
 func startJWTServer(t *testing.T, config map[string]any) *jwtServer {
-	s := NewServer(t, serverYAML{JWT: config, IssuanceLog: "log", Clusters: []clusterYAML{{
+	return runJWTServer(t, NewServer(t, withStaticCluster(t, serverYAML{JWT: config, IssuanceLog: "log"})))
+}
+
+// withStaticCluster makes a server accept the tokens of package jwttest.
+func withStaticCluster(t *testing.T, config serverYAML) serverYAML {
+	config.Clusters = []clusterYAML{{
 		Name: "static", Issuer: jwttest.Issuer, Audiences: []string{jwttest.Audience},
 		JWKSFile: jwttest.File(t, jwttest.KeySet(t, "p256")),
-	}}})
+	}}
+	return config
+}
+
+func runJWTServer(t *testing.T, s *Server) *jwtServer {
 	s.Start(t)
 	s.WaitReady(t)
 	return &jwtServer{
@@ -228,4 +238,52 @@ func (f *federated) exchangeJWTSVIDs() {
 	if err != nil {
 		t.Errorf("SPIRE's bundle of our trust domain does not verify our JWT-SVID: %v", err)
 	}
+}
+
+func TestJWTKeysOnTwoReplicas(t *testing.T) {
+	t.Parallel()
+	store, sealingKey := postgresStore(t), filepath.Join(SocketDir(t), "key")
+	config := func(name string) serverYAML {
+		state := maps.Clone(store.state)
+		state["sealingKey"], state["replica"] = sealingKey, name
+		return serverYAML{State: state, JWT: map[string]any{"ttl": "2s"}}
+	}
+	a := runJWTServer(t, NewServer(t, withStaticCluster(t, config("a"))))
+	second := writeServer(t, withStaticCluster(t, config("b")))
+	second.Roots = a.Roots
+	b := runJWTServer(t, second)
+	agree := func(when, old string) (id string) {
+		t.Helper()
+		Eventually(t, time.Minute, when+", both sign with one new key", func() error {
+			if id = a.sign().GetKeyId(); id == old || id != b.sign().GetKeyId() {
+				return errors.New(a.run("jwt", "keys"))
+			}
+			return nil
+		})
+		return id
+	}
+	first := agree("at the start", "")
+	b.run("jwt", "rotate", "--wait")
+	rotated := agree("after a rotation", first)
+	b.run("jwt", "taint", rotated)
+	current := agree("after a taint", rotated)
+
+	b.Kill()
+	a.run("jwt", "rotate")
+	Eventually(t, time.Minute, "the rotation waits for the replica that is down", func() error {
+		if out := a.run("jwt", "keys"); !strings.Contains(out, "waits for replica b\n") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	if id := a.sign().GetKeyId(); id != current {
+		t.Fatalf("key %s signs before every replica has it", id)
+	}
+	a.run("replica", "forget", "b")
+	Eventually(t, time.Minute, "the old keys are removed", func() error {
+		if bundle, _ := a.bundle(); len(bundle.JWTAuthorities()) != 1 || bundle.HasJWTAuthority(current) {
+			return errors.New(a.run("jwt", "keys"))
+		}
+		return nil
+	})
 }

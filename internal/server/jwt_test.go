@@ -1,0 +1,29 @@
+package server
+
+import (
+	"testing"
+
+	"github.com/chancery-project/chancery/ca/document"
+)
+
+// Removing the last JWT key raises the generation outside a rotation, which the issuer and the CRLs must follow.
+func TestServerFollowsTheRemovalOfJWTKeys(t *testing.T) {
+	srv, stop := started(t, "")
+	defer stop()
+	for _, change := range []func(*document.DomainState){
+		func(s *document.DomainState) { s.JWTChanges = 4 }, (*document.DomainState).ClearJWTKeys,
+	} {
+		if err := srv.authority.Change(t.Context(), func(d *document.Document) error {
+			change(d.State(srv.settings.domain))
+			return nil
+		}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	soon(t, "the new generation is in use and acknowledged", func() bool {
+		b, err := srv.Bundle()
+		crls := srv.distributor.CRLBundle()
+		return err == nil && b.Generation() == 6 && crls != nil && crls.Generation() == 6 &&
+			srv.board.Mine().Acknowledged == srv.authority.Document().Version && srv.ready() == nil
+	})
+}

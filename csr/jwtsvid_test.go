@@ -24,7 +24,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -174,28 +173,6 @@ func TestInvariant10NoJWTWithoutAnAuditRecord(t *testing.T) {
 	wantStatus(t, err, codes.Unavailable, csr.ReasonNotReady, "")
 	if keys.signed.Load() != 0 {
 		t.Error("a token was signed")
-	}
-}
-
-func TestFirstUpdateHasTheJWTBundles(t *testing.T) {
-	hub := agents.New(agents.Config{})
-	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub })
-	if err := errors.Join(hub.Publish(new(chanceryv1.SyncUpdate)), hub.PublishJWT(agents.JWTUpdate{
-		Bundles: &chanceryv1.SignedJWTBundles{Bundles: []byte("keys")}, Version: 1, Since: 1,
-	})); err != nil {
-		t.Fatal(err)
-	}
-	client := chanceryv1.NewIssuanceClient(w.dial(nil))
-	for _, reads := range slices.Repeat([]uint32{3, 7}, 10) {
-		ctx, cancel := context.WithCancel(w.context(bearer(token(claims{}))))
-		stream := must(client.Sync(ctx))
-		if err := stream.Send(&chanceryv1.SyncRequest{Reads: reads}); err != nil {
-			t.Fatal(err)
-		}
-		if u := must(stream.Recv()); u.GetVersion() == 0 || (u.GetJwt() != nil) != (reads == 7) {
-			t.Errorf("an agent that reads %d first gets %v", reads, u)
-		}
-		cancel()
 	}
 }
 

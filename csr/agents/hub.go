@@ -120,7 +120,6 @@ type stream struct {
 
 	subscribers []subscriber  // one per resource type; immutable after join
 	policies    *PolicyStream // also in subscribers
-	requested   chan struct{} // see jwtType.awaitRequest
 
 	node Node
 	pods *chanceryv1.NodePods // waiting to be sent

@@ -1,10 +1,8 @@
 package agents
 
 import (
-	"context"
 	"fmt"
 	"sync"
-	"time"
 
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
@@ -12,12 +10,8 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
-const (
-	// readsJWT is the bit of SyncRequest.reads for SyncUpdate.jwt.
-	readsJWT = 4
-	// firstRequestWait is how long a new stream waits to learn whether its agent reads JWT bundles.
-	firstRequestWait = time.Second
-)
+// readsJWT is the bit of SyncRequest.reads for SyncUpdate.jwt.
+const readsJWT = 4
 
 // JWTUpdate holds the JWT bundles of one version of the authority document.
 type JWTUpdate struct {
@@ -38,8 +32,7 @@ type jwtType struct {
 type jwtStream struct {
 	of         *jwtType
 	wake       func()
-	requested  chan struct{} // closed and set to nil by the first request
-	sent, have uint64        // versions
+	sent, have uint64 // versions
 	closed     bool
 }
 
@@ -73,28 +66,9 @@ func (h *Hub) JWTBehind(version uint64) (n int) {
 	return n
 }
 
-// awaitRequest holds back a stream's first update until its first request is processed, if there are keys. An agent
-// takes a first update without keys to mean that there are none.
-func (t *jwtType) awaitRequest(ctx context.Context, requested <-chan struct{}) {
-	t.mu.Lock()
-	none := t.encoded == nil || t.current.Empty
-	t.mu.Unlock()
-	if none {
-		return
-	}
-	select {
-	case <-requested:
-	case <-ctx.Done():
-	case <-time.After(firstRequestWait):
-	}
-}
-
 func (*jwtType) check(*chanceryv1.SyncRequest) error { return nil }
 
-func (t *jwtType) open(s *stream, wake func()) subscriber {
-	s.requested = make(chan struct{})
-	return &jwtStream{of: t, wake: wake, requested: s.requested}
-}
+func (t *jwtType) open(_ *stream, wake func()) subscriber { return &jwtStream{of: t, wake: wake} }
 
 // needsNone reports whether neither side has a key. The caller holds the lock.
 func (s *jwtStream) needsNone() bool {
@@ -115,10 +89,6 @@ func (s *jwtStream) subscribe(m *chanceryv1.SyncRequest) {
 	t := s.of
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if s.requested != nil {
-		defer close(s.requested)
-		s.requested = nil
-	}
 	if s.closed || m.GetReads()&readsJWT == 0 {
 		return
 	}

@@ -65,7 +65,6 @@ func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
 		defer consumers.Close()
 		cancel(h.receive(s, consumers, g))
 	}()
-	h.jwt.awaitRequest(ctx, s.requested)
 	for {
 		n, changed, _ := h.next(s, time.Now())
 		if changed == nil {

@@ -9,8 +9,8 @@ import (
 
 func TestParseAllReturnsCanonicalSets(t *testing.T) {
 	hash := strings.Repeat("aB", 32)
-	set, err := ParseAll([]string{"sha256:" + hash, "path:/usr//bin/./a b", "unit:web@1.service\r\n", "group:b", "gid:7",
-		"group:a", " uid:007", "uid:7", "user:www-data"})
+	set, err := ParseAll([]string{"sha256:" + hash, "path:/usr//bin/./a b", "unit:web@1.service\r\n", "group:b",
+		"gid:7", "group:a", " uid:007", "uid:7", "user:www-data"})
 	want := []string{"uid:7", "user:www-data", "gid:7", "group:a", "group:b", "unit:web@1.service", "path:/usr/bin/a b",
 		"sha256:" + strings.ToLower(hash)}
 	if err != nil || !slices.Equal(set.Strings(), want) {

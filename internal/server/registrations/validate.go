@@ -22,7 +22,7 @@ const (
 	maxHint = 1024 // the Workload API's limit
 	// maxPerTarget keeps a machine's own registrations and its group's within the SVIDs that an agent may report.
 	maxPerTarget = 400
-	// maxBytes limits all registrations together, about 2,500 typical ones. In Kubernetes the whole document must fit
+	// maxBytes limits all registrations together, about 3,000 typical ones. In Kubernetes the whole document must fit
 	// in 1 MiB after compression, and rotations and revocations must always find room.
 	maxBytes = 512 << 10
 )

@@ -18,6 +18,8 @@ import (
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
+	"github.com/spiffe/go-spiffe/v2/svid/jwtsvid"
+	"github.com/spiffe/go-spiffe/v2/workloadapi"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
@@ -222,7 +224,7 @@ func TestMachineAgentAttestsUsersAndBinaries(t *testing.T) {
 
 func TestMachineAgentFollowsRegistrationsUntilEviction(t *testing.T) {
 	t.Parallel()
-	s := startMachineServer(t, serverYAML{})
+	s := startMachineServer(t, serverYAML{JWT: map[string]any{}})
 	a, offline := joinMachineAgent(t, s, "vm1"), joinMachineAgent(t, s, "vm2")
 	const own = "/machine/vm1="
 	uid := fmt.Sprint("uid:", os.Getuid())
@@ -235,6 +237,15 @@ func TestMachineAgentFollowsRegistrationsUntilEviction(t *testing.T) {
 	awaitSVIDs(t, stream, "/first=first", "/second=second", own)
 	a.admin(t, "registration", "delete", first)
 	awaitSVIDs(t, stream, "/second=second", own)
+
+	tokens, err := workloadapi.FetchJWTSVIDs(t.Context(), jwtsvid.Params{Audience: "db"},
+		workloadapi.WithAddr("unix://"+a.socket))
+	if err != nil || len(tokens) != 2 || tokens[0].ID.Path() != "/second" || tokens[1].ID.Path() != "/machine/vm1" {
+		t.Errorf("JWT-SVIDs: %d, %v", len(tokens), err)
+	}
+	_, err = (&Agent{Socket: a.socket}).filter(t.Context(), "chancery.http.allow")
+	wantDenial(t, err, "policies are not served")
+	a.WaitLog(t, machineWait, "not served on machines")
 
 	config := filepath.Join(a.dir, "agent.yaml")
 	writeFile(t, config, fmt.Sprintf("{machine: {stateDir: state}, socket: agent.sock, metrics: %q}", a.metrics), 0o600)
@@ -293,6 +304,15 @@ func TestMachineAgentFollowsRegistrationsUntilEviction(t *testing.T) {
 	} else {
 		wantDenial(t, err, "registrations_unavailable")
 	}
+
+	// A new enrollment under the same name gets the machine's registrations back.
+	a.Kill()
+	s.Start(t)
+	s.WaitReady(t)
+	token := strings.TrimSpace(a.admin(t, "join-token", "create", "--name", "vm1"))
+	MustRun(t, "join", token, "--force", "--state-dir", filepath.Join(a.dir, "state"))
+	a.start(t)
+	awaitSVIDs(t, a.svidStream(t), "/second=second", own)
 }
 
 // TestMachineAgentMTLSWithPod runs a real Envoy on each side, and loses no request in a root rotation and a migration.
@@ -354,6 +374,8 @@ func TestMachineAgentMTLSWithPod(t *testing.T) {
 
 	a.admin(t, "trust", "migrate", "start", "--to", next)
 	finish("trust", "migrate")
+	a.Kill() // its enrollment and its cached registrations name the old trust domain
+	a.start(t)
 	a.register(t, "/late", "uid:61001")
 	a.awaitPage(t, "/registrations", "spiffe://"+next+"/late, expires")
 	if p, err := Request(outbound.Listen, true); err != nil || !strings.Contains(p.XFCC, next+"/billing") {

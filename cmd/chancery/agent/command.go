@@ -67,10 +67,8 @@ func (o *options) settings(given func(flag string) bool) (*agent.Settings, error
 	case o.file != "" && slices.ContainsFunc([]string{"state-dir", "socket", "metrics"}, given):
 		return nil, errors.New("--state-dir, --socket and --metrics cannot be combined with -c; set " +
 			"machine.stateDir, socket and metrics in the file")
-	case given("config"):
+	case given("config") || !slices.ContainsFunc([]string{"join", "join-file", "state-dir"}, given):
 		return agent.Load(o.file)
-	case !slices.ContainsFunc([]string{"join", "join-file", "state-dir"}, given):
-		return nil, fmt.Errorf("%w, or on a machine --join TOKEN or --state-dir DIR", process.ErrNoConfig)
 	}
 	return agent.FromConfig(agent.Config{
 		Machine: &agent.MachineConfig{StateDir: o.stateDir}, Socket: o.socket, Metrics: o.metrics,

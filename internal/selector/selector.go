@@ -78,12 +78,12 @@ func canonical(kind, value string) (string, error) {
 	case UID, GID:
 		n, err := strconv.ParseUint(value, 10, 32)
 		if err != nil || n == math.MaxUint32 {
-			return "", errors.New("the value must be a number from 0 to 4294967294; for a name, use user: or group:")
+			return "", errors.New("the value must be a number below 4294967295; for a name, use user:NAME or group:NAME")
 		}
 		return strconv.FormatUint(n, 10), nil
 	case User, Group:
 		if !accountName.MatchString(value) || number.MatchString(value) {
-			return "", errors.New("the value must be a name; for a number, use uid: or gid:")
+			return "", errors.New("the value must be a name; for a number, use uid:N or gid:N")
 		}
 	case Unit:
 		if !serviceName.MatchString(value) || len(value) > 255 {

@@ -137,7 +137,7 @@ func TestOIDCDiscoveryAcrossARotation(t *testing.T) {
 		t.Errorf("key %s signs, but only %v were published before", last.GetKeyId(), published)
 	}
 	verify(first)
-	signed, err := jose.ParseSigned(last.GetToken(), []jose.SignatureAlgorithm{jose.RS256})
+	signed, err := jose.ParseSignedCompact(last.GetToken(), []jose.SignatureAlgorithm{jose.RS256})
 	if err != nil {
 		t.Fatal(err)
 	}

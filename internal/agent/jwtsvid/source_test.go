@@ -261,7 +261,8 @@ func TestOneIdentityCannotEvictTheOthers(t *testing.T) {
 			}
 			r.check(r.Cache.bytes <= limit && greedy.tokens.bytes <= maxIdentityBytes, "the cache is too large")
 			r.check(r.get(quiet, "a") == first, "the token was evicted")
-			r.check(r.get(quiet, "b") == r.get(quiet, "b"), "a new token finds no room")
+			second := r.get(quiet, "b")
+			r.check(r.get(quiet, "b") == second, "a new token finds no room")
 		})
 	}
 }

@@ -130,7 +130,7 @@ func TestRotationByAgeAndType(t *testing.T) {
 		f.after(0)
 		f.expect("after a change of type", "retiring retiring active")
 		token := must(must(must(a.c.Active()).Signer.Sign([]byte("{}"))).CompactSerialize())
-		signed := must(jose.ParseSigned(token, []jose.SignatureAlgorithm{jose.RS256}))
+		signed := must(jose.ParseSignedCompact(token, []jose.SignatureAlgorithm{jose.RS256}))
 		must(signed.Verify(jose.JSONWebKeySet{Keys: must(publicKeys(a.c.state(), "sig"))}))
 		f.after(6 * time.Minute)
 		f.expect("after the TTL", "active")

@@ -9,16 +9,15 @@ import (
 	"io/fs"
 	"net"
 	"os"
-	"strings"
 	"syscall"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/adminclient"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/sds/socket"
 )
@@ -73,6 +72,13 @@ var ErrDown = errors.New("no server is listening")
 // Probe checks whether a server is listening. Unlike gRPC, it distinguishes a stopped server (ErrDown) from a
 // permission error.
 func Probe(ctx context.Context, path string) error {
+	if adminclient.IsRemote(path) { // never ErrDown, on which callers fall back to local files
+		conn, err := adminclient.Dial(ctx, path)
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	}
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
 	switch {
 	case err == nil:
@@ -97,52 +103,13 @@ func WithConn(ctx context.Context, path string, timeout time.Duration,
 	f func(context.Context, *grpc.ClientConn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	conn, err := grpc.NewClient("unix:"+path, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponse)))
+	conn, err := adminclient.Dial(ctx, path)
 	if err != nil {
-		return fmt.Errorf("connecting to admin socket %s: %w", path, err)
+		return err
 	}
 	defer conn.Close()
-	return explain(path, f(ctx, conn))
-}
-
-// explain converts a gRPC error to a message for the user. A refusal keeps the server's message.
-func explain(path string, err error) error {
-	st, known := status.FromError(err)
-	if err == nil {
-		return nil
-	}
-	if known {
-		switch st.Code() {
-		case codes.Unavailable:
-			if strings.Contains(st.Message(), syscall.EACCES.Error()) {
-				return fmt.Errorf(
-					"permission denied on admin socket %s; run this command as root or as the server's user (%s)",
-					path, st.Message())
-			}
-			if strings.Contains(st.Message(), "error reading from server") {
-				return fmt.Errorf(
-					"the server on %s exited or restarted during the request, so its outcome is unknown; "+
-						"retry once the server is running (%s)", path, st.Message())
-			}
-			if strings.Contains(st.Message(), "connection error:") {
-				return fmt.Errorf("no server is listening on admin socket %s; check that the server is running (%s)",
-					path, st.Message())
-			}
-			return errors.New(st.Message()) // sent by the server, not by the transport
-		case codes.InvalidArgument, codes.FailedPrecondition, codes.PermissionDenied:
-			return errors.New(st.Message())
-		case codes.Unimplemented:
-			return fmt.Errorf(
-				"%s is not a server's admin socket, or the server is too old for this command; the socket is "+
-					"admin.sock in the state directory (%s)", path, st.Message())
-		}
-	}
-	return fmt.Errorf("querying the server on admin socket %s: %w", path, err)
+	return adminclient.Explain(path, f(ctx, conn.ClientConn))
 }
 
 // maxRequest bounds a request; a trust domain's bundle is at most 1 MiB.
 const maxRequest = 1<<20 + 64<<10
-
-// maxResponse bounds a response; the list of SVIDs that agents serve is at most 48 MiB.
-const maxResponse = 64 << 20

@@ -1,0 +1,64 @@
+package access
+
+import "strings"
+
+// roles is the role that each RPC needs, by service and method. An RPC that is missing here is refused for everyone.
+// Viewer is only for RPCs that change nothing and return no secret.
+var roles = map[string]Role{
+	"Admin/GetAuthorities":  Viewer,
+	"Admin/RequestIssuer":   Admin,
+	"Admin/ImportIssuer":    Admin,
+	"Admin/Revoke":          Admin,
+	"Admin/Restore":         Admin,
+	"Admin/ListRevocations": Viewer,
+	"Admin/ListServed":      Viewer,
+	"Admin/GetStatus":       Viewer,
+	"Admin/ListReplicas":    Viewer,
+	"Admin/ForgetReplica":   Admin,
+	"Admin/ExportState":     Admin, // contains sealed keys
+	"Admin/PlanRotation":    Viewer,
+	"Admin/StartRotation":   Admin,
+	"Admin/GetRotation":     Viewer,
+	"Admin/ChangeRotation":  Admin,
+	"Admin/ListTrust":       Viewer,
+	"Admin/ImportTrust":     Admin,
+	"Admin/RefreshTrust":    Admin,
+	"Admin/ShowNaming":      Viewer,
+	"Admin/ListPolicies":    Viewer,
+	"Admin/ExportPolicies":  Viewer,
+
+	"Inspection/ListIdentities": Viewer,
+	"Inspection/ListRefusals":   Viewer,
+
+	"JWTKeys/ListJWTKeys":  Viewer,
+	"JWTKeys/RotateJWTKey": Admin,
+	"JWTKeys/TaintJWTKey":  Admin,
+
+	"Machines/CreateJoinToken": Admin,
+	"Machines/ListJoinTokens":  Viewer,
+	"Machines/DeleteJoinToken": Admin,
+	"Machines/ListMachines":    Viewer,
+	"Machines/EvictMachine":    Admin,
+	"Machines/AllowMachine":    Admin,
+	"Machines/GetCAPin":        Viewer,
+
+	"Mesh/GetMeshStatus":       Viewer,
+	"Mesh/ExplainRoute":        Viewer,
+	"Mesh/GetExternalServices": Viewer,
+
+	"Registrations/CreateRegistration": Admin,
+	"Registrations/ListRegistrations":  Viewer,
+	"Registrations/DeleteRegistration": Admin,
+
+	"Sealing/ResealState": Admin,
+}
+
+// RoleFor returns the role that an RPC needs, given its full name, such as /chancery.v1.Admin/Revoke.
+func RoleFor(method string) (Role, bool) {
+	name, ours := strings.CutPrefix(method, "/chancery.v1.")
+	role, listed := roles[name]
+	if !ours || !listed {
+		return 0, false
+	}
+	return role, true
+}

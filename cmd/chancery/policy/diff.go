@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/explain"
 	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
@@ -207,7 +208,7 @@ func changeOf(c *compare.Change) changeJSON {
 	out := changeJSON{Result: results[c.New.Outcome], To: fmt.Sprintf("%s:%d", c.Workload, c.Port),
 		Service: c.Service, From: assert.Plaintext, Protocol: string(c.Capability),
 		Request: strings.TrimSpace(c.Probe.Connection()),
-		Old:     c.Old, New: c.New, OldLabels: labelsOf(c.Old.Scope), NewLabels: labelsOf(c.New.Scope)}
+		Old:     c.Old, New: c.New, OldLabels: explain.Labels(c.Old.Scope), NewLabels: explain.Labels(c.New.Scope)}
 	if c.Capability == model.HTTP {
 		out.Request = c.Probe.String()
 	}
@@ -218,14 +219,6 @@ func changeOf(c *compare.Change) changeJSON {
 		out.From = c.DNS
 	case c.TLS:
 		out.From = "TLS without a certificate"
-	}
-	return out
-}
-
-func labelsOf(s model.Scope) map[string]string {
-	out := map[string]string{}
-	for _, l := range s.Labels() {
-		out[l.Name] = l.Value
 	}
 	return out
 }

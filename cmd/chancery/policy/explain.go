@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/explain"
 	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
-	"github.com/chancery-project/chancery/policy/witness"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
@@ -93,29 +93,6 @@ func explainCommand() *cobra.Command {
 	return cmd
 }
 
-// explanation is -o json of explain.
-type explanation struct {
-	To       string       `json:"to"`
-	Workload string       `json:"workload"`
-	Service  string       `json:"service,omitempty"`
-	From     string       `json:"from"`
-	Protocol string       `json:"protocol"`
-	Request  *requestJSON `json:"request,omitempty"`
-	model.Trace
-	// Labels are Linkerd's metric labels, where a port policy took part in the decision.
-	Labels map[string]string `json:"labels,omitempty"`
-	// Notes include the attributes that policies check but the flags did not give.
-	Notes []string `json:"notes,omitempty"`
-}
-
-type requestJSON struct {
-	Method   string         `json:"method"`
-	Path     string         `json:"path"`
-	Host     string         `json:"host"`
-	Claims   map[string]any `json:"claims,omitempty"`
-	BadToken string         `json:"badToken,omitempty"`
-}
-
 func (q *explainFlags) run(cmd *cobra.Command) error {
 	if err := q.check(cmd.Flags().Changed); err != nil {
 		return fmt.Errorf("policy explain: %w", err)
@@ -134,33 +111,12 @@ func (q *explainFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return fmt.Errorf("policy explain: %w", err)
 	}
-	t := e.Explain(query)
-	x := explanation{To: q.to, Workload: one.String(), From: q.call.From, Protocol: string(query.Capability), Trace: t}
-	if x.Service = query.Service; x.Service == "" && len(e.Set().Services()) > 0 {
-		w.Notes = append(w.Notes, "this waypoint's policies depend on the Service; give --service or --host")
-	}
-	e = e.ForService(query.Service)
-	x.From = assert.PeerName(query.Peer)
-	x.Labels = labelsOf(t.Decision.Scope)
-	if n := len(e.Set().Authorizations) + len(e.Set().Requests); q.call.Linkerd && n > 0 {
-		w.Notes = append(w.Notes, "Istio policies select this workload, and Linkerd's proxy does not enforce them")
-	}
-	w.Notes = append(w.Notes, w.Parser().LinkerdSettings().Warnings(&one.Workload)...)
-	if r := query.Request; r != nil {
-		x.Request = &requestJSON{r.Method, r.Path, r.Host, r.Claims, r.BadToken}
-	}
-	x.Notes = append(w.Notes, witness.Unsaid(e.Set(), &query)...)
-	if (q.jwt != "" || len(q.claims) > 0) && len(e.Set().Requests) == 0 {
-		x.Notes = append(x.Notes, "no RequestAuthentication applies to this workload: its proxy ignores the token")
-	}
-	if _, port, err := workloads.ParsePort(q.to); err == nil && len(one.Ports) > 0 && !one.Listens(port) {
-		x.Notes = append(x.Notes, fmt.Sprintf(
-			"%s does not declare port %d; use the workload's port, not the Service's: %s", one, port, one.Known()))
-	}
+	x := explain.Explain(explain.Question{To: q.to, Workload: one, Policies: e, Query: query,
+		Token: q.jwt != "" || len(q.claims) > 0, Parser: w.Parser(), Notes: w.Notes})
 	if q.format == "json" {
 		return process.WriteJSON(cmd.OutOrStdout(), x)
 	}
-	x.print(cmd.OutOrStdout())
+	printExplanation(cmd.OutOrStdout(), x)
 	return nil
 }
 
@@ -254,7 +210,7 @@ func (q *explainFlags) query(
 		return nil, query, nil, fmt.Errorf("port %d of %s is tcp, which has no requests: ignoring --%s",
 			port, one, strings.Join(requestFlags, ", --"))
 	}
-	query, err = assert.Present(e.Set(), query, claimsOf(q.claims), token, time.Now())
+	query, err = assert.Present(e.Set(), query, explain.Claims(q.claims), token, time.Now())
 	if _, keyless := errors.AsType[*assert.KeylessError](err); err != nil && !keyless {
 		err = fmt.Errorf("--jwt: %w", err)
 	}
@@ -265,26 +221,6 @@ func (q *explainFlags) query(
 // flagError replaces the assertion field in an error with the flag of the same name.
 func flagError(err error) error {
 	return errors.New("--" + strings.NewReplacer("sourceIP:", "source-ip:", "remoteIP:", "remote-ip:", "destinationIP:", "destination-ip:").Replace(err.Error()))
-}
-
-// claimsOf parses NAME=VALUE pairs. A repeated name makes a list. It returns nil for none.
-func claimsOf(all []string) map[string]any {
-	var out map[string]any
-	for _, c := range all {
-		name, value, _ := strings.Cut(c, "=")
-		if out == nil {
-			out = map[string]any{}
-		}
-		switch have := out[name].(type) {
-		case nil:
-			out[name] = value
-		case string:
-			out[name] = []any{have, value}
-		case []any:
-			out[name] = append(have, value)
-		}
-	}
-	return out
 }
 
 // maxToken bounds a token, in bytes.

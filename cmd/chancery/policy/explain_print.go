@@ -5,20 +5,18 @@ import (
 	"io"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/explain"
 	model "github.com/chancery-project/chancery/policy"
 )
 
-// outcomes are the printed names of outcomes.
-var outcomes = map[model.Outcome]string{model.Allowed: "allowed", model.Denied: "denied", model.NeedsExternal: "allowed if the provider allows it"}
-
-// print prints the decision, then how it was reached.
-func (x *explanation) print(out io.Writer) {
+// printExplanation prints the decision, then how it was reached.
+func printExplanation(out io.Writer, x *explain.Explanation) {
 	p := Printer{Out: out}
 	what := "a connection"
 	if x.Request != nil {
 		what = fmt.Sprintf("%s %s", x.Request.Method, x.Request.Path)
 	}
-	p.Line("%s: %s from %s to %s (%s)", outcomes[x.Decision.Outcome], what, x.From, x.To, enforcers[model.Capability(x.Protocol)])
+	p.Line("%s: %s from %s to %s (%s)", x.Outcome(), what, x.From, x.To, x.Enforcer())
 	by := "no policy"
 	if d := x.Decision; d.Policy != nil {
 		if by = d.Policy.String(); d.Rule >= 0 {
@@ -68,12 +66,6 @@ func (x *explanation) print(out io.Writer) {
 	}
 	p.First(len(x.Problems), "that cannot be expressed here", func(i int) { p.Line("cannot be expressed here: %s", x.Problems[i]) })
 	p.Notes(x.Notes)
-}
-
-// enforcers are the printed names of enforcers.
-var enforcers = map[model.Capability]string{
-	model.HTTP: "HTTP, by Envoy", model.TCP: "TCP, by Envoy", model.Ztunnel: "by ztunnel",
-	model.Linkerd: "by Linkerd's proxy",
 }
 
 func tried(p Printer, t *model.Tried) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/adminstatus"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -208,15 +209,7 @@ func kindOf(x *rotationJSON) string {
 }
 
 // phases are those of a rotation, in order.
-func phases(x *rotationJSON) []string {
-	switch {
-	case x.ToDomain != "":
-		return []string{"prepare", "distribute", phaseIssue, "activate", "reissue", "retire"}
-	case x.Kind == "issuer": // the root stays, so nothing leaves the bundle
-		return []string{"prepare", "distribute", "activate", "reissue"}
-	}
-	return []string{"prepare", "distribute", "activate", "reissue", "retire"}
-}
+func phases(x *rotationJSON) []string { return adminstatus.Phases(x.Kind, x.ToDomain != "") }
 
 // shown is a phase as the table has it. Those of a migration have the name of what they are for.
 func shown(x *rotationJSON, phase string) string {

@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/adminstatus"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -84,7 +85,7 @@ func TestServersThatDoNotAnswer(t *testing.T) {
 func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	at := func(d time.Duration) *timestamppb.Timestamp { return timestamppb.New(now.Add(-d)) }
-	s, err := stateOf(&chanceryv1.GetStatusResponse{
+	s, err := adminstatus.StateOf(&chanceryv1.GetStatusResponse{
 		Time: timestamppb.New(now), Started: at(3 * time.Hour), TrustDomain: "cluster.local", NotReady: "bad\x1b[2J", IssuerRenewedBy: "import", MaxTtl: durationpb.New(time.Hour),
 		Document:     &chanceryv1.GetStatusResponse_Document{Version: 7, Generation: 3, Requested: at(time.Hour), BundleKey: []byte("public"), BundleKeyError: "changed", Logs: []*chanceryv1.GetStatusResponse_Log{{Id: 16909060, Key: "k"}}},
 		Certificates: []*chanceryv1.GetStatusResponse_Certificate{{Kind: "root", State: "active", InUse: true, Certificate: anyRoot(t), Tainted: at(time.Hour)}},
@@ -181,10 +182,10 @@ func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 	if strings.Contains(out.String(), "\x1b") || !strings.Contains(out.String(), "server.not-ready") {
 		t.Errorf("%q", out.String())
 	}
-	if _, err := stateOf(&chanceryv1.GetStatusResponse{Certificates: []*chanceryv1.GetStatusResponse_Certificate{{Kind: "root", Certificate: []byte("x")}}}); err == nil {
+	if _, err := adminstatus.StateOf(&chanceryv1.GetStatusResponse{Certificates: []*chanceryv1.GetStatusResponse_Certificate{{Kind: "root", Certificate: []byte("x")}}}); err == nil {
 		t.Error("a certificate that does not parse is taken")
 	}
-	if s, err := stateOf(new(chanceryv1.GetStatusResponse)); err != nil {
+	if s, err := adminstatus.StateOf(new(chanceryv1.GetStatusResponse)); err != nil {
 		t.Errorf("an empty answer: %v", err)
 	} else {
 		Print(&out, s) // must not panic

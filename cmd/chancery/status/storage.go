@@ -4,23 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
 )
-
-func storageOf(r *chanceryv1.GetStatusResponse) *checkup.Storage {
-	if r.GetLogRetention() == "" { // an older server
-		return nil
-	}
-	s := &checkup.Storage{Retention: r.GetLogRetention(), Error: r.GetLogMaintenanceError(), Disks: []checkup.Disk{}}
-	for _, d := range r.GetDisks() {
-		s.Disks = append(s.Disks, checkup.Disk{
-			Path: d.GetPath(), FreeBytes: d.GetFree(), Full: d.GetFull(),
-			DaysLeft: d.DaysLeft, ObservedSeconds: d.GetObserved().GetSeconds(),
-		})
-	}
-	return s
-}
 
 func (w summary) storage(s *checkup.Storage) {
 	w.row("log retention", "%s", s.Retention)

@@ -1,4 +1,4 @@
-package status
+package adminstatus
 
 import (
 	"context"
@@ -12,8 +12,8 @@ import (
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
 )
 
-// askJWT returns the health of the JWT keys, or nil if the server does not use any.
-func askJWT(ctx context.Context, conn *grpc.ClientConn) (*checkup.JWT, error) {
+// AskJWT returns the health of the JWT keys, or nil if the server does not use any.
+func AskJWT(ctx context.Context, conn grpc.ClientConnInterface) (*checkup.JWT, error) {
 	list, err := jwtv1.NewJWTKeysClient(conn).ListJWTKeys(ctx, new(jwtv1.ListJWTKeysRequest))
 	switch {
 	case status.Code(err) == codes.Unimplemented: // an older server

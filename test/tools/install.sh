@@ -5,6 +5,8 @@
 #                        envoy, envoy-oldest and bao, which is OpenBao (PyPI wheels), the CRD of cert-manager's requests, softhsm2 and postgresql (Debian packages: installed where root may, else unpacked),
 #                        apidiff, released (the last release), kubernetes (with Helm, from conda-forge) and node (a Debian root file system; needs root)
 #                        py-spiffe (python3 with the PyPI package spiffe), prometheus (with promtool, unpacked from Debian)
+#                        chromium (the one on PATH, or the Debian package)
+#   install.sh js-lint   eslint and tsc; needs Node.js 20.19 or newer, with npm
 #   install.sh py-lint   python3 with ruff and mypy
 #   install.sh protoc    protoc (from the PyPI wheel grpcio-tools), for `make generate`; its Go plugins are `go tool`s of the root module
 #   install.sh spire-agent   for `make bench`
@@ -26,10 +28,11 @@ readonly OPENBAO_VERSION=2.7.2
 readonly OPENBAO_SHA256=9c5f36287c673f386e1533e9c044169a248e4ee50dd54810fa766e95bd41b788
 readonly PY_SPIFFE_VERSION=0.4.0
 readonly PYTHON_LINTERS=(ruff==0.17.8 mypy==2.5.0)
+readonly JS_LINTERS=(eslint@10.17.0 @eslint/js@10.0.1 typescript@7.1.2)
 readonly KUBERNETES_PACKAGES=(kubernetes-{server,node,client}=1.34.3 kubernetes-helm=4.2.0 coredns=1.8.4)
 readonly NODE_PACKAGES=containerd,runc,containernetworking-plugins,iptables,iproute2,conntrack,mount,procps,jq,busybox-static
 readonly RELEASE=2a3930d # the commit that test/compat compares with
-readonly DEFAULT_TOOLS=(kube-apiserver etcd pilot-agent pilot-discovery istio-validate envoy envoy-oldest softhsm2 postgresql pgbouncer prometheus cfssl multirootca local-kms bao py-spiffe spire-server certificaterequests.yaml apidiff released kubernetes node)
+readonly DEFAULT_TOOLS=(kube-apiserver etcd pilot-agent pilot-discovery istio-validate envoy envoy-oldest softhsm2 postgresql pgbouncer prometheus cfssl multirootca local-kms bao py-spiffe spire-server certificaterequests.yaml apidiff released chromium kubernetes node)
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 tools=${CHANCERY_TOOLS:-$(cd "$here/../.." && pwd)/.tools}
@@ -63,6 +66,7 @@ recipe() {
 	node) echo "bookworm $NODE_PACKAGES" ;;
 	py-spiffe) echo "spiffe==$PY_SPIFFE_VERSION" && python3 --version ;;
 	py-lint) echo "${PYTHON_LINTERS[*]}" && python3 --version ;;
+	js-lint) echo "${JS_LINTERS[*]}" ;;
 	protoc) echo "grpcio-tools==$GRPCIO_TOOLS_VERSION" ;;
 	esac
 	echo "$GOTOOLCHAIN"
@@ -323,11 +327,15 @@ python_with() {
 
 install_py_spiffe() { python_with py-spiffe "spiffe==$PY_SPIFFE_VERSION"; }
 
+install_chromium() {
+	{ command -v chromium >/dev/null || apt_install chromium; } && ln -sfn "$(command -v chromium)" "$tools/chromium"
+}
+install_js_lint() { npm install --silent --ignore-scripts --no-audit --prefix "$tools/js-lint" "${JS_LINTERS[@]}"; }
 install_py_lint() { python_with py-lint "${PYTHON_LINTERS[@]}"; }
 
 version_of() {
 	case $1 in
-	kube-apiserver | envoy | envoy-oldest | protoc | softhsm2 | shellcheck | pgbouncer) "$tools/$1" --version ;;
+	kube-apiserver | envoy | envoy-oldest | protoc | softhsm2 | shellcheck | chromium | pgbouncer) "$tools/$1" --version ;;
 	postgresql) "$tools/postgresql" initdb --version >/dev/null && "$tools/postgresql" postgres --version ;;
 	apidiff) [[ -x $tools/apidiff ]] && pinned apidiff golang.org/x/exp ;;
 	released) [[ -s $tools/released/api ]] && echo "$RELEASE" ;;
@@ -336,6 +344,7 @@ version_of() {
 	node) chroot "$tools/node" containerd --version ;;
 	bao) "$tools/bao" version ;;
 	py-spiffe) "$tools/$1" -c 'import spiffe' && echo "spiffe $PY_SPIFFE_VERSION" ;;
+	js-lint) "$tools/$1/node_modules/.bin/eslint" --version ;;
 	py-lint) "$tools/$1" -m ruff --version ;;
 	certificaterequests.yaml) grep -q 'name: certificaterequests.cert-manager.io' "$tools/$1" && echo "of cert-manager $(pinned cert-manager github.com/cert-manager/cert-manager)" ;;
 	etcd) "$tools/etcd" --version ;;
@@ -358,7 +367,8 @@ how_to() {
 	softhsm2) echo "needs the Debian packages softhsm2 and libsofthsm2; see .tools/.apt.log, or install them by hand and run this again" ;;
 	released) echo "needs apidiff and commit $RELEASE; in a shallow clone, run git fetch --unshallow" ;;
 	kubernetes) echo "needs micromamba, mamba or conda on PATH" ;;
-	shellcheck | prometheus) echo "needs the Debian package $1" ;;
+	js-lint) echo "needs Node.js 20.19 or newer, with npm" ;;
+	shellcheck | chromium | prometheus) echo "needs the Debian package $1" ;;
 	node) echo "needs root and the Debian package mmdebstrap" ;;
 	*) echo "needs Go 1.26 or newer, a Go module proxy for $GOTOOLCHAIN and the modules, and 4 GB of disk for the build cache; try: cd test/tools && GOTOOLCHAIN=$GOTOOLCHAIN go version" ;;
 	esac

@@ -89,6 +89,7 @@ type caller struct {
 	paths       [][]*x509.Certificate // its verified chains; nil for a token
 	// from the request or the client certificate; unverified, and used only for admission
 	svidEnds time.Time
+	forPod   string // UID of the pod that a refused request named; unverified
 }
 
 // authenticate identifies the caller. A token takes precedence, because it renews the attestation. If the token is

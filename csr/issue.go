@@ -65,6 +65,8 @@ type Config struct {
 	Registrations Registrations
 	// Machines authenticates machines outside Kubernetes. With it, Clusters may be empty. Optional.
 	Machines Machines
+	// Observer is told of refusals, and of certificates for agents. Optional.
+	Observer Observer
 }
 
 // Service answers certificate requests. Its methods are safe for concurrent use.
@@ -99,6 +101,7 @@ type Service struct {
 
 	registrations  Registrations
 	machineProfile *ca.Profile
+	observer       Observer // may be nil
 }
 
 // NewService returns a service.
@@ -130,7 +133,7 @@ func NewService(c Config) (*Service, error) {
 	s := &Service{
 		maxAge: c.MaxConnectionAge, drainDelay: c.DrainDelay, outgoing: c.Outgoing, minTLS: c.MinTLSVersion,
 		revocations: c.Revocations, agents: c.Agents, ledger: c.Agents.Ledger(), checkpoints: c.Checkpoints,
-		bundles: c.Bundles, tainted: c.Tainted, machines: c.Machines,
+		bundles: c.Bundles, tainted: c.Tainted, machines: c.Machines, observer: c.Observer,
 		present: c.Present, issuers: c.Issuers, aliases: c.Aliases, profile: c.Profile, clusters: c.Clusters,
 		admission: admission.New(c.Admission),
 		log:       c.Log, sampler: c.Sampler, logger: c.Logger, metrics: c.Metrics,
@@ -255,12 +258,14 @@ func (s *Service) reserve(ctx context.Context, i *ca.Issuer, asked time.Duration
 func (s *Service) recordIssued(ctx context.Context, c caller, g grant, a certRequest, leaf evidence.Leaf) {
 	if len(a.agent) > 0 {
 		s.ledger.ToAgentInPod(c.ID.String(), a.agent, c.attestation.PodHash, leaf)
+		s.observeIssued(c, g, a, leaf)
 		return
 	}
 	if closeIfRetired(ctx, g.by.Issuer().Bundle()) {
 		leaf.Generation = 0 // stays behind until it has called on a new connection
 	}
 	who := c.client(g.id.String(), g.exact)
+	who.API, who.CallerPod = a.api, c.pod()
 	if a.linkerd != nil {
 		who.FixedRoots, who.PodName, leaf.Generation = true, c.PodName, 0 // the response has no roots
 	}
@@ -293,6 +298,7 @@ func refusal(err error) *Denial {
 // so that unauthenticated callers cannot hide them.
 func (s *Service) denied(c caller, asked string, d *Denial) {
 	s.recordRefusal(c, asked, d)
+	s.observeRefused(c, asked, d)
 	bound, level := s.denials, slog.LevelInfo
 	if d.Code == codes.Internal || d.Code == codes.Unavailable {
 		bound, level = s.faults, slog.LevelError

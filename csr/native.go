@@ -58,7 +58,8 @@ func (s *Service) sync(g grpc.ServerStream) error {
 		err := s.agents.Serve(agents.Caller{
 			ID: c.ID.String(), Remote: c.remote, Place: place, Pod: string(c.attestation.PodHash), Ends: c.Ends,
 			MaxAge: s.maxAge, Machine: s.machineOf(c),
-			Node: &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
+			Origin: agents.Origin{Cluster: c.Cluster, Node: c.Node, PodName: c.pod()},
+			Node:   &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
 		}, s.untilEvicted(c, g))
 		if !errors.Is(err, agents.ErrBusy) {
 			return err
@@ -106,6 +107,7 @@ func (s *Service) issueBatch(ctx context.Context, read func(proto.Message) error
 		result, d := s.result(ctx, call, c, r.GetAgent(), one)
 		s.metrics.observe(apiNative, c.Method, outcome(d), time.Since(begun))
 		if d != nil {
+			c.forPod = one.GetPodUid()
 			s.denied(c, one.GetSpiffeId(), d)
 		}
 		resp.Results = append(resp.Results, result)

@@ -424,6 +424,7 @@ type SyncRequest struct {
 	Consumers *ConsumersState `protobuf:"bytes,6,opt,name=consumers,proto3" json:"consumers,omitempty"`
 	// What the agent can read of an update, as bits. 1: Bundle.kin; an agent without it counts as behind during a
 	// migration. 2: port policies; an agent without it gets them as DENY policies. 4: SyncUpdate.jwt.
+	// 8: SyncUpdate.queries.
 	Reads uint32 `protobuf:"varint,7,opt,name=reads,proto3" json:"reads,omitempty"`
 	// The services whose naming the agent wants, "NS/NAME", at most 2,000, in order.
 	Services []string `protobuf:"bytes,8,rep,name=services,proto3" json:"services,omitempty"`
@@ -440,7 +441,9 @@ type SyncRequest struct {
 	// Set by a machine's agent, which wants SyncUpdate.registrations.
 	Machine bool `protobuf:"varint,14,opt,name=machine,proto3" json:"machine,omitempty"`
 	// The version of the JWTBundles that the agent serves; 0 if it has none.
-	JwtVersion    uint64 `protobuf:"varint,15,opt,name=jwt_version,json=jwtVersion,proto3" json:"jwt_version,omitempty"`
+	JwtVersion uint64 `protobuf:"varint,15,opt,name=jwt_version,json=jwtVersion,proto3" json:"jwt_version,omitempty"`
+	// Answers to SyncUpdate.queries, at most 4. Unlike the other fields, each is sent once.
+	Answers       []*AgentAnswer `protobuf:"bytes,16,rep,name=answers,proto3" json:"answers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -580,6 +583,121 @@ func (x *SyncRequest) GetJwtVersion() uint64 {
 	return 0
 }
 
+func (x *SyncRequest) GetAnswers() []*AgentAnswer {
+	if x != nil {
+		return x.Answers
+	}
+	return nil
+}
+
+// AgentQuery asks an agent for the state of a workload, for `chancery why`.
+type AgentQuery struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// For a node agent: a pod of its node.
+	PodUid        string `protobuf:"bytes,2,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AgentQuery) Reset() {
+	*x = AgentQuery{}
+	mi := &file_chancery_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AgentQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AgentQuery) ProtoMessage() {}
+
+func (x *AgentQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AgentQuery.ProtoReflect.Descriptor instead.
+func (*AgentQuery) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *AgentQuery) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *AgentQuery) GetPodUid() string {
+	if x != nil {
+		return x.PodUid
+	}
+	return ""
+}
+
+type AgentAnswer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in AgentQuery.
+	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// A serialized AgentReport of the private inspection API, at most 128 KiB. Empty if the agent could not make one.
+	Report        []byte `protobuf:"bytes,2,opt,name=report,proto3" json:"report,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AgentAnswer) Reset() {
+	*x = AgentAnswer{}
+	mi := &file_chancery_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AgentAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AgentAnswer) ProtoMessage() {}
+
+func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AgentAnswer.ProtoReflect.Descriptor instead.
+func (*AgentAnswer) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *AgentAnswer) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *AgentAnswer) GetReport() []byte {
+	if x != nil {
+		return x.Report
+	}
+	return nil
+}
+
 // NodePods lists all pending and running pods of a node agent's node. The node is that of the agent's own pod.
 type NodePods struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -594,7 +712,7 @@ type NodePods struct {
 
 func (x *NodePods) Reset() {
 	*x = NodePods{}
-	mi := &file_chancery_proto_msgTypes[7]
+	mi := &file_chancery_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -606,7 +724,7 @@ func (x *NodePods) String() string {
 func (*NodePods) ProtoMessage() {}
 
 func (x *NodePods) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[7]
+	mi := &file_chancery_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -619,7 +737,7 @@ func (x *NodePods) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePods.ProtoReflect.Descriptor instead.
 func (*NodePods) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{7}
+	return file_chancery_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *NodePods) GetNode() string {
@@ -656,7 +774,7 @@ type NodePod struct {
 
 func (x *NodePod) Reset() {
 	*x = NodePod{}
-	mi := &file_chancery_proto_msgTypes[8]
+	mi := &file_chancery_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -668,7 +786,7 @@ func (x *NodePod) String() string {
 func (*NodePod) ProtoMessage() {}
 
 func (x *NodePod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[8]
+	mi := &file_chancery_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -681,7 +799,7 @@ func (x *NodePod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePod.ProtoReflect.Descriptor instead.
 func (*NodePod) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{8}
+	return file_chancery_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *NodePod) GetUid() string {
@@ -749,7 +867,7 @@ type PolicyWorkload struct {
 
 func (x *PolicyWorkload) Reset() {
 	*x = PolicyWorkload{}
-	mi := &file_chancery_proto_msgTypes[9]
+	mi := &file_chancery_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -761,7 +879,7 @@ func (x *PolicyWorkload) String() string {
 func (*PolicyWorkload) ProtoMessage() {}
 
 func (x *PolicyWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[9]
+	mi := &file_chancery_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -774,7 +892,7 @@ func (x *PolicyWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyWorkload.ProtoReflect.Descriptor instead.
 func (*PolicyWorkload) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{9}
+	return file_chancery_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PolicyWorkload) GetKey() string {
@@ -871,7 +989,7 @@ type PolicyReading struct {
 
 func (x *PolicyReading) Reset() {
 	*x = PolicyReading{}
-	mi := &file_chancery_proto_msgTypes[10]
+	mi := &file_chancery_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -883,7 +1001,7 @@ func (x *PolicyReading) String() string {
 func (*PolicyReading) ProtoMessage() {}
 
 func (x *PolicyReading) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[10]
+	mi := &file_chancery_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -896,7 +1014,7 @@ func (x *PolicyReading) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyReading.ProtoReflect.Descriptor instead.
 func (*PolicyReading) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{10}
+	return file_chancery_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PolicyReading) GetCluster() string {
@@ -943,7 +1061,7 @@ type PolicyRejection struct {
 
 func (x *PolicyRejection) Reset() {
 	*x = PolicyRejection{}
-	mi := &file_chancery_proto_msgTypes[11]
+	mi := &file_chancery_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -955,7 +1073,7 @@ func (x *PolicyRejection) String() string {
 func (*PolicyRejection) ProtoMessage() {}
 
 func (x *PolicyRejection) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[11]
+	mi := &file_chancery_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -968,7 +1086,7 @@ func (x *PolicyRejection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyRejection.ProtoReflect.Descriptor instead.
 func (*PolicyRejection) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{11}
+	return file_chancery_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PolicyRejection) GetGeneration() uint64 {
@@ -1016,7 +1134,7 @@ type PolicySet struct {
 
 func (x *PolicySet) Reset() {
 	*x = PolicySet{}
-	mi := &file_chancery_proto_msgTypes[12]
+	mi := &file_chancery_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1028,7 +1146,7 @@ func (x *PolicySet) String() string {
 func (*PolicySet) ProtoMessage() {}
 
 func (x *PolicySet) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[12]
+	mi := &file_chancery_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1041,7 +1159,7 @@ func (x *PolicySet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicySet.ProtoReflect.Descriptor instead.
 func (*PolicySet) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{12}
+	return file_chancery_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PolicySet) GetKey() string {
@@ -1088,7 +1206,7 @@ type DocumentMark struct {
 
 func (x *DocumentMark) Reset() {
 	*x = DocumentMark{}
-	mi := &file_chancery_proto_msgTypes[13]
+	mi := &file_chancery_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1100,7 +1218,7 @@ func (x *DocumentMark) String() string {
 func (*DocumentMark) ProtoMessage() {}
 
 func (x *DocumentMark) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[13]
+	mi := &file_chancery_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1113,7 +1231,7 @@ func (x *DocumentMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DocumentMark.ProtoReflect.Descriptor instead.
 func (*DocumentMark) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{13}
+	return file_chancery_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DocumentMark) GetVersion() uint64 {
@@ -1145,13 +1263,17 @@ type ServedSvid struct {
 	// SHA-256 of the leaf in DER.
 	CertificateHash []byte                 `protobuf:"bytes,3,opt,name=certificate_hash,json=certificateHash,proto3" json:"certificate_hash,omitempty"`
 	NotAfter        *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The issuer's subject key identifier, at most 64 bytes. Empty from older agents.
+	Issuer []byte `protobuf:"bytes,5,opt,name=issuer,proto3" json:"issuer,omitempty"`
+	// The pod hash of the leaf's attestation, at most 32 bytes. Empty if it has none, and from older agents.
+	PodHash       []byte `protobuf:"bytes,6,opt,name=pod_hash,json=podHash,proto3" json:"pod_hash,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ServedSvid) Reset() {
 	*x = ServedSvid{}
-	mi := &file_chancery_proto_msgTypes[14]
+	mi := &file_chancery_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1163,7 +1285,7 @@ func (x *ServedSvid) String() string {
 func (*ServedSvid) ProtoMessage() {}
 
 func (x *ServedSvid) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[14]
+	mi := &file_chancery_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1176,7 +1298,7 @@ func (x *ServedSvid) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedSvid.ProtoReflect.Descriptor instead.
 func (*ServedSvid) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{14}
+	return file_chancery_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ServedSvid) GetSpiffeId() string {
@@ -1203,6 +1325,20 @@ func (x *ServedSvid) GetCertificateHash() []byte {
 func (x *ServedSvid) GetNotAfter() *timestamppb.Timestamp {
 	if x != nil {
 		return x.NotAfter
+	}
+	return nil
+}
+
+func (x *ServedSvid) GetIssuer() []byte {
+	if x != nil {
+		return x.Issuer
+	}
+	return nil
+}
+
+func (x *ServedSvid) GetPodHash() []byte {
+	if x != nil {
+		return x.PodHash
 	}
 	return nil
 }
@@ -1246,14 +1382,16 @@ type SyncUpdate struct {
 	Registrations *MachineRegistrations `protobuf:"bytes,14,opt,name=registrations,proto3" json:"registrations,omitempty"`
 	// Sent at the start of a stream and after each change, if there is any JWT key. An update of version 0 may bring
 	// this alone.
-	Jwt           *SignedJWTBundles `protobuf:"bytes,15,opt,name=jwt,proto3" json:"jwt,omitempty"`
+	Jwt *SignedJWTBundles `protobuf:"bytes,15,opt,name=jwt,proto3" json:"jwt,omitempty"`
+	// Each is sent once. An update of version 0 may bring this alone.
+	Queries       []*AgentQuery `protobuf:"bytes,16,rep,name=queries,proto3" json:"queries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SyncUpdate) Reset() {
 	*x = SyncUpdate{}
-	mi := &file_chancery_proto_msgTypes[15]
+	mi := &file_chancery_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1265,7 +1403,7 @@ func (x *SyncUpdate) String() string {
 func (*SyncUpdate) ProtoMessage() {}
 
 func (x *SyncUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[15]
+	mi := &file_chancery_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1278,7 +1416,7 @@ func (x *SyncUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncUpdate.ProtoReflect.Descriptor instead.
 func (*SyncUpdate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{15}
+	return file_chancery_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SyncUpdate) GetVersion() uint64 {
@@ -1386,6 +1524,13 @@ func (x *SyncUpdate) GetJwt() *SignedJWTBundles {
 	return nil
 }
 
+func (x *SyncUpdate) GetQueries() []*AgentQuery {
+	if x != nil {
+		return x.Queries
+	}
+	return nil
+}
+
 // MeshChange is a resource, or one of the two markers.
 type MeshChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1401,7 +1546,7 @@ type MeshChange struct {
 
 func (x *MeshChange) Reset() {
 	*x = MeshChange{}
-	mi := &file_chancery_proto_msgTypes[16]
+	mi := &file_chancery_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1413,7 +1558,7 @@ func (x *MeshChange) String() string {
 func (*MeshChange) ProtoMessage() {}
 
 func (x *MeshChange) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[16]
+	mi := &file_chancery_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1426,7 +1571,7 @@ func (x *MeshChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshChange.ProtoReflect.Descriptor instead.
 func (*MeshChange) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{16}
+	return file_chancery_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MeshChange) GetKey() string {
@@ -1465,7 +1610,7 @@ type GetExternalServicesRequest struct {
 
 func (x *GetExternalServicesRequest) Reset() {
 	*x = GetExternalServicesRequest{}
-	mi := &file_chancery_proto_msgTypes[17]
+	mi := &file_chancery_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1477,7 +1622,7 @@ func (x *GetExternalServicesRequest) String() string {
 func (*GetExternalServicesRequest) ProtoMessage() {}
 
 func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[17]
+	mi := &file_chancery_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1490,7 +1635,7 @@ func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesRequest.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{17}
+	return file_chancery_proto_rawDescGZIP(), []int{19}
 }
 
 type GetExternalServicesResponse struct {
@@ -1503,7 +1648,7 @@ type GetExternalServicesResponse struct {
 
 func (x *GetExternalServicesResponse) Reset() {
 	*x = GetExternalServicesResponse{}
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +1660,7 @@ func (x *GetExternalServicesResponse) String() string {
 func (*GetExternalServicesResponse) ProtoMessage() {}
 
 func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +1673,7 @@ func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesResponse.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{18}
+	return file_chancery_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetExternalServicesResponse) GetStatus() []byte {
@@ -1550,7 +1695,7 @@ type ExplainRouteRequest struct {
 
 func (x *ExplainRouteRequest) Reset() {
 	*x = ExplainRouteRequest{}
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1562,7 +1707,7 @@ func (x *ExplainRouteRequest) String() string {
 func (*ExplainRouteRequest) ProtoMessage() {}
 
 func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1575,7 +1720,7 @@ func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRouteRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{19}
+	return file_chancery_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ExplainRouteRequest) GetFrom() string {
@@ -1602,7 +1747,7 @@ type ExplainRouteResponse struct {
 
 func (x *ExplainRouteResponse) Reset() {
 	*x = ExplainRouteResponse{}
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1614,7 +1759,7 @@ func (x *ExplainRouteResponse) String() string {
 func (*ExplainRouteResponse) ProtoMessage() {}
 
 func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1627,7 +1772,7 @@ func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteResponse.ProtoReflect.Descriptor instead.
 func (*ExplainRouteResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{20}
+	return file_chancery_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ExplainRouteResponse) GetSteps() []string {
@@ -1668,7 +1813,7 @@ type RouteHop struct {
 
 func (x *RouteHop) Reset() {
 	*x = RouteHop{}
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1680,7 +1825,7 @@ func (x *RouteHop) String() string {
 func (*RouteHop) ProtoMessage() {}
 
 func (x *RouteHop) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1693,7 +1838,7 @@ func (x *RouteHop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteHop.ProtoReflect.Descriptor instead.
 func (*RouteHop) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{21}
+	return file_chancery_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RouteHop) GetShare() float64 {
@@ -1767,7 +1912,7 @@ type GetMeshStatusRequest struct {
 
 func (x *GetMeshStatusRequest) Reset() {
 	*x = GetMeshStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1779,7 +1924,7 @@ func (x *GetMeshStatusRequest) String() string {
 func (*GetMeshStatusRequest) ProtoMessage() {}
 
 func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1792,7 +1937,7 @@ func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{22}
+	return file_chancery_proto_rawDescGZIP(), []int{24}
 }
 
 type GetMeshStatusResponse struct {
@@ -1816,7 +1961,7 @@ type GetMeshStatusResponse struct {
 
 func (x *GetMeshStatusResponse) Reset() {
 	*x = GetMeshStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1828,7 +1973,7 @@ func (x *GetMeshStatusResponse) String() string {
 func (*GetMeshStatusResponse) ProtoMessage() {}
 
 func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1841,7 +1986,7 @@ func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{23}
+	return file_chancery_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GetMeshStatusResponse) GetSynced() bool {
@@ -1924,7 +2069,7 @@ type InvalidMeshObject struct {
 
 func (x *InvalidMeshObject) Reset() {
 	*x = InvalidMeshObject{}
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1936,7 +2081,7 @@ func (x *InvalidMeshObject) String() string {
 func (*InvalidMeshObject) ProtoMessage() {}
 
 func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1949,7 +2094,7 @@ func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InvalidMeshObject.ProtoReflect.Descriptor instead.
 func (*InvalidMeshObject) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{24}
+	return file_chancery_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *InvalidMeshObject) GetKind() string {
@@ -2006,7 +2151,7 @@ type IssueRequest struct {
 
 func (x *IssueRequest) Reset() {
 	*x = IssueRequest{}
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2018,7 +2163,7 @@ func (x *IssueRequest) String() string {
 func (*IssueRequest) ProtoMessage() {}
 
 func (x *IssueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2031,7 +2176,7 @@ func (x *IssueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueRequest.ProtoReflect.Descriptor instead.
 func (*IssueRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{25}
+	return file_chancery_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *IssueRequest) GetRequests() []*CertificateRequest {
@@ -2070,7 +2215,7 @@ type CertificateRequest struct {
 
 func (x *CertificateRequest) Reset() {
 	*x = CertificateRequest{}
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2082,7 +2227,7 @@ func (x *CertificateRequest) String() string {
 func (*CertificateRequest) ProtoMessage() {}
 
 func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2095,7 +2240,7 @@ func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateRequest.ProtoReflect.Descriptor instead.
 func (*CertificateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{26}
+	return file_chancery_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CertificateRequest) GetCsr() []byte {
@@ -2156,7 +2301,7 @@ type IssueResponse struct {
 
 func (x *IssueResponse) Reset() {
 	*x = IssueResponse{}
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2168,7 +2313,7 @@ func (x *IssueResponse) String() string {
 func (*IssueResponse) ProtoMessage() {}
 
 func (x *IssueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2181,7 +2326,7 @@ func (x *IssueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueResponse.ProtoReflect.Descriptor instead.
 func (*IssueResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{27}
+	return file_chancery_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *IssueResponse) GetResults() []*Result {
@@ -2225,7 +2370,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2237,7 +2382,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2250,7 +2395,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{28}
+	return file_chancery_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Result) GetOutcome() isResult_Outcome {
@@ -2309,7 +2454,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2321,7 +2466,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2334,7 +2479,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{29}
+	return file_chancery_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -2377,7 +2522,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2389,7 +2534,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2402,7 +2547,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{30}
+	return file_chancery_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -2442,7 +2587,7 @@ type Bundle struct {
 
 func (x *Bundle) Reset() {
 	*x = Bundle{}
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2454,7 +2599,7 @@ func (x *Bundle) String() string {
 func (*Bundle) ProtoMessage() {}
 
 func (x *Bundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2467,7 +2612,7 @@ func (x *Bundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bundle.ProtoReflect.Descriptor instead.
 func (*Bundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{31}
+	return file_chancery_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Bundle) GetTrustDomain() string {
@@ -2509,7 +2654,7 @@ type DomainRoots struct {
 
 func (x *DomainRoots) Reset() {
 	*x = DomainRoots{}
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2521,7 +2666,7 @@ func (x *DomainRoots) String() string {
 func (*DomainRoots) ProtoMessage() {}
 
 func (x *DomainRoots) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2534,7 +2679,7 @@ func (x *DomainRoots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainRoots.ProtoReflect.Descriptor instead.
 func (*DomainRoots) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{32}
+	return file_chancery_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DomainRoots) GetTrustDomain() string {
@@ -2566,7 +2711,7 @@ type Federation struct {
 
 func (x *Federation) Reset() {
 	*x = Federation{}
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2578,7 +2723,7 @@ func (x *Federation) String() string {
 func (*Federation) ProtoMessage() {}
 
 func (x *Federation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2591,7 +2736,7 @@ func (x *Federation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Federation.ProtoReflect.Descriptor instead.
 func (*Federation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{33}
+	return file_chancery_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Federation) GetTrustDomain() string {
@@ -2629,7 +2774,7 @@ type ForeignBundle struct {
 
 func (x *ForeignBundle) Reset() {
 	*x = ForeignBundle{}
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2641,7 +2786,7 @@ func (x *ForeignBundle) String() string {
 func (*ForeignBundle) ProtoMessage() {}
 
 func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2654,7 +2799,7 @@ func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForeignBundle.ProtoReflect.Descriptor instead.
 func (*ForeignBundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{34}
+	return file_chancery_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ForeignBundle) GetTrustDomain() string {
@@ -2693,7 +2838,7 @@ type SignedFederation struct {
 
 func (x *SignedFederation) Reset() {
 	*x = SignedFederation{}
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2705,7 +2850,7 @@ func (x *SignedFederation) String() string {
 func (*SignedFederation) ProtoMessage() {}
 
 func (x *SignedFederation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2718,7 +2863,7 @@ func (x *SignedFederation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedFederation.ProtoReflect.Descriptor instead.
 func (*SignedFederation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{35}
+	return file_chancery_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SignedFederation) GetFederation() []byte {
@@ -2758,7 +2903,7 @@ type ServiceIdentities struct {
 
 func (x *ServiceIdentities) Reset() {
 	*x = ServiceIdentities{}
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2770,7 +2915,7 @@ func (x *ServiceIdentities) String() string {
 func (*ServiceIdentities) ProtoMessage() {}
 
 func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2783,7 +2928,7 @@ func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceIdentities.ProtoReflect.Descriptor instead.
 func (*ServiceIdentities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{36}
+	return file_chancery_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ServiceIdentities) GetService() string {
@@ -2826,7 +2971,7 @@ type StartRotationRequest struct {
 
 func (x *StartRotationRequest) Reset() {
 	*x = StartRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2838,7 +2983,7 @@ func (x *StartRotationRequest) String() string {
 func (*StartRotationRequest) ProtoMessage() {}
 
 func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2851,7 +2996,7 @@ func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRotationRequest.ProtoReflect.Descriptor instead.
 func (*StartRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{37}
+	return file_chancery_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *StartRotationRequest) GetKind() string {
@@ -2903,7 +3048,7 @@ type PlanRotationResponse struct {
 
 func (x *PlanRotationResponse) Reset() {
 	*x = PlanRotationResponse{}
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2915,7 +3060,7 @@ func (x *PlanRotationResponse) String() string {
 func (*PlanRotationResponse) ProtoMessage() {}
 
 func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2928,7 +3073,7 @@ func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRotationResponse.ProtoReflect.Descriptor instead.
 func (*PlanRotationResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{38}
+	return file_chancery_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PlanRotationResponse) GetPhases() []*PlannedPhase {
@@ -2973,7 +3118,7 @@ type PlannedPhase struct {
 
 func (x *PlannedPhase) Reset() {
 	*x = PlannedPhase{}
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2985,7 +3130,7 @@ func (x *PlannedPhase) String() string {
 func (*PlannedPhase) ProtoMessage() {}
 
 func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2998,7 +3143,7 @@ func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedPhase.ProtoReflect.Descriptor instead.
 func (*PlannedPhase) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{39}
+	return file_chancery_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PlannedPhase) GetPhase() string {
@@ -3044,7 +3189,7 @@ type GetRotationRequest struct {
 
 func (x *GetRotationRequest) Reset() {
 	*x = GetRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3056,7 +3201,7 @@ func (x *GetRotationRequest) String() string {
 func (*GetRotationRequest) ProtoMessage() {}
 
 func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3069,7 +3214,7 @@ func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRotationRequest.ProtoReflect.Descriptor instead.
 func (*GetRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{40}
+	return file_chancery_proto_rawDescGZIP(), []int{42}
 }
 
 type ChangeRotationRequest struct {
@@ -3090,7 +3235,7 @@ type ChangeRotationRequest struct {
 
 func (x *ChangeRotationRequest) Reset() {
 	*x = ChangeRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3102,7 +3247,7 @@ func (x *ChangeRotationRequest) String() string {
 func (*ChangeRotationRequest) ProtoMessage() {}
 
 func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3115,7 +3260,7 @@ func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRotationRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{41}
+	return file_chancery_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ChangeRotationRequest) GetChange() string {
@@ -3179,7 +3324,7 @@ type RotationStatus struct {
 
 func (x *RotationStatus) Reset() {
 	*x = RotationStatus{}
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3191,7 +3336,7 @@ func (x *RotationStatus) String() string {
 func (*RotationStatus) ProtoMessage() {}
 
 func (x *RotationStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3204,7 +3349,7 @@ func (x *RotationStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus.ProtoReflect.Descriptor instead.
 func (*RotationStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{42}
+	return file_chancery_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RotationStatus) GetRotation() *Rotation {
@@ -3265,7 +3410,7 @@ type FormerUse struct {
 
 func (x *FormerUse) Reset() {
 	*x = FormerUse{}
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3277,7 +3422,7 @@ func (x *FormerUse) String() string {
 func (*FormerUse) ProtoMessage() {}
 
 func (x *FormerUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3290,7 +3435,7 @@ func (x *FormerUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerUse.ProtoReflect.Descriptor instead.
 func (*FormerUse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{43}
+	return file_chancery_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *FormerUse) GetKind() string {
@@ -3360,7 +3505,7 @@ type Rotation struct {
 
 func (x *Rotation) Reset() {
 	*x = Rotation{}
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3372,7 +3517,7 @@ func (x *Rotation) String() string {
 func (*Rotation) ProtoMessage() {}
 
 func (x *Rotation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3385,7 +3530,7 @@ func (x *Rotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rotation.ProtoReflect.Descriptor instead.
 func (*Rotation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{44}
+	return file_chancery_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Rotation) GetId() string {
@@ -3582,7 +3727,7 @@ type Gate struct {
 
 func (x *Gate) Reset() {
 	*x = Gate{}
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3594,7 +3739,7 @@ func (x *Gate) String() string {
 func (*Gate) ProtoMessage() {}
 
 func (x *Gate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3607,7 +3752,7 @@ func (x *Gate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gate.ProtoReflect.Descriptor instead.
 func (*Gate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{45}
+	return file_chancery_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Gate) GetName() string {
@@ -3672,7 +3817,7 @@ type RotationOverride struct {
 
 func (x *RotationOverride) Reset() {
 	*x = RotationOverride{}
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3684,7 +3829,7 @@ func (x *RotationOverride) String() string {
 func (*RotationOverride) ProtoMessage() {}
 
 func (x *RotationOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3697,7 +3842,7 @@ func (x *RotationOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationOverride.ProtoReflect.Descriptor instead.
 func (*RotationOverride) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{46}
+	return file_chancery_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RotationOverride) GetGate() string {
@@ -3743,7 +3888,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3755,7 +3900,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3768,7 +3913,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{47}
+	return file_chancery_proto_rawDescGZIP(), []int{49}
 }
 
 type ListReplicasResponse struct {
@@ -3783,7 +3928,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3795,7 +3940,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3808,7 +3953,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{48}
+	return file_chancery_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -3854,7 +3999,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3866,7 +4011,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3879,7 +4024,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{49}
+	return file_chancery_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Replica) GetName() string {
@@ -3968,7 +4113,7 @@ type ForgetReplicaRequest struct {
 
 func (x *ForgetReplicaRequest) Reset() {
 	*x = ForgetReplicaRequest{}
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3980,7 +4125,7 @@ func (x *ForgetReplicaRequest) String() string {
 func (*ForgetReplicaRequest) ProtoMessage() {}
 
 func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3993,7 +4138,7 @@ func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaRequest.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{50}
+	return file_chancery_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ForgetReplicaRequest) GetName() string {
@@ -4011,7 +4156,7 @@ type ForgetReplicaResponse struct {
 
 func (x *ForgetReplicaResponse) Reset() {
 	*x = ForgetReplicaResponse{}
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4023,7 +4168,7 @@ func (x *ForgetReplicaResponse) String() string {
 func (*ForgetReplicaResponse) ProtoMessage() {}
 
 func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4036,7 +4181,7 @@ func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51}
+	return file_chancery_proto_rawDescGZIP(), []int{53}
 }
 
 type ResealStateRequest struct {
@@ -4047,7 +4192,7 @@ type ResealStateRequest struct {
 
 func (x *ResealStateRequest) Reset() {
 	*x = ResealStateRequest{}
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4059,7 +4204,7 @@ func (x *ResealStateRequest) String() string {
 func (*ResealStateRequest) ProtoMessage() {}
 
 func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4072,7 +4217,7 @@ func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateRequest.ProtoReflect.Descriptor instead.
 func (*ResealStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{52}
+	return file_chancery_proto_rawDescGZIP(), []int{54}
 }
 
 type ResealStateResponse struct {
@@ -4085,7 +4230,7 @@ type ResealStateResponse struct {
 
 func (x *ResealStateResponse) Reset() {
 	*x = ResealStateResponse{}
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4097,7 +4242,7 @@ func (x *ResealStateResponse) String() string {
 func (*ResealStateResponse) ProtoMessage() {}
 
 func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4110,7 +4255,7 @@ func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateResponse.ProtoReflect.Descriptor instead.
 func (*ResealStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{53}
+	return file_chancery_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ResealStateResponse) GetRemainingKeys() []string {
@@ -4128,7 +4273,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4140,7 +4285,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4153,7 +4298,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{54}
+	return file_chancery_proto_rawDescGZIP(), []int{56}
 }
 
 type ExportStateResponse struct {
@@ -4166,7 +4311,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4178,7 +4323,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4191,7 +4336,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{55}
+	return file_chancery_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ExportStateResponse) GetExport() []byte {
@@ -4216,7 +4361,7 @@ type Predicate struct {
 
 func (x *Predicate) Reset() {
 	*x = Predicate{}
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4228,7 +4373,7 @@ func (x *Predicate) String() string {
 func (*Predicate) ProtoMessage() {}
 
 func (x *Predicate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4241,7 +4386,7 @@ func (x *Predicate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Predicate.ProtoReflect.Descriptor instead.
 func (*Predicate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{56}
+	return file_chancery_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Predicate) GetSerial() string {
@@ -4286,7 +4431,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4298,7 +4443,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4311,7 +4456,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{57}
+	return file_chancery_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RevokeRequest) GetPredicate() *Predicate {
@@ -4366,7 +4511,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4378,7 +4523,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4391,7 +4536,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{58}
+	return file_chancery_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RevokeResponse) GetCertificates() []*RevokedCertificate {
@@ -4469,7 +4614,7 @@ type RevokedCertificate struct {
 
 func (x *RevokedCertificate) Reset() {
 	*x = RevokedCertificate{}
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4481,7 +4626,7 @@ func (x *RevokedCertificate) String() string {
 func (*RevokedCertificate) ProtoMessage() {}
 
 func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4494,7 +4639,7 @@ func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedCertificate.ProtoReflect.Descriptor instead.
 func (*RevokedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{59}
+	return file_chancery_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RevokedCertificate) GetSerial() string {
@@ -4534,7 +4679,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4546,7 +4691,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4559,7 +4704,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{60}
+	return file_chancery_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RestoreRequest) GetSpiffeId() string {
@@ -4577,7 +4722,7 @@ type RestoreResponse struct {
 
 func (x *RestoreResponse) Reset() {
 	*x = RestoreResponse{}
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4589,7 +4734,7 @@ func (x *RestoreResponse) String() string {
 func (*RestoreResponse) ProtoMessage() {}
 
 func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4602,7 +4747,7 @@ func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
 func (*RestoreResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{61}
+	return file_chancery_proto_rawDescGZIP(), []int{63}
 }
 
 type ListRevocationsRequest struct {
@@ -4613,7 +4758,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4625,7 +4770,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4638,7 +4783,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{62}
+	return file_chancery_proto_rawDescGZIP(), []int{64}
 }
 
 type ListRevocationsResponse struct {
@@ -4658,7 +4803,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4670,7 +4815,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4683,7 +4828,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{63}
+	return file_chancery_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -4745,7 +4890,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4757,7 +4902,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4770,7 +4915,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64}
+	return file_chancery_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Revocation) GetId() string {
@@ -4830,7 +4975,7 @@ type ListServedRequest struct {
 
 func (x *ListServedRequest) Reset() {
 	*x = ListServedRequest{}
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4842,7 +4987,7 @@ func (x *ListServedRequest) String() string {
 func (*ListServedRequest) ProtoMessage() {}
 
 func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4855,7 +5000,7 @@ func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedRequest.ProtoReflect.Descriptor instead.
 func (*ListServedRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{65}
+	return file_chancery_proto_rawDescGZIP(), []int{67}
 }
 
 type ListServedResponse struct {
@@ -4869,7 +5014,7 @@ type ListServedResponse struct {
 
 func (x *ListServedResponse) Reset() {
 	*x = ListServedResponse{}
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4881,7 +5026,7 @@ func (x *ListServedResponse) String() string {
 func (*ListServedResponse) ProtoMessage() {}
 
 func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4894,7 +5039,7 @@ func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedResponse.ProtoReflect.Descriptor instead.
 func (*ListServedResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66}
+	return file_chancery_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListServedResponse) GetAgents() []*ServedByAgent {
@@ -4923,7 +5068,7 @@ type ServedByAgent struct {
 
 func (x *ServedByAgent) Reset() {
 	*x = ServedByAgent{}
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4935,7 +5080,7 @@ func (x *ServedByAgent) String() string {
 func (*ServedByAgent) ProtoMessage() {}
 
 func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4948,7 +5093,7 @@ func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedByAgent.ProtoReflect.Descriptor instead.
 func (*ServedByAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{67}
+	return file_chancery_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ServedByAgent) GetSpiffeId() string {
@@ -4982,7 +5127,7 @@ type RequestIssuerRequest struct {
 
 func (x *RequestIssuerRequest) Reset() {
 	*x = RequestIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4994,7 +5139,7 @@ func (x *RequestIssuerRequest) String() string {
 func (*RequestIssuerRequest) ProtoMessage() {}
 
 func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5007,7 +5152,7 @@ func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerRequest.ProtoReflect.Descriptor instead.
 func (*RequestIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68}
+	return file_chancery_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RequestIssuerRequest) GetFresh() bool {
@@ -5027,7 +5172,7 @@ type RequestIssuerResponse struct {
 
 func (x *RequestIssuerResponse) Reset() {
 	*x = RequestIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5039,7 +5184,7 @@ func (x *RequestIssuerResponse) String() string {
 func (*RequestIssuerResponse) ProtoMessage() {}
 
 func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5052,7 +5197,7 @@ func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerResponse.ProtoReflect.Descriptor instead.
 func (*RequestIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{69}
+	return file_chancery_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RequestIssuerResponse) GetRequest() []byte {
@@ -5072,7 +5217,7 @@ type ImportIssuerRequest struct {
 
 func (x *ImportIssuerRequest) Reset() {
 	*x = ImportIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5084,7 +5229,7 @@ func (x *ImportIssuerRequest) String() string {
 func (*ImportIssuerRequest) ProtoMessage() {}
 
 func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5097,7 +5242,7 @@ func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerRequest.ProtoReflect.Descriptor instead.
 func (*ImportIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{70}
+	return file_chancery_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ImportIssuerRequest) GetCertificates() [][]byte {
@@ -5115,7 +5260,7 @@ type ImportIssuerResponse struct {
 
 func (x *ImportIssuerResponse) Reset() {
 	*x = ImportIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5127,7 +5272,7 @@ func (x *ImportIssuerResponse) String() string {
 func (*ImportIssuerResponse) ProtoMessage() {}
 
 func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5140,7 +5285,7 @@ func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerResponse.ProtoReflect.Descriptor instead.
 func (*ImportIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{71}
+	return file_chancery_proto_rawDescGZIP(), []int{73}
 }
 
 type GetAuthoritiesRequest struct {
@@ -5151,7 +5296,7 @@ type GetAuthoritiesRequest struct {
 
 func (x *GetAuthoritiesRequest) Reset() {
 	*x = GetAuthoritiesRequest{}
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5163,7 +5308,7 @@ func (x *GetAuthoritiesRequest) String() string {
 func (*GetAuthoritiesRequest) ProtoMessage() {}
 
 func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5176,7 +5321,7 @@ func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{72}
+	return file_chancery_proto_rawDescGZIP(), []int{74}
 }
 
 type GetAuthoritiesResponse struct {
@@ -5188,7 +5333,7 @@ type GetAuthoritiesResponse struct {
 
 func (x *GetAuthoritiesResponse) Reset() {
 	*x = GetAuthoritiesResponse{}
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5200,7 +5345,7 @@ func (x *GetAuthoritiesResponse) String() string {
 func (*GetAuthoritiesResponse) ProtoMessage() {}
 
 func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5213,7 +5358,7 @@ func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{73}
+	return file_chancery_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GetAuthoritiesResponse) GetDomains() []*DomainAuthorities {
@@ -5236,7 +5381,7 @@ type DomainAuthorities struct {
 
 func (x *DomainAuthorities) Reset() {
 	*x = DomainAuthorities{}
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5248,7 +5393,7 @@ func (x *DomainAuthorities) String() string {
 func (*DomainAuthorities) ProtoMessage() {}
 
 func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5261,7 +5406,7 @@ func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainAuthorities.ProtoReflect.Descriptor instead.
 func (*DomainAuthorities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{74}
+	return file_chancery_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DomainAuthorities) GetTrustDomain() string {
@@ -5311,7 +5456,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5323,7 +5468,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5336,7 +5481,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{75}
+	return file_chancery_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Authority) GetId() string {
@@ -5389,7 +5534,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5401,7 +5546,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5414,7 +5559,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{76}
+	return file_chancery_proto_rawDescGZIP(), []int{78}
 }
 
 type GetStatusResponse struct {
@@ -5474,7 +5619,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5486,7 +5631,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5499,7 +5644,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77}
+	return file_chancery_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GetStatusResponse) GetTime() *timestamppb.Timestamp {
@@ -5715,7 +5860,7 @@ type ListTrustRequest struct {
 
 func (x *ListTrustRequest) Reset() {
 	*x = ListTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5727,7 +5872,7 @@ func (x *ListTrustRequest) String() string {
 func (*ListTrustRequest) ProtoMessage() {}
 
 func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5740,7 +5885,7 @@ func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustRequest.ProtoReflect.Descriptor instead.
 func (*ListTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{78}
+	return file_chancery_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListTrustRequest) GetTrustDomain() string {
@@ -5762,7 +5907,7 @@ type ListTrustResponse struct {
 
 func (x *ListTrustResponse) Reset() {
 	*x = ListTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5774,7 +5919,7 @@ func (x *ListTrustResponse) String() string {
 func (*ListTrustResponse) ProtoMessage() {}
 
 func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5787,7 +5932,7 @@ func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustResponse.ProtoReflect.Descriptor instead.
 func (*ListTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79}
+	return file_chancery_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListTrustResponse) GetDomains() []*TrustedDomain {
@@ -5827,7 +5972,7 @@ type TrustedDomain struct {
 
 func (x *TrustedDomain) Reset() {
 	*x = TrustedDomain{}
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5839,7 +5984,7 @@ func (x *TrustedDomain) String() string {
 func (*TrustedDomain) ProtoMessage() {}
 
 func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5852,7 +5997,7 @@ func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedDomain.ProtoReflect.Descriptor instead.
 func (*TrustedDomain) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80}
+	return file_chancery_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *TrustedDomain) GetTrustDomain() string {
@@ -5931,7 +6076,7 @@ type Relationship struct {
 
 func (x *Relationship) Reset() {
 	*x = Relationship{}
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5943,7 +6088,7 @@ func (x *Relationship) String() string {
 func (*Relationship) ProtoMessage() {}
 
 func (x *Relationship) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5956,7 +6101,7 @@ func (x *Relationship) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relationship.ProtoReflect.Descriptor instead.
 func (*Relationship) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81}
+	return file_chancery_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Relationship) GetUrl() string {
@@ -6030,7 +6175,7 @@ type ImportTrustRequest struct {
 
 func (x *ImportTrustRequest) Reset() {
 	*x = ImportTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6042,7 +6187,7 @@ func (x *ImportTrustRequest) String() string {
 func (*ImportTrustRequest) ProtoMessage() {}
 
 func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6055,7 +6200,7 @@ func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustRequest.ProtoReflect.Descriptor instead.
 func (*ImportTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82}
+	return file_chancery_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ImportTrustRequest) GetTrustDomain() string {
@@ -6095,7 +6240,7 @@ type ImportTrustResponse struct {
 
 func (x *ImportTrustResponse) Reset() {
 	*x = ImportTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6107,7 +6252,7 @@ func (x *ImportTrustResponse) String() string {
 func (*ImportTrustResponse) ProtoMessage() {}
 
 func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6120,7 +6265,7 @@ func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustResponse.ProtoReflect.Descriptor instead.
 func (*ImportTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83}
+	return file_chancery_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ImportTrustResponse) GetChanged() bool {
@@ -6140,7 +6285,7 @@ type RefreshTrustRequest struct {
 
 func (x *RefreshTrustRequest) Reset() {
 	*x = RefreshTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6152,7 +6297,7 @@ func (x *RefreshTrustRequest) String() string {
 func (*RefreshTrustRequest) ProtoMessage() {}
 
 func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6165,7 +6310,7 @@ func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustRequest.ProtoReflect.Descriptor instead.
 func (*RefreshTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84}
+	return file_chancery_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RefreshTrustRequest) GetTrustDomain() string {
@@ -6184,7 +6329,7 @@ type RefreshTrustResponse struct {
 
 func (x *RefreshTrustResponse) Reset() {
 	*x = RefreshTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6196,7 +6341,7 @@ func (x *RefreshTrustResponse) String() string {
 func (*RefreshTrustResponse) ProtoMessage() {}
 
 func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6209,7 +6354,7 @@ func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustResponse.ProtoReflect.Descriptor instead.
 func (*RefreshTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{85}
+	return file_chancery_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *RefreshTrustResponse) GetDomains() []*TrustedDomain {
@@ -6229,7 +6374,7 @@ type ShowNamingRequest struct {
 
 func (x *ShowNamingRequest) Reset() {
 	*x = ShowNamingRequest{}
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6241,7 +6386,7 @@ func (x *ShowNamingRequest) String() string {
 func (*ShowNamingRequest) ProtoMessage() {}
 
 func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6254,7 +6399,7 @@ func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingRequest.ProtoReflect.Descriptor instead.
 func (*ShowNamingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{86}
+	return file_chancery_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ShowNamingRequest) GetService() string {
@@ -6277,7 +6422,7 @@ type ShowNamingResponse struct {
 
 func (x *ShowNamingResponse) Reset() {
 	*x = ShowNamingResponse{}
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6289,7 +6434,7 @@ func (x *ShowNamingResponse) String() string {
 func (*ShowNamingResponse) ProtoMessage() {}
 
 func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6302,7 +6447,7 @@ func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingResponse.ProtoReflect.Descriptor instead.
 func (*ShowNamingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{87}
+	return file_chancery_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ShowNamingResponse) GetServices() []*NamedService {
@@ -6339,7 +6484,7 @@ type NamedService struct {
 
 func (x *NamedService) Reset() {
 	*x = NamedService{}
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6351,7 +6496,7 @@ func (x *NamedService) String() string {
 func (*NamedService) ProtoMessage() {}
 
 func (x *NamedService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6364,7 +6509,7 @@ func (x *NamedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedService.ProtoReflect.Descriptor instead.
 func (*NamedService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88}
+	return file_chancery_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *NamedService) GetService() string {
@@ -6409,7 +6554,7 @@ type NamedIdentity struct {
 
 func (x *NamedIdentity) Reset() {
 	*x = NamedIdentity{}
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6421,7 +6566,7 @@ func (x *NamedIdentity) String() string {
 func (*NamedIdentity) ProtoMessage() {}
 
 func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6434,7 +6579,7 @@ func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedIdentity.ProtoReflect.Descriptor instead.
 func (*NamedIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{89}
+	return file_chancery_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *NamedIdentity) GetSpiffeId() string {
@@ -6476,7 +6621,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6488,7 +6633,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6501,7 +6646,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{90}
+	return file_chancery_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -6535,7 +6680,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6547,7 +6692,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6560,7 +6705,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{91}
+	return file_chancery_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*PolicyStatus {
@@ -6613,7 +6758,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6625,7 +6770,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6638,7 +6783,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{92}
+	return file_chancery_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *PolicyStatus) GetStatus() []byte {
@@ -6677,7 +6822,7 @@ type ExportPoliciesRequest struct {
 
 func (x *ExportPoliciesRequest) Reset() {
 	*x = ExportPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6689,7 +6834,7 @@ func (x *ExportPoliciesRequest) String() string {
 func (*ExportPoliciesRequest) ProtoMessage() {}
 
 func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6702,7 +6847,7 @@ func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93}
+	return file_chancery_proto_rawDescGZIP(), []int{95}
 }
 
 type ExportPoliciesResponse struct {
@@ -6726,7 +6871,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6738,7 +6883,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6751,7 +6896,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94}
+	return file_chancery_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -6833,7 +6978,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6845,7 +6990,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6858,7 +7003,7 @@ func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Policies.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Policies) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{79, 0}
 }
 
 func (x *GetStatusResponse_Policies) GetError() string {
@@ -6974,7 +7119,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6986,7 +7131,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6999,7 +7144,7 @@ func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Federated.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Federated) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{79, 1}
 }
 
 func (x *GetStatusResponse_Federated) GetTrustDomain() string {
@@ -7043,7 +7188,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7055,7 +7200,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7068,7 +7213,7 @@ func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_BundleEndpoint.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_BundleEndpoint) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77, 2}
+	return file_chancery_proto_rawDescGZIP(), []int{79, 2}
 }
 
 func (x *GetStatusResponse_BundleEndpoint) GetListen() string {
@@ -7110,7 +7255,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7122,7 +7267,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7135,7 +7280,7 @@ func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Document.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Document) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77, 3}
+	return file_chancery_proto_rawDescGZIP(), []int{79, 3}
 }
 
 func (x *GetStatusResponse_Document) GetVersion() uint64 {
@@ -7191,7 +7336,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7203,7 +7348,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7216,7 +7361,7 @@ func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Log.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Log) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77, 4}
+	return file_chancery_proto_rawDescGZIP(), []int{79, 4}
 }
 
 func (x *GetStatusResponse_Log) GetId() uint32 {
@@ -7259,7 +7404,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7271,7 +7416,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7284,7 +7429,7 @@ func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Store.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Store) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77, 5}
+	return file_chancery_proto_rawDescGZIP(), []int{79, 5}
 }
 
 func (x *GetStatusResponse_Store) GetKind() string {
@@ -7375,7 +7520,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7387,7 +7532,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7400,7 +7545,7 @@ func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Certificate.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77, 6}
+	return file_chancery_proto_rawDescGZIP(), []int{79, 6}
 }
 
 func (x *GetStatusResponse_Certificate) GetKind() string {
@@ -7457,7 +7602,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7469,7 +7614,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7482,7 +7627,7 @@ func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Key.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Key) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77, 7}
+	return file_chancery_proto_rawDescGZIP(), []int{79, 7}
 }
 
 func (x *GetStatusResponse_Key) GetName() string {
@@ -7542,7 +7687,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7554,7 +7699,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7567,7 +7712,7 @@ func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Outcome.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Outcome) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77, 8}
+	return file_chancery_proto_rawDescGZIP(), []int{79, 8}
 }
 
 func (x *GetStatusResponse_Outcome) GetOutcome() string {
@@ -7613,7 +7758,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7625,7 +7770,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7638,7 +7783,7 @@ func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Disk.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Disk) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{79, 9}
 }
 
 func (x *GetStatusResponse_Disk) GetPath() string {
@@ -7690,7 +7835,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7702,7 +7847,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7715,7 +7860,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{79, 10}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -7765,7 +7910,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7777,7 +7922,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7790,7 +7935,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{79, 11}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -7866,7 +8011,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7878,7 +8023,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7891,7 +8036,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{79, 12}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -7977,7 +8122,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7989,7 +8134,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8002,7 +8147,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77, 13}
+	return file_chancery_proto_rawDescGZIP(), []int{79, 13}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -8059,7 +8204,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x03why\x18\x03 \x01(\tR\x03why\"V\n" +
 	"\aReissue\x12\x18\n" +
 	"\aissuers\x18\x01 \x03(\fR\aissuers\x121\n" +
-	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within\"\xc0\x04\n" +
+	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within\"\xf4\x04\n" +
 	"\vSyncRequest\x12\"\n" +
 	"\facknowledged\x18\x01 \x01(\x04R\facknowledged\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\tR\arefused\x12/\n" +
@@ -8077,7 +8222,15 @@ const file_chancery_proto_rawDesc = "" +
 	"\x04mesh\x18\r \x01(\bR\x04mesh\x12\x18\n" +
 	"\amachine\x18\x0e \x01(\bR\amachine\x12\x1f\n" +
 	"\vjwt_version\x18\x0f \x01(\x04R\n" +
-	"jwtVersion\"^\n" +
+	"jwtVersion\x122\n" +
+	"\aanswers\x18\x10 \x03(\v2\x18.chancery.v1.AgentAnswerR\aanswers\"5\n" +
+	"\n" +
+	"AgentQuery\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x17\n" +
+	"\apod_uid\x18\x02 \x01(\tR\x06podUid\"5\n" +
+	"\vAgentAnswer\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
+	"\x06report\x18\x02 \x01(\fR\x06report\"^\n" +
 	"\bNodePods\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12(\n" +
 	"\x04pods\x18\x02 \x03(\v2\x14.chancery.v1.NodePodR\x04pods\x12\x14\n" +
@@ -8131,13 +8284,15 @@ const file_chancery_proto_rawDesc = "" +
 	"\fDocumentMark\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x10\n" +
 	"\x03mac\x18\x02 \x01(\fR\x03mac\x12\x18\n" +
-	"\atainted\x18\x03 \x01(\x04R\atainted\"\xa5\x01\n" +
+	"\atainted\x18\x03 \x01(\x04R\atainted\"\xd8\x01\n" +
 	"\n" +
 	"ServedSvid\x12\x1b\n" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x16\n" +
 	"\x06serial\x18\x02 \x01(\fR\x06serial\x12)\n" +
 	"\x10certificate_hash\x18\x03 \x01(\fR\x0fcertificateHash\x127\n" +
-	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\"\xd0\x05\n" +
+	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\x12\x16\n" +
+	"\x06issuer\x18\x05 \x01(\fR\x06issuer\x12\x19\n" +
+	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\x83\x06\n" +
 	"\n" +
 	"SyncUpdate\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12+\n" +
@@ -8157,7 +8312,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\x04node\x18\f \x01(\v2\x15.chancery.v1.NodePodsR\x04node\x12+\n" +
 	"\x04mesh\x18\r \x03(\v2\x17.chancery.v1.MeshChangeR\x04mesh\x12G\n" +
 	"\rregistrations\x18\x0e \x01(\v2!.chancery.v1.MachineRegistrationsR\rregistrations\x12/\n" +
-	"\x03jwt\x18\x0f \x01(\v2\x1d.chancery.v1.SignedJWTBundlesR\x03jwt\"j\n" +
+	"\x03jwt\x18\x0f \x01(\v2\x1d.chancery.v1.SignedJWTBundlesR\x03jwt\x121\n" +
+	"\aqueries\x18\x10 \x03(\v2\x17.chancery.v1.AgentQueryR\aqueries\"j\n" +
 	"\n" +
 	"MeshChange\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -8738,7 +8894,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 111)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 113)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -8747,302 +8903,306 @@ var file_chancery_proto_goTypes = []any{
 	(*LaggingConsumer)(nil),                  // 4: chancery.v1.LaggingConsumer
 	(*Reissue)(nil),                          // 5: chancery.v1.Reissue
 	(*SyncRequest)(nil),                      // 6: chancery.v1.SyncRequest
-	(*NodePods)(nil),                         // 7: chancery.v1.NodePods
-	(*NodePod)(nil),                          // 8: chancery.v1.NodePod
-	(*PolicyWorkload)(nil),                   // 9: chancery.v1.PolicyWorkload
-	(*PolicyReading)(nil),                    // 10: chancery.v1.PolicyReading
-	(*PolicyRejection)(nil),                  // 11: chancery.v1.PolicyRejection
-	(*PolicySet)(nil),                        // 12: chancery.v1.PolicySet
-	(*DocumentMark)(nil),                     // 13: chancery.v1.DocumentMark
-	(*ServedSvid)(nil),                       // 14: chancery.v1.ServedSvid
-	(*SyncUpdate)(nil),                       // 15: chancery.v1.SyncUpdate
-	(*MeshChange)(nil),                       // 16: chancery.v1.MeshChange
-	(*GetExternalServicesRequest)(nil),       // 17: chancery.v1.GetExternalServicesRequest
-	(*GetExternalServicesResponse)(nil),      // 18: chancery.v1.GetExternalServicesResponse
-	(*ExplainRouteRequest)(nil),              // 19: chancery.v1.ExplainRouteRequest
-	(*ExplainRouteResponse)(nil),             // 20: chancery.v1.ExplainRouteResponse
-	(*RouteHop)(nil),                         // 21: chancery.v1.RouteHop
-	(*GetMeshStatusRequest)(nil),             // 22: chancery.v1.GetMeshStatusRequest
-	(*GetMeshStatusResponse)(nil),            // 23: chancery.v1.GetMeshStatusResponse
-	(*InvalidMeshObject)(nil),                // 24: chancery.v1.InvalidMeshObject
-	(*IssueRequest)(nil),                     // 25: chancery.v1.IssueRequest
-	(*CertificateRequest)(nil),               // 26: chancery.v1.CertificateRequest
-	(*IssueResponse)(nil),                    // 27: chancery.v1.IssueResponse
-	(*Result)(nil),                           // 28: chancery.v1.Result
-	(*Refusal)(nil),                          // 29: chancery.v1.Refusal
-	(*Certificate)(nil),                      // 30: chancery.v1.Certificate
-	(*Bundle)(nil),                           // 31: chancery.v1.Bundle
-	(*DomainRoots)(nil),                      // 32: chancery.v1.DomainRoots
-	(*Federation)(nil),                       // 33: chancery.v1.Federation
-	(*ForeignBundle)(nil),                    // 34: chancery.v1.ForeignBundle
-	(*SignedFederation)(nil),                 // 35: chancery.v1.SignedFederation
-	(*ServiceIdentities)(nil),                // 36: chancery.v1.ServiceIdentities
-	(*StartRotationRequest)(nil),             // 37: chancery.v1.StartRotationRequest
-	(*PlanRotationResponse)(nil),             // 38: chancery.v1.PlanRotationResponse
-	(*PlannedPhase)(nil),                     // 39: chancery.v1.PlannedPhase
-	(*GetRotationRequest)(nil),               // 40: chancery.v1.GetRotationRequest
-	(*ChangeRotationRequest)(nil),            // 41: chancery.v1.ChangeRotationRequest
-	(*RotationStatus)(nil),                   // 42: chancery.v1.RotationStatus
-	(*FormerUse)(nil),                        // 43: chancery.v1.FormerUse
-	(*Rotation)(nil),                         // 44: chancery.v1.Rotation
-	(*Gate)(nil),                             // 45: chancery.v1.Gate
-	(*RotationOverride)(nil),                 // 46: chancery.v1.RotationOverride
-	(*ListReplicasRequest)(nil),              // 47: chancery.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),             // 48: chancery.v1.ListReplicasResponse
-	(*Replica)(nil),                          // 49: chancery.v1.Replica
-	(*ForgetReplicaRequest)(nil),             // 50: chancery.v1.ForgetReplicaRequest
-	(*ForgetReplicaResponse)(nil),            // 51: chancery.v1.ForgetReplicaResponse
-	(*ResealStateRequest)(nil),               // 52: chancery.v1.ResealStateRequest
-	(*ResealStateResponse)(nil),              // 53: chancery.v1.ResealStateResponse
-	(*ExportStateRequest)(nil),               // 54: chancery.v1.ExportStateRequest
-	(*ExportStateResponse)(nil),              // 55: chancery.v1.ExportStateResponse
-	(*Predicate)(nil),                        // 56: chancery.v1.Predicate
-	(*RevokeRequest)(nil),                    // 57: chancery.v1.RevokeRequest
-	(*RevokeResponse)(nil),                   // 58: chancery.v1.RevokeResponse
-	(*RevokedCertificate)(nil),               // 59: chancery.v1.RevokedCertificate
-	(*RestoreRequest)(nil),                   // 60: chancery.v1.RestoreRequest
-	(*RestoreResponse)(nil),                  // 61: chancery.v1.RestoreResponse
-	(*ListRevocationsRequest)(nil),           // 62: chancery.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),          // 63: chancery.v1.ListRevocationsResponse
-	(*Revocation)(nil),                       // 64: chancery.v1.Revocation
-	(*ListServedRequest)(nil),                // 65: chancery.v1.ListServedRequest
-	(*ListServedResponse)(nil),               // 66: chancery.v1.ListServedResponse
-	(*ServedByAgent)(nil),                    // 67: chancery.v1.ServedByAgent
-	(*RequestIssuerRequest)(nil),             // 68: chancery.v1.RequestIssuerRequest
-	(*RequestIssuerResponse)(nil),            // 69: chancery.v1.RequestIssuerResponse
-	(*ImportIssuerRequest)(nil),              // 70: chancery.v1.ImportIssuerRequest
-	(*ImportIssuerResponse)(nil),             // 71: chancery.v1.ImportIssuerResponse
-	(*GetAuthoritiesRequest)(nil),            // 72: chancery.v1.GetAuthoritiesRequest
-	(*GetAuthoritiesResponse)(nil),           // 73: chancery.v1.GetAuthoritiesResponse
-	(*DomainAuthorities)(nil),                // 74: chancery.v1.DomainAuthorities
-	(*Authority)(nil),                        // 75: chancery.v1.Authority
-	(*GetStatusRequest)(nil),                 // 76: chancery.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                // 77: chancery.v1.GetStatusResponse
-	(*ListTrustRequest)(nil),                 // 78: chancery.v1.ListTrustRequest
-	(*ListTrustResponse)(nil),                // 79: chancery.v1.ListTrustResponse
-	(*TrustedDomain)(nil),                    // 80: chancery.v1.TrustedDomain
-	(*Relationship)(nil),                     // 81: chancery.v1.Relationship
-	(*ImportTrustRequest)(nil),               // 82: chancery.v1.ImportTrustRequest
-	(*ImportTrustResponse)(nil),              // 83: chancery.v1.ImportTrustResponse
-	(*RefreshTrustRequest)(nil),              // 84: chancery.v1.RefreshTrustRequest
-	(*RefreshTrustResponse)(nil),             // 85: chancery.v1.RefreshTrustResponse
-	(*ShowNamingRequest)(nil),                // 86: chancery.v1.ShowNamingRequest
-	(*ShowNamingResponse)(nil),               // 87: chancery.v1.ShowNamingResponse
-	(*NamedService)(nil),                     // 88: chancery.v1.NamedService
-	(*NamedIdentity)(nil),                    // 89: chancery.v1.NamedIdentity
-	(*ListPoliciesRequest)(nil),              // 90: chancery.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),             // 91: chancery.v1.ListPoliciesResponse
-	(*PolicyStatus)(nil),                     // 92: chancery.v1.PolicyStatus
-	(*ExportPoliciesRequest)(nil),            // 93: chancery.v1.ExportPoliciesRequest
-	(*ExportPoliciesResponse)(nil),           // 94: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 95: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 96: chancery.v1.PolicyWorkload.LabelsEntry
-	(*GetStatusResponse_Policies)(nil),       // 97: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 98: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 99: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 100: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 101: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 102: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 103: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 104: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 105: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 106: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 107: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 108: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 109: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 110: chancery.v1.GetStatusResponse.Cluster
-	(*timestamppb.Timestamp)(nil),            // 111: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 112: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 113: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 114: chancery.v1.SignedJWTBundles
+	(*AgentQuery)(nil),                       // 7: chancery.v1.AgentQuery
+	(*AgentAnswer)(nil),                      // 8: chancery.v1.AgentAnswer
+	(*NodePods)(nil),                         // 9: chancery.v1.NodePods
+	(*NodePod)(nil),                          // 10: chancery.v1.NodePod
+	(*PolicyWorkload)(nil),                   // 11: chancery.v1.PolicyWorkload
+	(*PolicyReading)(nil),                    // 12: chancery.v1.PolicyReading
+	(*PolicyRejection)(nil),                  // 13: chancery.v1.PolicyRejection
+	(*PolicySet)(nil),                        // 14: chancery.v1.PolicySet
+	(*DocumentMark)(nil),                     // 15: chancery.v1.DocumentMark
+	(*ServedSvid)(nil),                       // 16: chancery.v1.ServedSvid
+	(*SyncUpdate)(nil),                       // 17: chancery.v1.SyncUpdate
+	(*MeshChange)(nil),                       // 18: chancery.v1.MeshChange
+	(*GetExternalServicesRequest)(nil),       // 19: chancery.v1.GetExternalServicesRequest
+	(*GetExternalServicesResponse)(nil),      // 20: chancery.v1.GetExternalServicesResponse
+	(*ExplainRouteRequest)(nil),              // 21: chancery.v1.ExplainRouteRequest
+	(*ExplainRouteResponse)(nil),             // 22: chancery.v1.ExplainRouteResponse
+	(*RouteHop)(nil),                         // 23: chancery.v1.RouteHop
+	(*GetMeshStatusRequest)(nil),             // 24: chancery.v1.GetMeshStatusRequest
+	(*GetMeshStatusResponse)(nil),            // 25: chancery.v1.GetMeshStatusResponse
+	(*InvalidMeshObject)(nil),                // 26: chancery.v1.InvalidMeshObject
+	(*IssueRequest)(nil),                     // 27: chancery.v1.IssueRequest
+	(*CertificateRequest)(nil),               // 28: chancery.v1.CertificateRequest
+	(*IssueResponse)(nil),                    // 29: chancery.v1.IssueResponse
+	(*Result)(nil),                           // 30: chancery.v1.Result
+	(*Refusal)(nil),                          // 31: chancery.v1.Refusal
+	(*Certificate)(nil),                      // 32: chancery.v1.Certificate
+	(*Bundle)(nil),                           // 33: chancery.v1.Bundle
+	(*DomainRoots)(nil),                      // 34: chancery.v1.DomainRoots
+	(*Federation)(nil),                       // 35: chancery.v1.Federation
+	(*ForeignBundle)(nil),                    // 36: chancery.v1.ForeignBundle
+	(*SignedFederation)(nil),                 // 37: chancery.v1.SignedFederation
+	(*ServiceIdentities)(nil),                // 38: chancery.v1.ServiceIdentities
+	(*StartRotationRequest)(nil),             // 39: chancery.v1.StartRotationRequest
+	(*PlanRotationResponse)(nil),             // 40: chancery.v1.PlanRotationResponse
+	(*PlannedPhase)(nil),                     // 41: chancery.v1.PlannedPhase
+	(*GetRotationRequest)(nil),               // 42: chancery.v1.GetRotationRequest
+	(*ChangeRotationRequest)(nil),            // 43: chancery.v1.ChangeRotationRequest
+	(*RotationStatus)(nil),                   // 44: chancery.v1.RotationStatus
+	(*FormerUse)(nil),                        // 45: chancery.v1.FormerUse
+	(*Rotation)(nil),                         // 46: chancery.v1.Rotation
+	(*Gate)(nil),                             // 47: chancery.v1.Gate
+	(*RotationOverride)(nil),                 // 48: chancery.v1.RotationOverride
+	(*ListReplicasRequest)(nil),              // 49: chancery.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),             // 50: chancery.v1.ListReplicasResponse
+	(*Replica)(nil),                          // 51: chancery.v1.Replica
+	(*ForgetReplicaRequest)(nil),             // 52: chancery.v1.ForgetReplicaRequest
+	(*ForgetReplicaResponse)(nil),            // 53: chancery.v1.ForgetReplicaResponse
+	(*ResealStateRequest)(nil),               // 54: chancery.v1.ResealStateRequest
+	(*ResealStateResponse)(nil),              // 55: chancery.v1.ResealStateResponse
+	(*ExportStateRequest)(nil),               // 56: chancery.v1.ExportStateRequest
+	(*ExportStateResponse)(nil),              // 57: chancery.v1.ExportStateResponse
+	(*Predicate)(nil),                        // 58: chancery.v1.Predicate
+	(*RevokeRequest)(nil),                    // 59: chancery.v1.RevokeRequest
+	(*RevokeResponse)(nil),                   // 60: chancery.v1.RevokeResponse
+	(*RevokedCertificate)(nil),               // 61: chancery.v1.RevokedCertificate
+	(*RestoreRequest)(nil),                   // 62: chancery.v1.RestoreRequest
+	(*RestoreResponse)(nil),                  // 63: chancery.v1.RestoreResponse
+	(*ListRevocationsRequest)(nil),           // 64: chancery.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),          // 65: chancery.v1.ListRevocationsResponse
+	(*Revocation)(nil),                       // 66: chancery.v1.Revocation
+	(*ListServedRequest)(nil),                // 67: chancery.v1.ListServedRequest
+	(*ListServedResponse)(nil),               // 68: chancery.v1.ListServedResponse
+	(*ServedByAgent)(nil),                    // 69: chancery.v1.ServedByAgent
+	(*RequestIssuerRequest)(nil),             // 70: chancery.v1.RequestIssuerRequest
+	(*RequestIssuerResponse)(nil),            // 71: chancery.v1.RequestIssuerResponse
+	(*ImportIssuerRequest)(nil),              // 72: chancery.v1.ImportIssuerRequest
+	(*ImportIssuerResponse)(nil),             // 73: chancery.v1.ImportIssuerResponse
+	(*GetAuthoritiesRequest)(nil),            // 74: chancery.v1.GetAuthoritiesRequest
+	(*GetAuthoritiesResponse)(nil),           // 75: chancery.v1.GetAuthoritiesResponse
+	(*DomainAuthorities)(nil),                // 76: chancery.v1.DomainAuthorities
+	(*Authority)(nil),                        // 77: chancery.v1.Authority
+	(*GetStatusRequest)(nil),                 // 78: chancery.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                // 79: chancery.v1.GetStatusResponse
+	(*ListTrustRequest)(nil),                 // 80: chancery.v1.ListTrustRequest
+	(*ListTrustResponse)(nil),                // 81: chancery.v1.ListTrustResponse
+	(*TrustedDomain)(nil),                    // 82: chancery.v1.TrustedDomain
+	(*Relationship)(nil),                     // 83: chancery.v1.Relationship
+	(*ImportTrustRequest)(nil),               // 84: chancery.v1.ImportTrustRequest
+	(*ImportTrustResponse)(nil),              // 85: chancery.v1.ImportTrustResponse
+	(*RefreshTrustRequest)(nil),              // 86: chancery.v1.RefreshTrustRequest
+	(*RefreshTrustResponse)(nil),             // 87: chancery.v1.RefreshTrustResponse
+	(*ShowNamingRequest)(nil),                // 88: chancery.v1.ShowNamingRequest
+	(*ShowNamingResponse)(nil),               // 89: chancery.v1.ShowNamingResponse
+	(*NamedService)(nil),                     // 90: chancery.v1.NamedService
+	(*NamedIdentity)(nil),                    // 91: chancery.v1.NamedIdentity
+	(*ListPoliciesRequest)(nil),              // 92: chancery.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),             // 93: chancery.v1.ListPoliciesResponse
+	(*PolicyStatus)(nil),                     // 94: chancery.v1.PolicyStatus
+	(*ExportPoliciesRequest)(nil),            // 95: chancery.v1.ExportPoliciesRequest
+	(*ExportPoliciesResponse)(nil),           // 96: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 97: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 98: chancery.v1.PolicyWorkload.LabelsEntry
+	(*GetStatusResponse_Policies)(nil),       // 99: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 100: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 101: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 102: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 103: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 104: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 105: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 106: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 107: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 108: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 109: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 110: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 111: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 112: chancery.v1.GetStatusResponse.Cluster
+	(*timestamppb.Timestamp)(nil),            // 113: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 114: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 115: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 116: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	111, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	113, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	3,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	4,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
-	111, // 3: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	112, // 4: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
-	14,  // 5: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
-	13,  // 6: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
+	113, // 3: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	114, // 4: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	16,  // 5: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
+	15,  // 6: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 7: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
-	9,   // 8: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
-	8,   // 9: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	95,  // 10: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
-	96,  // 11: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
-	11,  // 12: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
-	10,  // 13: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
-	10,  // 14: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	111, // 15: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
-	31,  // 16: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
-	13,  // 17: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
-	1,   // 18: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
-	5,   // 19: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
-	35,  // 20: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
-	36,  // 21: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
-	12,  // 22: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
-	7,   // 23: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
-	16,  // 24: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	113, // 25: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	114, // 26: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
-	21,  // 27: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
-	24,  // 28: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
-	26,  // 29: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	112, // 30: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	111, // 31: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
-	28,  // 32: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
-	31,  // 33: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
-	1,   // 34: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
-	30,  // 35: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
-	29,  // 36: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	112, // 37: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	111, // 38: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	32,  // 39: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
-	34,  // 40: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	39,  // 41: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	112, // 42: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	112, // 43: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	44,  // 44: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
-	44,  // 45: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	111, // 46: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
-	43,  // 47: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	111, // 48: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	111, // 49: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	111, // 50: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	111, // 51: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
-	45,  // 52: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
-	46,  // 53: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	111, // 54: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	112, // 55: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	111, // 56: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	111, // 57: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	49,  // 58: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	111, // 59: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	111, // 60: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	111, // 61: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	56,  // 62: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	112, // 63: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	59,  // 64: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	111, // 65: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	64,  // 66: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	56,  // 67: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	111, // 68: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	111, // 69: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	67,  // 70: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	14,  // 71: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	74,  // 72: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	75,  // 73: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	111, // 74: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	111, // 75: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	111, // 76: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	100, // 77: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	103, // 78: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	112, // 79: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	104, // 80: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	105, // 81: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	107, // 82: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	108, // 83: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	110, // 84: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	109, // 85: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	102, // 86: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	44,  // 87: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	97,  // 88: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	98,  // 89: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	99,  // 90: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	106, // 91: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	80,  // 92: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	111, // 93: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	111, // 94: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	81,  // 95: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	111, // 96: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	111, // 97: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	111, // 98: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	112, // 99: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	80,  // 100: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	88,  // 101: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	89,  // 102: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	111, // 103: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	92,  // 104: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	11,  // 105: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	111, // 106: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	81,  // 107: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	111, // 108: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	101, // 109: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	111, // 110: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	111, // 111: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	49,  // 112: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	111, // 113: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	111, // 114: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	111, // 115: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	111, // 116: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	112, // 117: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	111, // 118: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	112, // 119: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	111, // 120: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	111, // 121: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	111, // 122: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	111, // 123: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	111, // 124: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	25,  // 125: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	6,   // 126: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 127: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	22,  // 128: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	19,  // 129: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	17,  // 130: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	72,  // 131: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	68,  // 132: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	70,  // 133: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	57,  // 134: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	60,  // 135: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	62,  // 136: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	65,  // 137: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	76,  // 138: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	47,  // 139: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	50,  // 140: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	54,  // 141: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	37,  // 142: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	37,  // 143: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	40,  // 144: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	78,  // 145: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	82,  // 146: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	84,  // 147: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	86,  // 148: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	90,  // 149: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	93,  // 150: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	41,  // 151: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	52,  // 152: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	27,  // 153: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	15,  // 154: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 155: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	23,  // 156: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	20,  // 157: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	18,  // 158: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	73,  // 159: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	69,  // 160: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	71,  // 161: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	58,  // 162: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	61,  // 163: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	63,  // 164: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	66,  // 165: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	77,  // 166: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	48,  // 167: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	51,  // 168: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	55,  // 169: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	38,  // 170: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	42,  // 171: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	42,  // 172: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	79,  // 173: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	83,  // 174: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	85,  // 175: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	87,  // 176: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	91,  // 177: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	94,  // 178: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	42,  // 179: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	53,  // 180: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	153, // [153:181] is the sub-list for method output_type
-	125, // [125:153] is the sub-list for method input_type
-	125, // [125:125] is the sub-list for extension type_name
-	125, // [125:125] is the sub-list for extension extendee
-	0,   // [0:125] is the sub-list for field type_name
+	11,  // 8: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
+	8,   // 9: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
+	10,  // 10: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
+	97,  // 11: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	98,  // 12: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	13,  // 13: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
+	12,  // 14: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
+	12,  // 15: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
+	113, // 16: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	33,  // 17: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
+	15,  // 18: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
+	1,   // 19: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
+	5,   // 20: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
+	37,  // 21: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
+	38,  // 22: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
+	14,  // 23: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
+	9,   // 24: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
+	18,  // 25: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
+	115, // 26: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	116, // 27: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	7,   // 28: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
+	23,  // 29: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
+	26,  // 30: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
+	28,  // 31: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
+	114, // 32: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	113, // 33: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	30,  // 34: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
+	33,  // 35: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
+	1,   // 36: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
+	32,  // 37: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
+	31,  // 38: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
+	114, // 39: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	113, // 40: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	34,  // 41: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
+	36,  // 42: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
+	41,  // 43: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
+	114, // 44: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	114, // 45: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	46,  // 46: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
+	46,  // 47: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
+	113, // 48: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	45,  // 49: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
+	113, // 50: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	113, // 51: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	113, // 52: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	113, // 53: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	47,  // 54: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
+	48,  // 55: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
+	113, // 56: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	114, // 57: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	113, // 58: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	113, // 59: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	51,  // 60: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	113, // 61: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	113, // 62: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	113, // 63: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	58,  // 64: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	114, // 65: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	61,  // 66: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	113, // 67: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	66,  // 68: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	58,  // 69: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	113, // 70: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	113, // 71: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	69,  // 72: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	16,  // 73: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	76,  // 74: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	77,  // 75: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	113, // 76: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	113, // 77: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	113, // 78: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	102, // 79: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	105, // 80: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	114, // 81: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	106, // 82: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	107, // 83: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	109, // 84: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	110, // 85: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	112, // 86: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	111, // 87: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	104, // 88: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	46,  // 89: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	99,  // 90: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	100, // 91: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	101, // 92: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	108, // 93: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	82,  // 94: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	113, // 95: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	113, // 96: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	83,  // 97: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	113, // 98: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	113, // 99: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	113, // 100: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	114, // 101: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	82,  // 102: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	90,  // 103: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	91,  // 104: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	113, // 105: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	94,  // 106: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	13,  // 107: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	113, // 108: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	83,  // 109: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	113, // 110: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	103, // 111: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	113, // 112: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	113, // 113: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	51,  // 114: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	113, // 115: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	113, // 116: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	113, // 117: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	113, // 118: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	114, // 119: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	113, // 120: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	114, // 121: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	113, // 122: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	113, // 123: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	113, // 124: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	113, // 125: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	113, // 126: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	27,  // 127: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	6,   // 128: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 129: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	24,  // 130: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	21,  // 131: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	19,  // 132: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	74,  // 133: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	70,  // 134: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	72,  // 135: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	59,  // 136: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	62,  // 137: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	64,  // 138: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	67,  // 139: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	78,  // 140: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	49,  // 141: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	52,  // 142: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	56,  // 143: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	39,  // 144: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	39,  // 145: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	42,  // 146: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	80,  // 147: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	84,  // 148: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	86,  // 149: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	88,  // 150: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	92,  // 151: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	95,  // 152: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	43,  // 153: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	54,  // 154: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	29,  // 155: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	17,  // 156: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 157: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	25,  // 158: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	22,  // 159: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	20,  // 160: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	75,  // 161: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	71,  // 162: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	73,  // 163: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	60,  // 164: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	63,  // 165: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	65,  // 166: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	68,  // 167: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	79,  // 168: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	50,  // 169: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	53,  // 170: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	57,  // 171: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	40,  // 172: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	44,  // 173: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	44,  // 174: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	81,  // 175: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	85,  // 176: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	87,  // 177: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	89,  // 178: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	93,  // 179: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	96,  // 180: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	44,  // 181: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	55,  // 182: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	155, // [155:183] is the sub-list for method output_type
+	127, // [127:155] is the sub-list for method input_type
+	127, // [127:127] is the sub-list for extension type_name
+	127, // [127:127] is the sub-list for extension extendee
+	0,   // [0:127] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -9052,20 +9212,20 @@ func file_chancery_proto_init() {
 	}
 	file_chancery_jwt_proto_init()
 	file_chancery_registration_proto_init()
-	file_chancery_proto_msgTypes[28].OneofWrappers = []any{
+	file_chancery_proto_msgTypes[30].OneofWrappers = []any{
 		(*Result_Certificate)(nil),
 		(*Result_Refusal)(nil),
 	}
-	file_chancery_proto_msgTypes[37].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[41].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[106].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[39].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[43].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[108].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   111,
+			NumMessages:   113,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -125,6 +125,12 @@ type stream struct {
 	pods *chanceryv1.NodePods // waiting to be sent
 
 	machine Machine // nil for other callers
+
+	origin   Origin
+	pod      string // as in Caller
+	reported bool   // the agent has sent a request,
+	nodeMode bool   // which asked for the pods of its node
+	queries  queryStream
 }
 
 // New returns a hub that has nothing to send yet.

@@ -35,6 +35,8 @@ type Caller struct {
 	Node Node
 	// Machine is set if the caller is an enrolled machine.
 	Machine Machine
+	// Origin is for Hub.Agents. Optional.
+	Origin Origin
 }
 
 // Rate limit for reading an agent's messages. Excess messages wait in the transport.
@@ -49,6 +51,7 @@ var ErrBusy = errors.New("too many Sync streams")
 // Serve serves one stream until it closes, at the latest shortly after the caller's credential expires.
 func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
 	s := &stream{id: c.ID, node: c.Node, machine: c.Machine, remote: c.Remote, place: c.ID + " " + c.Place}
+	s.origin, s.pod = c.Origin, c.Pod
 	s.timer = time.NewTimer(time.Hour) // reset whenever something is due
 	defer s.timer.Stop()
 	if err := h.join(s); err != nil {
@@ -200,6 +203,11 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 				"reported SVID is too large: ID %d bytes, serial %d, hash %d; the limits are 2048, 20 and 32",
 				len(x.GetSpiffeId()), len(x.GetSerial()), len(x.GetCertificateHash()))
 		}
+		if len(x.GetIssuer()) > 64 || len(x.GetPodHash()) > 32 {
+			return status.Errorf(codes.InvalidArgument,
+				"reported SVID is too large: issuer key ID %d bytes, pod hash %d; the limits are 64 and 32",
+				len(x.GetIssuer()), len(x.GetPodHash()))
+		}
 	}
 	if n := len(m.GetDocumentMark().GetMac()); n > maxMark {
 		return status.Errorf(codes.InvalidArgument, "high-water mark MAC is %d bytes long; the limit is %d", n, maxMark)
@@ -234,6 +242,7 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 		h.rejected.Inc()
 	}
 	s.refused, s.notEnforcing = text.Shorten(m.GetRefused(), maxText), lines
+	s.reported, s.nodeMode = true, m.GetNode()
 	h.keep(s, m.GetServed())
 	h.keepFormer(s, m.GetFormerNames())
 	return nil
@@ -241,7 +250,8 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 
 // sizeOf estimates the memory of a reported SVID.
 func sizeOf(x *chanceryv1.ServedSvid) int {
-	return 120 + len(x.GetSpiffeId()) + len(x.GetSerial()) + len(x.GetCertificateHash())
+	return 120 + len(x.GetSpiffeId()) + len(x.GetSerial()) + len(x.GetCertificateHash()) +
+		len(x.GetIssuer()) + len(x.GetPodHash())
 }
 
 // keep replaces a stream's reported SVIDs, up to the limits. The caller holds mu.

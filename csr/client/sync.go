@@ -105,6 +105,8 @@ type SyncConfig struct {
 	Refused func(*Refused)
 	// Reconnect closes the stream when it receives a value, so that another server is tried. Optional.
 	Reconnect <-chan struct{}
+	// Report answers a server's query about a workload; see chanceryv1.AgentQuery. It must not block. Optional.
+	Report func(podUID string) []byte
 }
 
 // Restore verifies an update that SyncConfig.Applied received in an earlier run, and returns its roots and CRLs. It
@@ -269,6 +271,7 @@ func (w *syncStream) handleUpdate(u *chanceryv1.SyncUpdate) {
 	for _, r := range w.types {
 		r.receive(u)
 	}
+	defer w.answer(u.GetQueries()) // after the rest of the update is applied
 	if u.GetVersion() == 0 {
 		return
 	}
@@ -322,7 +325,7 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	}
 	var served []*trust.Identity
 	served, next.changed = w.config.Served()
-	w.state.Reads = readsKin | readsPorts
+	w.state.Reads = readsKin | readsPorts | w.config.readsQueries()
 	w.state.Served, w.state.NotEnforcing, w.state.DocumentMark = servedOf(served), w.config.notEnforcing(), w.highest()
 	if w.config.Consumers != nil {
 		w.state.Consumers, next.moved = w.config.Consumers()
@@ -349,6 +352,7 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	if err := w.stream.Send(w.state); err != nil {
 		return wakeups{}, err
 	}
+	w.state.Answers = nil
 	w.sent, w.sentAt = proto.CloneOf(w.state), time.Now()
 	return next, nil
 }
@@ -530,7 +534,7 @@ func servedOf(ids []*trust.Identity) []*chanceryv1.ServedSvid {
 		hash := sha256.Sum256(id.Leaf().Raw)
 		out = append(out, &chanceryv1.ServedSvid{
 			SpiffeId: id.ID.String(), Serial: id.Leaf().SerialNumber.Bytes(), CertificateHash: hash[:],
-			NotAfter: timestamppb.New(id.NotAfter()),
+			NotAfter: timestamppb.New(id.NotAfter()), Issuer: id.Leaf().AuthorityKeyId, PodHash: podHashOf(id.Leaf()),
 		})
 	}
 	slices.SortStableFunc(out, func(a, b *chanceryv1.ServedSvid) int {

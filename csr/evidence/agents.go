@@ -74,6 +74,8 @@ type statement struct {
 	held   []leaf
 	why    string
 	pods   map[uint64]string // by issuer, one pod that holds an SVID from it
+
+	lagging []laggingPod // of a node agent
 }
 
 func (x *statement) until(now int64) uint32 {
@@ -187,6 +189,9 @@ func (s *Stream) statement(m *chanceryv1.ConsumersState, now time.Time) statemen
 	var words []string
 	for _, c := range m.GetLagging() {
 		words = append(words, c.GetName()+": "+c.GetWhy())
+		if pod := podOfConsumer(c.GetName()); pod != "" {
+			x.lagging = append(x.lagging, laggingPod{pod, c.GetWhy()})
+		}
 	}
 	x.why = shorten(strings.Join(words, "; "), board.MaxWhy)
 	return x

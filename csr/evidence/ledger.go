@@ -120,7 +120,9 @@ type entry struct {
 	given []leaf      // agents: not covered by what they said; clients: all that may be in use, the last one last
 
 	// Of clients.
-	client   *Client // as of its last call
+	client   *Client // as of its last call, if it renews
+	holder   *Client // likewise, whether or not it renews,
+	latest   *Leaf   // and the certificate of that call
 	low      uint64  // the lowest generation that it may be at,
 	last     uint64  // and that of the last answer,
 	answered int64   // which was sent then;
@@ -162,6 +164,9 @@ type Client struct {
 
 	Caller, Place, Remote string // for people
 	PodName               string `json:",omitempty"` // likewise
+
+	// API is the one that it called, and CallerPod the NAMESPACE/NAME of its token's pod. Both may be empty.
+	API, CallerPod string `json:",omitempty"`
 }
 
 // name says who a client is.
@@ -336,7 +341,7 @@ func (l *Ledger) ToClient(c Client, x Leaf) {
 		return
 	}
 	e.answer(c.Shown, x, now)
-	e.before = before
+	e.before, e.holder, e.latest = before, &c, &x
 	if c.Renews {
 		e.client = &c
 		l.failures.recovered(&c)

@@ -38,6 +38,7 @@ type savedEntry struct {
 	Given                          []savedLeaf
 	Said                           []savedStatement
 	Client                         *Client `json:",omitempty"`
+	Latest                         *Leaf   `json:",omitempty"`
 }
 
 type savedStatement struct {
@@ -73,6 +74,7 @@ func (e *entry) saved(now time.Time) savedEntry {
 	s := savedEntry{
 		Name: e.name, Agent: e.agent, Twice: e.twice, Pod: e.pod, Low: e.low, Last: e.last, Serial: e.serial, Before: e.before,
 		Answered: e.answered, Proof: e.proof, Sure: e.sure, Keep: e.keep, Given: saveLeaves(e.given), Client: e.client,
+		Latest: e.latest,
 	}
 	for _, x := range e.said {
 		if x.blind && x.stream != nil {
@@ -89,6 +91,7 @@ func (s *savedEntry) load() *entry {
 	e := &entry{
 		name: s.Name, agent: s.Agent, twice: s.Twice, pod: s.Pod, low: s.Low, last: s.Last, serial: s.Serial, before: s.Before,
 		answered: s.Answered, proof: s.Proof, sure: s.Sure, keep: s.Keep, given: loadLeaves(s.Given), client: s.Client,
+		holder: s.Client, latest: s.Latest,
 	}
 	for _, x := range s.Said {
 		e.said = append(e.said, statement{

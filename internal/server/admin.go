@@ -3,6 +3,7 @@ package server
 import (
 	"google.golang.org/grpc"
 
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
@@ -21,6 +22,7 @@ func (s *Server) service() admin.Service {
 			&machinesv1.Machines_ServiceDesc:           machines.Service{Registry: s.machines},
 			&jwtv1.JWTKeys_ServiceDesc:                 s.jwt.Admin(),
 			&registrationsv1.Registrations_ServiceDesc: s.registrations,
+			&inspectionv1.Inspection_ServiceDesc:       s.inspection,
 		},
 	}
 }

@@ -31,6 +31,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/federating"
+	"github.com/chancery-project/chancery/internal/server/inspection"
 	"github.com/chancery-project/chancery/internal/server/jwtkeys"
 	"github.com/chancery-project/chancery/internal/server/logs"
 	"github.com/chancery-project/chancery/internal/server/machines"
@@ -90,6 +91,7 @@ type Server struct {
 
 	outgoingCert  outgoingCertificate
 	registrations *registrations.Registry
+	inspection    *inspection.Service
 }
 
 // Open assembles a server. It reports missing dependencies before anything listens, and config errors before it touches
@@ -137,6 +139,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		Bundles: s.distributor.Bundles(), Tainted: s.distributor.Tainted,
 		MaxConnectionAge: settings.connections.MaxAge, DrainDelay: settings.connections.DrainDelay,
 		Outgoing: s.outgoing, MinTLSVersion: settings.minTLS, Registrations: s.openRegistrations(), Machines: s.machines,
+		Observer: s.openInspection(byName),
 	})
 	if err != nil {
 		return nil, err

@@ -129,22 +129,26 @@ func (x *ListIdentitiesResponse) GetOmitted() uint64 {
 	return 0
 }
 
-// IdentityInUse is a certificate and its holder.
+// IdentityInUse is a certificate and its holder. The SVIDs of disconnected agents are not listed. A direct client that
+// has renewed at another replica is listed by both: of those with the same spiffe_id, pod and via, keep the last to
+// expire.
 type IdentityInUse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	SpiffeId string                 `protobuf:"bytes,1,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
-	// NAMESPACE/NAME, if the holder is a pod and the server knows which.
+	// NAMESPACE/NAME, if the holder is a pod and the server knows which. For a ztunnel, that is its own pod.
 	Pod string `protobuf:"bytes,2,opt,name=pod,proto3" json:"pod,omitempty"`
 	// The pod's node, or the machine. May be empty.
 	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
-	// How the holder got it: agent, machine, istio, linkerd or native.
+	// How the holder got it: agent, machine, istio, linkerd, native or kubernetes (a signer).
 	Via string `protobuf:"bytes,4,opt,name=via,proto3" json:"via,omitempty"`
 	// Big-endian. Empty if the server does not know it.
 	Serial []byte `protobuf:"bytes,5,opt,name=serial,proto3" json:"serial,omitempty"`
 	// The issuer's subject key identifier. Empty if the server does not know it.
-	Issuer        []byte                 `protobuf:"bytes,6,opt,name=issuer,proto3" json:"issuer,omitempty"`
-	NotAfter      *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
-	Revoked       bool                   `protobuf:"varint,8,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	Issuer   []byte                 `protobuf:"bytes,6,opt,name=issuer,proto3" json:"issuer,omitempty"`
+	NotAfter *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
+	Revoked  bool                   `protobuf:"varint,8,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	// Of the pod; empty if it is not known.
+	Cluster       string `protobuf:"bytes,9,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -233,6 +237,13 @@ func (x *IdentityInUse) GetRevoked() bool {
 		return x.Revoked
 	}
 	return false
+}
+
+func (x *IdentityInUse) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
 }
 
 type ListRefusalsRequest struct {
@@ -446,6 +457,1305 @@ func (x *RecentRefusal) GetLast() *timestamppb.Timestamp {
 	return nil
 }
 
+type ListLaggingRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListLaggingRequest) Reset() {
+	*x = ListLaggingRequest{}
+	mi := &file_chancery_inspection_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListLaggingRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListLaggingRequest) ProtoMessage() {}
+
+func (x *ListLaggingRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListLaggingRequest.ProtoReflect.Descriptor instead.
+func (*ListLaggingRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{6}
+}
+
+type ListLaggingResponse struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Replica string                 `protobuf:"bytes,1,opt,name=replica,proto3" json:"replica,omitempty"`
+	// At most 1,000, sorted by pod. Empty while no gate waits for consumers.
+	Laggards      []*Laggard `protobuf:"bytes,2,rep,name=laggards,proto3" json:"laggards,omitempty"`
+	Omitted       uint64     `protobuf:"varint,3,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListLaggingResponse) Reset() {
+	*x = ListLaggingResponse{}
+	mi := &file_chancery_inspection_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListLaggingResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListLaggingResponse) ProtoMessage() {}
+
+func (x *ListLaggingResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListLaggingResponse.ProtoReflect.Descriptor instead.
+func (*ListLaggingResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ListLaggingResponse) GetReplica() string {
+	if x != nil {
+		return x.Replica
+	}
+	return ""
+}
+
+func (x *ListLaggingResponse) GetLaggards() []*Laggard {
+	if x != nil {
+		return x.Laggards
+	}
+	return nil
+}
+
+func (x *ListLaggingResponse) GetOmitted() uint64 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
+// Laggard is a consumer that is behind. A node agent has one for each pod that it names, which is at most five at a
+// time. Several replicas may list the same consumer and pod: keep the one that is connected.
+type Laggard struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Consumer uint64                 `protobuf:"varint,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	// NAMESPACE/NAME; empty if it is not a pod, or the server does not know which.
+	Pod string `protobuf:"bytes,2,opt,name=pod,proto3" json:"pod,omitempty"`
+	// As in Gate.waiting: the agent or client, and the reason.
+	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Why  string `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`
+	// The gate stops waiting for it then, unless it renews.
+	Until *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=until,proto3" json:"until,omitempty"`
+	// Its agent is connected to this replica.
+	Connected     bool `protobuf:"varint,6,opt,name=connected,proto3" json:"connected,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Laggard) Reset() {
+	*x = Laggard{}
+	mi := &file_chancery_inspection_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Laggard) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Laggard) ProtoMessage() {}
+
+func (x *Laggard) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Laggard.ProtoReflect.Descriptor instead.
+func (*Laggard) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Laggard) GetConsumer() uint64 {
+	if x != nil {
+		return x.Consumer
+	}
+	return 0
+}
+
+func (x *Laggard) GetPod() string {
+	if x != nil {
+		return x.Pod
+	}
+	return ""
+}
+
+func (x *Laggard) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Laggard) GetWhy() string {
+	if x != nil {
+		return x.Why
+	}
+	return ""
+}
+
+func (x *Laggard) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *Laggard) GetConnected() bool {
+	if x != nil {
+		return x.Connected
+	}
+	return false
+}
+
+type InspectWorkloadRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Either namespace and pod, or machine. The cluster may be empty if only one is configured.
+	Cluster       string `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Namespace     string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Pod           string `protobuf:"bytes,3,opt,name=pod,proto3" json:"pod,omitempty"`
+	Machine       string `protobuf:"bytes,4,opt,name=machine,proto3" json:"machine,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectWorkloadRequest) Reset() {
+	*x = InspectWorkloadRequest{}
+	mi := &file_chancery_inspection_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectWorkloadRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectWorkloadRequest) ProtoMessage() {}
+
+func (x *InspectWorkloadRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectWorkloadRequest.ProtoReflect.Descriptor instead.
+func (*InspectWorkloadRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *InspectWorkloadRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *InspectWorkloadRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *InspectWorkloadRequest) GetPod() string {
+	if x != nil {
+		return x.Pod
+	}
+	return ""
+}
+
+func (x *InspectWorkloadRequest) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+type InspectWorkloadResponse struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Replica string                 `protobuf:"bytes,1,opt,name=replica,proto3" json:"replica,omitempty"`
+	Time    *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
+	// Why this replica cannot issue; empty if it can.
+	NotReady string `protobuf:"bytes,3,opt,name=not_ready,json=notReady,proto3" json:"not_ready,omitempty"`
+	// One of these is set, as in the request.
+	Pod     *InspectedPod     `protobuf:"bytes,4,opt,name=pod,proto3" json:"pod,omitempty"`
+	Machine *InspectedMachine `protobuf:"bytes,5,opt,name=machine,proto3" json:"machine,omitempty"`
+	// The identity that it would be issued now; empty if that is not known.
+	SpiffeId string `protobuf:"bytes,6,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
+	// Why that identity cannot be issued.
+	IdentityError string `protobuf:"bytes,7,opt,name=identity_error,json=identityError,proto3" json:"identity_error,omitempty"`
+	// "FROM to TO" during a migration.
+	Migration string `protobuf:"bytes,8,opt,name=migration,proto3" json:"migration,omitempty"`
+	Revoked   bool   `protobuf:"varint,9,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	// 0 if it is not known.
+	BundleGeneration uint64 `protobuf:"varint,10,opt,name=bundle_generation,json=bundleGeneration,proto3" json:"bundle_generation,omitempty"`
+	// The connected agents that serve it, or would if they were allowed to.
+	Agents []*InspectedAgent `protobuf:"bytes,11,rep,name=agents,proto3" json:"agents,omitempty"`
+	// The last unexpired certificate that this replica issued to each of its holders.
+	Issued []*InspectedCertificate `protobuf:"bytes,12,rep,name=issued,proto3" json:"issued,omitempty"`
+	// Those of its own requests, and those of requests that may have been made for it. At most 20.
+	Refusals      []*RecentRefusal `protobuf:"bytes,13,rep,name=refusals,proto3" json:"refusals,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectWorkloadResponse) Reset() {
+	*x = InspectWorkloadResponse{}
+	mi := &file_chancery_inspection_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectWorkloadResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectWorkloadResponse) ProtoMessage() {}
+
+func (x *InspectWorkloadResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectWorkloadResponse.ProtoReflect.Descriptor instead.
+func (*InspectWorkloadResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *InspectWorkloadResponse) GetReplica() string {
+	if x != nil {
+		return x.Replica
+	}
+	return ""
+}
+
+func (x *InspectWorkloadResponse) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *InspectWorkloadResponse) GetNotReady() string {
+	if x != nil {
+		return x.NotReady
+	}
+	return ""
+}
+
+func (x *InspectWorkloadResponse) GetPod() *InspectedPod {
+	if x != nil {
+		return x.Pod
+	}
+	return nil
+}
+
+func (x *InspectWorkloadResponse) GetMachine() *InspectedMachine {
+	if x != nil {
+		return x.Machine
+	}
+	return nil
+}
+
+func (x *InspectWorkloadResponse) GetSpiffeId() string {
+	if x != nil {
+		return x.SpiffeId
+	}
+	return ""
+}
+
+func (x *InspectWorkloadResponse) GetIdentityError() string {
+	if x != nil {
+		return x.IdentityError
+	}
+	return ""
+}
+
+func (x *InspectWorkloadResponse) GetMigration() string {
+	if x != nil {
+		return x.Migration
+	}
+	return ""
+}
+
+func (x *InspectWorkloadResponse) GetRevoked() bool {
+	if x != nil {
+		return x.Revoked
+	}
+	return false
+}
+
+func (x *InspectWorkloadResponse) GetBundleGeneration() uint64 {
+	if x != nil {
+		return x.BundleGeneration
+	}
+	return 0
+}
+
+func (x *InspectWorkloadResponse) GetAgents() []*InspectedAgent {
+	if x != nil {
+		return x.Agents
+	}
+	return nil
+}
+
+func (x *InspectWorkloadResponse) GetIssued() []*InspectedCertificate {
+	if x != nil {
+		return x.Issued
+	}
+	return nil
+}
+
+func (x *InspectWorkloadResponse) GetRefusals() []*RecentRefusal {
+	if x != nil {
+		return x.Refusals
+	}
+	return nil
+}
+
+type InspectedPod struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Cluster string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	// False if the server has no access to the cluster's API server. Nothing below is set then.
+	Watched bool `protobuf:"varint,2,opt,name=watched,proto3" json:"watched,omitempty"`
+	// Why the watch cannot be relied on.
+	WatchError string `protobuf:"bytes,3,opt,name=watch_error,json=watchError,proto3" json:"watch_error,omitempty"`
+	// Why the API server could not be asked. The pod is then described from the watch, if that has it.
+	LookupError    string `protobuf:"bytes,4,opt,name=lookup_error,json=lookupError,proto3" json:"lookup_error,omitempty"`
+	Found          bool   `protobuf:"varint,5,opt,name=found,proto3" json:"found,omitempty"`
+	InWatch        bool   `protobuf:"varint,6,opt,name=in_watch,json=inWatch,proto3" json:"in_watch,omitempty"`
+	Uid            string `protobuf:"bytes,7,opt,name=uid,proto3" json:"uid,omitempty"`
+	Node           string `protobuf:"bytes,8,opt,name=node,proto3" json:"node,omitempty"`
+	ServiceAccount string `protobuf:"bytes,9,opt,name=service_account,json=serviceAccount,proto3" json:"service_account,omitempty"`
+	// Empty if the API server could not be asked.
+	Phase string `protobuf:"bytes,10,opt,name=phase,proto3" json:"phase,omitempty"`
+	// It may be issued certificates: it has not terminated, and its deletion is not overdue.
+	Live bool `protobuf:"varint,11,opt,name=live,proto3" json:"live,omitempty"`
+	// Its ServiceAccount was deleted, or why that could not be checked.
+	AccountDeleted bool   `protobuf:"varint,12,opt,name=account_deleted,json=accountDeleted,proto3" json:"account_deleted,omitempty"`
+	AccountError   string `protobuf:"bytes,13,opt,name=account_error,json=accountError,proto3" json:"account_error,omitempty"`
+	// The cluster's nodeAgents, and the pods of those service accounts on this pod's node.
+	NodeAgents    []string `protobuf:"bytes,14,rep,name=node_agents,json=nodeAgents,proto3" json:"node_agents,omitempty"`
+	NodeAgentPods []string `protobuf:"bytes,15,rep,name=node_agent_pods,json=nodeAgentPods,proto3" json:"node_agent_pods,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectedPod) Reset() {
+	*x = InspectedPod{}
+	mi := &file_chancery_inspection_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectedPod) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectedPod) ProtoMessage() {}
+
+func (x *InspectedPod) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectedPod.ProtoReflect.Descriptor instead.
+func (*InspectedPod) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *InspectedPod) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *InspectedPod) GetWatched() bool {
+	if x != nil {
+		return x.Watched
+	}
+	return false
+}
+
+func (x *InspectedPod) GetWatchError() string {
+	if x != nil {
+		return x.WatchError
+	}
+	return ""
+}
+
+func (x *InspectedPod) GetLookupError() string {
+	if x != nil {
+		return x.LookupError
+	}
+	return ""
+}
+
+func (x *InspectedPod) GetFound() bool {
+	if x != nil {
+		return x.Found
+	}
+	return false
+}
+
+func (x *InspectedPod) GetInWatch() bool {
+	if x != nil {
+		return x.InWatch
+	}
+	return false
+}
+
+func (x *InspectedPod) GetUid() string {
+	if x != nil {
+		return x.Uid
+	}
+	return ""
+}
+
+func (x *InspectedPod) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *InspectedPod) GetServiceAccount() string {
+	if x != nil {
+		return x.ServiceAccount
+	}
+	return ""
+}
+
+func (x *InspectedPod) GetPhase() string {
+	if x != nil {
+		return x.Phase
+	}
+	return ""
+}
+
+func (x *InspectedPod) GetLive() bool {
+	if x != nil {
+		return x.Live
+	}
+	return false
+}
+
+func (x *InspectedPod) GetAccountDeleted() bool {
+	if x != nil {
+		return x.AccountDeleted
+	}
+	return false
+}
+
+func (x *InspectedPod) GetAccountError() string {
+	if x != nil {
+		return x.AccountError
+	}
+	return ""
+}
+
+func (x *InspectedPod) GetNodeAgents() []string {
+	if x != nil {
+		return x.NodeAgents
+	}
+	return nil
+}
+
+func (x *InspectedPod) GetNodeAgentPods() []string {
+	if x != nil {
+		return x.NodeAgentPods
+	}
+	return nil
+}
+
+type InspectedMachine struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Enrolled      bool                   `protobuf:"varint,1,opt,name=enrolled,proto3" json:"enrolled,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectedMachine) Reset() {
+	*x = InspectedMachine{}
+	mi := &file_chancery_inspection_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectedMachine) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectedMachine) ProtoMessage() {}
+
+func (x *InspectedMachine) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectedMachine.ProtoReflect.Descriptor instead.
+func (*InspectedMachine) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *InspectedMachine) GetEnrolled() bool {
+	if x != nil {
+		return x.Enrolled
+	}
+	return false
+}
+
+type InspectedAgent struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "node", "sidecar" or "machine".
+	Kind     string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	SpiffeId string `protobuf:"bytes,2,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
+	// NAMESPACE/NAME of the agent's own pod; may be empty.
+	Pod    string `protobuf:"bytes,3,opt,name=pod,proto3" json:"pod,omitempty"`
+	Remote string `protobuf:"bytes,4,opt,name=remote,proto3" json:"remote,omitempty"`
+	// It runs in node mode, but its service account is not in nodeAgents. It is not queried.
+	Unlisted bool `protobuf:"varint,5,opt,name=unlisted,proto3" json:"unlisted,omitempty"`
+	// The agent's own identity is revoked.
+	Revoked bool `protobuf:"varint,6,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	// Absent if the agent did not answer; no_report says why.
+	Report   *AgentReport `protobuf:"bytes,7,opt,name=report,proto3" json:"report,omitempty"`
+	NoReport string       `protobuf:"bytes,8,opt,name=no_report,json=noReport,proto3" json:"no_report,omitempty"`
+	// Without a report: the workload's SVIDs as in the agent's last Sync request, if they can be told from others.
+	Served []*InspectedCertificate `protobuf:"bytes,9,rep,name=served,proto3" json:"served,omitempty"`
+	// The agent has not acknowledged the last roots and CRLs, and why if it rejected them.
+	UpdatePending  bool   `protobuf:"varint,10,opt,name=update_pending,json=updatePending,proto3" json:"update_pending,omitempty"`
+	UpdateRejected string `protobuf:"bytes,11,opt,name=update_rejected,json=updateRejected,proto3" json:"update_rejected,omitempty"`
+	// Of the workload's policies at this replica; 0 if the agent has not subscribed or they are not known.
+	PolicyGeneration uint64 `protobuf:"varint,12,opt,name=policy_generation,json=policyGeneration,proto3" json:"policy_generation,omitempty"`
+	// Why they cannot be sent, or where the agent denies more than they do.
+	PolicyError   string `protobuf:"bytes,13,opt,name=policy_error,json=policyError,proto3" json:"policy_error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectedAgent) Reset() {
+	*x = InspectedAgent{}
+	mi := &file_chancery_inspection_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectedAgent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectedAgent) ProtoMessage() {}
+
+func (x *InspectedAgent) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectedAgent.ProtoReflect.Descriptor instead.
+func (*InspectedAgent) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *InspectedAgent) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *InspectedAgent) GetSpiffeId() string {
+	if x != nil {
+		return x.SpiffeId
+	}
+	return ""
+}
+
+func (x *InspectedAgent) GetPod() string {
+	if x != nil {
+		return x.Pod
+	}
+	return ""
+}
+
+func (x *InspectedAgent) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *InspectedAgent) GetUnlisted() bool {
+	if x != nil {
+		return x.Unlisted
+	}
+	return false
+}
+
+func (x *InspectedAgent) GetRevoked() bool {
+	if x != nil {
+		return x.Revoked
+	}
+	return false
+}
+
+func (x *InspectedAgent) GetReport() *AgentReport {
+	if x != nil {
+		return x.Report
+	}
+	return nil
+}
+
+func (x *InspectedAgent) GetNoReport() string {
+	if x != nil {
+		return x.NoReport
+	}
+	return ""
+}
+
+func (x *InspectedAgent) GetServed() []*InspectedCertificate {
+	if x != nil {
+		return x.Served
+	}
+	return nil
+}
+
+func (x *InspectedAgent) GetUpdatePending() bool {
+	if x != nil {
+		return x.UpdatePending
+	}
+	return false
+}
+
+func (x *InspectedAgent) GetUpdateRejected() string {
+	if x != nil {
+		return x.UpdateRejected
+	}
+	return ""
+}
+
+func (x *InspectedAgent) GetPolicyGeneration() uint64 {
+	if x != nil {
+		return x.PolicyGeneration
+	}
+	return 0
+}
+
+func (x *InspectedAgent) GetPolicyError() string {
+	if x != nil {
+		return x.PolicyError
+	}
+	return ""
+}
+
+type InspectedCertificate struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	SpiffeId string                 `protobuf:"bytes,1,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
+	// Big-endian.
+	Serial []byte `protobuf:"bytes,2,opt,name=serial,proto3" json:"serial,omitempty"`
+	// Subject key identifier.
+	Issuer   []byte                 `protobuf:"bytes,3,opt,name=issuer,proto3" json:"issuer,omitempty"`
+	NotAfter *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
+	// Set by the server: the certificate is revoked, or the search of the issuance log for that has not finished.
+	Revoked           bool `protobuf:"varint,5,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	RevocationUnknown bool `protobuf:"varint,6,opt,name=revocation_unknown,json=revocationUnknown,proto3" json:"revocation_unknown,omitempty"`
+	// In InspectWorkloadResponse.issued: InspectedAgent.kind, or "istio", "ztunnel", "linkerd", "native" or "kubernetes".
+	Via    string                 `protobuf:"bytes,7,opt,name=via,proto3" json:"via,omitempty"`
+	Issued *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=issued,proto3" json:"issued,omitempty"`
+	// In AgentConsumer.svids.
+	Acknowledged  bool `protobuf:"varint,9,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectedCertificate) Reset() {
+	*x = InspectedCertificate{}
+	mi := &file_chancery_inspection_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectedCertificate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectedCertificate) ProtoMessage() {}
+
+func (x *InspectedCertificate) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectedCertificate.ProtoReflect.Descriptor instead.
+func (*InspectedCertificate) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *InspectedCertificate) GetSpiffeId() string {
+	if x != nil {
+		return x.SpiffeId
+	}
+	return ""
+}
+
+func (x *InspectedCertificate) GetSerial() []byte {
+	if x != nil {
+		return x.Serial
+	}
+	return nil
+}
+
+func (x *InspectedCertificate) GetIssuer() []byte {
+	if x != nil {
+		return x.Issuer
+	}
+	return nil
+}
+
+func (x *InspectedCertificate) GetNotAfter() *timestamppb.Timestamp {
+	if x != nil {
+		return x.NotAfter
+	}
+	return nil
+}
+
+func (x *InspectedCertificate) GetRevoked() bool {
+	if x != nil {
+		return x.Revoked
+	}
+	return false
+}
+
+func (x *InspectedCertificate) GetRevocationUnknown() bool {
+	if x != nil {
+		return x.RevocationUnknown
+	}
+	return false
+}
+
+func (x *InspectedCertificate) GetVia() string {
+	if x != nil {
+		return x.Via
+	}
+	return ""
+}
+
+func (x *InspectedCertificate) GetIssued() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Issued
+	}
+	return nil
+}
+
+func (x *InspectedCertificate) GetAcknowledged() bool {
+	if x != nil {
+		return x.Acknowledged
+	}
+	return false
+}
+
+// AgentReport is an agent's self-reported state of one workload.
+type AgentReport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One for a pod, or none if a node agent does not know the pod. One for each registration of a machine, at most 100.
+	Identities []*AgentIdentity `protobuf:"bytes,1,rep,name=identities,proto3" json:"identities,omitempty"`
+	// Why the agent's list of pods or registrations may be out of date.
+	ListError string `protobuf:"bytes,2,opt,name=list_error,json=listError,proto3" json:"list_error,omitempty"`
+	// At most 16, connected ones first.
+	Consumers []*AgentConsumer `protobuf:"bytes,3,rep,name=consumers,proto3" json:"consumers,omitempty"`
+	// Identities and consumers beyond the limits.
+	Omitted uint32 `protobuf:"varint,4,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	// Absent if the workload's policies are not served.
+	Policies *AgentPolicies `protobuf:"bytes,5,opt,name=policies,proto3" json:"policies,omitempty"`
+	// Callers that failed attestation, the most recent first; at most 5. Of a node agent, pod is empty if the caller could
+	// not be attributed to any pod.
+	Refusals []*RecentRefusal `protobuf:"bytes,6,rep,name=refusals,proto3" json:"refusals,omitempty"`
+	// The agent's clock. It also keeps a report from being empty.
+	Time          *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=time,proto3" json:"time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AgentReport) Reset() {
+	*x = AgentReport{}
+	mi := &file_chancery_inspection_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AgentReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AgentReport) ProtoMessage() {}
+
+func (x *AgentReport) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AgentReport.ProtoReflect.Descriptor instead.
+func (*AgentReport) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *AgentReport) GetIdentities() []*AgentIdentity {
+	if x != nil {
+		return x.Identities
+	}
+	return nil
+}
+
+func (x *AgentReport) GetListError() string {
+	if x != nil {
+		return x.ListError
+	}
+	return ""
+}
+
+func (x *AgentReport) GetConsumers() []*AgentConsumer {
+	if x != nil {
+		return x.Consumers
+	}
+	return nil
+}
+
+func (x *AgentReport) GetOmitted() uint32 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
+func (x *AgentReport) GetPolicies() *AgentPolicies {
+	if x != nil {
+		return x.Policies
+	}
+	return nil
+}
+
+func (x *AgentReport) GetRefusals() []*RecentRefusal {
+	if x != nil {
+		return x.Refusals
+	}
+	return nil
+}
+
+func (x *AgentReport) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+type AgentIdentity struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The registration, on a machine.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Absent before the first.
+	Svid             *InspectedCertificate `protobuf:"bytes,2,opt,name=svid,proto3" json:"svid,omitempty"`
+	BundleGeneration uint64                `protobuf:"varint,3,opt,name=bundle_generation,json=bundleGeneration,proto3" json:"bundle_generation,omitempty"`
+	// Why the last request for an SVID failed; empty if it succeeded.
+	Error         string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AgentIdentity) Reset() {
+	*x = AgentIdentity{}
+	mi := &file_chancery_inspection_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AgentIdentity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AgentIdentity) ProtoMessage() {}
+
+func (x *AgentIdentity) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AgentIdentity.ProtoReflect.Descriptor instead.
+func (*AgentIdentity) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *AgentIdentity) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AgentIdentity) GetSvid() *InspectedCertificate {
+	if x != nil {
+		return x.Svid
+	}
+	return nil
+}
+
+func (x *AgentIdentity) GetBundleGeneration() uint64 {
+	if x != nil {
+		return x.BundleGeneration
+	}
+	return 0
+}
+
+func (x *AgentIdentity) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+// AgentConsumer is a process that uses the agent's socket.
+type AgentConsumer struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Name      string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Connected bool                   `protobuf:"varint,2,opt,name=connected,proto3" json:"connected,omitempty"`
+	// It uses the Workload API, where delivery counts as an acknowledgment.
+	WorkloadApi bool `protobuf:"varint,3,opt,name=workload_api,json=workloadApi,proto3" json:"workload_api,omitempty"`
+	// Those that it may still present, in the order served; at most the last 8.
+	Svids []*InspectedCertificate `protobuf:"bytes,4,rep,name=svids,proto3" json:"svids,omitempty"`
+	// It gets its roots from the agent, and the lowest bundle generation that it has acknowledged.
+	HasRoots         bool   `protobuf:"varint,5,opt,name=has_roots,json=hasRoots,proto3" json:"has_roots,omitempty"`
+	BundleGeneration uint64 `protobuf:"varint,6,opt,name=bundle_generation,json=bundleGeneration,proto3" json:"bundle_generation,omitempty"`
+	// Outstanding NACKs, at most 3.
+	Rejections []*ProxyRejection `protobuf:"bytes,7,rep,name=rejections,proto3" json:"rejections,omitempty"`
+	// Names that it requests and that do not exist for it, at most 3.
+	UnknownNames  []string `protobuf:"bytes,8,rep,name=unknown_names,json=unknownNames,proto3" json:"unknown_names,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AgentConsumer) Reset() {
+	*x = AgentConsumer{}
+	mi := &file_chancery_inspection_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AgentConsumer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AgentConsumer) ProtoMessage() {}
+
+func (x *AgentConsumer) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AgentConsumer.ProtoReflect.Descriptor instead.
+func (*AgentConsumer) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *AgentConsumer) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AgentConsumer) GetConnected() bool {
+	if x != nil {
+		return x.Connected
+	}
+	return false
+}
+
+func (x *AgentConsumer) GetWorkloadApi() bool {
+	if x != nil {
+		return x.WorkloadApi
+	}
+	return false
+}
+
+func (x *AgentConsumer) GetSvids() []*InspectedCertificate {
+	if x != nil {
+		return x.Svids
+	}
+	return nil
+}
+
+func (x *AgentConsumer) GetHasRoots() bool {
+	if x != nil {
+		return x.HasRoots
+	}
+	return false
+}
+
+func (x *AgentConsumer) GetBundleGeneration() uint64 {
+	if x != nil {
+		return x.BundleGeneration
+	}
+	return 0
+}
+
+func (x *AgentConsumer) GetRejections() []*ProxyRejection {
+	if x != nil {
+		return x.Rejections
+	}
+	return nil
+}
+
+func (x *AgentConsumer) GetUnknownNames() []string {
+	if x != nil {
+		return x.UnknownNames
+	}
+	return nil
+}
+
+type ProxyRejection struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Resource string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
+	Message  string                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	// Set for policies: the proxy, or "the agent".
+	By            string `protobuf:"bytes,3,opt,name=by,proto3" json:"by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProxyRejection) Reset() {
+	*x = ProxyRejection{}
+	mi := &file_chancery_inspection_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProxyRejection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProxyRejection) ProtoMessage() {}
+
+func (x *ProxyRejection) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProxyRejection.ProtoReflect.Descriptor instead.
+func (*ProxyRejection) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ProxyRejection) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *ProxyRejection) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *ProxyRejection) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+type AgentPolicies struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The agent has a set, and whether that is from the server that it is connected to.
+	Known      bool   `protobuf:"varint,1,opt,name=known,proto3" json:"known,omitempty"`
+	Confirmed  bool   `protobuf:"varint,2,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	Generation uint64 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Proxies that get filters over ECDS, and the generation that all of them have acknowledged.
+	Proxies       uint32            `protobuf:"varint,4,opt,name=proxies,proto3" json:"proxies,omitempty"`
+	Acknowledged  uint64            `protobuf:"varint,5,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
+	Rejections    []*ProxyRejection `protobuf:"bytes,6,rep,name=rejections,proto3" json:"rejections,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AgentPolicies) Reset() {
+	*x = AgentPolicies{}
+	mi := &file_chancery_inspection_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AgentPolicies) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AgentPolicies) ProtoMessage() {}
+
+func (x *AgentPolicies) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AgentPolicies.ProtoReflect.Descriptor instead.
+func (*AgentPolicies) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *AgentPolicies) GetKnown() bool {
+	if x != nil {
+		return x.Known
+	}
+	return false
+}
+
+func (x *AgentPolicies) GetConfirmed() bool {
+	if x != nil {
+		return x.Confirmed
+	}
+	return false
+}
+
+func (x *AgentPolicies) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *AgentPolicies) GetProxies() uint32 {
+	if x != nil {
+		return x.Proxies
+	}
+	return 0
+}
+
+func (x *AgentPolicies) GetAcknowledged() uint64 {
+	if x != nil {
+		return x.Acknowledged
+	}
+	return 0
+}
+
+func (x *AgentPolicies) GetRejections() []*ProxyRejection {
+	if x != nil {
+		return x.Rejections
+	}
+	return nil
+}
+
 var File_chancery_inspection_proto protoreflect.FileDescriptor
 
 const file_chancery_inspection_proto_rawDesc = "" +
@@ -458,7 +1768,7 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\n" +
 	"identities\x18\x03 \x03(\v2\x1a.chancery.v1.IdentityInUseR\n" +
 	"identities\x12\x18\n" +
-	"\aomitted\x18\x04 \x01(\x04R\aomitted\"\xe7\x01\n" +
+	"\aomitted\x18\x04 \x01(\x04R\aomitted\"\x81\x02\n" +
 	"\rIdentityInUse\x12\x1b\n" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x12\n" +
@@ -467,7 +1777,8 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\x06serial\x18\x05 \x01(\fR\x06serial\x12\x16\n" +
 	"\x06issuer\x18\x06 \x01(\fR\x06issuer\x127\n" +
 	"\tnot_after\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\x12\x18\n" +
-	"\arevoked\x18\b \x01(\bR\arevoked\"\x15\n" +
+	"\arevoked\x18\b \x01(\bR\arevoked\x12\x18\n" +
+	"\acluster\x18\t \x01(\tR\acluster\"\x15\n" +
 	"\x13ListRefusalsRequest\"\x9a\x01\n" +
 	"\x14ListRefusalsResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x120\n" +
@@ -482,11 +1793,133 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\x06remote\x18\x06 \x01(\tR\x06remote\x12\x14\n" +
 	"\x05count\x18\a \x01(\x04R\x05count\x120\n" +
 	"\x05first\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05first\x12.\n" +
-	"\x04last\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x04last2\xbc\x01\n" +
+	"\x04last\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x04last\"\x14\n" +
+	"\x12ListLaggingRequest\"{\n" +
+	"\x13ListLaggingResponse\x12\x18\n" +
+	"\areplica\x18\x01 \x01(\tR\areplica\x120\n" +
+	"\blaggards\x18\x02 \x03(\v2\x14.chancery.v1.LaggardR\blaggards\x12\x18\n" +
+	"\aomitted\x18\x03 \x01(\x04R\aomitted\"\xad\x01\n" +
+	"\aLaggard\x12\x1a\n" +
+	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x12\x10\n" +
+	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x10\n" +
+	"\x03why\x18\x04 \x01(\tR\x03why\x120\n" +
+	"\x05until\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x1c\n" +
+	"\tconnected\x18\x06 \x01(\bR\tconnected\"|\n" +
+	"\x16InspectWorkloadRequest\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
+	"\x03pod\x18\x03 \x01(\tR\x03pod\x12\x18\n" +
+	"\amachine\x18\x04 \x01(\tR\amachine\"\xb7\x04\n" +
+	"\x17InspectWorkloadResponse\x12\x18\n" +
+	"\areplica\x18\x01 \x01(\tR\areplica\x12.\n" +
+	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x1b\n" +
+	"\tnot_ready\x18\x03 \x01(\tR\bnotReady\x12+\n" +
+	"\x03pod\x18\x04 \x01(\v2\x19.chancery.v1.InspectedPodR\x03pod\x127\n" +
+	"\amachine\x18\x05 \x01(\v2\x1d.chancery.v1.InspectedMachineR\amachine\x12\x1b\n" +
+	"\tspiffe_id\x18\x06 \x01(\tR\bspiffeId\x12%\n" +
+	"\x0eidentity_error\x18\a \x01(\tR\ridentityError\x12\x1c\n" +
+	"\tmigration\x18\b \x01(\tR\tmigration\x12\x18\n" +
+	"\arevoked\x18\t \x01(\bR\arevoked\x12+\n" +
+	"\x11bundle_generation\x18\n" +
+	" \x01(\x04R\x10bundleGeneration\x123\n" +
+	"\x06agents\x18\v \x03(\v2\x1b.chancery.v1.InspectedAgentR\x06agents\x129\n" +
+	"\x06issued\x18\f \x03(\v2!.chancery.v1.InspectedCertificateR\x06issued\x126\n" +
+	"\brefusals\x18\r \x03(\v2\x1a.chancery.v1.RecentRefusalR\brefusals\"\xc7\x03\n" +
+	"\fInspectedPod\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
+	"\awatched\x18\x02 \x01(\bR\awatched\x12\x1f\n" +
+	"\vwatch_error\x18\x03 \x01(\tR\n" +
+	"watchError\x12!\n" +
+	"\flookup_error\x18\x04 \x01(\tR\vlookupError\x12\x14\n" +
+	"\x05found\x18\x05 \x01(\bR\x05found\x12\x19\n" +
+	"\bin_watch\x18\x06 \x01(\bR\ainWatch\x12\x10\n" +
+	"\x03uid\x18\a \x01(\tR\x03uid\x12\x12\n" +
+	"\x04node\x18\b \x01(\tR\x04node\x12'\n" +
+	"\x0fservice_account\x18\t \x01(\tR\x0eserviceAccount\x12\x14\n" +
+	"\x05phase\x18\n" +
+	" \x01(\tR\x05phase\x12\x12\n" +
+	"\x04live\x18\v \x01(\bR\x04live\x12'\n" +
+	"\x0faccount_deleted\x18\f \x01(\bR\x0eaccountDeleted\x12#\n" +
+	"\raccount_error\x18\r \x01(\tR\faccountError\x12\x1f\n" +
+	"\vnode_agents\x18\x0e \x03(\tR\n" +
+	"nodeAgents\x12&\n" +
+	"\x0fnode_agent_pods\x18\x0f \x03(\tR\rnodeAgentPods\".\n" +
+	"\x10InspectedMachine\x12\x1a\n" +
+	"\benrolled\x18\x01 \x01(\bR\benrolled\"\xcb\x03\n" +
+	"\x0eInspectedAgent\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1b\n" +
+	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x12\x10\n" +
+	"\x03pod\x18\x03 \x01(\tR\x03pod\x12\x16\n" +
+	"\x06remote\x18\x04 \x01(\tR\x06remote\x12\x1a\n" +
+	"\bunlisted\x18\x05 \x01(\bR\bunlisted\x12\x18\n" +
+	"\arevoked\x18\x06 \x01(\bR\arevoked\x120\n" +
+	"\x06report\x18\a \x01(\v2\x18.chancery.v1.AgentReportR\x06report\x12\x1b\n" +
+	"\tno_report\x18\b \x01(\tR\bnoReport\x129\n" +
+	"\x06served\x18\t \x03(\v2!.chancery.v1.InspectedCertificateR\x06served\x12%\n" +
+	"\x0eupdate_pending\x18\n" +
+	" \x01(\bR\rupdatePending\x12'\n" +
+	"\x0fupdate_rejected\x18\v \x01(\tR\x0eupdateRejected\x12+\n" +
+	"\x11policy_generation\x18\f \x01(\x04R\x10policyGeneration\x12!\n" +
+	"\fpolicy_error\x18\r \x01(\tR\vpolicyError\"\xcf\x02\n" +
+	"\x14InspectedCertificate\x12\x1b\n" +
+	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x16\n" +
+	"\x06serial\x18\x02 \x01(\fR\x06serial\x12\x16\n" +
+	"\x06issuer\x18\x03 \x01(\fR\x06issuer\x127\n" +
+	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\x12\x18\n" +
+	"\arevoked\x18\x05 \x01(\bR\arevoked\x12-\n" +
+	"\x12revocation_unknown\x18\x06 \x01(\bR\x11revocationUnknown\x12\x10\n" +
+	"\x03via\x18\a \x01(\tR\x03via\x122\n" +
+	"\x06issued\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x06issued\x12\"\n" +
+	"\facknowledged\x18\t \x01(\bR\facknowledged\"\xdc\x02\n" +
+	"\vAgentReport\x12:\n" +
+	"\n" +
+	"identities\x18\x01 \x03(\v2\x1a.chancery.v1.AgentIdentityR\n" +
+	"identities\x12\x1d\n" +
+	"\n" +
+	"list_error\x18\x02 \x01(\tR\tlistError\x128\n" +
+	"\tconsumers\x18\x03 \x03(\v2\x1a.chancery.v1.AgentConsumerR\tconsumers\x12\x18\n" +
+	"\aomitted\x18\x04 \x01(\rR\aomitted\x126\n" +
+	"\bpolicies\x18\x05 \x01(\v2\x1a.chancery.v1.AgentPoliciesR\bpolicies\x126\n" +
+	"\brefusals\x18\x06 \x03(\v2\x1a.chancery.v1.RecentRefusalR\brefusals\x12.\n" +
+	"\x04time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\x9d\x01\n" +
+	"\rAgentIdentity\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x125\n" +
+	"\x04svid\x18\x02 \x01(\v2!.chancery.v1.InspectedCertificateR\x04svid\x12+\n" +
+	"\x11bundle_generation\x18\x03 \x01(\x04R\x10bundleGeneration\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\xc9\x02\n" +
+	"\rAgentConsumer\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
+	"\tconnected\x18\x02 \x01(\bR\tconnected\x12!\n" +
+	"\fworkload_api\x18\x03 \x01(\bR\vworkloadApi\x127\n" +
+	"\x05svids\x18\x04 \x03(\v2!.chancery.v1.InspectedCertificateR\x05svids\x12\x1b\n" +
+	"\thas_roots\x18\x05 \x01(\bR\bhasRoots\x12+\n" +
+	"\x11bundle_generation\x18\x06 \x01(\x04R\x10bundleGeneration\x12;\n" +
+	"\n" +
+	"rejections\x18\a \x03(\v2\x1b.chancery.v1.ProxyRejectionR\n" +
+	"rejections\x12#\n" +
+	"\runknown_names\x18\b \x03(\tR\funknownNames\"V\n" +
+	"\x0eProxyRejection\x12\x1a\n" +
+	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\x12\x0e\n" +
+	"\x02by\x18\x03 \x01(\tR\x02by\"\xde\x01\n" +
+	"\rAgentPolicies\x12\x14\n" +
+	"\x05known\x18\x01 \x01(\bR\x05known\x12\x1c\n" +
+	"\tconfirmed\x18\x02 \x01(\bR\tconfirmed\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x03 \x01(\x04R\n" +
+	"generation\x12\x18\n" +
+	"\aproxies\x18\x04 \x01(\rR\aproxies\x12\"\n" +
+	"\facknowledged\x18\x05 \x01(\x04R\facknowledged\x12;\n" +
+	"\n" +
+	"rejections\x18\x06 \x03(\v2\x1b.chancery.v1.ProxyRejectionR\n" +
+	"rejections2\xec\x02\n" +
 	"\n" +
 	"Inspection\x12Y\n" +
 	"\x0eListIdentities\x12\".chancery.v1.ListIdentitiesRequest\x1a#.chancery.v1.ListIdentitiesResponse\x12S\n" +
-	"\fListRefusals\x12 .chancery.v1.ListRefusalsRequest\x1a!.chancery.v1.ListRefusalsResponseB@Z>github.com/chancery-project/chancery/internal/api/inspectionv1b\x06proto3"
+	"\fListRefusals\x12 .chancery.v1.ListRefusalsRequest\x1a!.chancery.v1.ListRefusalsResponse\x12P\n" +
+	"\vListLagging\x12\x1f.chancery.v1.ListLaggingRequest\x1a .chancery.v1.ListLaggingResponse\x12\\\n" +
+	"\x0fInspectWorkload\x12#.chancery.v1.InspectWorkloadRequest\x1a$.chancery.v1.InspectWorkloadResponseB@Z>github.com/chancery-project/chancery/internal/api/inspectionv1b\x06proto3"
 
 var (
 	file_chancery_inspection_proto_rawDescOnce sync.Once
@@ -500,33 +1933,72 @@ func file_chancery_inspection_proto_rawDescGZIP() []byte {
 	return file_chancery_inspection_proto_rawDescData
 }
 
-var file_chancery_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_chancery_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_chancery_inspection_proto_goTypes = []any{
-	(*ListIdentitiesRequest)(nil),  // 0: chancery.v1.ListIdentitiesRequest
-	(*ListIdentitiesResponse)(nil), // 1: chancery.v1.ListIdentitiesResponse
-	(*IdentityInUse)(nil),          // 2: chancery.v1.IdentityInUse
-	(*ListRefusalsRequest)(nil),    // 3: chancery.v1.ListRefusalsRequest
-	(*ListRefusalsResponse)(nil),   // 4: chancery.v1.ListRefusalsResponse
-	(*RecentRefusal)(nil),          // 5: chancery.v1.RecentRefusal
-	(*timestamppb.Timestamp)(nil),  // 6: google.protobuf.Timestamp
+	(*ListIdentitiesRequest)(nil),   // 0: chancery.v1.ListIdentitiesRequest
+	(*ListIdentitiesResponse)(nil),  // 1: chancery.v1.ListIdentitiesResponse
+	(*IdentityInUse)(nil),           // 2: chancery.v1.IdentityInUse
+	(*ListRefusalsRequest)(nil),     // 3: chancery.v1.ListRefusalsRequest
+	(*ListRefusalsResponse)(nil),    // 4: chancery.v1.ListRefusalsResponse
+	(*RecentRefusal)(nil),           // 5: chancery.v1.RecentRefusal
+	(*ListLaggingRequest)(nil),      // 6: chancery.v1.ListLaggingRequest
+	(*ListLaggingResponse)(nil),     // 7: chancery.v1.ListLaggingResponse
+	(*Laggard)(nil),                 // 8: chancery.v1.Laggard
+	(*InspectWorkloadRequest)(nil),  // 9: chancery.v1.InspectWorkloadRequest
+	(*InspectWorkloadResponse)(nil), // 10: chancery.v1.InspectWorkloadResponse
+	(*InspectedPod)(nil),            // 11: chancery.v1.InspectedPod
+	(*InspectedMachine)(nil),        // 12: chancery.v1.InspectedMachine
+	(*InspectedAgent)(nil),          // 13: chancery.v1.InspectedAgent
+	(*InspectedCertificate)(nil),    // 14: chancery.v1.InspectedCertificate
+	(*AgentReport)(nil),             // 15: chancery.v1.AgentReport
+	(*AgentIdentity)(nil),           // 16: chancery.v1.AgentIdentity
+	(*AgentConsumer)(nil),           // 17: chancery.v1.AgentConsumer
+	(*ProxyRejection)(nil),          // 18: chancery.v1.ProxyRejection
+	(*AgentPolicies)(nil),           // 19: chancery.v1.AgentPolicies
+	(*timestamppb.Timestamp)(nil),   // 20: google.protobuf.Timestamp
 }
 var file_chancery_inspection_proto_depIdxs = []int32{
-	6, // 0: chancery.v1.ListIdentitiesResponse.time:type_name -> google.protobuf.Timestamp
-	2, // 1: chancery.v1.ListIdentitiesResponse.identities:type_name -> chancery.v1.IdentityInUse
-	6, // 2: chancery.v1.IdentityInUse.not_after:type_name -> google.protobuf.Timestamp
-	6, // 3: chancery.v1.ListRefusalsResponse.since:type_name -> google.protobuf.Timestamp
-	5, // 4: chancery.v1.ListRefusalsResponse.refusals:type_name -> chancery.v1.RecentRefusal
-	6, // 5: chancery.v1.RecentRefusal.first:type_name -> google.protobuf.Timestamp
-	6, // 6: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
-	0, // 7: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
-	3, // 8: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
-	1, // 9: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
-	4, // 10: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
-	9, // [9:11] is the sub-list for method output_type
-	7, // [7:9] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	20, // 0: chancery.v1.ListIdentitiesResponse.time:type_name -> google.protobuf.Timestamp
+	2,  // 1: chancery.v1.ListIdentitiesResponse.identities:type_name -> chancery.v1.IdentityInUse
+	20, // 2: chancery.v1.IdentityInUse.not_after:type_name -> google.protobuf.Timestamp
+	20, // 3: chancery.v1.ListRefusalsResponse.since:type_name -> google.protobuf.Timestamp
+	5,  // 4: chancery.v1.ListRefusalsResponse.refusals:type_name -> chancery.v1.RecentRefusal
+	20, // 5: chancery.v1.RecentRefusal.first:type_name -> google.protobuf.Timestamp
+	20, // 6: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
+	8,  // 7: chancery.v1.ListLaggingResponse.laggards:type_name -> chancery.v1.Laggard
+	20, // 8: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
+	20, // 9: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
+	11, // 10: chancery.v1.InspectWorkloadResponse.pod:type_name -> chancery.v1.InspectedPod
+	12, // 11: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
+	13, // 12: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
+	14, // 13: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
+	5,  // 14: chancery.v1.InspectWorkloadResponse.refusals:type_name -> chancery.v1.RecentRefusal
+	15, // 15: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
+	14, // 16: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
+	20, // 17: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	20, // 18: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
+	16, // 19: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
+	17, // 20: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
+	19, // 21: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
+	5,  // 22: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
+	20, // 23: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
+	14, // 24: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
+	14, // 25: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
+	18, // 26: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
+	18, // 27: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
+	0,  // 28: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
+	3,  // 29: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
+	6,  // 30: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
+	9,  // 31: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
+	1,  // 32: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
+	4,  // 33: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
+	7,  // 34: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
+	10, // 35: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
+	32, // [32:36] is the sub-list for method output_type
+	28, // [28:32] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_chancery_inspection_proto_init() }
@@ -540,7 +2012,7 @@ func file_chancery_inspection_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_inspection_proto_rawDesc), len(file_chancery_inspection_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

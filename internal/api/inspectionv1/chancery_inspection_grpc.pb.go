@@ -21,8 +21,10 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Inspection_ListIdentities_FullMethodName = "/chancery.v1.Inspection/ListIdentities"
-	Inspection_ListRefusals_FullMethodName   = "/chancery.v1.Inspection/ListRefusals"
+	Inspection_ListIdentities_FullMethodName  = "/chancery.v1.Inspection/ListIdentities"
+	Inspection_ListRefusals_FullMethodName    = "/chancery.v1.Inspection/ListRefusals"
+	Inspection_ListLagging_FullMethodName     = "/chancery.v1.Inspection/ListLagging"
+	Inspection_InspectWorkload_FullMethodName = "/chancery.v1.Inspection/InspectWorkload"
 )
 
 // InspectionClient is the client API for Inspection service.
@@ -35,6 +37,12 @@ type InspectionClient interface {
 	ListIdentities(ctx context.Context, in *ListIdentitiesRequest, opts ...grpc.CallOption) (*ListIdentitiesResponse, error)
 	// ListRefusals returns recent refusals.
 	ListRefusals(ctx context.Context, in *ListRefusalsRequest, opts ...grpc.CallOption) (*ListRefusalsResponse, error)
+	// ListLagging returns the consumers that the gate "consumers" of a rotation waits for, with their pods. The sentences
+	// in Gate.waiting are only a sample, and do not name the pod of a sidecar. Those of the gate for Linkerd restarts do.
+	ListLagging(ctx context.Context, in *ListLaggingRequest, opts ...grpc.CallOption) (*ListLaggingResponse, error)
+	// InspectWorkload returns the facts about one pod or machine, including the answers of its agents. Package
+	// internal/diagnosis turns the responses of all replicas into a verdict.
+	InspectWorkload(ctx context.Context, in *InspectWorkloadRequest, opts ...grpc.CallOption) (*InspectWorkloadResponse, error)
 }
 
 type inspectionClient struct {
@@ -65,6 +73,26 @@ func (c *inspectionClient) ListRefusals(ctx context.Context, in *ListRefusalsReq
 	return out, nil
 }
 
+func (c *inspectionClient) ListLagging(ctx context.Context, in *ListLaggingRequest, opts ...grpc.CallOption) (*ListLaggingResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListLaggingResponse)
+	err := c.cc.Invoke(ctx, Inspection_ListLagging_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *inspectionClient) InspectWorkload(ctx context.Context, in *InspectWorkloadRequest, opts ...grpc.CallOption) (*InspectWorkloadResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(InspectWorkloadResponse)
+	err := c.cc.Invoke(ctx, Inspection_InspectWorkload_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // InspectionServer is the server API for Inspection service.
 // All implementations must embed UnimplementedInspectionServer
 // for forward compatibility.
@@ -75,6 +103,12 @@ type InspectionServer interface {
 	ListIdentities(context.Context, *ListIdentitiesRequest) (*ListIdentitiesResponse, error)
 	// ListRefusals returns recent refusals.
 	ListRefusals(context.Context, *ListRefusalsRequest) (*ListRefusalsResponse, error)
+	// ListLagging returns the consumers that the gate "consumers" of a rotation waits for, with their pods. The sentences
+	// in Gate.waiting are only a sample, and do not name the pod of a sidecar. Those of the gate for Linkerd restarts do.
+	ListLagging(context.Context, *ListLaggingRequest) (*ListLaggingResponse, error)
+	// InspectWorkload returns the facts about one pod or machine, including the answers of its agents. Package
+	// internal/diagnosis turns the responses of all replicas into a verdict.
+	InspectWorkload(context.Context, *InspectWorkloadRequest) (*InspectWorkloadResponse, error)
 	mustEmbedUnimplementedInspectionServer()
 }
 
@@ -90,6 +124,12 @@ func (UnimplementedInspectionServer) ListIdentities(context.Context, *ListIdenti
 }
 func (UnimplementedInspectionServer) ListRefusals(context.Context, *ListRefusalsRequest) (*ListRefusalsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListRefusals not implemented")
+}
+func (UnimplementedInspectionServer) ListLagging(context.Context, *ListLaggingRequest) (*ListLaggingResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListLagging not implemented")
+}
+func (UnimplementedInspectionServer) InspectWorkload(context.Context, *InspectWorkloadRequest) (*InspectWorkloadResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method InspectWorkload not implemented")
 }
 func (UnimplementedInspectionServer) mustEmbedUnimplementedInspectionServer() {}
 func (UnimplementedInspectionServer) testEmbeddedByValue()                    {}
@@ -148,6 +188,42 @@ func _Inspection_ListRefusals_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Inspection_ListLagging_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListLaggingRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InspectionServer).ListLagging(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Inspection_ListLagging_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InspectionServer).ListLagging(ctx, req.(*ListLaggingRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Inspection_InspectWorkload_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(InspectWorkloadRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InspectionServer).InspectWorkload(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Inspection_InspectWorkload_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InspectionServer).InspectWorkload(ctx, req.(*InspectWorkloadRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Inspection_ServiceDesc is the grpc.ServiceDesc for Inspection service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -162,6 +238,14 @@ var Inspection_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListRefusals",
 			Handler:    _Inspection_ListRefusals_Handler,
+		},
+		{
+			MethodName: "ListLagging",
+			Handler:    _Inspection_ListLagging_Handler,
+		},
+		{
+			MethodName: "InspectWorkload",
+			Handler:    _Inspection_InspectWorkload_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -27,8 +27,10 @@ var roles = map[string]Role{
 	"Admin/ListPolicies":    Viewer,
 	"Admin/ExportPolicies":  Viewer,
 
-	"Inspection/ListIdentities": Viewer,
-	"Inspection/ListRefusals":   Viewer,
+	"Inspection/ListIdentities":  Viewer,
+	"Inspection/ListRefusals":    Viewer,
+	"Inspection/ListLagging":     Viewer,
+	"Inspection/InspectWorkload": Viewer,
 
 	"JWTKeys/ListJWTKeys":  Viewer,
 	"JWTKeys/RotateJWTKey": Admin,

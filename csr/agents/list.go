@@ -1,0 +1,61 @@
+package agents
+
+import (
+	"cmp"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+)
+
+// Origin is where an agent runs, according to its credential. Any field may be empty.
+type Origin struct {
+	Cluster, Node string
+	PodName       string // NAMESPACE/NAME
+}
+
+// Agent is a snapshot of a connected agent.
+type Agent struct {
+	ID, Remote string
+	Origin     Origin
+	Pod        string // as in Caller
+	NodeMode   bool   // it requests the pods of its node, which does not mean that it may
+
+	Served   []*chanceryv1.ServedSvid // must not be changed
+	Omitted  uint64                   // SVIDs that were not kept
+	Pending  bool                     // it has not acknowledged the last roots and CRLs
+	Rejected string                   // why, if it rejected them
+
+	stream *stream
+}
+
+// Agents returns the connected agents that have sent their first request.
+func (h *Hub) Agents() []Agent {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	all := make([]Agent, 0, len(h.streams))
+	for s := range h.streams {
+		if s.reported {
+			all = append(all, Agent{
+				ID: s.id, Remote: s.remote, Origin: s.origin, Pod: s.pod, NodeMode: s.nodeMode, Served: s.served,
+				Omitted: s.omitted, Pending: h.current != nil && s.acknowledged < h.current.content,
+				Rejected: s.refused, stream: s,
+			})
+		}
+	}
+	return all
+}
+
+// Policies returns the server's current generation of a workload's policies, and any reason why the agent does not get
+// them as they are. The generation is 0 if the agent has not subscribed or they are not known yet. The pod selects the
+// workload of a node agent.
+func (a Agent) Policies(namespace, pod string) (generation uint64, problem string) {
+	s := a.stream.policies
+	s.registry.mu.Lock()
+	defer s.registry.mu.Unlock()
+	for _, it := range s.items {
+		e := it.entry
+		if e.set != nil && (!a.NodeMode || e.workload.Namespace == namespace && e.workload.Name == pod) {
+			return e.set.Generation, cmp.Or(it.failure, it.degraded)
+		}
+	}
+	return 0, ""
+}

@@ -1,0 +1,132 @@
+package evidence
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Holding is the last certificate of a client without a consumer table. It must not be changed.
+type Holding struct {
+	Client *Client
+	Leaf   *Leaf
+	Issued time.Time
+}
+
+// Holdings returns the clients whose last certificate from this replica has not expired, and is not known to have been
+// replaced. It locks one shard at a time.
+func (l *Ledger) Holdings(now time.Time) []Holding {
+	var all []Holding
+	for i := range l.shards {
+		s := &l.shards[i]
+		s.mu.Lock()
+		for _, e := range s.all {
+			if e.holder != nil && e.latest != nil && len(e.given) > 0 && now.Before(e.latest.NotAfter) {
+				all = append(all, Holding{e.holder, e.latest, time.UnixMilli(e.answered)})
+			}
+		}
+		s.mu.Unlock()
+	}
+	return all
+}
+
+// Laggard is a consumer that a rotation waits for, or one pod of a node agent that it waits for.
+type Laggard struct {
+	Consumer  uint64
+	Name, Why string
+	Until     time.Time
+	Connected bool
+	// Pod is NAMESPACE/NAME as far as the ledger knows it. Otherwise PodKey, unless it is 0, identifies the pod.
+	Pod    string
+	PodKey uint64
+}
+
+// PodKey returns the key of a pod, given as in Client.Pod, or 0 for none.
+func PodKey(hash []byte) uint64 { return podKey(hash) }
+
+// laggingPod is a pod that a node agent reports as behind.
+type laggingPod struct{ name, why string }
+
+// podOfConsumer returns the pod in the name of a node agent's consumer, which is "pod NAMESPACE/NAME, pid N".
+func podOfConsumer(name string) string {
+	rest, is := strings.CutPrefix(name, "pod ")
+	if !is {
+		return ""
+	}
+	pod, _, _ := strings.Cut(rest, ",")
+	return pod
+}
+
+// Laggards returns up to limit consumers that are behind the current goal, and counts the others. As in the gate, one
+// that another replica has settled does not count, unless it is connected here.
+func (l *Ledger) Laggards(now time.Time, limit int) (all []Laggard, omitted int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.goal.IsZero() {
+		return nil, 0
+	}
+	a := l.aimOf(l.goal, now)
+	for i := range l.shards {
+		s := &l.shards[i]
+		s.mu.Lock()
+		for consumer, e := range s.all {
+			switch v := l.judgeEntry(e, a); {
+			case !v.behind || int64(v.last)*1000 <= a.now || l.released(e) || !v.here && l.settledElsewhere(consumer):
+			case len(all) >= limit:
+				omitted++
+			default:
+				all = append(all, e.laggards(&a, Laggard{
+					Consumer: consumer, Name: e.name, Why: cmp.Or(v.why, e.judge(&a, true).why),
+					Until: time.Unix(int64(v.until), 0), Connected: v.here,
+				})...)
+			}
+		}
+		s.mu.Unlock()
+	}
+	return all[:min(len(all), limit)], omitted + max(0, len(all)-limit)
+}
+
+// settledElsewhere requires mu.
+func (l *Ledger) settledElsewhere(consumer uint64) bool {
+	for i := range l.told {
+		if n := &l.told[i]; n.Acknowledged >= l.since && n.Evidence.Goal.Equal(l.goal) {
+			if _, settled := slices.BinarySearch(n.Evidence.Settled, consumer); settled {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// laggards returns one copy of whole for each pod that a node agent names, or else whole with the consumer's own pod.
+func (e *entry) laggards(a *aim, whole Laggard) (out []Laggard) {
+	add := func(pod, why string) {
+		if pod != "" && !slices.ContainsFunc(out, func(o Laggard) bool { return o.Pod == pod }) {
+			one := whole
+			if one.Pod = pod; whole.Connected {
+				one.Why = why
+			}
+			out = append(out, one)
+		}
+	}
+	for i := range e.said {
+		x := &e.said[i]
+		for _, p := range x.lagging {
+			add(p.name, p.why)
+		}
+		for _, issuer := range a.leave {
+			add(x.pods[issuer], "still has an SVID from the old issuer")
+		}
+	}
+	if out != nil {
+		return out
+	}
+	if e.holder != nil {
+		whole.Pod = e.holder.CallerPod
+	}
+	if e.pod != severalPods {
+		whole.PodKey = e.pod
+	}
+	return []Laggard{whole}
+}

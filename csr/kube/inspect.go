@@ -1,0 +1,139 @@
+package kube
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/chancery-project/chancery/csr"
+)
+
+// PodRef identifies a pod in the watch.
+type PodRef struct {
+	Namespace, Name, Node string
+	Hash                  [16]byte // see csr.PodHash
+}
+
+func (p *pod) ref() PodRef { return PodRef{p.namespace, p.name, p.node, p.hash} }
+
+// Pods returns the pods in the watch, even if it is broken.
+func (c *Cluster) Pods() []PodRef {
+	if c.pods == nil {
+		return nil
+	}
+	c.pods.mu.RLock()
+	pods := slices.AppendSeq(make([]*pod, 0, len(c.pods.byHash)), maps.Values(c.pods.byHash))
+	c.pods.mu.RUnlock()
+	refs := make([]PodRef, len(pods))
+	for i, p := range pods {
+		refs[i] = p.ref()
+	}
+	return refs
+}
+
+// PodByHash looks up a pod in the watch, even if it is broken. It does not block.
+func (c *Cluster) PodByHash(hash []byte) (_ PodRef, found bool) {
+	if c.pods == nil || len(hash) != len(podHash{}) {
+		return PodRef{}, false
+	}
+	c.pods.mu.RLock()
+	defer c.pods.mu.RUnlock()
+	if p := c.pods.byHash[podHash(hash)]; p != nil {
+		return p.ref(), true
+	}
+	return PodRef{}, false
+}
+
+// PodState is what the watch and the API server say about a pod.
+type PodState struct {
+	Watched     bool   // if not, the rest is zero
+	WatchError  string // why the watch cannot be relied on
+	LookupError string // why the API server could not be asked; the pod is then described from the watch
+
+	Found, InWatch, Live             bool
+	UID, Node, ServiceAccount, Phase string
+	AccountDeleted                   bool
+	AccountError                     string // why the ServiceAccount could not be checked
+
+	NodeAgents    []string // as configured
+	NodeAgentPods []string // NAMESPACE/NAME of their pods on this pod's node
+	// Addresses are those of the pod and of NodeAgentPods, to recognize their unauthenticated requests.
+	Addresses []string
+}
+
+// InspectPod describes a pod. It asks the API server too, because the watch does not have terminated pods.
+func (c *Cluster) InspectPod(ctx context.Context, namespace, name string) PodState {
+	w, now := c.pods, time.Now()
+	if w == nil {
+		return PodState{}
+	}
+	s := PodState{Watched: true, WatchError: w.missing(now), NodeAgents: slices.Sorted(maps.Keys(c.agents))}
+	if lag, _ := w.watch.Lag(now); s.WatchError == "" && lag > maxNodeLag {
+		s.WatchError = "the watch has been broken for " + lag.Round(time.Second).String()
+	}
+	w.mu.RLock()
+	watched := w.byName[podName{namespace, name}]
+	w.mu.RUnlock()
+	p, phase, addresses, err := c.lookUp(ctx, podName{namespace, name})
+	if err != nil {
+		p, s.LookupError = watched, err.Error()
+	}
+	if p == nil {
+		return s
+	}
+	s.Found, s.InWatch, s.Live = true, watched != nil && watched.uid == p.uid, p.alive(now)
+	s.UID, s.Node, s.ServiceAccount, s.Phase, s.Addresses = p.uid, p.node, p.account, phase, addresses
+	if c.accounts != nil && p.account != "" {
+		if d, ok := errors.AsType[*csr.Denial](c.accounts.check(ctx, namespace, p.account, "")); ok {
+			if s.AccountDeleted = d.Reason == csr.ReasonAccountGone; !s.AccountDeleted {
+				s.AccountError = d.Detail
+			}
+		}
+	}
+	for i, agent := range c.nodeAgentsOn(p.node) {
+		s.NodeAgentPods = append(s.NodeAgentPods, agent.namespace+"/"+agent.name)
+		if s.LookupError == "" && i < maxAgentLookups {
+			_, _, addresses, _ := c.lookUp(ctx, agent) // without them, fewer refusals are shown
+			s.Addresses = append(s.Addresses, addresses...)
+		}
+	}
+	slices.Sort(s.NodeAgentPods)
+	return s
+}
+
+// maxAgentLookups allows for an agent and a ztunnel, each during a rollout.
+const maxAgentLookups = 4
+
+// lookUp gets a pod from the API server. It is nil if there is none.
+func (c *Cluster) lookUp(ctx context.Context, n podName) (_ *pod, phase string, addresses []string, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, podTimeout)
+	defer cancel()
+	o, err := c.client.getPod(ctx, n.namespace, n.name)
+	if apierrors.IsNotFound(err) {
+		return nil, "", nil, nil
+	} else if err != nil {
+		return nil, "", nil, err
+	}
+	for _, ip := range o.Status.PodIPs {
+		addresses = append(addresses, ip.IP)
+	}
+	return c.pods.podOf(o), string(o.Status.Phase), addresses, nil
+}
+
+// nodeAgentsOn returns a node's pods whose service account is in nodeAgents.
+func (c *Cluster) nodeAgentsOn(node string) (all []podName) {
+	c.pods.mu.RLock()
+	defer c.pods.mu.RUnlock()
+	if n := c.pods.byNode[node]; n != nil && node != "" {
+		for _, p := range n.pods {
+			if c.agents[p.namespace+"/"+p.account] {
+				all = append(all, p.podName)
+			}
+		}
+	}
+	return all
+}

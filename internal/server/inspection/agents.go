@@ -1,0 +1,112 @@
+package inspection
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+)
+
+const (
+	queryTimeout = 3 * time.Second
+	maxAgents    = 8 // of one workload
+)
+
+// agentsOf returns the connected agents that serve the subject, or ask to. Unlisted ones come last.
+func (s *Service) agentsOf(w *subject) []agents.Agent {
+	found := slices.DeleteFunc(s.config.Agents.Agents(), func(a agents.Agent) bool {
+		switch {
+		case a.Origin.Cluster != w.cluster:
+			return true
+		case w.isMachine() || a.NodeMode:
+			return w.node == "" || a.Origin.Node != w.node
+		}
+		return !w.is(a.Pod, a.Origin.PodName)
+	})
+	rank := func(a agents.Agent) int {
+		if w.unlisted(a) {
+			return 1
+		}
+		return 0
+	}
+	slices.SortFunc(found, func(a, b agents.Agent) int {
+		return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Remote, b.Remote))
+	})
+	return found[:min(len(found), maxAgents)]
+}
+
+func (w *subject) unlisted(a agents.Agent) bool {
+	return a.NodeMode && !w.isMachine() && !w.isNodeAgent(a.ID)
+}
+
+// inspectAgents queries the agents concurrently.
+func (s *Service) inspectAgents(ctx context.Context, w *subject, found []agents.Agent) []*inspectionv1.InspectedAgent {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	all := make([]*inspectionv1.InspectedAgent, len(found))
+	var wg sync.WaitGroup
+	for i, a := range found {
+		wg.Go(func() { all[i] = s.inspectAgent(ctx, w, a) })
+	}
+	wg.Wait()
+	return all
+}
+
+func (s *Service) inspectAgent(ctx context.Context, w *subject, a agents.Agent) *inspectionv1.InspectedAgent {
+	out := &inspectionv1.InspectedAgent{
+		Kind: kindSidecar, SpiffeId: a.ID, Pod: a.Origin.PodName, Remote: a.Remote, Unlisted: w.unlisted(a),
+		Revoked: s.config.Revocations().Identity(a.ID), UpdatePending: a.Pending, UpdateRejected: a.Rejected,
+	}
+	if w.isMachine() {
+		out.Kind = kindMachine
+	} else if a.NodeMode {
+		out.Kind = kindNode
+	}
+	if out.Unlisted {
+		return out
+	}
+	out.PolicyGeneration, out.PolicyError = a.Policies(w.namespace, w.name)
+	var err error
+	if out.Report, err = query(ctx, a, w.uid); err == nil {
+		for _, id := range out.Report.GetIdentities() {
+			if id.GetSvid() != nil {
+				s.withRevocation(id.GetSvid())
+			}
+		}
+		return out
+	}
+	out.NoReport = err.Error()
+	for _, x := range a.Served {
+		if out.Kind != kindNode || string(x.GetPodHash()) == w.hash {
+			out.Served = append(out.Served, s.withRevocation(&inspectionv1.InspectedCertificate{
+				SpiffeId: x.GetSpiffeId(), Serial: x.GetSerial(), Issuer: x.GetIssuer(), NotAfter: x.GetNotAfter(),
+			}))
+		}
+	}
+	return out
+}
+
+func query(ctx context.Context, a agents.Agent, podUID string) (*inspectionv1.AgentReport, error) {
+	data, err := a.Query(ctx, podUID)
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		return nil, fmt.Errorf("it did not answer within %s", queryTimeout)
+	case err != nil:
+		return nil, err
+	case len(data) == 0:
+		return nil, errors.New("it could not make a report")
+	}
+	report := new(inspectionv1.AgentReport)
+	if err := proto.Unmarshal(data, report); err != nil {
+		return nil, fmt.Errorf("its report is malformed: %w", err)
+	}
+	return report, nil
+}

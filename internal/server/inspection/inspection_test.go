@@ -1,0 +1,143 @@
+package inspection
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/csr/kube"
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// podList is a watch with fixed pods. The e2e tests use a real API server.
+type podList []kube.PodRef
+
+func (l podList) Pods() []kube.PodRef { return slices.Clone(l) }
+
+func (l podList) PodByHash(hash []byte) (kube.PodRef, bool) {
+	for _, p := range l {
+		if string(p.Hash[:]) == string(hash) {
+			return p, true
+		}
+	}
+	return kube.PodRef{}, false
+}
+
+func (podList) InspectPod(context.Context, string, string) kube.PodState { return kube.PodState{} }
+
+// newService watches the pods foo/web-N, whose UID is N. All but the first are on node n1.
+func newService(pods int) *Service {
+	s := New(Config{Agents: agents.New(agents.Config{}), Revocations: func() *revocation.Set { return nil }})
+	var list podList
+	for i := range pods {
+		list = append(list, kube.PodRef{
+			Namespace: "foo", Name: fmt.Sprint("web-", i), Node: fmt.Sprint("n", min(i, 1)), Hash: [16]byte(hashOf(i)),
+		})
+	}
+	s.clusters["east"] = list
+	return s
+}
+
+func hashOf(pod int) []byte { return csr.PodHash("east", fmt.Sprint(pod)) }
+
+func callerOf(t *testing.T, account string) csr.Caller {
+	id, err := trust.ParseID("spiffe://example.org/ns/foo/sa/" + account)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return csr.Caller{ID: id, Cluster: "east", Node: "n1"}
+}
+
+func refusalsOf(t *testing.T, s *Service) []*inspectionv1.RecentRefusal {
+	resp, err := s.ListRefusals(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return resp.GetRefusals()
+}
+
+func TestFloodsDoNotPushOutOtherRefusals(t *testing.T) {
+	s, denial := newService(0), &csr.Denial{Reason: csr.ReasonRevoked, Detail: strings.Repeat("\xff long", 1000)}
+	for range 3 {
+		s.Refused(csr.RefusedRequest{Caller: callerOf(t, "web"), Remote: "10.0.0.1:1", Denial: denial})
+	}
+	for i := range 2 * maxAuthenticated {
+		s.Refused(csr.RefusedRequest{Remote: fmt.Sprintf("10.1.%d.%d:1", i/256, i%256), Denial: denial})
+		s.Refused(csr.RefusedRequest{
+			Caller: callerOf(t, "noisy"), Requested: fmt.Sprint("spiffe://example.org/", i), Denial: denial,
+		})
+	}
+	all := refusalsOf(t, s)
+	if want := 1 + maxAnonymous + maxPerCaller + 1; len(all) != want {
+		t.Errorf("%d rows; want %d", len(all), want)
+	}
+	oldest := all[len(all)-1]
+	if oldest.GetCaller() != "spiffe://example.org/ns/foo/sa/web" || oldest.GetCount() != 3 ||
+		len(oldest.GetDetail()) > maxDetail+3 {
+		t.Errorf("oldest row: %v", oldest)
+	}
+}
+
+func TestRefusalsNameOnlyWhatTheCallerMayName(t *testing.T) {
+	denial, agent := &csr.Denial{Reason: csr.ReasonRevoked}, callerOf(t, "agent")
+	const id = "spiffe://example.org/ns/foo/sa/web"
+	for name, c := range map[string]struct {
+		request        csr.RefusedRequest
+		pod, requested string
+	}{
+		"pod of its node": {csr.RefusedRequest{Caller: agent, PodHash: hashOf(1), Requested: id}, "foo/web-1", id},
+		"pod elsewhere":   {csr.RefusedRequest{Caller: agent, PodHash: hashOf(0), Requested: id}, "", id},
+		"token as name":   {csr.RefusedRequest{Caller: agent, Requested: "eyJhbGciOi.secret.sig"}, "", ""},
+		"unauthenticated": {csr.RefusedRequest{PodHash: hashOf(1), Requested: id}, "", ""},
+	} {
+		s := newService(2)
+		c.request.Denial = denial
+		s.Refused(c.request)
+		if got := refusalsOf(t, s)[0]; got.GetPod() != c.pod || got.GetRequested() != c.requested {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}
+
+func issueToClient(s *Service, pod int, serial string, life time.Duration) {
+	id := fmt.Sprint("spiffe://example.org/ns/foo/sa/web-", pod)
+	s.config.Agents.Ledger().ToClient(evidence.Client{
+		Cluster: "east", Pod: hashOf(pod), Identity: id, Caller: id, Place: "east/n1", API: agents.Istio, Renews: true,
+	}, evidence.Leaf{Issuer: "0a0b", Serial: serial, Generation: 1, NotAfter: time.Now().Add(life)})
+}
+
+func TestListIdentitiesHasTheLastCertificateOfEachClient(t *testing.T) {
+	s := newService(3)
+	issueToClient(s, 1, "01", time.Hour)
+	issueToClient(s, 1, "02", time.Hour)
+	issueToClient(s, 2, "03", -time.Second)
+	resp, err := s.ListIdentities(t.Context(), nil)
+	if err != nil || len(resp.GetIdentities()) != 1 {
+		t.Fatal(resp, err)
+	}
+	x := resp.GetIdentities()[0]
+	if got := fmt.Sprintf("%s %s %s %x %x", x.Pod, x.Node, x.Via, x.Serial, x.Issuer); got != "foo/web-1 n1 istio 02 0a0b" {
+		t.Error(got)
+	}
+}
+
+func BenchmarkListIdentities(b *testing.B) {
+	const n = 10_000
+	s := newService(n)
+	for i := range n {
+		issueToClient(s, i, fmt.Sprintf("%032x", i+1), time.Hour)
+	}
+	for b.Loop() {
+		if resp, err := s.ListIdentities(b.Context(), nil); err != nil || len(resp.GetIdentities()) != n {
+			b.Fatal(len(resp.GetIdentities()), err)
+		}
+	}
+}

@@ -1,0 +1,63 @@
+package consumers
+
+import (
+	"slices"
+	"time"
+)
+
+// Consumer is a snapshot of one row of the table.
+type Consumer struct {
+	Process   Process
+	Name, API string
+	Connected bool
+	SVIDs     []ServedSVID // unexpired, in the order served
+	// HasRoots is set if it has a local validation context. Generation is the lowest that it acknowledged in one.
+	HasRoots   bool
+	Generation uint64
+	Rejections []Rejection
+}
+
+// ServedSVID is an SVID that a consumer may still present.
+type ServedSVID struct {
+	Serial       string // hex
+	Issuer       []byte
+	NotAfter     time.Time
+	Acknowledged bool
+}
+
+// Rejection is an outstanding NACK.
+type Rejection struct{ Resource, Message string }
+
+// Consumers returns the consumers in a pod that are connected or may still present an SVID. podUID is empty outside
+// node mode.
+func (t *Table) Consumers(podUID string) (all []Consumer) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now, rows := t.now(), slices.Clone(t.gone)
+	for _, c := range t.live {
+		rows = append(rows, c)
+	}
+	for _, c := range rows {
+		if c.PodUID != podUID {
+			continue
+		}
+		one := Consumer{Process: c.process(), Name: c.name(), API: c.API, Connected: len(c.streams) > 0}
+		for _, h := range c.SVIDs {
+			if !h.ended(now) {
+				one.SVIDs = append(one.SVIDs, ServedSVID{h.Serial, h.Issuer, h.NotAfter, h.Acked})
+			}
+		}
+		for _, x := range c.Contexts {
+			if !one.HasRoots || x.Generation < one.Generation {
+				one.HasRoots, one.Generation = true, x.Generation
+			}
+		}
+		for _, r := range c.Rejected {
+			one.Rejections = append(one.Rejections, Rejection{r.Name, r.Words})
+		}
+		if one.Connected || len(one.SVIDs) > 0 {
+			all = append(all, one)
+		}
+	}
+	return all
+}

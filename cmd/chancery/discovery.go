@@ -34,6 +34,7 @@ var (
 	// whose standard error is its log. A new command is announced until it is added here.
 	unannounced = []string{
 		"authority show", "doctor", "jwt keys", "log audit", "log prove", "log search",
+		"log events", "log verify",
 		"join-token list", "machine ca-pin", "machine list",
 		"mesh route", "mesh status", "naming list", "naming show",
 		"policy check", "policy compile", "policy diff", "policy explain", "policy simulate", "policy status",
@@ -64,7 +65,9 @@ func needsServer(cmd *cobra.Command, args []string) bool {
 		noInput := len(args) == 0 && !flags.Changed("file") && !flags.Changed("kubeconfig")
 		return noInput || cmd.Name() == "diff" && slices.Contains(args, "@server")
 	case flags.Changed("log"): // only `log audit` needs a server besides the logs
-		return flags.Lookup("admin") != nil
+		return commandName(cmd) == "log audit"
+	case commandName(cmd) == "log verify":
+		return len(args) == 0
 	}
 	return true
 }

@@ -87,7 +87,7 @@ func newRoot() *cobra.Command {
 		SilenceErrors: true, SilenceUsage: true, Version: b.String(), Args: cli.Group, RunE: cli.Help,
 		PersistentPreRunE: findServer,
 	}
-	root.SetFlagErrorFunc(cli.FlagError)
+	root.SetFlagErrorFunc(flagError)
 	authority := server.AuthorityCommand()
 	authority.AddCommand(ceremony.Command(), ceremony.ImportCommand())
 	root.AddCommand(server.Command(), agent.Command(), agent.CSICommand(), server.BootstrapCommand(),

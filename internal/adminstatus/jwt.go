@@ -20,8 +20,14 @@ func AskJWT(ctx context.Context, conn grpc.ClientConnInterface) (*checkup.JWT, e
 		return nil, nil
 	case err != nil:
 		return nil, fmt.Errorf("querying the server's JWT keys: %w", err)
-	case !list.GetEnabled() && len(list.GetKeys()) == 0:
-		return nil, nil
+	}
+	return JWTOf(list), nil
+}
+
+// JWTOf converts a list of JWT keys, as AskJWT does.
+func JWTOf(list *jwtv1.JWTKeyList) *checkup.JWT {
+	if !list.GetEnabled() && len(list.GetKeys()) == 0 {
+		return nil
 	}
 	j := &checkup.JWT{Error: list.GetError(), Stalled: list.GetStalled()}
 	for _, k := range list.GetKeys() {
@@ -29,5 +35,5 @@ func AskJWT(ctx context.Context, conn grpc.ClientConnInterface) (*checkup.JWT, e
 			j.ActiveKey = k.GetId()
 		}
 	}
-	return j, nil
+	return j
 }

@@ -13,7 +13,7 @@ import (
 
 // service assembles the admin service.
 func (s *Server) service() admin.Service {
-	return admin.Service{
+	return s.withOperator(admin.Service{
 		Desk: *s.distributor, Rotations: s.rotations, Federation: s.federation, Naming: s.naming, Policies: s.policies,
 		Mesh:      s.mesh,
 		Authority: s.authority, Log: s.log, Report: s.report, Replicas: s.replicas,
@@ -24,7 +24,7 @@ func (s *Server) service() admin.Service {
 			&registrationsv1.Registrations_ServiceDesc: s.registrations,
 			&inspectionv1.Inspection_ServiceDesc:       s.inspection,
 		},
-	}
+	})
 }
 
 func (s *Server) exporter() admin.Exporter {

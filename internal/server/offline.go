@@ -14,9 +14,9 @@ import (
 )
 
 // RequestIssuer creates a CSR for the next issuer, through the running server or directly in the state.
-func RequestIssuer(ctx context.Context, s *Settings, fresh bool) (der []byte, err error) {
-	err = s.EitherWay(ctx, func() error {
-		return s.withAuthority(ctx, func(c authority.Config, actor string) error {
+func RequestIssuer(ctx context.Context, t Target, fresh bool) (der []byte, err error) {
+	err = t.EitherWay(ctx, func() error {
+		return t.Settings.withAuthority(ctx, func(c authority.Config, actor string) error {
 			der, err = authority.Request(ctx, c, actor, fresh)
 			return err
 		})
@@ -29,13 +29,13 @@ func RequestIssuer(ctx context.Context, s *Settings, fresh bool) (der []byte, er
 }
 
 // ImportIssuer imports a signed issuer, through the running server or directly into the state.
-func ImportIssuer(ctx context.Context, s *Settings, chain []*x509.Certificate) error {
+func ImportIssuer(ctx context.Context, t Target, chain []*x509.Certificate) error {
 	req := new(chanceryv1.ImportIssuerRequest)
 	for _, c := range chain {
 		req.Certificates = append(req.Certificates, c.Raw)
 	}
-	return s.EitherWay(ctx, func() error {
-		return s.withAuthority(ctx, func(c authority.Config,
+	return t.EitherWay(ctx, func() error {
+		return t.Settings.withAuthority(ctx, func(c authority.Config,
 			actor string) error {
 			return authority.Import(ctx, c, actor, chain)
 		})

@@ -58,6 +58,7 @@ type Settings struct {
 	jwt         *jwtkeys.Settings // nil if not configured
 	signing     *signing.Plan
 	publishing  *publishing.Plan
+	doctor      Doctor // nil unless SetDoctor was called
 }
 
 // Load reads a config file.

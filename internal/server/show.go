@@ -9,10 +9,10 @@ import (
 )
 
 // Show prints the authorities, from the running server or else from the store.
-func Show(ctx context.Context, s *Settings, format string, out io.Writer) error {
+func Show(ctx context.Context, t Target, format string, out io.Writer) error {
 	var resp *chanceryv1.GetAuthoritiesResponse
-	err := s.EitherWay(ctx, func() error {
-		st, err := s.OpenState(ctx)
+	err := t.EitherWay(ctx, func() error {
+		st, err := t.Settings.OpenState(ctx)
 		if err != nil {
 			return err
 		}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/cmd/chancery/doctor"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/agent/jwtsvid"
@@ -105,6 +106,7 @@ func (d *dev) open(ctx context.Context) (*server.Server, *server.Settings, error
 	default:
 		return nil, nil, err
 	}
+	settings.SetDoctor(doctor.Inside)
 	s, err := server.Open(ctx, settings, d.logger)
 	return s, settings, err
 }

@@ -1,4 +1,4 @@
-// Package doctor implements `chancery doctor`, which diagnoses a server or an agent from its own machine.
+// Package doctor implements `chancery doctor`, which diagnoses a server or an agent on its own machine.
 //
 // It queries a running server, and reads the files of a stopped one. It writes no file, takes no lock and tries no PIN.
 // Anything that it cannot check is reported as a finding.
@@ -6,6 +6,7 @@ package doctor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
 	"github.com/chancery-project/chancery/internal/agent"
@@ -22,28 +24,44 @@ import (
 
 // Command returns `chancery doctor`.
 func Command() *cobra.Command {
-	var file, format string
+	var selected admin.Flags
+	var format string
 	var offline bool
 	cmd := &cobra.Command{
-		Use: "doctor -c FILE", Short: "Diagnose a server or an agent", Args: cli.NoArgs,
+		Use: "doctor -c FILE|--admin ADDRESS", Short: "Diagnose a server or an agent", Args: cli.NoArgs,
 		Long: "Checks the server or agent of a config file: its own status if it is running, the chain, keys, logs, " +
 			"file modes, disks\n" +
 			"and clock. Each finding has an explanation and a remedy. It changes nothing. Run it on the same " +
 			"machine, as the same\n" +
 			"user or root; anything that it lacks permission to check is also a finding.\n" +
+			"\n" +
+			"With --admin, one running server checks its own config and host. No other config can be checked that " +
+			"way.\n" +
 			"\n" + status.ExitCodes,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err
 			}
-			r, err := examine(cmd.Context(), file, offline)
+			var r *status.Report
+			var err error
+			switch {
+			case selected.Socket == "":
+				r, err = examine(cmd.Context(), selected.Config, offline)
+			case selected.Config != "":
+				err = errors.New("doctor: -c and --admin are mutually exclusive: a server checks only its own config")
+			case offline:
+				err = errors.New("doctor: --offline reads the files of a stopped server; use -c FILE on its host")
+			default:
+				r, err = askDiagnosis(cmd.Context(), selected.Socket, cmd.ErrOrStderr())
+			}
 			if err != nil {
 				return err
 			}
 			return show(cmd.OutOrStdout(), format, r)
 		},
 	}
-	cmd.Flags().StringVarP(&file, "config", "c", "", "config file of a server or an agent (YAML)")
+	selected.AddSocket(cmd)
+	cmd.Flags().StringVarP(&selected.Config, "config", "c", "", "config file of a server or an agent (YAML)")
 	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	cmd.Flags().BoolVar(&offline, "offline", false, "the server or agent is meant to be down: check only files")
 	return cmd

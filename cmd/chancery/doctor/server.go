@@ -39,7 +39,10 @@ func examineServer(ctx context.Context, s *server.Settings, config string, offli
 }
 
 func examineServerAt(ctx context.Context, s *server.Settings, config string, offline bool, now time.Time) *status.Report {
-	e := &exam{settings: s, config: config, offline: offline, now: now}
+	return (&exam{settings: s, config: config, offline: offline, now: now}).run(ctx)
+}
+
+func (e *exam) run(ctx context.Context) *status.Report {
 	for _, check := range []struct {
 		name string
 		run  func(context.Context)
@@ -76,7 +79,7 @@ func (e *exam) unchecked(what string, err error) {
 
 // askServer asks the server, if it runs.
 func (e *exam) askServer(ctx context.Context) {
-	if e.offline {
+	if e.offline || e.state != nil {
 		return
 	}
 	socket := e.settings.AdminSocket()

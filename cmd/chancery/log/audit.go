@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/big"
 	"slices"
 	"time"
@@ -16,14 +17,14 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/adminclient"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
 func auditCommand() *cobra.Command {
 	var where sources
-	var server admin.Flags
 	var against, format string
 	cmd := &cobra.Command{
 		Use: "audit --against agents", Short: "Find certificates in use that are missing from the logs",
@@ -41,13 +42,8 @@ func auditCommand() *cobra.Command {
 			if against != "agents" {
 				return fmt.Errorf("log audit: invalid --against %q; use --against agents", against)
 			}
-			server.Config = where.config
-			var resp *chanceryv1.ListServedResponse
-			err := server.Call(cmd.Context(), time.Minute,
-				func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
-					resp, err = c.ListServed(ctx, new(chanceryv1.ListServedRequest))
-					return err
-				})
+			defer where.close()
+			resp, err := where.served(cmd.Context())
 			if err != nil {
 				return fmt.Errorf("log audit: %w", err)
 			}
@@ -55,10 +51,31 @@ func auditCommand() *cobra.Command {
 		},
 	}
 	where.add(cmd)
-	server.AddSocket(cmd)
 	cmd.Flags().StringVar(&against, "against", "", "source of the certificates to check: agents")
 	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	return cmd
+}
+
+// served returns the SVIDs that agents report. An agent reports only to the replica that it is connected to.
+func (s *sources) served(ctx context.Context) (all *chanceryv1.ListServedResponse, err error) {
+	if !s.remote() && !adminclient.IsRemote(s.server.Socket) {
+		err = s.server.Call(ctx, time.Minute, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
+			all, err = c.ListServed(ctx, new(chanceryv1.ListServedRequest))
+			return err
+		})
+		return all, err
+	}
+	servers, err := s.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	all = new(chanceryv1.ListServedResponse)
+	s.unasked = servers.each(ctx, "agents", func(ctx context.Context, r *replica) error {
+		resp, err := chanceryv1.NewAdminClient(r.conn).ListServed(ctx, new(chanceryv1.ListServedRequest))
+		all.Agents, all.Omitted = append(all.Agents, resp.GetAgents()...), all.Omitted+resp.GetOmitted()
+		return err
+	})
+	return all, nil
 }
 
 // inUse is a certificate that an agent reports serving.
@@ -94,7 +111,7 @@ func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedRespon
 		if err != nil {
 			return fmt.Errorf("log audit: %w", err)
 		}
-		missing = absent
+		missing = slices.Concat(absent, s.unasked)
 		for _, r := range readers {
 			if err := lookUp(ctx, r, certs); err != nil {
 				missing = append(missing, err)
@@ -170,20 +187,16 @@ func collect(served *chanceryv1.ListServedResponse) []*inUse {
 	return all
 }
 
-var serialMark = []byte(`"serial":"`)
+// maxSerials is how many serials fit one request.
+const maxSerials = 20_000
 
-// lookUp reads a log once and marks the certificates that it contains.
-func lookUp(ctx context.Context, r *verify.Reader, certs []*inUse) error {
+// lookUp marks the certificates that a log contains.
+func lookUp(ctx context.Context, r reader, certs []*inUse) error {
 	wanted := map[string][]*inUse{}
 	for _, c := range certs {
 		wanted[c.Serial] = append(wanted[c.Serial], c)
 	}
-	keep := func(raw []byte) bool {
-		_, rest, ok := bytes.Cut(raw, serialMark)
-		serial, _, end := bytes.Cut(rest, []byte(`"`))
-		return ok && end && wanted[string(serial)] != nil
-	}
-	return r.Search(ctx, verify.Query{Keep: keep}, func(f verify.Found) error {
+	mark := func(f verify.Found) error {
 		for _, c := range wanted[f.Entry.Serial] {
 			switch e := f.Entry; {
 			case e.Event == audit.Intent && e.SPIFFEID != c.SPIFFEID:
@@ -197,7 +210,13 @@ func lookUp(ctx context.Context, r *verify.Reader, certs []*inUse) error {
 			}
 		}
 		return nil
-	})
+	}
+	for serials := range slices.Chunk(slices.Sorted(maps.Keys(wanted)), maxSerials) {
+		if err := r.search(ctx, &operatorv1.SearchLogRequest{Serials: serials}, mark); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (v *audited) print(out io.Writer, format string) error {

@@ -4,6 +4,7 @@
 package log
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -21,54 +22,16 @@ import (
 // Command returns `chancery log`.
 func Command() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "log", Short: "Verify and search issuance logs, and prove inclusion", Args: cli.Group, RunE: cli.Help,
+		Use: "log", Short: "Verify and search issuance logs, and read the audit log",
+		Args: cli.Group, RunE: cli.Help,
 		Long: "Reads issuance logs (the issuanceLog directory in a server's config), even while the server is " +
 			"running.\n" +
+			"With --admin, the commands ask every replica that the address reaches, and name those that it does " +
+			"not.\n" +
 			"docs/log.md describes the format.",
 	}
-	cmd.AddCommand(verifyCommand(), proveCommand(), checkProofCommand(), searchCommand(), auditCommand())
-	return cmd
-}
-
-func verifyCommand() *cobra.Command {
-	var earlier, key, format string
-	cmd := &cobra.Command{
-		Use: "verify DIR", Short: "Verify the integrity of a log", Args: cli.OneArg,
-		Long: "Reads the whole log and verifies the checkpoint signature, the root hash and every tile. It also " +
-			"checks that each\n" +
-			"serial is used once, and that each certificate follows its intent and has the hash that the intent " +
-			"announced.\n" +
-			"With --checkpoint, the log must be consistent with a checkpoint saved earlier; a rebuilt log is " +
-			"reported as a\n" +
-			"fork. Without --key, the public key in DIR is trusted, although anyone who can write the log could " +
-			"replace it.\n" +
-			"\n" +
-			"Exit codes: 0 clean, 1 problems were found (each is listed).",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := process.CheckFormat(format, "text", "json"); err != nil {
-				return err
-			}
-			c := verify.Config{Dir: args[0], EarlierName: earlier}
-			var err error
-			if c.PublicKey, err = readKey(key); err != nil {
-				return err
-			}
-			if earlier != "" {
-				if c.Earlier, err = issuelog.ReadSmall(earlier); err != nil {
-					return fmt.Errorf("--checkpoint: %w", err)
-				}
-			}
-			report, err := verify.Log(cmd.Context(), c)
-			if err != nil {
-				return fmt.Errorf("log verify: %w", err)
-			}
-			return printReport(cmd.OutOrStdout(), format, args[0], report)
-		},
-	}
-	cmd.Flags().StringVar(&earlier, "checkpoint", "",
-		"file with an earlier checkpoint that the log must be consistent with")
-	cmd.Flags().StringVar(&key, "key", "", "file with the log's public key (default: log.pub in DIR)")
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
+	cmd.AddCommand(verifyCommand(), proveCommand(), checkProofCommand(), searchCommand(), auditCommand(),
+		eventsCommand())
 	return cmd
 }
 
@@ -78,35 +41,6 @@ func readKey(file string) (string, error) {
 		return "", nil
 	}
 	return issuelog.ReadPublicKey(file)
-}
-
-func printReport(out io.Writer, format, dir string, r *verify.Report) error {
-	if format == "json" {
-		if err := process.WriteJSON(out, r); err != nil {
-			return err
-		}
-	} else if len(r.Findings) == 0 {
-		fmt.Fprintf(out, "%s: clean\n", r.Origin)
-		fmt.Fprintf(out, "tree size %d, root %v\n", r.Size, r.Root)
-		fmt.Fprintf(out, "%d intents, %d certificates, %d failed, %d intents without a result (count them as issued)\n",
-			r.Intents, r.Certificates, r.Failed, r.Open)
-		if r.Pruned > 0 {
-			fmt.Fprintf(out, "%d expired entries were pruned; only their hashes were checked\n", r.Pruned)
-		}
-		if r.Pending > 0 {
-			fmt.Fprintf(out,
-				"%d entries are pending in the journal; they are added to the tree within a second, or when the "+
-					"server starts\n", r.Pending)
-		}
-	} else {
-		for _, f := range r.Findings {
-			fmt.Fprintln(out, process.Printable(f.String()))
-		}
-	}
-	if n := len(r.Findings) + r.More; n > 0 {
-		return fmt.Errorf("log verify: %s: %d problems found (tree size %d)", dir, n, r.Size)
-	}
-	return nil
 }
 
 func proveCommand() *cobra.Command {
@@ -127,6 +61,10 @@ func proveCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if err := where.exclusive(); err != nil {
+				return fmt.Errorf("log prove: %w", err)
+			}
+			defer where.close()
 			p, r, err := where.prove(cmd.Context(), serial)
 			if err != nil {
 				return fmt.Errorf("log prove: %w", err)
@@ -134,7 +72,7 @@ func proveCommand() *cobra.Command {
 			if format == "json" {
 				return process.WriteJSON(cmd.OutOrStdout(), p)
 			}
-			return printProof(cmd.OutOrStdout(), format, p, r.PublicKey, nil)
+			return printProof(cmd.OutOrStdout(), format, p, r.publicKey(), nil)
 		},
 	}
 	where.add(cmd)
@@ -196,11 +134,12 @@ func searchCommand() *cobra.Command {
 				return err
 			}
 			q, err := parseQuery(args, since, time.Now())
-			if err != nil {
+			if err = cmp.Or(err, where.exclusive()); err != nil {
 				return fmt.Errorf("log search: %w", err)
 			}
+			defer where.close()
 			found, show := false, printer(cmd.OutOrStdout(), format)
-			err = where.search(cmd.Context(), q, func(r *verify.Reader, f verify.Found) error {
+			err = where.search(cmd.Context(), q, func(r reader, f verify.Found) error {
 				found = true
 				return show(r, f)
 			})

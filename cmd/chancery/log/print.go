@@ -38,12 +38,12 @@ func parseQuery(args []string, since string, now time.Time) (q verify.Query, err
 }
 
 // printer prints entries that a search finds.
-func printer(out io.Writer, format string) func(*verify.Reader, verify.Found) error {
+func printer(out io.Writer, format string) func(reader, verify.Found) error {
 	enc := json.NewEncoder(out)
 	enc.SetEscapeHTML(false)
-	return func(r *verify.Reader, f verify.Found) error {
+	return func(r reader, f verify.Found) error {
 		if format == "json" {
-			return enc.Encode(map[string]any{"log": r.Checkpoint.Origin, "index": f.Index,
+			return enc.Encode(map[string]any{"log": originOf(r.publicKey()), "index": f.Index,
 				"entry": json.RawMessage(f.Raw)})
 		}
 		_, err := fmt.Fprintf(out, "%d  %s\n", f.Index, describe(f))

@@ -7,22 +7,81 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/internal/server/operator"
 )
 
-// sources are the logs that a command reads.
+// sources are the logs that a command reads: directories, else the log in a config, else those of running servers.
 type sources struct {
 	dirs   []string
-	config string
+	server admin.Flags
+
+	replicas *replicas // once connected
+	unasked  []error   // the replicas whose agents `log audit` could not list
 }
 
 func (s *sources) add(cmd *cobra.Command) {
 	cmd.Flags().StringArrayVar(&s.dirs, "log", nil, "log directory; repeat for each replica")
-	cmd.Flags().StringVarP(&s.config, "config", "c", "", "config file of a server whose log to read, instead of --log")
+	cmd.Flags().StringVarP(&s.server.Config, "config", "c", "",
+		"config file of a server whose log to read, instead of --log")
+	s.server.AddSocket(cmd)
+}
+
+// remote reports whether the logs are read through running servers.
+func (s *sources) remote() bool {
+	return s.server.Socket != "" && s.server.Config == "" && len(s.dirs) == 0
+}
+
+// exclusive fails if both files and an address are given. Only `log audit` has a use for both.
+func (s *sources) exclusive() error {
+	if s.server.Socket != "" && !s.remote() {
+		return errors.New("--admin cannot be combined with -c or a log directory")
+	}
+	return nil
+}
+
+func (s *sources) connect(ctx context.Context) (_ *replicas, err error) {
+	if s.replicas == nil {
+		s.replicas, err = dialReplicas(ctx, s.server.Socket)
+	}
+	return s.replicas, err
+}
+
+func (s *sources) close() { s.replicas.close() }
+
+// reader is one issuance log, in a directory or on a server.
+type reader interface {
+	// publicKey returns the key that verifies the log's checkpoints.
+	publicKey() string
+	search(ctx context.Context, q *operatorv1.SearchLogRequest, each func(verify.Found) error) error
+	// prove returns a verified proof, or verify.ErrNotLogged.
+	prove(ctx context.Context, serial string) (*verify.Proof, error)
+}
+
+// originOf returns the name of the log with a public key.
+func originOf(publicKey string) string {
+	origin, _, _ := strings.Cut(publicKey, "+")
+	return origin
+}
+
+// directory is a log on this machine.
+type directory struct{ *verify.Reader }
+
+func (d directory) publicKey() string { return d.PublicKey }
+
+func (d directory) search(ctx context.Context, q *operatorv1.SearchLogRequest, each func(verify.Found) error) error {
+	return operator.Search(ctx, d.Reader, q, each)
+}
+
+func (d directory) prove(ctx context.Context, serial string) (*verify.Proof, error) {
+	return d.Prove(ctx, serial)
 }
 
 // incomplete returns an error that lists the unread logs, or nil if there are none.
@@ -39,18 +98,29 @@ func incomplete(missing []error) error {
 }
 
 // open returns a reader for each readable log, and an error for each of the others.
-func (s *sources) open(ctx context.Context) (readers []*verify.Reader, missing []error, err error) {
+func (s *sources) open(ctx context.Context) (readers []reader, missing []error, err error) {
 	keys := map[string]string{} // by directory; with -c, the keys come from the authority document
 	dirs := s.dirs
 	switch {
-	case s.config != "" && len(dirs) > 0:
+	case s.remote():
+		all, err := s.connect(ctx)
+		if err != nil {
+			return nil, nil, err
+		}
+		logs, missing, err := all.logs()
+		for _, l := range logs {
+			readers = append(readers, l)
+		}
+		return readers, missing, err
+	case s.server.Config != "" && len(dirs) > 0:
 		return nil, nil, errors.New("--log and -c are mutually exclusive")
-	case s.config != "":
+	case s.server.Config != "":
 		if dirs, missing, err = s.listed(ctx, keys); err != nil {
 			return nil, nil, err
 		}
 	case len(dirs) == 0:
-		return nil, nil, errors.New("no log specified: use --log DIR or -c FILE, or set CHANCERY_CONFIG")
+		return nil, nil, errors.New(
+			"no log specified: use --log DIR, -c FILE or --admin ADDRESS, or set CHANCERY_CONFIG")
 	}
 	for _, dir := range dirs {
 		r, err := verify.OpenReader(dir, keys[dir])
@@ -58,7 +128,7 @@ func (s *sources) open(ctx context.Context) (readers []*verify.Reader, missing [
 			missing = append(missing, err)
 			continue
 		}
-		readers = append(readers, r)
+		readers = append(readers, directory{r})
 	}
 	return readers, missing, nil
 }
@@ -66,12 +136,12 @@ func (s *sources) open(ctx context.Context) (readers []*verify.Reader, missing [
 // listed returns the directory of the configured log. Other replicas' logs in the authority document are reported as
 // missing.
 func (s *sources) listed(ctx context.Context, keys map[string]string) (dirs []string, missing []error, err error) {
-	settings, err := server.Load(s.config)
+	settings, err := server.Load(s.server.Config)
 	if err != nil {
 		return nil, nil, err
 	}
 	if settings.IssuanceLog == "" {
-		return nil, nil, fmt.Errorf("config %s: issuanceLog is not set", s.config)
+		return nil, nil, fmt.Errorf("config %s: issuanceLog is not set", s.server.Config)
 	}
 	listed, err := settings.Listed(ctx)
 	if err != nil {
@@ -93,14 +163,14 @@ func (s *sources) listed(ctx context.Context, keys map[string]string) (dirs []st
 }
 
 // prove returns a proof from the first log that has the serial.
-func (s *sources) prove(ctx context.Context, serial string) (*verify.Proof, *verify.Reader, error) {
+func (s *sources) prove(ctx context.Context, serial string) (*verify.Proof, reader, error) {
 	readers, missing, err := s.open(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 	var absent []error
 	for _, r := range readers {
-		p, err := r.Prove(ctx, serial)
+		p, err := r.prove(ctx, serial)
 		switch {
 		case err == nil:
 			return p, r, nil
@@ -117,13 +187,20 @@ func (s *sources) prove(ctx context.Context, serial string) (*verify.Proof, *ver
 }
 
 // search calls each for the matching entries of every log, in log order.
-func (s *sources) search(ctx context.Context, q verify.Query, each func(*verify.Reader, verify.Found) error) error {
+func (s *sources) search(ctx context.Context, q verify.Query, each func(reader, verify.Found) error) error {
 	readers, missing, err := s.open(ctx)
 	if err != nil {
 		return fmt.Errorf("log search: %w", err)
 	}
+	req := &operatorv1.SearchLogRequest{SpiffeId: q.SPIFFEID}
+	if q.Serial != "" {
+		req.Serials = []string{q.Serial}
+	}
+	if !q.Since.IsZero() {
+		req.Since = timestamppb.New(q.Since)
+	}
 	for _, r := range readers {
-		if err := r.Search(ctx, q, func(f verify.Found) error { return each(r, f) }); err != nil {
+		if err := r.search(ctx, req, func(f verify.Found) error { return each(r, f) }); err != nil {
 			missing = append(missing, err)
 		}
 	}

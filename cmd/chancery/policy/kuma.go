@@ -29,12 +29,12 @@ type kumaObjects struct {
 
 func (f *SourceFlags) addKuma(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.kumaConfig, "kuma-config", "",
-		"YAML file with the keys of a server's mesh.kuma group (default: those of -c)")
+		"YAML file with the keys of a server's mesh.kuma group (default: the server's)")
 }
 
-// kumaSettings reads the group mesh.kuma from its own file, or else from a server's config file.
-func (w *World) kumaSettings(own, server string) error {
-	if own == "" && server == "" {
+// kumaSettings reads the group mesh.kuma from its own file, or else from a server's config.
+func (w *World) kumaSettings(own string, server *serverConfig) error {
+	if own == "" && server == nil {
 		return nil
 	}
 	var c struct {
@@ -42,14 +42,16 @@ func (w *World) kumaSettings(own, server string) error {
 			Kuma kuma.Config `json:"kuma"`
 		} `json:"mesh"`
 	}
-	text, err := readYAML(cmp.Or(own, server))
-	if d := (yamldoc.Document{JSON: text}); err == nil && own != "" {
-		err = d.Decode(&c.Mesh.Kuma)
-	} else if err == nil {
-		err = d.DecodePart(&c)
+	var text []byte
+	var err error
+	name := own
+	if own == "" {
+		name, err = "config "+server.name, (yamldoc.Document{JSON: server.text}).DecodePart(&c)
+	} else if text, err = readYAML(own); err == nil {
+		err = (yamldoc.Document{JSON: text}).Decode(&c.Mesh.Kuma)
 	}
 	if err = cmp.Or(err, c.Mesh.Kuma.Check()); err != nil {
-		return fmt.Errorf("mesh.kuma settings in %s: %w", cmp.Or(own, server), err)
+		return fmt.Errorf("mesh.kuma settings in %s: %w", name, err)
 	}
 	w.kuma.config = c.Mesh.Kuma
 	return nil

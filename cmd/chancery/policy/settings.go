@@ -2,11 +2,16 @@ package policy
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/linkerd"
+	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
@@ -50,8 +55,42 @@ func (w *World) linkerdConfig(file string) error {
 	return nil
 }
 
-// serverConfig takes the settings that decide how objects are read from a server's config file.
-func (w *World) serverConfig(file string) error {
+// serverConfig is a server's config as JSON, or the part of it that decides how objects are read.
+type serverConfig struct {
+	name string // a file or an admin address
+	text []byte
+}
+
+// serverConfig reads the file of -c, or else asks the server of --admin. It returns nil if there is neither, or if the
+// server is too old to answer.
+func (s *shared) serverConfig(ctx context.Context) (*serverConfig, error) {
+	file, address := s.server.Config, s.server.Socket
+	switch {
+	case s.config != nil:
+	case file != "":
+		text, err := readYAML(file)
+		if err != nil {
+			return nil, fmt.Errorf("config %s: %w", file, err)
+		}
+		s.config = &serverConfig{file, text}
+	case address != "":
+		err := server.Target{Address: address}.Operator(ctx,
+			func(ctx context.Context, c operatorv1.OperatorClient) error {
+				d, err := c.DescribeServer(ctx, new(operatorv1.DescribeServerRequest))
+				if err == nil {
+					s.config = &serverConfig{"of " + address, d.GetPolicySettings()}
+				} else if status.Code(err) == codes.Unimplemented {
+					return nil
+				}
+				return err
+			})
+		return s.config, err
+	}
+	return s.config, nil
+}
+
+// serverConfig takes the settings that decide how objects are read from a server's config.
+func (w *World) serverConfig(config *serverConfig) error {
 	var c struct {
 		Policy struct {
 			DefaultNamespace string `json:"defaultNamespace"`
@@ -59,16 +98,12 @@ func (w *World) serverConfig(file string) error {
 		} `json:"policy"`
 		Linkerd *linkerd.Config `json:"linkerd"`
 	}
-	text, err := readYAML(file)
-	if err == nil {
-		err = (yamldoc.Document{JSON: text}).DecodePart(&c)
-	}
-	if err != nil {
-		return fmt.Errorf("config %s: %w", file, err)
+	if err := (yamldoc.Document{JSON: config.text}).DecodePart(&c); err != nil {
+		return fmt.Errorf("config %s: %w", config.name, err)
 	}
 	s, err := c.Linkerd.Settings()
 	if err != nil {
-		return fmt.Errorf("config %s: linkerd.%w", file, err)
+		return fmt.Errorf("config %s: linkerd.%w", config.name, err)
 	}
 	w.Linkerd, w.Mesh.RootNamespace = &s, cmp.Or(w.Mesh.RootNamespace, c.Policy.RootNamespace)
 	return w.setNamespace(c.Policy.DefaultNamespace)

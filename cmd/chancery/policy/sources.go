@@ -70,6 +70,7 @@ type shared struct {
 	server    *admin.Flags      // as given
 	namespace string            // the running server's default
 	linkerd   *linkerd.Settings // the running server's
+	config    *serverConfig     // once it was read
 	worlds    []*World
 }
 
@@ -194,12 +195,16 @@ func (f *SourceFlags) settings(
 		}
 	}
 	w.Linkerd = all.linkerd
-	if all.server.Config != "" {
-		if err := w.serverConfig(all.server.Config); err != nil {
+	config, err := all.serverConfig(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if config != nil {
+		if err := w.serverConfig(config); err != nil {
 			return nil, err
 		}
 	}
-	if err := w.kumaSettings(f.kumaConfig, all.server.Config); err != nil {
+	if err := w.kumaSettings(f.kumaConfig, config); err != nil {
 		return nil, err
 	}
 	if f.LinkerdConfig != "" {

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/replica"
+	adminflags "github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
 	"github.com/chancery-project/chancery/internal/process"
@@ -28,19 +29,18 @@ import (
 func Command() *cobra.Command {
 	cmd := &cobra.Command{Use: "replica", Short: "List the servers that share a store, or remove one",
 		Args: cli.Group, RunE: cli.Help}
-	var file, format string
+	var format string
+	var listed, forgetting adminflags.Flags
 	lists := &cobra.Command{
-		Use: "list -c FILE", Short: "List the servers that share the store", Args: cli.NoArgs,
+		Use: "list -c FILE|--admin ADDRESS", Short: "List the servers that share the store", Args: cli.NoArgs,
 		Long: "Prints each replica in the authority document: its log, when it was last seen, the document version " +
 			"it uses,\n" +
-			"and whether it is the leader or was declared dead. Queries the local server, or reads the store if " +
-			"no\n" +
-			"server is running.",
+			"and whether it is the leader or was declared dead. With -c, it reads the store if no server is running.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {
 				return err
 			}
-			s, err := server.Load(file)
+			s, err := server.LoadTarget(listed.Config, listed.Socket)
 			if err != nil {
 				return err
 			}
@@ -53,16 +53,16 @@ func Command() *cobra.Command {
 	}
 	lists.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	forgets := &cobra.Command{
-		Use: "forget -c FILE NAME", Short: "Declare a permanently stopped replica dead", Args: cli.OneArg,
+		Use: "forget -c FILE|--admin ADDRESS NAME", Short: "Declare a permanently stopped replica dead", Args: cli.OneArg,
 		Long: "Declares a replica dead: issuer changes no longer wait for it, and it is removed from the authority " +
 			"document\n" +
 			"once all certificates it issued have expired. They stay valid, and only its issuance log can " +
 			"identify them\n" +
 			"for revocation. A replica that restarts with its log rejoins; one that lost its log or its " +
 			"state.mark\n" +
-			"registers again. Uses the local server, or changes the store directly if no server is running.",
+			"registers again. With -c, it changes the store directly if no server is running.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := server.Load(file)
+			s, err := server.LoadTarget(forgetting.Config, forgetting.Socket)
 			if err != nil {
 				return err
 			}
@@ -70,10 +70,9 @@ func Command() *cobra.Command {
 		},
 	}
 	cli.AddFormat(forgets, &format)
-	for _, sub := range []*cobra.Command{lists, forgets} {
-		sub.Flags().StringVarP(&file, "config", "c", "", "config file of any server that uses the store (YAML)")
-		cmd.AddCommand(sub)
-	}
+	listed.Add(lists)
+	forgetting.Add(forgets)
+	cmd.AddCommand(lists, forgets)
 	return cmd
 }
 
@@ -81,14 +80,14 @@ func Command() *cobra.Command {
 const quietFor = 90 * time.Second
 
 // list queries the local server, or reads the store if none is running.
-func list(ctx context.Context, s *server.Settings) (resp *chanceryv1.ListReplicasResponse, err error) {
+func list(ctx context.Context, s server.Target) (resp *chanceryv1.ListReplicasResponse, err error) {
 	err = s.EitherWay(ctx, func() error {
-		return s.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
+		return s.Settings.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
 			if err := log.Append(audit.Record{Event: audit.Admin, Actor: actor(), Detail: "replica list"}); err != nil {
 				return err
 			}
-			b := board.Open(board.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Domain(), Replica: "nobody",
-				Logger: slog.New(slog.DiscardHandler)})
+			b := board.Open(board.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Settings.Domain(),
+				Replica: "nobody", Logger: slog.New(slog.DiscardHandler)})
 			if err := b.Read(ctx); err != nil {
 				return err
 			}
@@ -103,9 +102,9 @@ func list(ctx context.Context, s *server.Settings) (resp *chanceryv1.ListReplica
 	return resp, err
 }
 
-func forget(ctx context.Context, s *server.Settings, name, format string, out io.Writer) error {
+func forget(ctx context.Context, s server.Target, name, format string, out io.Writer) error {
 	err := s.EitherWay(ctx, func() error {
-		return s.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
+		return s.Settings.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
 			return replica.Forget(ctx, st.Store, st.Sealer, log, actor(), name)
 		})
 	}, func(ctx context.Context, c chanceryv1.AdminClient) error {

@@ -12,12 +12,16 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/adminclient"
+	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/trust"
@@ -59,11 +63,7 @@ func Command() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("revoke: %w", err)
 			}
-			var resp *chanceryv1.RevokeResponse
-			err = server.Call(cmd.Context(), timeout, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
-				resp, err = c.Revoke(ctx, req)
-				return err
-			})
+			resp, err := send(cmd.Context(), &server, req)
 			if err != nil {
 				return fmt.Errorf("revoke: %w", err)
 			}
@@ -83,6 +83,25 @@ func Command() *cobra.Command {
 	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	cmd.AddCommand(listCommand())
 	return cmd
+}
+
+// send sends a request. A remote dry run has its own RPC, which a viewer may call.
+func send(
+	ctx context.Context, server *admin.Flags, req *chanceryv1.RevokeRequest,
+) (resp *chanceryv1.RevokeResponse, err error) {
+	address, err := server.Path(ctx)
+	if err != nil {
+		return nil, err
+	}
+	err = adminsocket.WithConn(ctx, address, timeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		if req.GetDryRun() && adminclient.IsRemote(address) {
+			resp, err = operatorv1.NewOperatorClient(conn).PlanRevocation(ctx, req)
+		} else {
+			resp, err = chanceryv1.NewAdminClient(conn).Revoke(ctx, req)
+		}
+		return err
+	})
+	return resp, err
 }
 
 // options holds the flags of `chancery revoke`.

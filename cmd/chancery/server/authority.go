@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
@@ -22,6 +23,7 @@ func AuthorityCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "authority", Short: "Create and show the root and issuer certificates",
 		Args: cli.Group, RunE: cli.Help}
 	var file, format, root string
+	var selected admin.Flags
 	init := &cobra.Command{
 		Use: "init -c FILE", Short: "Create a root and an issuer, or adopt plugged-in ones", Args: cli.NoArgs,
 		Long: "Creates the server's authority document with a new root and issuer, or with the plugged-in issuer in " +
@@ -42,18 +44,19 @@ func AuthorityCommand() *cobra.Command {
 			if err := server.InitWithRoots(cmd.Context(), s, roots, cmd.ErrOrStderr()); err != nil {
 				return err
 			}
-			return server.Show(cmd.Context(), s, format, cmd.OutOrStdout())
+			return server.Show(cmd.Context(), server.Target{Settings: s}, format, cmd.OutOrStdout())
 		},
 	}
+	init.Flags().StringVarP(&file, "config", "c", "", "config file of the server (YAML)")
 	init.Flags().StringVar(&root, "root", "", "PEM certificate of an external root, whose key is not stored here")
 	cli.AddFormat(init, &format)
 	show := &cobra.Command{
-		Use: "show -c FILE", Short: "Show the authorities of every trust domain", Args: cli.NoArgs,
+		Use: "show -c FILE|--admin ADDRESS", Short: "Show the authorities of every trust domain", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := process.CheckFormat(format, "text", "json", "pem"); err != nil {
 				return err
 			}
-			s, err := server.Load(file)
+			s, err := server.LoadTarget(selected.Config, selected.Socket)
 			if err != nil {
 				return err
 			}
@@ -61,24 +64,23 @@ func AuthorityCommand() *cobra.Command {
 		},
 	}
 	show.Flags().StringVarP(&format, "output", "o", "text", "text, json or pem (roots only)")
-	for _, sub := range []*cobra.Command{init, show, csrCommand(&file), importCommand(&file)} {
-		sub.Flags().StringVarP(&file, "config", "c", "", "config file of the server (YAML)")
-		cmd.AddCommand(sub)
-	}
+	selected.Add(show)
+	cmd.AddCommand(init, show, csrCommand(), importCommand())
 	return cmd
 }
 
 // csrCommand returns `chancery authority csr`.
-func csrCommand(file *string) *cobra.Command {
+func csrCommand() *cobra.Command {
+	var selected admin.Flags
 	var fresh bool
 	cmd := &cobra.Command{
-		Use: "csr -c FILE", Short: "Print a CSR for the next issuer, to be signed by an external root",
+		Use: "csr -c FILE|--admin ADDRESS", Short: "Print a CSR for the next issuer, to be signed by an external root",
 		Args: cli.NoArgs,
 		Long: "Generates the next issuer's key in the configured key store and prints a certificate signing request " +
 			"(PEM)\n" +
 			"for the external CA. The same request is printed until its certificate is imported.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := server.Load(*file)
+			s, err := server.LoadTarget(selected.Config, selected.Socket)
 			if err != nil {
 				return err
 			}
@@ -89,15 +91,17 @@ func csrCommand(file *string) *cobra.Command {
 			return pem.Encode(cmd.OutOrStdout(), &pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})
 		},
 	}
+	selected.Add(cmd)
 	cmd.Flags().BoolVar(&fresh, "new", false, "discard the pending request and its key, and generate new ones")
 	return cmd
 }
 
 // importCommand returns `chancery authority import`.
-func importCommand(file *string) *cobra.Command {
+func importCommand() *cobra.Command {
+	var selected admin.Flags
 	var format string
 	cmd := &cobra.Command{
-		Use: "import -c FILE CHAIN.pem", Short: "Activate an issuer certificate signed by an external root",
+		Use: "import -c FILE|--admin ADDRESS CHAIN.pem", Short: "Activate an issuer certificate signed by an external root",
 		Args: cli.OneArg,
 		Long: "Imports the certificate issued for the request from `authority csr`, followed by any intermediates. " +
 			"The key,\n" +
@@ -110,16 +114,25 @@ func importCommand(file *string) *cobra.Command {
 				return err
 			}
 			chain = pki.LowestFirst(chain)
-			s, err := server.Load(*file)
+			s, err := server.LoadTarget(selected.Config, selected.Socket)
 			if err != nil {
 				return err
+			}
+			domain, hasParent, err := s.Issuing(cmd.Context())
+			if err != nil {
+				return fmt.Errorf("importing %s: %w", args[0], err)
 			}
 			if err := server.ImportIssuer(cmd.Context(), s, chain); err != nil {
 				return fmt.Errorf("importing %s: %w", args[0], err)
 			}
-			return printImported(cmd.OutOrStdout(), format, *file, s, chain)
+			again := "-c " + selected.Config
+			if s.Address != "" {
+				again = "--admin " + s.Address
+			}
+			return printImported(cmd.OutOrStdout(), format, again, domain, hasParent, chain)
 		},
 	}
+	selected.Add(cmd)
 	cli.AddFormat(cmd, &format)
 	return cmd
 }
@@ -132,13 +145,14 @@ type importedJSON struct {
 	Warnings   []string   `json:"warnings"`
 }
 
-func printImported(out io.Writer, format, file string, s *server.Settings, chain []*x509.Certificate) error {
+// printImported describes the new issuer. again holds the flag that selects the same server.
+func printImported(out io.Writer, format, again, domain string, hasParent bool, chain []*x509.Certificate) error {
 	cert := chain[0]
 	v := importedJSON{
 		Issuer: fmt.Sprintf("%x", pki.KeyID(cert)), NotAfter: cert.NotAfter.UTC(),
-		Warnings: append([]string{}, pki.Warnings(s.Domain().String(), chain...)...),
+		Warnings: append([]string{}, pki.Warnings(domain, chain...)...),
 	}
-	if !s.HasParent() {
+	if !hasParent {
 		v.RenewAfter = new(cert.NotBefore.Add(cert.NotAfter.Sub(cert.NotBefore) / 2).UTC())
 	}
 	if format == "json" {
@@ -149,8 +163,8 @@ func printImported(out io.Writer, format, file string, s *server.Settings, chain
 		fmt.Fprintf(out, "Warning: %s.\n", warning)
 	}
 	if v.RenewAfter != nil {
-		fmt.Fprintf(out, "Renew it after %s: run `chancery authority csr -c %s`, then import the certificate.\n",
-			text.Time(*v.RenewAfter), file)
+		fmt.Fprintf(out, "Renew it after %s: run `chancery authority csr %s`, then import the certificate.\n",
+			text.Time(*v.RenewAfter), again)
 	}
 	return nil
 }

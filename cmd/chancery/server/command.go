@@ -4,6 +4,7 @@ package server
 import (
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/cmd/chancery/doctor"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
@@ -24,6 +25,7 @@ func Command() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			settings.SetDoctor(doctor.Inside)
 			return process.Ended(cmd.Context(), server.Serve(cmd.Context(), settings, logger))
 		},
 	}

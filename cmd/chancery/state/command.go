@@ -6,6 +6,7 @@ package state
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -21,10 +22,13 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/adminclient"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/internal/server/operator"
 )
 
 // Command returns `chancery state`.
@@ -36,14 +40,16 @@ func Command() *cobra.Command {
 }
 
 func exportCommand() *cobra.Command {
-	var file, out string
+	var selected admin.Flags
+	var out string
 	cmd := &cobra.Command{
-		Use: "export -c FILE -o OUT", Short: "Export the sealed authority document to a file", Args: cli.NoArgs,
+		Use: "export -c FILE|--admin ADDRESS -o OUT", Short: "Export the sealed authority document to a file",
+		Args: cli.NoArgs,
 		Long: "Writes the authority document to a new file with mode 0600, authenticated and with sealed keys, as " +
 			"in the store.\n" +
-			"`-o -` writes to standard output. It queries the local server, which has the document even if the " +
+			"`-o -` writes to standard output. It queries the server, which has the document even if the " +
 			"store is\n" +
-			"lost, or reads the store if no server is running.\n" +
+			"lost. With -c, it reads the store if no server is running. A remote caller needs the admin role.\n" +
 			"\n" +
 			"The export does not include the sealing key, keys in key stores or plugged-in files, or logs. " +
 			"docs/recovery.md\n" +
@@ -52,7 +58,7 @@ func exportCommand() *cobra.Command {
 			if out == "" {
 				return errors.New("state export: no output file specified; use -o FILE")
 			}
-			s, err := server.Load(file)
+			s, err := server.LoadTarget(selected.Config, selected.Socket)
 			if err != nil {
 				return err
 			}
@@ -67,7 +73,7 @@ func exportCommand() *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().StringVarP(&file, "config", "c", "", "config file of the server (YAML)")
+	selected.Add(cmd)
 	cmd.Flags().StringVarP(&out, "output", "o", "", "file to create (must not exist), or - for standard output")
 	return cmd
 }
@@ -91,25 +97,38 @@ func take(ctx context.Context, s *server.Settings, actor string) (out []byte, er
 	return out, err
 }
 
+// checkedExport returns an export that the server's sealing key file can restore.
+func checkedExport(ctx context.Context, t server.Target) (checked *operatorv1.CheckedExport, err error) {
+	if t.Address != "" {
+		err = t.Operator(ctx, func(ctx context.Context, c operatorv1.OperatorClient) error {
+			checked, err = c.ExportCheckedState(ctx, new(operatorv1.ExportCheckedStateRequest))
+			return err
+		})
+		return checked, err
+	}
+	data, err := take(ctx, t.Settings, process.UserName(uint32(os.Getuid())))
+	if err != nil {
+		return nil, err
+	}
+	return operator.CheckExport(data, t.Settings.State.SealingKey)
+}
+
 // export writes an export and prints a description of it.
-func export(ctx context.Context, s *server.Settings, path string, stdout, stderr io.Writer) error {
+func export(ctx context.Context, t server.Target, path string, stdout, stderr io.Writer) error {
 	say := stdout
 	if path == "-" {
 		say = stderr
 	} else if _, err := os.Lstat(path); err == nil {
 		return fmt.Errorf("%s already exists; choose another file name", path)
 	}
-	data, err := take(ctx, s, process.UserName(uint32(os.Getuid())))
+	checked, err := checkedExport(ctx, t)
 	if err != nil {
 		return err
 	}
-	sealer, err := keys.LoadSealer(s.State.SealingKey)
-	if err != nil {
-		return err
-	}
-	e, _, err := document.OpenExport(data, sealer) // check that the configured key can restore it
-	if err != nil {
-		return fmt.Errorf("the export would not be restorable: %w", err)
+	data := checked.GetExport()
+	var e document.Export
+	if err := json.Unmarshal(checked.GetSummary(), &e); err != nil {
+		return fmt.Errorf("server response: %w", err)
 	}
 	if path == "-" {
 		_, err = stdout.Write(data)
@@ -132,10 +151,10 @@ func export(ctx context.Context, s *server.Settings, path string, stdout, stderr
 		fmt.Fprintf(say, "  key %s\n", process.Printable(ref))
 	}
 	if dir, err := filepath.Abs(filepath.Dir(path)); path != "-" && err == nil &&
-		dir == filepath.Dir(s.State.SealingKey) {
+		!adminclient.IsRemote(t.Address) && dir == filepath.Dir(checked.GetSealingKeyFile()) {
 		fmt.Fprintf(stderr,
 			"Warning: the sealing key %s is in the same directory. Anyone with both files controls the CA.\n",
-			s.State.SealingKey)
+			checked.GetSealingKeyFile())
 	}
 	return nil
 }

@@ -66,7 +66,7 @@ func made(t *testing.T) (s *server.Settings, exported string) {
 		t.Fatal(err)
 	}
 	exported = filepath.Join(t.TempDir(), "export.json")
-	if err := export(t.Context(), s, exported, t.Output(), t.Output()); err != nil {
+	if err := export(t.Context(), server.Target{Settings: s}, exported, t.Output(), t.Output()); err != nil {
 		t.Fatal(err)
 	}
 	return s, exported
@@ -124,7 +124,7 @@ func TestD9ImportAfterAMigration(t *testing.T) {
 	}
 	st.Store.Close()
 	exported := filepath.Join(t.TempDir(), "export.json")
-	if err := export(t.Context(), s, exported, t.Output(), t.Output()); err != nil {
+	if err := export(t.Context(), server.Target{Settings: s}, exported, t.Output(), t.Output()); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"new.example", "cluster.local"} {
@@ -320,22 +320,22 @@ func TestExport(t *testing.T) {
 	if info, err := os.Stat(exported); err != nil || info.Mode() != 0o600 {
 		t.Errorf("%v, %v", info, err)
 	}
-	if err := export(t.Context(), s, exported, t.Output(), t.Output()); err == nil || !strings.Contains(err.Error(), "already exists; choose another file name") {
+	if err := export(t.Context(), server.Target{Settings: s}, exported, t.Output(), t.Output()); err == nil || !strings.Contains(err.Error(), "already exists; choose another file name") {
 		t.Errorf("over another: %v", err)
 	}
 	var out, say bytes.Buffer
-	if err := export(t.Context(), s, "-", &out, &say); err != nil || !strings.HasPrefix(out.String(), "{\n  \"export\": {") || !strings.Contains(say.String(), "Not included") {
+	if err := export(t.Context(), server.Target{Settings: s}, "-", &out, &say); err != nil || !strings.HasPrefix(out.String(), "{\n  \"export\": {") || !strings.Contains(say.String(), "Not included") {
 		t.Errorf("%v, %.60q, %q", err, out.String(), say.String())
 	}
 	say.Reset()
-	if err := export(t.Context(), s, filepath.Join(filepath.Dir(s.State.SealingKey), "e.json"), t.Output(), &say); err != nil || !strings.Contains(say.String(), "Anyone with both files controls the CA") {
+	if err := export(t.Context(), server.Target{Settings: s}, filepath.Join(filepath.Dir(s.State.SealingKey), "e.json"), t.Output(), &say); err != nil || !strings.Contains(say.String(), "Anyone with both files controls the CA") {
 		t.Errorf("beside the sealing key: %v, %s", err, say.String())
 	}
 	if log, err := os.ReadFile(s.AuditLog); err != nil || strings.Count(string(log), `"detail":"state export"`) != 3 {
 		t.Errorf("%v:\n%s", err, log)
 	}
 	os.Remove(s.State.SQLite)
-	if err := export(t.Context(), s, filepath.Join(t.TempDir(), "e"), t.Output(), t.Output()); err == nil || !strings.Contains(err.Error(), "authority init") {
+	if err := export(t.Context(), server.Target{Settings: s}, filepath.Join(t.TempDir(), "e"), t.Output(), t.Output()); err == nil || !strings.Contains(err.Error(), "authority init") {
 		t.Errorf("without a state: %v", err)
 	}
 }
@@ -360,7 +360,7 @@ func TestImportFaults(t *testing.T) {
 		err := restore(t.Context(), s, exported, sure, t.Output())
 		var exportErr error
 		if err == nil {
-			exportErr = export(t.Context(), s, filepath.Join(dir, "again.json"), t.Output(), t.Output())
+			exportErr = export(t.Context(), server.Target{Settings: s}, filepath.Join(dir, "again.json"), t.Output(), t.Output())
 		}
 		steps, name := d.Steps(), fmt.Sprintf("%s (%v, %v)", d.Failed(), err, exportErr)
 		if d.Dead() {
@@ -405,7 +405,7 @@ func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	exported := filepath.Join(dir, "export.json")
-	if err := export(t.Context(), s, exported, t.Output(), t.Output()); err != nil {
+	if err := export(t.Context(), server.Target{Settings: s}, exported, t.Output(), t.Output()); err != nil {
 		t.Fatal(err)
 	}
 	st := stored(t, s)
@@ -475,7 +475,7 @@ func TestTwoImportsAtOnce(t *testing.T) {
 				t.Fatal(err)
 			}
 			exported := filepath.Join(dir, "export.json")
-			if err := export(t.Context(), s, exported, t.Output(), t.Output()); err != nil {
+			if err := export(t.Context(), server.Target{Settings: s}, exported, t.Output(), t.Output()); err != nil {
 				t.Fatal(err)
 			}
 			if empty {

@@ -48,6 +48,15 @@ var roles = map[string]Role{
 	"Mesh/ExplainRoute":        Viewer,
 	"Mesh/GetExternalServices": Viewer,
 
+	"Operator/DescribeServer":     Viewer,
+	"Operator/Diagnose":           Viewer,
+	"Operator/ExportCheckedState": Admin, // contains sealed keys
+	"Operator/PlanRevocation":     Viewer,
+	"Operator/SearchLog":          Viewer,
+	"Operator/ProveSerial":        Viewer,
+	"Operator/CopyLog":            Viewer,
+	"Operator/ListAuditRecords":   Viewer,
+
 	"Registrations/CreateRegistration": Admin,
 	"Registrations/ListRegistrations":  Viewer,
 	"Registrations/DeleteRegistration": Admin,

@@ -1,0 +1,179 @@
+package log
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/internal/server/operator"
+)
+
+// eventNames are the values of --event.
+var eventNames = []string{
+	string(audit.Admin), string(audit.Denied), string(audit.Failed), string(audit.Intent), string(audit.Issued),
+	string(audit.JWT), string(audit.Started),
+}
+
+func eventsCommand() *cobra.Command {
+	var selected admin.Flags
+	var since, format string
+	q := new(operatorv1.ListAuditRecordsRequest)
+	cmd := &cobra.Command{
+		Use: "events -c FILE|--admin ADDRESS", Short: "Show recent records of the audit log", Args: cli.NoArgs,
+		Long: "Prints the newest matching audit records, oldest first. `--event admin` shows who did what. With " +
+			"--admin, it\n" +
+			"merges the records of all replicas; with -c, it reads that server's file, even if the server is " +
+			"stopped.\n" +
+			"\n" +
+			"Exit code 2: some replicas could not be asked, or a log was too large to search (each is listed).",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			t, err := cli.TimeOrAgo("--since", since, time.Now())
+			if err = cmp.Or(err, checkEventQuery(q)); err != nil {
+				return fmt.Errorf("log events: %w", err)
+			}
+			q.Since = timestamppb.New(t)
+			found, err := readEvents(cmd.Context(), &selected, q)
+			if err != nil {
+				return fmt.Errorf("log events: %w", err)
+			}
+			return found.print(cmd.OutOrStdout(), cmd.ErrOrStderr(), format, int(q.GetLimit()))
+		},
+	}
+	selected.Add(cmd)
+	cmd.Flags().StringVar(&since, "since", "1h",
+		"only records since this time: RFC 3339, a date, or a duration ago such as 2h or 7d")
+	cmd.Flags().StringSliceVar(&q.Events, "event", nil, "only these events: "+strings.Join(eventNames, ", "))
+	cmd.Flags().StringVar(&q.Actor, "actor", "", "only records whose actor contains this text")
+	cmd.Flags().Uint32Var(&q.Limit, "limit", 200, fmt.Sprintf("most records to print, up to %d", operator.MaxRecords))
+	cli.AddFormat(cmd, &format)
+	_ = cmd.RegisterFlagCompletionFunc("event", cobra.FixedCompletions(eventNames, cobra.ShellCompDirectiveNoFileComp))
+	return cmd
+}
+
+func checkEventQuery(q *operatorv1.ListAuditRecordsRequest) error {
+	for _, name := range q.GetEvents() {
+		if !slices.Contains(eventNames, name) {
+			return fmt.Errorf("unknown --event %.60q; use %s", name, strings.Join(eventNames, ", "))
+		}
+	}
+	if q.GetLimit() < 1 || q.GetLimit() > operator.MaxRecords {
+		return fmt.Errorf("--limit %d is out of range (1-%d)", q.GetLimit(), operator.MaxRecords)
+	}
+	return nil
+}
+
+// event is a line of `log events -o json`.
+type event struct {
+	Replica string          `json:"replica"`
+	Raw     json.RawMessage `json:"record"`
+
+	record audit.Record
+}
+
+// events are the records of several audit logs.
+type events struct {
+	all     []event
+	more    bool // older matches were omitted
+	missing []error
+}
+
+func readEvents(ctx context.Context, selected *admin.Flags, q *operatorv1.ListAuditRecordsRequest) (*events, error) {
+	found := new(events)
+	if selected.Socket != "" {
+		all, err := dialReplicas(ctx, selected.Socket)
+		if err != nil {
+			return nil, err
+		}
+		defer all.close()
+		unasked := all.each(ctx, "audit log", func(ctx context.Context, r *replica) error {
+			resp, err := r.client.ListAuditRecords(ctx, q)
+			return cmp.Or(err, found.add(r.GetReplica(), resp))
+		})
+		found.missing = append(found.missing, unasked...)
+		return found, nil
+	}
+	settings, err := server.Load(selected.Config)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := operator.ReadRecords(ctx, settings.AuditLog, q)
+	if err != nil {
+		return nil, err
+	}
+	if settings.Place().Shared() {
+		if listed, err := settings.Listed(ctx); err != nil || len(listed) > 1 {
+			found.missing = append(found.missing, errors.New(
+				"the audit logs of other replicas were not read; use --admin with an address that reaches all of them"))
+		}
+	}
+	return found, found.add(settings.Place().Replica(), resp)
+}
+
+func (e *events) add(replica string, resp *operatorv1.AuditRecords) error {
+	for _, line := range resp.GetRecords() {
+		one := event{Replica: replica, Raw: line}
+		if err := json.Unmarshal(line, &one.record); err != nil {
+			return fmt.Errorf("invalid audit record: %w", err)
+		}
+		e.all = append(e.all, one)
+	}
+	if why := resp.GetIncomplete(); why != "" {
+		e.missing = append(e.missing, fmt.Errorf("replica %s: %s", replica, why))
+	}
+	e.more = e.more || resp.GetMore()
+	return nil
+}
+
+func (e *events) print(out, notes io.Writer, format string, limit int) error {
+	slices.SortStableFunc(e.all, func(a, b event) int { return a.record.Time.Compare(b.record.Time) })
+	newest := e.all[max(0, len(e.all)-limit):]
+	enc := json.NewEncoder(out)
+	enc.SetEscapeHTML(false)
+	for _, one := range newest {
+		var err error
+		if format == "json" {
+			err = enc.Encode(one)
+		} else {
+			_, err = fmt.Fprintln(out, one.line())
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if e.more || len(newest) < len(e.all) {
+		fmt.Fprintf(notes, "chancery: log events: only the newest %d records are shown; raise --limit or filter them\n",
+			len(newest))
+	} else if len(newest) == 0 && len(e.missing) == 0 {
+		fmt.Fprintln(notes, "chancery: log events: nothing found")
+	}
+	return incomplete(e.missing)
+}
+
+// line formats a record as its time, replica, event, actor and subject.
+func (e *event) line() string {
+	r, by := &e.record, &e.record.Requester
+	pod := by.Pod
+	if pod != "" && by.Namespace != "" {
+		pod = by.Namespace + "/" + pod
+	}
+	words := []string{
+		r.Time.UTC().Format(time.RFC3339), e.Replica, fmt.Sprintf("%-7s", r.Event),
+		cmp.Or(r.Actor, by.User, pod, by.SPIFFEID, by.Remote, "-"), r.Serial, r.SPIFFEID, r.Reason, r.Detail,
+	}
+	return process.Printable(strings.Join(slices.DeleteFunc(words, func(w string) bool { return w == "" }), "  "))
+}

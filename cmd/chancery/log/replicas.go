@@ -1,0 +1,198 @@
+package log
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/ca/issuelog/verify"
+	"github.com/chancery-project/chancery/internal/adminclient"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
+)
+
+const (
+	// callTimeout bounds a call whose cost does not depend on the size of a log.
+	callTimeout = 30 * time.Second
+	// scanTimeout bounds a call that reads a whole log.
+	scanTimeout = 30 * time.Minute
+)
+
+// replica is a running server.
+type replica struct {
+	*operatorv1.ServerDescription
+	conn    *adminclient.Conn
+	client  operatorv1.OperatorClient
+	address string
+}
+
+// replicas are the servers that an address reaches.
+type replicas struct {
+	conns   []*adminclient.Conn
+	reached []*replica
+	failure error // why some servers of the address were not reached
+}
+
+// dialReplicas connects to every server of an address. It fails only if none answers.
+func dialReplicas(ctx context.Context, address string) (*replicas, error) {
+	dialing, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	all := new(replicas)
+	all.conns, all.failure = adminclient.DialAll(dialing, address)
+	for _, conn := range all.conns {
+		r := &replica{conn: conn, client: operatorv1.NewOperatorClient(conn), address: address}
+		asking, cancel := context.WithTimeout(ctx, callTimeout)
+		d, err := r.client.DescribeServer(asking, new(operatorv1.DescribeServerRequest))
+		cancel()
+		if r.ServerDescription = d; err != nil {
+			all.failure = errors.Join(all.failure, adminclient.Explain(address, err))
+		} else if !slices.ContainsFunc(all.reached, r.is) {
+			all.reached = append(all.reached, r)
+		}
+	}
+	if len(all.reached) == 0 {
+		all.close()
+		return nil, all.failure
+	}
+	return all, nil
+}
+
+// is reports whether two connections lead to the same server.
+func (r *replica) is(other *replica) bool {
+	return r.GetReplica() == other.GetReplica() && r.GetLogKey() == other.GetLogKey()
+}
+
+func (all *replicas) close() {
+	if all == nil {
+		return
+	}
+	for _, conn := range all.conns {
+		conn.Close()
+	}
+}
+
+// unreached returns an error for each replica in the authority document that was not asked for what. If there is one,
+// the connection errors follow.
+func (all *replicas) unreached(what string, includeDead bool) (missing []error) {
+	var seen []*operatorv1.ListedReplica
+	for _, r := range all.reached {
+		for _, l := range r.GetReplicas() {
+			same := func(o *operatorv1.ListedReplica) bool {
+				return o.GetName() == l.GetName() && o.GetLogKey() == l.GetLogKey()
+			}
+			asked := func(r *replica) bool {
+				return r.GetLogKey() == l.GetLogKey() && (l.GetLogKey() != "" || r.GetReplica() == l.GetName())
+			}
+			if slices.ContainsFunc(seen, same) || slices.ContainsFunc(all.reached, asked) {
+				continue
+			}
+			if seen = append(seen, l); !l.GetDead() {
+				missing = append(missing, fmt.Errorf("replica %s was not asked for its %s, because %s does not reach it",
+					l.GetName(), what, r.address))
+			} else if includeDead {
+				missing = append(missing, fmt.Errorf("replica %s was not asked for its %s, because it is declared dead",
+					l.GetName(), what))
+			}
+		}
+	}
+	if len(missing) > 0 && all.failure != nil {
+		missing = append(missing, all.failure)
+	}
+	return missing
+}
+
+// each asks every replica for what, and returns an error for each live replica that did not answer.
+func (all *replicas) each(ctx context.Context, what string, ask func(context.Context, *replica) error) []error {
+	missing := all.unreached(what, false)
+	for _, r := range all.reached {
+		asking, cancel := context.WithTimeout(ctx, 2*callTimeout)
+		if err := ask(asking, r); err != nil {
+			missing = append(missing, r.explain(err))
+		}
+		cancel()
+	}
+	return missing
+}
+
+// logs returns the replicas with an issuance log, and an error for each other log. A dead replica's log counts until
+// its certificates have expired.
+func (all *replicas) logs() (logs []*replica, missing []error, err error) {
+	missing = all.unreached("issuance log", true)
+	for _, r := range all.reached {
+		if r.GetLogKey() == "" {
+			missing = append(missing, fmt.Errorf("issuanceLog is not set in the config of replica %s", r.GetReplica()))
+		} else {
+			logs = append(logs, r)
+		}
+	}
+	if len(logs) == 0 {
+		return nil, nil, errors.Join(missing...)
+	}
+	return logs, missing, nil
+}
+
+func (r *replica) explain(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("replica %s: %w", r.GetReplica(), adminclient.Explain(r.address, err))
+}
+
+func (r *replica) publicKey() string { return r.GetLogKey() }
+
+func (r *replica) search(ctx context.Context, q *operatorv1.SearchLogRequest, each func(verify.Found) error) error {
+	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
+	defer cancel()
+	stream, err := r.client.SearchLog(ctx, q)
+	if err != nil {
+		return r.explain(err)
+	}
+	for {
+		found, err := stream.Recv()
+		if err == io.EOF {
+			return nil
+		} else if err != nil {
+			return r.explain(err)
+		}
+		entry, err := issuelog.DecodeEntry(found.GetEntry())
+		if err != nil {
+			return fmt.Errorf("replica %s: entry %d: %w", r.GetReplica(), found.GetIndex(), err)
+		}
+		if err := each(verify.Found{Index: found.GetIndex(), Raw: found.GetEntry(), Entry: entry}); err != nil {
+			return err
+		}
+	}
+}
+
+// notLogged is a server's description of verify.ErrNotLogged.
+type notLogged string
+
+func (e notLogged) Error() string { return string(e) }
+
+func (notLogged) Unwrap() error { return verify.ErrNotLogged }
+
+func (r *replica) prove(ctx context.Context, serial string) (*verify.Proof, error) {
+	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
+	defer cancel()
+	resp, err := r.client.ProveSerial(ctx, &operatorv1.ProveSerialRequest{Serial: serial})
+	if err != nil {
+		return nil, r.explain(err)
+	} else if resp.GetAbsent() != "" {
+		return nil, notLogged(resp.GetAbsent())
+	}
+	var found []verify.Found
+	p, err := verify.DecodeProof(resp.GetProof())
+	if err == nil {
+		_, found, err = p.Check(r.publicKey(), nil)
+	}
+	if err == nil && found[0].Entry.Serial != serial {
+		err = fmt.Errorf("it is for serial %s", found[0].Entry.Serial)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("replica %s sent an invalid proof: %w", r.GetReplica(), err)
+	}
+	return p, nil
+}

@@ -1,0 +1,93 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"path/filepath"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/api/jwtv1"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/server/admin"
+	"github.com/chancery-project/chancery/internal/server/operator"
+)
+
+// Examination is what a running server knows about itself, for a Doctor.
+type Examination struct {
+	Settings *Settings
+	Config   string // absolute path of the config file
+	Status   *chanceryv1.GetStatusResponse
+	JWT      *jwtv1.JWTKeyList
+}
+
+// Doctor runs the checks of `chancery doctor` inside a server, and returns the report as JSON.
+type Doctor func(context.Context, Examination) ([]byte, error)
+
+// SetDoctor enables remote diagnosis. The checks are in the command, which this package cannot import.
+func (s *Settings) SetDoctor(d Doctor) { s.doctor = d }
+
+// withOperator adds chancery.v1.Operator, which builds on the other admin RPCs.
+func (s *Server) withOperator(service admin.Service) admin.Service {
+	c := s.settings
+	service.More[&operatorv1.Operator_ServiceDesc] = operator.New(operator.Config{
+		ActorOf: adminsocket.ActorOf, Note: s.notes.Note, Admin: service, Describe: s.describe,
+		Diagnose:   func(ctx context.Context) (*operatorv1.Diagnosis, error) { return s.diagnose(ctx, service) },
+		SealingKey: c.State.SealingKey, AuditLog: c.AuditLog, LogDir: c.IssuanceLog, LogKey: s.logKey(),
+	})
+	return service
+}
+
+func (s *Server) logKey() string {
+	if s.issuance == nil {
+		return ""
+	}
+	return s.issuance.PublicKey()
+}
+
+func (s *Server) describe() (_ *operatorv1.ServerDescription, err error) {
+	c := s.settings
+	d := &operatorv1.ServerDescription{
+		Replica: c.stateStore.Replica(), TrustDomain: c.TrustDomain, HasParent: c.HasParent(),
+		LogDir: c.IssuanceLog, LogKey: s.logKey(),
+	}
+	for _, l := range s.authority.Document().Logs {
+		d.Replicas = append(d.Replicas,
+			&operatorv1.ListedReplica{Name: l.Replica, LogKey: l.Key, Dead: l.DeclaredDead != nil})
+	}
+	settings := map[string]any{}
+	if p := c.Policy; p != nil {
+		settings["policy"] = map[string]string{"defaultNamespace": p.DefaultNamespace, "rootNamespace": p.RootNamespace}
+	}
+	if c.Linkerd != nil {
+		settings["linkerd"] = c.Linkerd.Config
+	}
+	if c.Mesh != nil {
+		settings["mesh"] = map[string]any{"kuma": c.Mesh.Kuma}
+	}
+	d.PolicySettings, err = json.Marshal(settings)
+	return d, err
+}
+
+func (s *Server) diagnose(ctx context.Context, service admin.Service) (_ *operatorv1.Diagnosis, err error) {
+	c := s.settings
+	if c.doctor == nil {
+		return nil, status.Error(codes.FailedPrecondition,
+			"this server is embedded in another program; run `chancery doctor -c FILE` on its host")
+	}
+	e := Examination{Settings: c}
+	if e.Config, err = filepath.Abs(c.file); err != nil {
+		return nil, err
+	}
+	if e.Status, err = service.GetStatus(ctx, new(chanceryv1.GetStatusRequest)); err != nil {
+		return nil, err
+	}
+	if e.JWT, err = s.jwt.Admin().ListJWTKeys(ctx, new(jwtv1.ListJWTKeysRequest)); err != nil {
+		return nil, err
+	}
+	report, err := c.doctor(ctx, e)
+	return &operatorv1.Diagnosis{Report: report, Replica: c.stateStore.Replica(), ConfigFile: e.Config}, err
+}

@@ -1,0 +1,225 @@
+package operator
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
+)
+
+const (
+	// MaxRecords is the highest limit of a request for audit records.
+	MaxRecords = 10_000
+	// maxRecordBytes bounds the records in one response.
+	maxRecordBytes = 16 << 20
+	// maxScanned bounds the bytes that one request searches.
+	maxScanned = 512 << 20
+	// recordDisorder is how much older than its predecessors a record may be before the search ends.
+	recordDisorder = time.Minute
+	// segmentTime is the suffix of a rotated audit log.
+	segmentTime = "20060102T150405.000Z"
+)
+
+var errScanLimit = errors.New("scan limit reached")
+
+// ListAuditRecords implements chancery.v1.Operator.
+func (s *Service) ListAuditRecords(
+	ctx context.Context, q *operatorv1.ListAuditRecordsRequest,
+) (resp *operatorv1.AuditRecords, err error) {
+	err = s.read(ctx, "log events", func() error {
+		resp, err = ReadRecords(ctx, s.config.AuditLog, q)
+		return err
+	})
+	return resp, err
+}
+
+// ReadRecords returns the newest matching records of an audit log and its rotated segments. It reads backward from the
+// end, so its cost depends on the period and not on the size of the log.
+func ReadRecords(
+	ctx context.Context, path string, q *operatorv1.ListAuditRecordsRequest,
+) (*operatorv1.AuditRecords, error) {
+	return readRecords(ctx, path, q, maxScanned)
+}
+
+func readRecords(
+	ctx context.Context, path string, q *operatorv1.ListAuditRecordsRequest, budget int64,
+) (*operatorv1.AuditRecords, error) {
+	if q.GetLimit() < 1 || q.GetLimit() > MaxRecords {
+		return nil, fmt.Errorf("limit %d is out of range (1-%d)", q.GetLimit(), MaxRecords)
+	}
+	s := &recordSearch{ctx: ctx, query: q, since: q.GetSince().AsTime(), budget: budget, files: map[string]string{}}
+	resp := new(operatorv1.AuditRecords)
+	switch err := s.log(path); {
+	case errors.Is(err, errScanLimit):
+		resp.Incomplete = fmt.Sprintf("only the newest %d MiB of the audit log were searched, back to %s",
+			budget>>20, s.reached.Format(time.RFC3339))
+	case err != nil:
+		return nil, fmt.Errorf("reading audit log: %w", err)
+	}
+	slices.Reverse(s.found)
+	resp.Records, resp.More = s.found, s.more
+	return resp, nil
+}
+
+// recordSearch collects records, newest first.
+type recordSearch struct {
+	ctx    context.Context
+	query  *operatorv1.ListAuditRecordsRequest
+	since  time.Time
+	budget int64 // bytes left to scan
+
+	found      [][]byte
+	size       int
+	files      map[string]string // where each record was found; during a rotation, two files can have it
+	reached    time.Time         // time of the last record that was scanned
+	more, done bool
+}
+
+// log searches the current file, and then the segments. Listing them second ensures that a rotation hides no record.
+func (s *recordSearch) log(path string) error {
+	info, err := os.Stat(path)
+	if errors.Is(err, fs.ErrNotExist) { // a rotation creates the next file at once
+		time.Sleep(10 * time.Millisecond)
+		info, err = os.Stat(path)
+	}
+	if err != nil {
+		return err
+	} else if !info.Mode().IsRegular() {
+		return fmt.Errorf("%s is not a regular file; read the records where they are collected", path)
+	}
+	if err := s.plain(path); err != nil && !errors.Is(err, fs.ErrNotExist) || s.done {
+		return err
+	}
+	segments, err := segmentsSince(path, s.since.Add(-recordDisorder))
+	if err != nil {
+		return err
+	}
+	// FILE.admin has the admin records of all compressed segments, including the deleted ones.
+	events := s.query.GetEvents()
+	adminOnly := len(events) == 1 && events[0] == string(audit.Admin)
+	for _, segment := range segments {
+		err := s.plain(segment)
+		if errors.Is(err, fs.ErrNotExist) && !adminOnly {
+			err = s.compressed(segment + ".zst")
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) || s.done {
+			return err
+		}
+	}
+	if err := s.plain(path + ".admin"); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// segmentsSince returns the uncompressed names of the segments that were rotated after t, newest first.
+func segmentsSince(path string, t time.Time) (names []string, err error) {
+	files, err := os.ReadDir(filepath.Dir(path))
+	for _, f := range slices.Backward(files) {
+		stamp, ours := strings.CutPrefix(strings.TrimSuffix(f.Name(), ".zst"), filepath.Base(path)+".")
+		if rotated, err := time.Parse(segmentTime, stamp); ours && err == nil && !rotated.Before(t) {
+			names = append(names, path+"."+stamp)
+		}
+	}
+	return slices.Compact(names), err
+}
+
+func (s *recordSearch) plain(path string) error {
+	return linesBackward(path, func(line []byte) (bool, error) {
+		if err := s.scan(line); err != nil {
+			return false, err
+		}
+		if s.matches(line) {
+			s.add(path, line)
+		}
+		s.passed(line)
+		return !s.done, nil
+	})
+}
+
+// compressed searches a segment that can only be read forward. It keeps just the matches that may fit the response.
+func (s *recordSearch) compressed(path string) error {
+	var newest [][]byte
+	var oldest []byte
+	size := 0
+	err := compressedLines(path, func(line []byte) error {
+		if oldest == nil {
+			oldest = bytes.Clone(line)
+		}
+		if s.matches(line) {
+			newest, size = append(newest, bytes.Clone(line)), size+len(line)
+		}
+		for len(newest) > 2*MaxRecords+1 || size > 3*maxRecordBytes { // duplicates do not count toward the limit
+			newest, size = newest[1:], size-len(newest[0])
+		}
+		return s.scan(line)
+	})
+	if err != nil {
+		return err
+	}
+	for _, line := range slices.Backward(newest) {
+		if s.add(path, line); s.done {
+			break
+		}
+	}
+	s.passed(oldest)
+	return nil
+}
+
+func (s *recordSearch) scan(line []byte) error {
+	if s.budget -= int64(len(line)) + 1; s.budget < 0 {
+		return errScanLimit
+	}
+	return s.ctx.Err()
+}
+
+// passed ends the search at a record that is clearly older than the period.
+func (s *recordSearch) passed(line []byte) {
+	if t, _, ok := headOf(line); ok {
+		s.reached, s.done = t, s.done || t.Before(s.since.Add(-recordDisorder))
+	}
+}
+
+func (s *recordSearch) add(path string, line []byte) {
+	if other, seen := s.files[string(line)]; seen && other != path {
+		return
+	}
+	if len(s.found) == int(s.query.GetLimit()) || s.size+len(line) > maxRecordBytes {
+		s.more, s.done = true, true
+		return
+	}
+	s.files[string(line)] = path
+	s.found, s.size = append(s.found, bytes.Clone(line)), s.size+len(line)
+}
+
+// matches applies the query. It rejects a line that a crash truncated.
+func (s *recordSearch) matches(line []byte) bool {
+	t, event, ok := headOf(line)
+	events, actor := s.query.GetEvents(), s.query.GetActor()
+	if !ok || t.Before(s.since) || len(events) > 0 && !slices.Contains(events, string(event)) ||
+		actor != "" && !bytes.Contains(line, []byte(`"actor":`)) && !bytes.Contains(line, []byte(`"user":`)) {
+		return false
+	}
+	var r audit.Record
+	return json.Unmarshal(line, &r) == nil &&
+		(strings.Contains(r.Actor, actor) || strings.Contains(r.Requester.User, actor))
+}
+
+// headOf returns the time and the event, with which every record starts, without decoding the rest.
+func headOf(line []byte) (t time.Time, event []byte, ok bool) {
+	rest, ok := bytes.CutPrefix(line, []byte(`{"time":"`))
+	stamp, rest, _ := bytes.Cut(rest, []byte(`","event":"`))
+	event, _, _ = bytes.Cut(rest, []byte(`"`))
+	ok = ok && t.UnmarshalText(stamp) == nil
+	return t, event, ok
+}

@@ -1,0 +1,56 @@
+package server
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
+)
+
+// Target is the server of a command that also works while the server is stopped. Exactly one field is set.
+type Target struct {
+	Settings *Settings
+	Address  string // of a running server
+}
+
+// LoadTarget selects the server at an admin address or, if that is empty, the one of a config file.
+func LoadTarget(file, address string) (Target, error) {
+	if address != "" {
+		return Target{Address: address}, nil
+	}
+	s, err := Load(file)
+	return Target{Settings: s}, err
+}
+
+// EitherWay is Settings.EitherWay, except that an address never falls back to a local store.
+func (t Target) EitherWay(
+	ctx context.Context, direct func() error, ask func(context.Context, chanceryv1.AdminClient) error,
+) error {
+	if t.Address != "" {
+		return adminsocket.With(ctx, t.Address, adminTimeout, ask)
+	}
+	return t.Settings.EitherWay(ctx, direct, ask)
+}
+
+// Operator calls f with a client for the server at the target's address.
+func (t Target) Operator(ctx context.Context, f func(context.Context, operatorv1.OperatorClient) error) error {
+	return adminsocket.WithConn(ctx, t.Address, adminTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
+		return f(ctx, operatorv1.NewOperatorClient(conn))
+	})
+}
+
+// Issuing returns the configured trust domain, and whether a parent CA renews the issuer.
+func (t Target) Issuing(ctx context.Context) (trustDomain string, hasParent bool, err error) {
+	if t.Address == "" {
+		return t.Settings.Domain().String(), t.Settings.HasParent(), nil
+	}
+	err = t.Operator(ctx, func(ctx context.Context, c operatorv1.OperatorClient) error {
+		d, err := c.DescribeServer(ctx, new(operatorv1.DescribeServerRequest))
+		trustDomain, hasParent = d.GetTrustDomain(), d.GetHasParent()
+		return err
+	})
+	return trustDomain, hasParent, err
+}

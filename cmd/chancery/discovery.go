@@ -9,19 +9,25 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
+	"github.com/chancery-project/chancery/internal/adminclient"
 	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/server"
 )
 
-// configEnv names the environment variable that holds the path of the server's config file.
-const configEnv = "CHANCERY_CONFIG"
+// The environment variables that select a server.
+const (
+	adminEnv  = "CHANCERY_ADMIN"  // its admin address
+	configEnv = "CHANCERY_CONFIG" // the path of its config file
+)
 
 // discoveryHelp describes findServer, in the root command's help and in docs/cli.md.
-const discoveryHelp = "Commands find the server by -c FILE or --admin SOCKET, then by the config file in $" +
-	configEnv + ",\nthen by a running `chancery dev` in its default directory. Without a flag, a command that " +
-	"changes or exports\nstate names the server on standard error. `server`, `authority init`, `bootstrap init` " +
-	"and `state import` never\nuse the dev server."
+const discoveryHelp = "Commands find the server by -c FILE or --admin ADDRESS, then by the address in $" +
+	adminEnv + ", then by\nthe config file in $" + configEnv + ", then by a running `chancery dev` in its default " +
+	"directory. An address is\nan admin socket or a remote server (docs/admin.md). Without a flag, a command that " +
+	"changes or exports state\nnames the server on standard error. `server`, `authority init`, `bootstrap init` " +
+	"and `state import` never use\nthe dev server."
 
 var (
 	// otherConfig lists the commands whose -c is not a server's config.
@@ -41,6 +47,7 @@ var (
 		"registration list",
 		"replica list", "revoke list", "rotate plan", "rotate status", "server", "status", "trust diff",
 		"trust export", "trust list", "trust migrate plan", "trust migrate status", "trust show",
+		"whoami",
 	}
 )
 
@@ -72,13 +79,28 @@ func needsServer(cmd *cobra.Command, args []string) bool {
 	return true
 }
 
+// passAdminOptions puts the flags of tls:// addresses in the command's context.
+func passAdminOptions(cmd *cobra.Command) {
+	if ctx := cmd.Context(); ctx != nil {
+		cmd.SetContext(adminclient.WithOptions(ctx, admin.Options(cmd)))
+	}
+}
+
 // findServer runs before every command and fills in -c or --admin as discoveryHelp describes. If there is no server,
 // the command reports that itself, after it has checked its arguments.
 func findServer(cmd *cobra.Command, args []string) error {
+	passAdminOptions(cmd)
 	if !needsServer(cmd, args) {
 		return nil
 	}
 	name, flags := commandName(cmd), cmd.Flags()
+	announce, address := !slices.Contains(unannounced, name), strings.TrimSpace(os.Getenv(adminEnv))
+	if address != "" && flags.Lookup("admin") != nil {
+		if announce {
+			fmt.Fprintf(cmd.ErrOrStderr(), "Using the server %s (from %s).\n", adminclient.Describe(address), adminEnv)
+		}
+		return flags.Lookup("admin").Value.Set(address)
+	}
 	config, socket := os.Getenv(configEnv), ""
 	found := fmt.Sprintf("the server configured in %s (from %s)", config, configEnv)
 	switch {
@@ -86,6 +108,8 @@ func findServer(cmd *cobra.Command, args []string) error {
 		if _, err := os.Stat(config); err != nil {
 			return fmt.Errorf("%s: %w", configEnv, err)
 		}
+	case address != "": // the command needs a config, and the user does not mean the dev server
+		return nil
 	case slices.Contains(neverDev, name) || adminsocket.Probe(cmd.Context(), dev.DefaultAdmin()) != nil:
 		return nil
 	default:
@@ -93,7 +117,7 @@ func findServer(cmd *cobra.Command, args []string) error {
 		config = filepath.Join(filepath.Dir(socket), "server.yaml")
 		found = "the dev server in " + filepath.Dir(socket)
 	}
-	if !slices.Contains(unannounced, name) {
+	if announce || address != "" && name != "server" {
 		fmt.Fprintf(cmd.ErrOrStderr(), "Using %s.\n", found)
 	}
 	// Setting the Value leaves the flag marked as not given, so suggested commands do not repeat it.

@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
 	"github.com/chancery-project/chancery/cmd/chancery/doctor"
 	"github.com/chancery-project/chancery/cmd/chancery/inspect"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/access"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/join"
 	"github.com/chancery-project/chancery/cmd/chancery/jwt"
@@ -101,6 +102,7 @@ func newRoot() *cobra.Command {
 	root.AddCommand(registration.Command())
 	root.AddCommand(join.Command(), machine.Command(), machine.TokenCommand())
 	root.AddCommand(jwt.Command(dev.DefaultAdmin()))
+	root.AddCommand(access.WhoAmICommand(), access.CertCommand())
 	walk(root, addCompletions)
 	return root
 }

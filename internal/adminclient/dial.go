@@ -95,7 +95,10 @@ func Dial(ctx context.Context, address string) (*Conn, error) {
 		if err == nil {
 			return conn, nil
 		}
-		failures = append(failures, naming(t, err))
+		// A fault of the client's credentials is the same for every server.
+		if !slices.ContainsFunc(failures, func(e error) bool { return strings.HasSuffix(e.Error(), err.Error()) }) {
+			failures = append(failures, naming(t, err))
+		}
 	}
 	return nil, errors.Join(failures...)
 }

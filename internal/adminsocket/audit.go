@@ -10,6 +10,9 @@ import (
 // noteEvery is the minimum interval between audit records for the same actor and read.
 const noteEvery = time.Hour
 
+// maxNoted bounds the remembered reads.
+const maxNoted = 4096
+
 // Notes records frequent reads, such as those by monitoring, in the audit log: once an hour for each actor and read. It
 // appends asynchronously, so that status can still report an audit log that cannot be written.
 type Notes struct {
@@ -29,8 +32,8 @@ func (n *Notes) Note(actor, what string) {
 	}
 }
 
-// due reports whether a read should be recorded, and remembers it. The map stays small: the only actors are root and
-// the server's user.
+// due reports whether a read should be recorded, and remembers it. When the map is full it forgets everything, which
+// only causes earlier records.
 func (n *Notes) due(actor, what string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -38,6 +41,9 @@ func (n *Notes) due(actor, what string) bool {
 	last, ok := n.noted[key]
 	if ok && time.Since(last) < noteEvery {
 		return false
+	}
+	if !ok && len(n.noted) >= maxNoted {
+		clear(n.noted)
 	}
 	n.noted[key] = time.Now()
 	return true

@@ -1,5 +1,6 @@
 // Package adminsocket implements both ends of the server's admin socket. Only root and the server's own user may use
-// it; callers are identified by their Unix peer credentials.
+// it; callers are identified by their Unix peer credentials. With, WithConn and Probe also accept the remote addresses
+// of package adminclient.
 package adminsocket
 
 import (
@@ -9,6 +10,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -18,7 +20,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/adminclient"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -36,9 +38,9 @@ func Listen(path string) (net.Listener, error) {
 	return l, nil
 }
 
-// Serve serves the admin API until ctx is canceled.
-func Serve(ctx context.Context, l net.Listener, admin chanceryv1.AdminServer) error {
-	g := grpc.NewServer(grpc.Creds(socket.Credentials{}), grpc.MaxRecvMsgSize(maxRequest))
+// NewServer returns a gRPC server with all services of the admin API.
+func NewServer(admin chanceryv1.AdminServer, options ...grpc.ServerOption) *grpc.Server {
+	g := grpc.NewServer(append(slices.Clip(options), grpc.MaxRecvMsgSize(maxRequest))...)
 	chanceryv1.RegisterAdminServer(g, admin)
 	if mesh, ok := admin.(interface{ MeshServer() chanceryv1.MeshServer }); ok {
 		chanceryv1.RegisterMeshServer(g, mesh.MeshServer())
@@ -49,6 +51,12 @@ func Serve(ctx context.Context, l net.Listener, admin chanceryv1.AdminServer) er
 	if more, ok := admin.(interface{ Register(grpc.ServiceRegistrar) }); ok {
 		more.Register(g)
 	}
+	return g
+}
+
+// Serve serves the admin API on the socket until ctx is canceled. The options are those of an access.Guard.
+func Serve(ctx context.Context, l net.Listener, admin chanceryv1.AdminServer, options ...grpc.ServerOption) error {
+	g := NewServer(admin, append(slices.Clip(options), grpc.Creds(socket.Credentials{}))...)
 	stop := context.AfterFunc(ctx, g.Stop)
 	defer stop()
 	if err := g.Serve(l); err != nil {
@@ -57,13 +65,17 @@ func Serve(ctx context.Context, l net.Listener, admin chanceryv1.AdminServer) er
 	return nil
 }
 
-// ActorOf returns the name of the calling Unix user. It fails unless that is root or the server's user.
+// ActorOf returns the name of the caller that the access.Guard admitted. Without a guard, it admits only root and the
+// server's user on the socket.
 func ActorOf(ctx context.Context) (string, error) {
-	p, ok := socket.PeerOf(ctx)
-	if !ok || p.UID != 0 && int(p.UID) != os.Getuid() {
-		return "", status.Error(codes.PermissionDenied, "only root and the server's own user may use the admin socket")
+	if caller, ok := access.CallerOf(ctx); ok {
+		return caller.Name, nil
 	}
-	return process.UserName(p.UID), nil
+	caller, refusal := access.SocketCaller(ctx)
+	if refusal != nil {
+		return "", status.Error(codes.PermissionDenied, refusal.Message)
+	}
+	return caller.Name, nil
 }
 
 // ErrDown means that nothing is listening on the socket.

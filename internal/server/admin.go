@@ -3,6 +3,7 @@ package server
 import (
 	"google.golang.org/grpc"
 
+	"github.com/chancery-project/chancery/internal/api/accessv1"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
@@ -20,6 +21,7 @@ func (s *Server) service() admin.Service {
 		Export: s.exporter().Export, Reseal: s.reseal,
 		More: map[*grpc.ServiceDesc]any{
 			&machinesv1.Machines_ServiceDesc:           machines.Service{Registry: s.machines},
+			&accessv1.Access_ServiceDesc:               s.access.service,
 			&jwtv1.JWTKeys_ServiceDesc:                 s.jwt.Admin(),
 			&registrationsv1.Registrations_ServiceDesc: s.registrations,
 			&inspectionv1.Inspection_ServiceDesc:       s.inspection,

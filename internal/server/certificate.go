@@ -119,6 +119,11 @@ func (s *Server) issueOutgoing() (*trust.Identity, error) {
 	if err != nil {
 		return nil, err
 	}
+	return s.issueIdentity(ctx, issuer)
+}
+
+// issueIdentity issues a further certificate for the server, with a key of its own.
+func (s *Server) issueIdentity(ctx context.Context, issuer *ca.Issuer) (*trust.Identity, error) {
 	key, err := ca.GenerateKey(ca.P256)
 	if err != nil {
 		return nil, err

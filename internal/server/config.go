@@ -38,8 +38,17 @@ type Config struct {
 	// Metrics is the unauthenticated HTTP address of /metrics, /healthz and /readyz. On loopback, /readyz also gives
 	// the reason and /debug/pprof/ is served. Default 127.0.0.1:9443.
 	Metrics string `json:"metrics,omitempty"`
+	// Admins lists the SPIFFE IDs that may run every command over mutual TLS (docs/admin.md), such as
+	// spiffe://cluster.local/admin/alice. They may be in a federated trust domain; local ones follow a migration.
+	// Anyone who can obtain one of these identities controls the CA.
+	Admins []string `json:"admins,omitempty"`
+	// Viewers lists the SPIFFE IDs that may run the commands that change nothing and read no secret.
+	Viewers []string `json:"viewers,omitempty"`
+	// AdminListen is the address of the admin API over mutual TLS. Default: port 8445 on the host of `listen` if
+	// `admins` or `viewers` is set, and otherwise none.
+	AdminListen string `json:"adminListen,omitempty"`
 	// AddrFile is a file written once the server listens, with a line NAME=HOST:PORT for listen, metrics and, if
-	// configured, bundleEndpoint, policyWebhook, injectionWebhook, jwtDiscovery and linkerd.
+	// configured, admin, bundleEndpoint, policyWebhook, injectionWebhook, jwtDiscovery and linkerd.
 	AddrFile string `json:"addrFile,omitempty"`
 	// State is the store of the authority document (docs/state.md). Set exactly one of `sqlite`, `postgres` and
 	// `kubernetes`; several servers can share the last two. Write access to the store allows rolling the state back or

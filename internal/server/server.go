@@ -28,6 +28,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admin"
+	"github.com/chancery-project/chancery/internal/server/admin/remote"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/federating"
@@ -89,6 +90,7 @@ type Server struct {
 	metrics     net.Listener // set by Listen
 	admin       net.Listener // set by Listen
 
+	access        adminAccess
 	outgoingCert  outgoingCertificate
 	registrations *registrations.Registry
 	inspection    *inspection.Service
@@ -122,7 +124,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		return nil, settings.configError(err)
 	}
 	s.openRotation(byName)
-	if err := errors.Join(s.openFederation(), s.openMachines()); err != nil {
+	if err := errors.Join(s.openFederation(), s.openMachines(), s.openAccess()); err != nil {
 		return nil, settings.configError(err)
 	}
 	s.replicas = admin.OpenReplicas(admin.ReplicasConfig{
@@ -443,6 +445,9 @@ func (s *Server) Listen() (listen, metrics net.Addr, err error) {
 	if s.admin, err = adminsocket.Listen(s.settings.AdminSocket()); err != nil {
 		return nil, nil, err
 	}
+	if s.access.listener, err = remote.Listen(s.settings.remote); err != nil {
+		return nil, nil, s.settings.configError(err)
+	}
 	if err := errors.Join(
 		s.federation.Listen(), s.policies.Listen(), s.proxies.Listen(), s.mesh.Injection().Listen(), s.jwt.Listen(),
 	); err != nil {
@@ -495,9 +500,8 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 		g.Go(func() error { return c.Run(ctx) })
 	}
 	g.Go(func() error { return process.HTTP{Metrics: s.registry, Ready: s.readyToServe}.Run(ctx, s.metrics) })
-	g.Go(func() error {
-		return adminsocket.Serve(ctx, s.admin, s.service())
-	})
+	g.Go(func() error { return adminsocket.Serve(ctx, s.admin, s.service(), s.access.guard.Options()...) })
+	g.Go(func() error { return s.access.listener.Serve(ctx, s.service(), s.access.guard, s.adminCertificate) })
 	g.Go(func() error { return ReopenAuditLog(ctx, s.log, s.logger) })
 	go RetryAuditLog(ctx, s.log, s.logger) // not waited for: a write to a hung disk never returns
 	g.Go(func() error { return s.watchReady(serving, started) })
@@ -515,7 +519,7 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 func (s *Server) watchReady(ctx context.Context, started func()) error {
 	addrs := fmt.Sprintf("%s%s%s%slisten=%s\nmetrics=%s\n", s.federation.AddrLine(), s.policies.AddrLine(),
 		s.mesh.Injection().AddrLine(), s.proxies.AddrLine(), s.listener.Addr(), s.metrics.Addr())
-	if err := process.WriteAddrFile(s.settings.AddrFile, s.jwt.AddrLine()+addrs); err != nil {
+	if err := process.WriteAddrFile(s.settings.AddrFile, s.access.listener.AddrLine()+s.jwt.AddrLine()+addrs); err != nil {
 		return err
 	}
 	WatchReadiness(ctx, ReadinessConfig{
@@ -536,6 +540,7 @@ func (s *Server) Close() {
 			l.Close()
 		}
 	}
+	s.access.listener.Close()
 	s.federation.Close()
 	s.jwt.Close()
 	s.policies.Close()

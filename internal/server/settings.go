@@ -17,6 +17,7 @@ import (
 	queue "github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server/admin"
+	"github.com/chancery-project/chancery/internal/server/admin/remote"
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/federating"
 	"github.com/chancery-project/chancery/internal/server/jwtkeys"
@@ -59,6 +60,7 @@ type Settings struct {
 	signing     *signing.Plan
 	publishing  *publishing.Plan
 	doctor      Doctor // nil unless SetDoctor was called
+	remote      *remote.Settings
 }
 
 // Load reads a config file.
@@ -79,7 +81,9 @@ func parseConfig(data []byte, file string) (*Settings, error) {
 	if err := s.setDefaults(file); err != nil {
 		return nil, s.configError(err)
 	}
-	for _, check := range []func() error{s.parse, s.parseState, s.checkPresent, s.checkFiles, s.parseNames} {
+	for _, check := range []func() error{
+		s.parse, s.parseState, s.checkPresent, s.checkFiles, s.parseNames, s.parseRemote,
+	} {
 		if err := check(); err != nil {
 			return nil, s.configError(err)
 		}

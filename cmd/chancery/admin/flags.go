@@ -1,5 +1,5 @@
-// Package admin provides the -c and --admin flags, which select a running server, and calls that server over its admin
-// socket. The root command fills in the flags from CHANCERY_CONFIG or the dev server if neither is given.
+// Package admin provides the -c and --admin flags, which select a running server, and calls its admin API. The root
+// command fills in the flags from CHANCERY_ADMIN, CHANCERY_CONFIG or the dev server if neither is given.
 package admin
 
 import (
@@ -7,19 +7,28 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/adminclient"
 	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/server"
+)
+
+// The flags of tls:// addresses. The root command passes them to package adminclient in the context.
+const (
+	credentialsFlag = "admin-credentials"
+	serverIDFlag    = "admin-server-id"
 )
 
 // Flags select a running server.
 type Flags struct {
 	Config string // path of the server's config file
-	Socket string
+	Socket string // admin address: the path of a socket, or a remote address
 	Dev    string // admin socket of `chancery dev`, used if no server is selected; optional
 
 	cmd *cobra.Command // the command that has the flags, if any
@@ -35,21 +44,46 @@ func (f *Flags) Add(cmd *cobra.Command) {
 func (f *Flags) AddSocket(cmd *cobra.Command) {
 	f.cmd = cmd
 	cmd.Flags().StringVar(&f.Socket, "admin", "",
-		"admin socket of the server (default: admin.sock in its state directory)")
+		"address of the server: its admin socket, tls://HOST:PORT[,...] or kubernetes://[NAMESPACE][/POD]")
+	cmd.Flags().String(credentialsFlag, "", "for tls://, a directory with your SVID, or an agent's socket")
+	cmd.Flags().String(serverIDFlag, "", "for tls://, the server's SPIFFE ID, if it is in another trust domain")
+}
+
+// Options returns the options for tls:// addresses that a command's flags set. Warnings go to its standard error.
+func Options(cmd *cobra.Command) adminclient.Options {
+	credentials, _ := cmd.Flags().GetString(credentialsFlag)
+	serverID, _ := cmd.Flags().GetString(serverIDFlag)
+	var once sync.Once // commands that watch connect many times
+	return adminclient.Options{Credentials: credentials, ServerID: serverID, Warn: func(err error) {
+		once.Do(func() { fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %v\n", err) })
+	}}
 }
 
 // Again returns the flags that select the same server in a suggested command, with a leading space. It is empty if none
 // was given.
-func (f *Flags) Again() string {
+func (f *Flags) Again() (flags string) {
 	switch {
 	case f.cmd != nil && f.cmd.Flags().Parsed() && !f.cmd.Flags().Changed("admin") && !f.cmd.Flags().Changed("config"):
-		return "" // another command finds the same server by itself
+		// another command finds the same server by itself
 	case f.Socket != "":
-		return " --admin " + f.Socket
+		flags = " --admin " + quote(f.Socket)
 	case f.Config != "":
-		return " -c " + f.Config
+		flags = " -c " + quote(f.Config)
 	}
-	return ""
+	for _, name := range []string{credentialsFlag, serverIDFlag} {
+		if f.cmd != nil && f.cmd.Flags().Changed(name) {
+			flags += " --" + name + " " + quote(f.cmd.Flags().Lookup(name).Value.String())
+		}
+	}
+	return flags
+}
+
+// quote protects a word from the shell.
+func quote(word string) string {
+	if word != "" && !strings.ContainsAny(word, " \t\"'`$&;|<>()[]*?#") {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
 // Call calls do with a client for the server, and makes gRPC errors readable.
@@ -62,7 +96,7 @@ func (f *Flags) Call(ctx context.Context, timeout time.Duration,
 	return adminsocket.With(ctx, socket, timeout, do)
 }
 
-// Path returns the path of the server's admin socket.
+// Path returns the server's admin address: the path of its socket, or a remote address.
 func (f *Flags) Path(ctx context.Context) (string, error) {
 	switch {
 	case f.Socket != "":

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/adminclient"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -72,6 +73,8 @@ func FindingOf(err error, socket string) (checkup.Finding, bool) {
 	switch {
 	case errors.Is(err, ErrDown):
 		return checkup.Found("server.down", checkup.Critical, "server", "is not listening on %s", socket), true
+	case errors.Is(err, adminclient.ErrUnreachable):
+		return checkup.Found("server.down", checkup.Critical, "server", "is unreachable: %v", err), true
 	case errors.Is(err, ErrSilent):
 		return checkup.Found("server.silent", checkup.Critical, "server", "did not respond on %s within %s",
 			socket, askTimeout), true

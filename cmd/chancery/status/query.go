@@ -6,13 +6,12 @@ import (
 	"fmt"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/adminclient"
 	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/adminstatus"
 )
@@ -28,31 +27,39 @@ var (
 	ErrSilent = errors.New("the server did not respond")
 )
 
-// Ask queries the health of a running server over its admin socket.
-func Ask(ctx context.Context, socket string) (*checkup.State, error) {
+// Ask queries the health of a running server at its admin address.
+func Ask(ctx context.Context, address string) (*checkup.State, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	if err := adminsocket.Probe(ctx, socket); err != nil {
-		return nil, fmt.Errorf("querying the server on admin socket %s: %w", socket, err)
+	remote := adminclient.IsRemote(address)
+	failed := func(err error) error {
+		return fmt.Errorf("querying the server %s: %w", adminclient.Describe(address), err)
 	}
-	conn, err := grpc.NewClient("unix:"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if !remote {
+		if err := adminsocket.Probe(ctx, address); err != nil {
+			return nil, failed(err)
+		}
+	}
+	conn, err := adminclient.Dial(ctx, address)
 	if err != nil {
-		return nil, fmt.Errorf("querying the server on admin socket %s: %w", socket, err)
+		return nil, err
 	}
 	defer conn.Close()
 	resp, err := chanceryv1.NewAdminClient(conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
 	switch {
 	case status.Code(err) == codes.DeadlineExceeded:
 		err = fmt.Errorf("%w within %s", ErrSilent, askTimeout)
+	case err != nil && remote:
+		return nil, adminclient.Explain(address, err)
 	case status.Code(err) == codes.Unimplemented:
 		err = errors.New("the server is too old to report its status; restart it with this version")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("querying the server on admin socket %s: %w", socket, err)
+		return nil, failed(err)
 	}
 	s, err := adminstatus.StateOf(resp)
 	if err == nil {
-		s.JWT, err = adminstatus.AskJWT(ctx, conn)
+		s.JWT, err = adminstatus.AskJWT(ctx, conn.ClientConn)
 	}
 	return s, err
 }

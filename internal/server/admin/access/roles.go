@@ -5,6 +5,10 @@ import "strings"
 // roles is the role that each RPC needs, by service and method. An RPC that is missing here is refused for everyone.
 // Viewer is only for RPCs that change nothing and return no secret.
 var roles = map[string]Role{
+	"Access/WhoAmI":                  Viewer,
+	"Access/IssueAdminCertificate":   Admin,
+	"Access/RefreshAdminCertificate": Viewer, // the caller's own, with the same key and expiry
+
 	"Admin/GetAuthorities":  Viewer,
 	"Admin/RequestIssuer":   Admin,
 	"Admin/ImportIssuer":    Admin,

@@ -1,0 +1,158 @@
+package access
+
+import (
+	"crypto/rand"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/adminclient"
+	"github.com/chancery-project/chancery/internal/api/accessv1"
+	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
+)
+
+type createOptions struct {
+	server           admin.Flags
+	format, dir, csr string
+	ttl              time.Duration
+}
+
+// CertCommand returns `chancery admin-cert`.
+func CertCommand() *cobra.Command {
+	var o createOptions
+	create := &cobra.Command{
+		Use: "create SPIFFE-ID --write DIR", Short: "Issue a certificate for an admin or viewer", Args: cli.OneArg,
+		Long: "Issues a short-lived client certificate for an identity that the server lists in admins or viewers;\n" +
+			"its path, such as /admin/alice, is enough. DIR receives svid.pem, bundle.pem and, without --csr,\n" +
+			"svid_key.pem. A key that is already there is kept, so the same command renews the certificate.\n\n" +
+			"A rotation waits until each such certificate has expired or its holder has run a command, which\n" +
+			"updates DIR.",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := o.create(cmd, strings.TrimSpace(args[0])); err != nil {
+				return fmt.Errorf("admin-cert create: %w", err)
+			}
+			return nil
+		},
+	}
+	o.server.Add(create)
+	cli.AddFormat(create, &o.format)
+	create.Flags().StringVar(&o.dir, "write", "", "directory for the credentials (required)")
+	create.Flags().StringVar(&o.csr, "csr", "", "certificate request (PEM) of a person who keeps their own key")
+	cli.AddDuration(create, &o.ttl, "ttl", 0, "lifetime, at most profile.maxTTL (default: profile.defaultTTL)")
+	_ = create.MarkFlagDirname("write")
+	cmd := &cobra.Command{
+		Use: "admin-cert", Short: "Issue certificates for remote administration", Args: cli.Group, RunE: cli.Help,
+	}
+	cmd.AddCommand(create)
+	return cmd
+}
+
+func (o *createOptions) create(cmd *cobra.Command, identity string) error {
+	if err := process.CheckFormat(o.format, "text", "json"); err != nil {
+		return err
+	}
+	if o.dir == "" {
+		return errors.New("--write is missing; name a directory for the credentials")
+	}
+	id, err := trust.ParseID(identity)
+	if strings.HasPrefix(identity, "/") {
+		id, err = trust.ParseID("spiffe://trust-domain" + identity)
+	}
+	if err != nil {
+		return fmt.Errorf("%w; give a SPIFFE ID or its path, such as /admin/alice", err)
+	}
+	if _, err := o.server.Path(cmd.Context()); err != nil { // before anything is written
+		return err
+	}
+	request, err := o.request(id)
+	if err != nil {
+		return err
+	}
+	response, err := call(cmd.Context(), &o.server, accessv1.AccessClient.IssueAdminCertificate,
+		&accessv1.IssueAdminCertificateRequest{Identity: identity, Csr: request.Raw, Ttl: durationpb.New(o.ttl)})
+	if err != nil {
+		return err
+	}
+	leaf, err := adminclient.Directory(o.dir).Write(response, request.PublicKey)
+	if err != nil {
+		return err
+	}
+	return o.print(cmd.OutOrStdout(), leaf, response.GetRole())
+}
+
+// request prepares the directory, so that no certificate is issued that cannot be stored, and returns the CSR.
+func (o *createOptions) request(id trust.ID) (request *x509.CertificateRequest, err error) {
+	if o.csr != "" {
+		if request, err = adminclient.ReadFile(o.csr, parseCSR); err != nil {
+			return nil, fmt.Errorf("--csr: %w", err)
+		}
+	}
+	dir := adminclient.Directory(o.dir)
+	old, key, err := dir.Prepare()
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("--write: %w", err)
+	case old != nil && (len(old.URIs) != 1 || old.URIs[0].Path != id.Path()):
+		return nil, fmt.Errorf("--write: %s has the credentials of another identity; choose another directory", dir)
+	case request != nil && key != nil && !trust.SameKey(key.Public(), request.PublicKey):
+		return nil, fmt.Errorf("--write: %s is not the key of the CSR; choose another directory", dir.KeyFile())
+	case request != nil:
+		return request, nil
+	case key == nil:
+		if key, err = ca.GenerateKey(ca.P256); err != nil {
+			return nil, err
+		}
+		if err := dir.WriteKey(key); err != nil {
+			return nil, err
+		}
+	}
+	der, err := x509.CreateCertificateRequest(rand.Reader, new(x509.CertificateRequest), key)
+	if err != nil {
+		return nil, err
+	}
+	return x509.ParseCertificateRequest(der)
+}
+
+func parseCSR(data []byte) (*x509.CertificateRequest, error) {
+	blocks, err := pki.Decode(data)
+	if err != nil {
+		if request, asDER := x509.ParseCertificateRequest(data); asDER == nil {
+			return request, nil
+		}
+		return nil, err
+	}
+	for _, block := range blocks {
+		if strings.HasSuffix(block.Type, "CERTIFICATE REQUEST") {
+			return x509.ParseCertificateRequest(block.Bytes)
+		}
+	}
+	return nil, errors.New("no CERTIFICATE REQUEST found")
+}
+
+func (o *createOptions) print(out io.Writer, leaf *x509.Certificate, role string) error {
+	id, serial := leaf.URIs[0].String(), fmt.Sprintf("%x", leaf.SerialNumber.Bytes())
+	if o.format == "json" {
+		return process.WriteJSON(out, map[string]any{
+			"spiffeId": id, "role": role, "serial": serial, "notAfter": leaf.NotAfter, "dir": o.dir,
+		})
+	}
+	next := "Use it with --admin tls://HOST:PORT --admin-credentials " + o.dir
+	if o.csr != "" {
+		next = "Send the directory to its holder, who adds the key as svid_key.pem and names it in --admin-credentials."
+	}
+	_, err := fmt.Fprintf(out, "Wrote the certificate of %s (%s) to %s.\nIt has serial %s and expires at %s.\n%s\n",
+		id, role, o.dir, serial, text.Time(leaf.NotAfter), next)
+	return err
+}

@@ -1,0 +1,66 @@
+// Package access implements `chancery whoami` and `chancery admin-cert`.
+package access
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/api/accessv1"
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+const callTimeout = 30 * time.Second
+
+// call makes one call of the service.
+func call[Q, R any](ctx context.Context, server *admin.Flags,
+	method func(accessv1.AccessClient, context.Context, Q, ...grpc.CallOption) (R, error), q Q,
+) (response R, err error) {
+	address, err := server.Path(ctx)
+	if err != nil {
+		return response, err
+	}
+	err = adminsocket.WithConn(ctx, address, callTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		response, err = method(accessv1.NewAccessClient(conn), ctx, q)
+		return err
+	})
+	return response, err
+}
+
+// WhoAmICommand returns `chancery whoami`.
+func WhoAmICommand() *cobra.Command {
+	var server admin.Flags
+	var format string
+	cmd := &cobra.Command{
+		Use: "whoami", Short: "Show your name and role on a server", Args: cli.NoArgs,
+		Long: "Prints the name that the server records in its audit log for you, and your role: admin or viewer.\n" +
+			"It fails, with the reason, if you have no role.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := process.CheckFormat(format, "text", "json"); err != nil {
+				return err
+			}
+			me, err := call(cmd.Context(), &server, accessv1.AccessClient.WhoAmI, new(accessv1.WhoAmIRequest))
+			if err != nil {
+				return fmt.Errorf("whoami: %w", err)
+			}
+			if format == "json" {
+				return process.WriteJSON(cmd.OutOrStdout(), map[string]string{
+					"name": me.GetName(), "role": me.GetRole(), "trustDomain": me.GetTrustDomain(),
+					"replica": me.GetReplica(),
+				})
+			}
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Name:          %s\nRole:          %s\nTrust domain:  %s\n",
+				process.Printable(me.GetName()), me.GetRole(), me.GetTrustDomain())
+			return err
+		},
+	}
+	server.Add(cmd)
+	cli.AddFormat(cmd, &format)
+	return cmd
+}

@@ -1,0 +1,171 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path"
+	"runtime/debug"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/sds/socket"
+)
+
+// The reasons for which a Guard itself refuses a call. Authenticators add their own.
+const (
+	ReasonNoCredential = "admin_no_credential"
+	ReasonCredential   = "admin_bad_credential"
+	ReasonNoRole       = "admin_no_role"
+	ReasonViewer       = "admin_viewer"
+	ReasonUnknownRPC   = "admin_unknown_rpc"
+	ReasonUnixUser     = "admin_unix_user"
+)
+
+// GuardConfig configures a Guard.
+type GuardConfig struct {
+	Authenticators []Authenticator // for calls over TLS, tried in order
+	Log            *audit.Log
+	Logger         *slog.Logger
+	Metrics        prometheus.Registerer
+}
+
+// Guard is the interceptor of the admin API, on the socket and over TLS. It authenticates each call, checks the role
+// that the RPC needs, audits refusals, and puts the caller in the context.
+type Guard struct {
+	authenticators []Authenticator
+	logger         *slog.Logger
+	refusals       *refusalLog
+}
+
+// NewGuard returns a guard.
+func NewGuard(c GuardConfig) *Guard {
+	return &Guard{authenticators: c.Authenticators, logger: c.Logger, refusals: newRefusalLog(c.Log, c.Metrics)}
+}
+
+// Watcher is implemented by the local address of a connection that wants to know the outcome of its calls. gRPC passes
+// nothing else from a listener to an interceptor.
+type Watcher interface {
+	// Called reports whether the caller had a role.
+	Called(hasRole bool)
+}
+
+// Options returns the options that put a gRPC server behind the guard.
+func (g *Guard) Options() []grpc.ServerOption {
+	return []grpc.ServerOption{grpc.UnaryInterceptor(g.unary), grpc.StreamInterceptor(g.stream)}
+}
+
+func (g *Guard) unary(
+	ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
+) (_ any, err error) {
+	defer g.recovered(info.FullMethod, &err)
+	if ctx, err = g.admit(ctx, info.FullMethod); err != nil {
+		return nil, err
+	}
+	return handle(ctx, request)
+}
+
+func (g *Guard) stream(
+	service any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler,
+) (err error) {
+	defer g.recovered(info.FullMethod, &err)
+	ctx, err := g.admit(stream.Context(), info.FullMethod)
+	if err != nil {
+		return err
+	}
+	return handle(service, admittedStream{stream, ctx})
+}
+
+type admittedStream struct {
+	grpc.ServerStream
+	ctx context.Context
+}
+
+func (s admittedStream) Context() context.Context { return s.ctx }
+
+// recovered must be deferred directly. Without it, a bug in a handler would let a viewer stop the server.
+func (g *Guard) recovered(method string, err *error) {
+	if p := recover(); p != nil {
+		g.logger.Error("admin request handler panicked",
+			"method", method, "reason", fmt.Sprint(p), "stack", string(debug.Stack()))
+		*err = status.Error(codes.Internal, "internal error; see the server's log")
+	}
+}
+
+func (g *Guard) admit(ctx context.Context, method string) (context.Context, error) {
+	from, ok := peer.FromContext(ctx)
+	if !ok {
+		from = new(peer.Peer)
+	}
+	need, listed := RoleFor(method)
+	caller, refusal := g.identify(ctx, from, max(need, Viewer))
+	if w, ok := from.LocalAddr.(Watcher); ok {
+		w.Called(refusal == nil && caller.Role >= Viewer)
+	}
+	code := codes.PermissionDenied
+	switch {
+	case refusal != nil && refusal.Temporary:
+		code = codes.Unavailable
+	case refusal != nil && refusal.Reason != ReasonUnixUser:
+		code = codes.Unauthenticated
+	case refusal != nil:
+	case caller.Role < Viewer:
+		refusal = &Refusal{Reason: ReasonNoRole, Actor: caller.Name, Message: caller.Name +
+			" is neither an admin nor a viewer of this server; ask an admin for a role (docs/admin.md)"}
+	case !listed:
+		refusal = &Refusal{Reason: ReasonUnknownRPC, Actor: caller.Name, Message: "no role may call " + method}
+	case caller.Role < need:
+		refusal = &Refusal{Reason: ReasonViewer, Actor: caller.Name, Message: fmt.Sprintf(
+			"%s is a %s, and %s needs the role %s", caller.Name, caller.Role, path.Base(method), need)}
+	default:
+		return WithCaller(ctx, caller), nil
+	}
+	g.refusals.record(refusal, method, from.Addr)
+	return nil, status.Error(code, refusal.Message)
+}
+
+func (g *Guard) identify(ctx context.Context, from *peer.Peer, need Role) (Caller, *Refusal) {
+	info, overTLS := from.AuthInfo.(credentials.TLSInfo)
+	if !overTLS {
+		return SocketCaller(ctx)
+	}
+	md, _ := metadata.FromIncomingContext(ctx)
+	for _, a := range g.authenticators {
+		caller, err := a.Authenticate(ctx, Peer{Chain: info.State.PeerCertificates, Metadata: md, Need: need})
+		if refusal, ok := errors.AsType[*Refusal](err); ok {
+			return Caller{}, refusal
+		}
+		switch {
+		case err == nil:
+			return caller, nil
+		case !errors.Is(err, ErrNoCredential):
+			return Caller{}, &Refusal{Reason: ReasonCredential, Message: status.Convert(err).Message(),
+				Temporary: status.Code(err) == codes.Unavailable}
+		}
+	}
+	return Caller{}, &Refusal{Reason: ReasonNoCredential,
+		Message: "the call has no credential that this server accepts; see docs/admin.md for how to get one"}
+}
+
+// SocketCaller identifies a caller on the admin socket. Root and the server's own user are admins.
+func SocketCaller(ctx context.Context) (Caller, *Refusal) {
+	p, ok := socket.PeerOf(ctx)
+	if ok && (p.UID == 0 || int(p.UID) == os.Getuid()) {
+		return Caller{Name: process.UserName(p.UID), Role: Admin}, nil
+	}
+	refusal := &Refusal{Reason: ReasonUnixUser, Message: "only root and the server's own user may use the admin socket"}
+	if ok {
+		refusal.Actor = process.UserName(p.UID)
+	}
+	return Caller{}, refusal
+}

@@ -1,0 +1,74 @@
+package access
+
+import (
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// Anyone who reaches the listener can cause refusals, so each reason gets refusalsPerWindow records in a window, and
+// one more that counts the rest. A flood with one reason does not hide the others.
+const (
+	refusalsPerWindow = 60
+	refusalWindow     = 10 * time.Minute
+)
+
+// refusalLog writes refused calls to the audit log.
+type refusalLog struct {
+	log   *audit.Log
+	total *prometheus.CounterVec
+
+	mu       sync.Mutex     // guards inWindow
+	inWindow map[string]int // by reason
+}
+
+func newRefusalLog(log *audit.Log, metrics prometheus.Registerer) *refusalLog {
+	total := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "chancery_ca_admin_refusals_total", Help: "Refused calls of the admin API.",
+	}, []string{"reason"})
+	total.WithLabelValues(ReasonNoRole)
+	metrics.MustRegister(total)
+	return &refusalLog{log: log, total: total, inWindow: map[string]int{}}
+}
+
+// record does not wait for the disk, since nothing was done. The audit log reports its own write errors.
+func (l *refusalLog) record(r *Refusal, method string, from net.Addr) {
+	l.total.WithLabelValues(r.Reason).Inc()
+	if l.count(r.Reason) > refusalsPerWindow {
+		return
+	}
+	record := audit.Record{
+		Event: audit.Denied, Reason: r.Reason, Actor: text.Shorten(r.Actor, 500),
+		Detail: text.Shorten(method+": "+r.Message, 500),
+	}
+	if from != nil && from.Network() != "unix" {
+		record.Requester.Remote = from.String()
+	}
+	_ = l.log.Note(record)
+}
+
+// count returns the number of a refusal within its reason's window, which the first one opens.
+func (l *refusalLog) count(reason string) int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.inWindow[reason]++; l.inWindow[reason] == 1 {
+		time.AfterFunc(refusalWindow, func() { l.closeWindow(reason) })
+	}
+	return l.inWindow[reason]
+}
+
+func (l *refusalLog) closeWindow(reason string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if more := l.inWindow[reason] - refusalsPerWindow; more > 0 {
+		_ = l.log.Note(audit.Record{Event: audit.Denied, Reason: reason,
+			Detail: fmt.Sprintf("%d more refused admin calls in the last %s", more, refusalWindow)})
+	}
+	delete(l.inWindow, reason)
+}

@@ -1,0 +1,133 @@
+package remote
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// The reasons for which an SVID is refused.
+const (
+	ReasonExpired   = "admin_expired"
+	ReasonUntrusted = "admin_untrusted"
+	ReasonRevoked   = "admin_revoked"
+	ReasonTainted   = "admin_tainted"
+	ReasonNotReady  = "admin_not_ready"
+)
+
+const getAnother = "get a new one from an agent, or with `chancery admin-cert create`"
+
+// SVIDs authenticates callers by their X.509-SVIDs, against the current roots, revocations and taints.
+type SVIDs struct {
+	Settings    *Settings
+	Domain      trust.Domain // any name of the CA
+	Document    func() *document.Document
+	Revocations func() *revocation.Set
+	Tainted     func(*x509.Certificate) bool
+}
+
+// Authenticate implements access.Authenticator.
+func (s *SVIDs) Authenticate(_ context.Context, p access.Peer) (access.Caller, error) {
+	if len(p.Chain) == 0 || len(p.Chain[0].URIs) == 0 {
+		return access.Caller{}, access.ErrNoCredential
+	}
+	id, refusal := s.verify(p.Chain)
+	if refusal != nil {
+		return access.Caller{}, refusal
+	}
+	return access.Caller{Name: id.String(), Role: s.roleOf(id)}, nil
+}
+
+// local reports whether a trust domain is the CA's own, before, during or after a migration.
+func (s *SVIDs) local(d trust.Domain) bool { return slices.Contains(s.Document().Names(s.Domain), d) }
+
+// roleOf returns the role of an identity. An entry in one of the CA's own trust domains applies in all of them, so that
+// it follows a migration.
+func (s *SVIDs) roleOf(id trust.ID) (role access.Role) {
+	names := s.Document().Names(s.Domain)
+	if !slices.Contains(names, id.Domain()) {
+		return s.Settings.roles[id]
+	}
+	for _, d := range names {
+		role = max(role, s.Settings.roles[id.WithDomain(d)])
+	}
+	return role
+}
+
+// bundleOf returns the roots of a local or federated trust domain, or nil.
+func (s *SVIDs) bundleOf(d trust.Domain) *trust.Bundle {
+	doc := s.Document()
+	if s.local(d) {
+		own, _ := doc.Bundle(s.Domain)
+		return own.Of(d)
+	}
+	federated, err := document.ReadFederatedBundle(doc.Foreign, d)
+	if err != nil || federated == nil {
+		return nil
+	}
+	b, _ := trust.NewBundle(d, 0, federated.Roots)
+	return b
+}
+
+func (s *SVIDs) verify(chain []*x509.Certificate) (trust.ID, *access.Refusal) {
+	leaf, now := chain[0], time.Now()
+	at := now
+	if now.After(leaf.NotAfter) {
+		at = leaf.NotAfter // to learn whose it was
+	}
+	id, paths, err := trust.Verify(chain, s.bundleOf, at)
+	refuse := func(reason, format string, args ...any) (trust.ID, *access.Refusal) {
+		return trust.ID{}, &access.Refusal{Reason: reason, Actor: id.String(), Temporary: reason == ReasonNotReady,
+			Message: fmt.Sprintf(format, args...)}
+	}
+	switch {
+	case err != nil:
+		return refuse(ReasonUntrusted, "the server does not trust your certificate: %s; %s",
+			text.Shorten(err.Error(), 400), getAnother)
+	case at != now:
+		return refuse(ReasonExpired, "the certificate of %s expired at %s; %s", id, text.Time(at), getAnother)
+	case !trust.ForTLS(leaf, x509.ExtKeyUsageClientAuth):
+		return refuse(ReasonUntrusted, "the certificate of %s is not valid for TLS clients", id)
+	case !s.local(id.Domain()): // revocations and taints concern only this CA
+		return id, nil
+	}
+	set := s.Revocations()
+	revoked, sure := set.Certificate(leaf)
+	untainted := func(path []*x509.Certificate) bool { return !slices.ContainsFunc(path[1:], s.Tainted) }
+	switch {
+	case set.Identity(id.String()):
+		return refuse(ReasonRevoked, "%s is revoked; another admin can restore it", id)
+	case revoked:
+		return refuse(ReasonRevoked, "certificate %x of %s is revoked; %s", leaf.SerialNumber.Bytes(), id, getAnother)
+	case !slices.ContainsFunc(paths, untainted):
+		return refuse(ReasonTainted, "the certificate of %s is under a compromised authority; %s on the admin socket",
+			id, getAnother)
+	case !sure:
+		return refuse(ReasonNotReady, "revocations are still being loaded from the issuance log; retry, or use the "+
+			"admin socket")
+	}
+	return id, nil
+}
+
+// Warn logs the entries that are probably mistakes.
+func (s *SVIDs) Warn(logger *slog.Logger) {
+	for id, role := range s.Settings.roles {
+		if _, _, workload := id.Workload(); workload && role == access.Admin {
+			logger.Warn("a service account is an admin: anyone who can run a pod with it, and the node of such a pod, "+
+				"controls the CA", "spiffe_id", id.String())
+		}
+		if s.bundleOf(id.Domain()) == nil {
+			logger.Warn("an admin or viewer cannot connect until this server has the roots of its trust domain",
+				"spiffe_id", id.String())
+		}
+	}
+}

@@ -1,0 +1,93 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/server/admin/remote"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// adminAccess decides who may call the admin API, and serves it over TLS.
+type adminAccess struct {
+	guard    *access.Guard
+	service  *remote.Service
+	listener *remote.Listener // set by Listen; nil if not configured
+	second   secondCertificate
+}
+
+func (s *Settings) parseRemote() (err error) {
+	s.remote, err = remote.Parse(remote.Config{
+		Admins: s.Admins, Viewers: s.Viewers, AdminListen: s.AdminListen, Listen: s.Listen,
+	})
+	return err
+}
+
+// openAccess follows the distributor, which knows the revocations and taints.
+func (s *Server) openAccess() (err error) {
+	c := s.settings
+	svids := &remote.SVIDs{
+		Settings: c.remote, Domain: c.domain, Document: s.authority.Document, Revocations: s.distributor.Revoked,
+		Tainted: s.distributor.Tainted,
+	}
+	svids.Warn(s.logger)
+	s.access.guard = access.NewGuard(access.GuardConfig{
+		Authenticators: []access.Authenticator{svids}, Log: s.log, Logger: s.logger, Metrics: s.registry,
+	})
+	s.access.service, err = remote.NewService(remote.ServiceConfig{
+		SVIDs: svids, Profile: c.Profile, IssuerFor: s.authority.IssuerFor, Ledger: s.distributor.Consumers(),
+		Replica: c.stateStore.Replica(), Log: s.log, ActorOf: adminsocket.ActorOf,
+	})
+	return err
+}
+
+// adminCertificate returns the certificate for an admin who expects the server in a trust domain. During a rotation it
+// prefers the old root, which every admin has; during a migration, admins may be in either domain.
+func (s *Server) adminCertificate(expected trust.Domain) *trust.Identity {
+	outgoing, own := s.outgoing(), s.own()
+	for _, id := range []*trust.Identity{outgoing, own} {
+		if id != nil && (expected.IsZero() || id.ID.Domain() == expected) {
+			return id
+		}
+	}
+	return cmp.Or(s.certificateIn(expected), outgoing, own)
+}
+
+// secondCertificate is the server's certificate in the other trust domain of a migration.
+type secondCertificate struct {
+	mu     sync.Mutex
+	issuer string
+	id     *trust.Identity
+	renew  time.Time
+}
+
+// certificateIn returns a certificate that is issued on demand, or nil if no issuer signs for the trust domain.
+func (s *Server) certificateIn(d trust.Domain) *trust.Identity {
+	pair, err := s.authority.Issuers()
+	if err != nil || d.IsZero() {
+		return nil
+	}
+	issuer, err := pair.As(trust.SystemID(d, "server"))
+	if err != nil {
+		return nil
+	}
+	c, now := &s.access.second, time.Now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.issuer == issuer.SKI() && now.Before(c.renew) {
+		return c.id
+	}
+	c.issuer, c.renew = issuer.SKI(), now.Add(outgoingRetry)
+	ctx, cancel := context.WithTimeout(context.Background(), outgoingTimeout)
+	defer cancel()
+	if c.id, err = s.issueIdentity(ctx, issuer); err != nil {
+		s.logger.Warn("cannot issue a server certificate for admins", "trust_domain", d.String(), "reason", err.Error())
+		return nil
+	}
+	c.renew = now.Add(c.id.NotAfter().Sub(now) / 2)
+	return c.id
+}

@@ -46,7 +46,7 @@ var (
 		"policy check", "policy compile", "policy diff", "policy explain", "policy simulate", "policy status",
 		"registration list",
 		"replica list", "revoke list", "rotate plan", "rotate status", "server", "status", "trust diff",
-		"trust export", "trust list", "trust migrate plan", "trust migrate status", "trust show",
+		"trust export", "trust list", "trust migrate plan", "trust migrate status", "trust show", "why",
 		"whoami",
 	}
 )

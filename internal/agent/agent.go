@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/agent/jwtsvid"
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
@@ -28,6 +29,8 @@ type mode interface {
 	ready() error
 	// pages are plain-text pages of the metrics endpoint, by path.
 	pages() map[string]func() string
+	// describe adds a workload's identities and policies to a report. podUID is for node mode.
+	describe(podUID string, _ *inspectionv1.AgentReport)
 	run(context.Context) error
 }
 
@@ -68,6 +71,8 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 		Streams:      func() []sds.StreamStatus { return server.Streams() },
 	}
 	config.EnableJWT(jwtsvid.NewCache(registry), s.Bundle+suffixJWT)
+	reports := &reporter{table: table, streams: config.Streams}
+	config.report = reports.report
 	m, err := s.newMode(config, registry)
 	if err != nil {
 		return err
@@ -77,6 +82,7 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 		Consumers: func(sds.Peer) *consumers.Table { return table },
 	}
 	m.configure(&serving)
+	reports.mode, serving.Attest = m, reports.refusals.recording(serving.Attest)
 	proxies := s.addADS(&serving, m, destinations, registry, logger)
 	if server, err = sds.NewServer(serving); err != nil {
 		return s.configError(err)

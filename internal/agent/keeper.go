@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -33,9 +34,11 @@ type Keeper struct {
 	notEnforcing func() []string
 	table        *consumers.Table // nil if there is none
 	pinned       func() bool
-	foreign      *client.Federation        // nil: no federated bundles
-	naming       *client.NamingTable       // nil: service identities are not requested
-	streams      func() []sds.StreamStatus // the open streams; may be nil
+	foreign      *client.Federation         // nil: no federated bundles
+	naming       *client.NamingTable        // nil: service identities are not requested
+	streams      func() []sds.StreamStatus  // the open streams; may be nil
+	report       func(podUID string) []byte // as in client.SyncConfig; may be nil
+	lastError    atomic.Value               // a string: why the last request for an SVID failed
 
 	mu       sync.Mutex        // guards all below
 	renewing *x509.Certificate // the last SVID for which an early renewal was scheduled
@@ -53,7 +56,8 @@ type KeeperConfig struct {
 	Table        *consumers.Table          // records the identity's consumers; optional
 	Streams      func() []sds.StreamStatus // the open streams, to report the names in use; optional
 
-	jwt *jwtsvid.Config // see EnableJWT
+	jwt    *jwtsvid.Config            // see EnableJWT
+	report func(podUID string) []byte // as in client.SyncConfig; optional
 }
 
 // NewKeeper connects an SVID rotator and a client. The client authenticates with the rotator's SVID and supplies its
@@ -71,7 +75,12 @@ func NewKeeper(c KeeperConfig) *Keeper {
 	k.client = client.New(c.Client)
 	k.jwt = c.jwtSource(context.Background(), jwtsvid.Identity{ID: c.Client.ID}, k.client, c.Logger)
 	k.Keeper = rotate.NewKeeper(rotate.KeeperConfig{
-		ID: c.Client.ID, Logger: c.Logger, Observe: c.Observe,
+		ID: c.Client.ID, Logger: c.Logger,
+		Observe: func(err error) {
+			if k.observe(err); c.Observe != nil {
+				c.Observe(err)
+			}
+		},
 		Issue: func(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
 			chain, bundle, err := k.client.Issue(ctx, key)
 			return rotate.Issued{Chain: chain, Bundle: bundle}, err
@@ -85,7 +94,7 @@ func unconnectedKeeper(c KeeperConfig) *Keeper {
 	pinned := c.Client.Anchor
 	return &Keeper{
 		notEnforcing: c.NotEnforcing, logger: c.Logger, table: c.Table, streams: c.Streams,
-		foreign: c.Client.Foreign, naming: c.Client.Naming,
+		foreign: c.Client.Foreign, naming: c.Client.Naming, report: c.report,
 		pinned: func() bool { return pinned != nil && pinned.Pinned() },
 	}
 }
@@ -101,7 +110,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		s := client.SyncConfig{
 			Served: k.served, Apply: k.apply, NotEnforcing: k.notices, Reissue: k.reissue, Names: k.names,
 		}
-		s.Connected = k.reconnected
+		s.Connected, s.Report = k.reconnected, k.report
 		if k.cache != nil {
 			s.Applied = k.cache.setUpdate
 		}

@@ -156,6 +156,7 @@ func TestNode(t *testing.T) {
 
 	t.Log("a pod sees only its own key and files")
 	first := s.svid(web1)
+	s.checkWhy(web1, db, first)
 	if trust.SameKey(first.PrivateKey.Public(), s.svid(web2).PrivateKey.Public()) {
 		t.Error("two pods share a key")
 	}

@@ -90,6 +90,7 @@ func (p *pool) start(ctx context.Context, c memberConfig) *poolMember {
 		},
 		Observe: func(err error) {
 			p.config.Observe(err)
+			m.observe(err)
 			if c.observe(err); err == nil {
 				p.changed.Notify()
 			}
@@ -128,6 +129,7 @@ func (p *pool) restore(add func(cacheEntry)) {
 func (p *pool) follow(ctx context.Context, g *errgroup.Group, s client.SyncConfig) {
 	s.Apply, s.Applied, s.Reissue, s.Connected = p.apply, p.cache.setUpdate, p.reissue, p.reconnected
 	s.Served, s.Consumers, s.NotEnforcing, s.Names = p.served, p.evidence, p.notices, p.names
+	s.Report = p.config.report
 	g.Go(func() error { return p.cache.run(ctx) })
 	g.Go(func() error { return p.config.Table.Run(ctx) })
 	g.Go(func() error { return p.config.Client.Naming.Run(ctx) })

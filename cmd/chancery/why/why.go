@@ -1,0 +1,89 @@
+// Package why implements `chancery why`. The findings come from internal/diagnosis.
+package why
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/adminclient"
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/diagnosis"
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+const exitIncomplete = 2
+
+// Command returns `chancery why`.
+func Command() *cobra.Command {
+	var server admin.Flags
+	var cluster, format string
+	cmd := &cobra.Command{
+		Use: "why NAMESPACE/POD|MACHINE", Short: "Explain why a pod or machine has or lacks an identity",
+		Args: cli.OneArg, ValidArgsFunction: cobra.NoFileCompletions,
+		Long: "Asks every replica about a pod or an enrolled machine, and checks that server, agent and proxy agree\n" +
+			"on its SVID, its roots and its policies. Prints a verdict, then each check, with what to do about a\n" +
+			"failure. docs/why.md lists the checks.\n\n" +
+			"Exit codes: 0 it has an identity and all agree, 1 there is a problem or the command failed, 2 no\n" +
+			"problem was found but something could not be checked.",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			q, err := diagnosis.ParseSubject(args[0], cluster)
+			if err != nil {
+				return fmt.Errorf("why: %w", err)
+			}
+			address, err := server.Path(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return run(cmd.Context(), address, q, format, cmd.OutOrStdout())
+		},
+	}
+	server.Add(cmd)
+	cmd.Flags().StringVar(&cluster, "cluster", "", "cluster of the pod, if the server has several")
+	cli.AddFormat(cmd, &format)
+	return cmd
+}
+
+func run(
+	ctx context.Context, address string, q *inspectionv1.InspectWorkloadRequest, format string, out io.Writer,
+) error {
+	conns, dialErr := adminclient.DialAll(ctx, address)
+	for _, c := range conns {
+		defer c.Close()
+	}
+	report, err := diagnosis.Run(ctx, address, conns, dialErr, q)
+	if err != nil {
+		return fmt.Errorf("why: %w", err)
+	}
+	if format != "json" {
+		printReport(out, report)
+	} else if err := process.WriteJSON(out, report); err != nil {
+		return err
+	}
+	switch report.Verdict {
+	case diagnosis.Unhealthy:
+		return errors.New("why: found a problem")
+	case diagnosis.Incomplete:
+		return &cli.ExitError{Code: exitIncomplete, Err: errors.New("why: the answer is incomplete")}
+	}
+	return nil
+}
+
+func printReport(out io.Writer, r diagnosis.Report) {
+	fmt.Fprintf(out, "%s\n\n", r.Summary)
+	for _, c := range r.Checks {
+		status := string(c.Status)
+		if c.Status == diagnosis.Problem {
+			status = "PROBLEM"
+		}
+		fmt.Fprintf(out, "%-8s %-12s %s\n", status, c.Name, c.Text)
+		if c.Fix != "" {
+			fmt.Fprintf(out, "%-21s To do: %s\n", "", c.Fix)
+		}
+	}
+}

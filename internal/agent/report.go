@@ -1,0 +1,174 @@
+package agent
+
+import (
+	"cmp"
+	"encoding/hex"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/consumers"
+)
+
+// Limits of a report, which keep it within those of an answer on Sync.
+const (
+	maxReportedIdentities = 100
+	maxReportedConsumers  = 16
+	maxReportedSVIDs      = 8
+	maxReportedNames      = 3 // of rejected resources, and of unknown ones
+	maxReportedName       = 200
+	maxReportedText       = 500
+)
+
+// reporter answers a server's queries about a workload, for `chancery why`.
+type reporter struct {
+	mode     mode
+	table    *consumers.Table
+	streams  func() []sds.StreamStatus
+	refusals refusalLog
+}
+
+// report returns an encoded inspectionv1.AgentReport, or nil. It holds no key and no token.
+func (r *reporter) report(podUID string) []byte {
+	out := &inspectionv1.AgentReport{Time: timestamppb.Now()}
+	if _, isNode := r.mode.(*node); !isNode {
+		podUID = ""
+	}
+	r.mode.describe(podUID, out)
+	out.Refusals = r.refusals.list(podUID)
+	all, streams := r.table.Consumers(podUID), r.streams()
+	slices.SortFunc(all, func(a, b consumers.Consumer) int {
+		return cmp.Or(urgency(b)-urgency(a), strings.Compare(a.Name, b.Name))
+	})
+	for _, c := range all[:min(len(all), maxReportedConsumers)] {
+		out.Consumers = append(out.Consumers, describeConsumer(c, streams))
+	}
+	out.Omitted += uint32(len(all) - len(out.Consumers))
+	data, err := proto.Marshal(out)
+	if err != nil {
+		return nil
+	}
+	return data
+}
+
+func urgency(c consumers.Consumer) int {
+	if !c.Connected {
+		return 0
+	}
+	return 1 + min(len(c.Rejections), 1)
+}
+
+func describeConsumer(c consumers.Consumer, streams []sds.StreamStatus) *inspectionv1.AgentConsumer {
+	out := &inspectionv1.AgentConsumer{
+		Name: text.Clip(c.Name, maxReportedName), Connected: c.Connected, HasRoots: c.HasRoots,
+		BundleGeneration: c.Generation, WorkloadApi: c.API == sds.APIX509SVID || c.API == sds.APIX509Bundles,
+	}
+	for _, s := range c.SVIDs[max(0, len(c.SVIDs)-maxReportedSVIDs):] {
+		serial, _ := hex.DecodeString(s.Serial) // a damaged one matches no SVID
+		out.Svids = append(out.Svids, &inspectionv1.InspectedCertificate{
+			Serial: serial, Issuer: s.Issuer, NotAfter: timestamppb.New(s.NotAfter), Acknowledged: s.Acknowledged,
+		})
+	}
+	for _, x := range c.Rejections[:min(len(c.Rejections), maxReportedNames)] {
+		out.Rejections = append(out.Rejections, &inspectionv1.ProxyRejection{
+			Resource: text.Clip(x.Resource, maxReportedName), Message: text.Clip(x.Message, maxReportedText),
+		})
+	}
+	for _, st := range streams {
+		if consumers.ProcessOf(st.Peer) != c.Process {
+			continue
+		}
+		for _, r := range st.Resources {
+			if r.Unknown && len(out.UnknownNames) < maxReportedNames {
+				out.UnknownNames = append(out.UnknownNames, text.Clip(r.Name, maxReportedName))
+			}
+		}
+	}
+	return out
+}
+
+// observe records the result of a request for an SVID.
+func (k *Keeper) observe(err error) {
+	message := ""
+	if err != nil {
+		message = text.Shorten(err.Error(), maxReportedText)
+	}
+	k.lastError.Store(message)
+}
+
+func (k *Keeper) describe(name string) *inspectionv1.AgentIdentity {
+	out := &inspectionv1.AgentIdentity{Name: text.Clip(name, maxReportedName)}
+	out.Error, _ = k.lastError.Load().(string)
+	if id, _ := k.Current(); id != nil {
+		out.BundleGeneration = id.Bundle.Generation()
+		out.Svid = &inspectionv1.InspectedCertificate{
+			SpiffeId: id.ID.String(), Serial: id.Leaf().SerialNumber.Bytes(), Issuer: id.Leaf().AuthorityKeyId,
+			NotAfter: timestamppb.New(id.NotAfter()),
+		}
+	}
+	return out
+}
+
+func (r *Rules) describe() *inspectionv1.AgentPolicies {
+	asked, _ := r.Table.Asked()
+	s, w := r.Table.Status(), asked[0]
+	out := &inspectionv1.AgentPolicies{
+		Known: s.Set != nil, Confirmed: s.Said, Proxies: w.GetConsumers(), Acknowledged: w.GetAcknowledged(),
+	}
+	if s.Set != nil {
+		out.Generation = s.Set.Generation
+	}
+	for _, x := range w.GetRejections() {
+		out.Rejections = append(out.Rejections, &inspectionv1.ProxyRejection{
+			Resource: x.GetResource(), Message: x.GetWhy(), By: x.GetConsumer(),
+		})
+	}
+	return out
+}
+
+func (s *sidecar) describe(_ string, out *inspectionv1.AgentReport) {
+	out.Identities = append(out.Identities, s.keeper.describe(""))
+	if r := s.policies.rules; r != nil {
+		out.Policies = r.describe()
+	}
+}
+
+func (n *node) describe(podUID string, out *inspectionv1.AgentReport) {
+	out.ListError = n.listError()
+	n.mu.Lock()
+	p := n.pods[podUID]
+	n.mu.Unlock()
+	if p == nil {
+		return
+	}
+	out.Identities = append(out.Identities, p.describe(""))
+	n.policies.mu.Lock()
+	r := n.policies.pods[podUID]
+	n.policies.mu.Unlock()
+	if r != nil {
+		out.Policies = r.describe()
+	}
+}
+
+func (m *machine) describe(_ string, out *inspectionv1.AgentReport) {
+	out.ListError = m.listError()
+	all := m.members()
+	for _, r := range all[:min(len(all), maxReportedIdentities)] {
+		out.Identities = append(out.Identities, r.describe(r.name))
+	}
+	out.Omitted = uint32(len(all) - len(out.Identities))
+}
+
+func (p *pool) listError() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.listErr == nil {
+		return ""
+	}
+	return text.Shorten(p.listErr.Error(), maxReportedText)
+}

@@ -139,7 +139,8 @@ func (d *diagnosis) checkBundle(a *inspectionv1.InspectedAgent) {
 	switch {
 	case !d.checkUpdate(a) || !known:
 	case server == 0:
-		d.add("bundle", Unknown, "run `chancery status`", "the server has no bundle; the agent has generation %d", agent)
+		d.add("bundle", Unknown, "run `chancery status`",
+			"the server has no bundle; the agent has generation %d", agent)
 	case agent != server:
 		d.behind("bundle", "run `chancery replica list` to find a replica that is behind, and "+fixAgentLog,
 			"the server has generation %d, but the agent has %d", server, agent)

@@ -25,7 +25,9 @@ type replica struct {
 	calls   atomic.Int32
 }
 
-func (*replica) ListReplicas(context.Context, *chanceryv1.ListReplicasRequest) (*chanceryv1.ListReplicasResponse, error) {
+func (*replica) ListReplicas(
+	context.Context, *chanceryv1.ListReplicasRequest,
+) (*chanceryv1.ListReplicasResponse, error) {
 	all := []*chanceryv1.Replica{{Name: "a"}, {Name: "b"}, {Name: "dead", DeclaredDead: at(0)}}
 	return &chanceryv1.ListReplicasResponse{Replicas: all}, nil
 }
@@ -46,7 +48,8 @@ func serve(t *testing.T, answers ...*answer) *adminclient.Conn {
 	}
 	go g.Serve(l)
 	t.Cleanup(g.Stop)
-	conn, err := adminclient.NewConn("server", l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := adminclient.NewConn("server", l.Addr().String(),
+		grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -98,7 +98,8 @@ var cases = []struct {
 	{"not watched, no agent", func(s *site) { s.noAgent(); s.Pod = &pb.InspectedPod{} }, Incomplete, "may or may not"},
 
 	{"account deleted", func(s *site) { s.Pod.AccountDeleted = true }, Unhealthy, "web was deleted"},
-	{"profile", func(s *site) { s.IdentityError = "not this path" }, Unhealthy, "problem identity: its identity cannot"},
+	{"profile", func(s *site) { s.IdentityError = "not this path" },
+		Unhealthy, "problem identity: its identity cannot"},
 	{"migration", func(s *site) { s.Migration, s.SpiffeId = "a to b", "spiffe://b/ns/foo/sa/web" }, Healthy,
 		"note svid: the agent's SVID is for " + web},
 	{"revoked", func(s *site) { s.Revoked = true }, Unhealthy, "no usable identity: " + web + " is revoked"},
@@ -110,7 +111,8 @@ var cases = []struct {
 	{"no node agents", func(s *site) { s.noAgent(); s.Pod.NodeAgents = nil }, Unhealthy, "has no nodeAgents"},
 	{"agent never connected", func(s *site) { s.noAgent(); s.Pod.NodeAgentPods = []string{"sys/agent-1"} },
 		Unhealthy, "sys/agent-1 on node n1 is not connected"},
-	{"agent disconnected", func(s *site) { s.Agents = nil }, Unhealthy, "has a problem: its node agent is not connected"},
+	{"agent disconnected", func(s *site) { s.Agents = nil },
+		Unhealthy, "has a problem: its node agent is not connected"},
 	{"sidecar disconnected beside a node agent", func(s *site) { s.Issued = append(s.Issued, svid(9, 1, kindSidecar)) },
 		Unhealthy, "its sidecar agent is not connected"},
 	{"unlisted", func(s *site) { s.Issued, s.agent.Unlisted = nil, true }, Unhealthy, "add sys/agent to the cluster's"},
@@ -123,7 +125,8 @@ var cases = []struct {
 		"has the identity " + web + ", but not everything could be checked"},
 	{"direct client", func(s *site) { s.Agents, s.Issued[0].Via = nil, "istio" }, Incomplete,
 		"unknown proxy: an Istio proxy does not report"},
-	{"direct client, revoked SVID", func(s *site) { s.Agents, s.Issued[0].Via, s.Issued[0].Revoked = nil, "ztunnel", true },
+	{"direct client, revoked SVID",
+		func(s *site) { s.Agents, s.Issued[0].Via, s.Issued[0].Revoked = nil, "ztunnel", true },
 		Unhealthy, "which is revoked"},
 
 	{"no SVID", func(s *site) { s.held.Svid, s.held.Error = nil, "BUSY" }, Unhealthy, "the agent has no SVID: BUSY"},
@@ -169,7 +172,8 @@ var cases = []struct {
 		s.agent.Report.Consumers, s.agent.Report.Refusals = nil, refusal("", "uid", "uid_not_allowed", 1)
 	}, Unhealthy, "allowUIDs"},
 
-	{"machine not enrolled", func(s *site) { s.Request.Machine = "vm" }, Unhealthy, "Machine vm has no usable identity"},
+	{"machine not enrolled", func(s *site) { s.Request.Machine = "vm" },
+		Unhealthy, "Machine vm has no usable identity"},
 	{"machine", func(s *site) {
 		s.Request.Machine, s.Pod, s.Machine = "vm", nil, &pb.InspectedMachine{Enrolled: true}
 		s.agent.Kind, s.Issued[0].Via = kindMachine, kindMachine

@@ -124,7 +124,8 @@ func TestListIdentitiesHasTheLastCertificateOfEachClient(t *testing.T) {
 		t.Fatal(resp, err)
 	}
 	x := resp.GetIdentities()[0]
-	if got := fmt.Sprintf("%s %s %s %x %x", x.Pod, x.Node, x.Via, x.Serial, x.Issuer); got != "foo/web-1 n1 istio 02 0a0b" {
+	got := fmt.Sprintf("%s %s %s %x %x", x.Pod, x.Node, x.Via, x.Serial, x.Issuer)
+	if got != "foo/web-1 n1 istio 02 0a0b" {
 		t.Error(got)
 	}
 }

@@ -1,0 +1,19 @@
+package admin
+
+import (
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+func TestAgainRepeatsARemoteAddress(t *testing.T) {
+	var f Flags
+	cmd := new(cobra.Command)
+	f.Add(cmd)
+	if err := cmd.ParseFlags([]string{"--admin", "tls://[::1]:8445", "--admin-credentials", "alice's keys"}); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := f.Again(), ` --admin 'tls://[::1]:8445' --admin-credentials 'alice'\''s keys'`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/x509"
@@ -35,9 +36,11 @@ func remoteOperator(t *testing.T, s *Server, env ...string) operator {
 }
 
 func (o operator) try(args ...string) (string, error) {
-	cmd := exec.CommandContext(o.t.Context(), ChanceryBinary(o.t), args...)
+	binary := ChanceryBinary(o.t)
+	ctx, cancel := context.WithTimeout(o.t.Context(), 2*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, binary, args...)
 	cmd.Env = o.env
-	defer time.AfterFunc(2*time.Minute, func() { cmd.Process.Kill() }).Stop()
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
@@ -60,7 +63,9 @@ func (o operator) refused(want string, args ...string) {
 func TestRemoteAdminRotatesTheRoot(t *testing.T) {
 	t.Parallel()
 	const aliceID, victorID = "spiffe://" + trustDomain + "/admin/alice", "spiffe://" + trustDomain + "/admin/victor"
-	s := NewServer(t, serverYAML{Admins: []string{aliceID}, Viewers: []string{victorID}, IssuanceLog: "log"})
+	s := NewServer(t, serverYAML{
+		AdminListen: "127.0.0.1:0", Admins: []string{aliceID}, Viewers: []string{victorID}, IssuanceLog: "log",
+	})
 	s.Start(t)
 	s.WaitReady(t)
 	home := t.TempDir()
@@ -135,7 +140,9 @@ func TestRemoteAdminWithAnAgentMigrates(t *testing.T) {
 	cluster := clusterYAML{Name: "k", Issuer: issuer, Audiences: []string{audience}, JWKSFile: t.TempDir() + "/jwks.json"}
 	writeFile(t, cluster.JWKSFile, string(jwks), 0o600)
 	pod := Pod{Namespace: "ci", Name: "job", UID: "job", ServiceAccount: "job", ServiceAccountUID: "job", Node: "n"}
-	s := NewServer(t, serverYAML{Clusters: []clusterYAML{cluster}, Admins: []string{pod.SPIFFEID(trustDomain)}})
+	s := NewServer(t, serverYAML{
+		AdminListen: "127.0.0.1:0", Clusters: []clusterYAML{cluster}, Admins: []string{pod.SPIFFEID(trustDomain)},
+	})
 	s.Start(t)
 	s.WaitReady(t)
 	s.WaitLog(t, time.Minute, "a service account is an admin")

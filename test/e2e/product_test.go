@@ -56,8 +56,9 @@ type serverYAML struct {
 	Signing     map[string]any    `json:"signing,omitempty"`
 	Publishing  map[string]any    `json:"publishing,omitempty"`
 
-	Admins  []string `json:"admins,omitempty"`
-	Viewers []string `json:"viewers,omitempty"`
+	AdminListen string   `json:"adminListen,omitempty"`
+	Admins      []string `json:"admins,omitempty"`
+	Viewers     []string `json:"viewers,omitempty"`
 
 	Federation     []map[string]any  `json:"federation,omitempty"`
 	BundleEndpoint map[string]string `json:"bundleEndpoint,omitempty"`

@@ -1,6 +1,7 @@
 package csr
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -10,6 +11,7 @@ import (
 // authenticator (token, mtls, machine, enroll, none) and outcome (ok or a reason constant).
 type Metrics struct {
 	requests       *prometheus.HistogramVec
+	results        map[string]prometheus.Counter // by outcome; "" for all denials
 	deniedUnlogged prometheus.Counter
 	panics         prometheus.Counter
 	handshakes     prometheus.Counter // refused
@@ -37,7 +39,18 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 			Help: "Connections closed because the TLS handshake queue was overloaded; agents retry.",
 		}),
 	}
-	r.MustRegister(m.requests, m.deniedUnlogged, m.panics, m.handshakes)
+	// The histogram has too many label sets to create them all, and a series that appears has no increase to alert on.
+	results := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "chancery_csr_requests_total",
+		Help: "Requests by result: ok, denied (the caller or its request), busy, not_ready or internal.",
+	}, []string{"result"})
+	m.results = map[string]prometheus.Counter{}
+	for outcome, result := range map[string]string{
+		outcome(nil): "ok", "": "denied", ReasonBusy: "busy", ReasonNotReady: "not_ready", ReasonInternal: "internal",
+	} {
+		m.results[outcome] = results.WithLabelValues(result)
+	}
+	r.MustRegister(results, m.requests, m.deniedUnlogged, m.panics, m.handshakes)
 	return m
 }
 
@@ -46,6 +59,7 @@ func (m *Metrics) observe(api, authenticator, outcome string, took time.Duration
 		authenticator = "none"
 	}
 	m.recent.Add(outcome)
+	cmp.Or(m.results[outcome], m.results[""]).Inc()
 	m.requests.WithLabelValues(api, authenticator, outcome).Observe(took.Seconds())
 }
 

@@ -14,6 +14,7 @@ type Metrics struct {
 	unknown  *prometheus.CounterVec // by resource kind
 	refusals *prometheus.CounterVec // by reason
 	kept     *prometheus.CounterVec // by reason
+	refused  prometheus.Counter     // the sum of refusals, whose reasons are not known in advance
 }
 
 // NewMetrics registers the server's metrics. With a nil registerer they are not exported.
@@ -22,7 +23,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	counter := func(name, help, label string) *prometheus.CounterVec {
 		return f.NewCounterVec(prometheus.CounterOpts{Name: "chancery_agent_" + name, Help: help}, []string{label})
 	}
-	return &Metrics{
+	m := &Metrics{
 		streams: f.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "chancery_agent_streams",
 			Help: "Open SDS and Workload API streams, by API (sds_sotw, sds_delta, workload_x509_svid, " +
@@ -38,8 +39,21 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		kept: counter("svids_kept_back_total",
 			"Times that a new SVID was withheld from a consumer, by reason: order (the proxy has not acknowledged "+
 				"its root) or disk (it could not be recorded in the consumer table).", "reason"),
+		refused: f.NewCounter(prometheus.CounterOpts{
+			Name: "chancery_agent_calls_refused_total",
+			Help: "SDS and Workload API calls refused by attestation, for any reason.",
+		}),
 		refusals: counter("attestation_failures_total",
 			"SDS and Workload API calls refused by attestation, by reason (uid_not_allowed, process_not_visible, "+
 				"process_exited, not_in_a_pod, pod_not_on_node, pod_list_unavailable, not_attested).", "reason"),
 	}
+	// A series that starts at 1 has no increase to alert on.
+	for _, kind := range []Kind{
+		KindDefault, KindIdentity, KindRoots, KindDomain, KindAll, KindService, KindFileCert, KindFileRoot, KindOther,
+	} {
+		m.nacks.WithLabelValues(string(kind))
+	}
+	m.kept.WithLabelValues("order")
+	m.kept.WithLabelValues("disk")
+	return m
 }

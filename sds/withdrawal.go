@@ -8,6 +8,7 @@ import (
 // denied counts a refusal and returns the error for the caller.
 func (s *Server) denied(reason string) error {
 	s.cfg.Metrics.refusals.WithLabelValues(reason).Inc()
+	s.cfg.Metrics.refused.Inc()
 	return status.Errorf(codes.PermissionDenied, "no identity issued: %s", reason)
 }
 

@@ -16,7 +16,7 @@ type Metrics struct {
 // NewMetrics registers the metrics. The registerer may be nil.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	f := promauto.With(reg)
-	return &Metrics{
+	m := &Metrics{
 		connected: f.NewGauge(prometheus.GaugeOpts{
 			Name: "chancery_agent_sync_connected",
 			Help: "Open streams over which the server keeps roots and CRLs up to date.",
@@ -35,4 +35,12 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 				"by kind (shrunk, changed, key, malformed).",
 		}, []string{"kind"}),
 	}
+	// A series that starts at 1 has no increase to alert on.
+	for _, result := range []string{"applied", "refused", "older"} {
+		m.updates.WithLabelValues(result)
+	}
+	for _, kind := range []string{"shrunk", "changed", "key", "malformed"} {
+		m.inconsistencies.WithLabelValues(kind)
+	}
+	return m
 }

@@ -88,7 +88,7 @@ func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
 		return s.configError(err)
 	}
 	registry.MustRegister(Expiries(m.keepers)...)
-	registry.MustRegister(Evidence(m.keepers)...)
+	registry.MustRegister(append(Evidence(m.keepers), healthCollector{m})...)
 	logger.Info("agent is serving",
 		"socket", s.Socket, "metrics", metrics.Addr().String(), "spiffe_id", s.Identity, "node_mode", s.Node != nil,
 		"machine_mode", s.Machine != nil)

@@ -74,12 +74,13 @@ func CountRenewals(reg prometheus.Registerer) func(error) {
 		Name: "chancery_agent_renewals_total", Help: "SVID renewal attempts, by result (ok, error).",
 	}, []string{"result"})
 	reg.MustRegister(last, tries)
+	succeeded, failed := tries.WithLabelValues("ok"), tries.WithLabelValues("error")
 	return func(err error) {
 		if err != nil {
-			tries.WithLabelValues("error").Inc()
+			failed.Inc()
 			return
 		}
-		tries.WithLabelValues("ok").Inc()
+		succeeded.Inc()
 		last.SetToCurrentTime()
 	}
 }

@@ -35,6 +35,7 @@ func Config(path string) (*rest.Config, error) {
 	cfg.ContentType = "application/vnd.kubernetes.protobuf"
 	cfg.AcceptContentTypes = "application/vnd.kubernetes.protobuf,application/json"
 	cfg.Dial = (&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second}).DialContext
+	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return clockReader{next} })
 	return cfg, nil
 }
 

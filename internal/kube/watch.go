@@ -85,6 +85,8 @@ func (w *Watch) Lag(now time.Time) (lag time.Duration, listed bool) {
 
 // Run watches until ctx is canceled. No callback is called after it returns. It may then be called again.
 func (w *Watch) Run(ctx context.Context) {
+	running.Store(w, nil)
+	defer running.Delete(w)
 	r := &run{w: w, ctx: ctx}
 	source := &cache.ListWatch{ListWithContextFunc: r.list, WatchFuncWithContext: r.watch}
 	quiet := logr.Discard() // the reflector would log every retry

@@ -173,7 +173,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		return nil, settings.configError(err)
 	}
 	s.report = s.newReport()
-	s.registry.MustRegister(process.Expiries{
+	s.registry.MustRegister(healthCollector{s}, process.Expiries{
 		Name: "chancery_ca_certificate_expiry_seconds", Read: s.expiries,
 		Help: "Seconds until a certificate of the authority, or the server's own, expires.",
 	})

@@ -48,7 +48,7 @@ func New(cfg Config) (*Server, error) {
 	counter := func(name, help string) prometheus.Counter {
 		return f.NewCounter(prometheus.CounterOpts{Name: "chancery_agent_policy_" + name, Help: help})
 	}
-	return &Server{
+	s := &Server{
 		cfg: cfg,
 		streams: f.NewGauge(prometheus.GaugeOpts{
 			Name: "chancery_agent_policy_streams", Help: "Open ECDS streams on the agent's socket.",
@@ -60,7 +60,11 @@ func New(cfg Config) (*Server, error) {
 			Name: "chancery_agent_policy_nacks_total",
 			Help: "ECDS filter configurations that a proxy rejected (NACK), by filter.",
 		}, []string{"filter"}),
-	}, nil
+	}
+	for filter := range nothing() { // a series that starts at 1 has no increase to alert on
+		s.nacks.WithLabelValues(filter)
+	}
+	return s, nil
 }
 
 // Register adds the service to a gRPC server, whose connections must have credentials of sds/socket.

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -26,6 +27,13 @@ type disk struct {
 	full     bool
 	adjusted bool     // the reserve file matches full
 	samples  []sample // one per minute, for a day
+
+	last atomic.Pointer[measurement] // for metrics
+}
+
+type measurement struct {
+	sys.Disk
+	full bool
 }
 
 type sample struct {
@@ -50,7 +58,9 @@ func (d *disk) measure(now time.Time) *chanceryv1.GetStatusResponse_Disk {
 		return nil
 	}
 	d.reserve = min(maxReserve, space.Size/16)
-	return d.observe(now, space.Available)
+	status := d.observe(now, space.Available)
+	d.last.Store(&measurement{space, d.full})
+	return status
 }
 
 func (d *disk) observe(now time.Time, free uint64) *chanceryv1.GetStatusResponse_Disk {

@@ -58,7 +58,7 @@ func New(e Env) *Manager {
 	m.disks = disksOf(dirs)
 	m.failure.Store(new(error))
 	m.checkDisks(time.Now())
-	e.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	e.Metrics.MustRegister(diskCollector(m.disks), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_server_disk_days_left",
 		Help: "Days until the first of the server's disks is full, at the last day's growth.",
 	}, func() float64 {

@@ -92,6 +92,10 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_mesh_invalid_objects", Help: "Objects of the service registry whose newest version is invalid.",
 	}, func() float64 { return float64(len(c.registry.Invalid())) }))
+	env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "chancery_mesh_failing",
+		Help: "Failures of the service registry's sources and of the injection webhook, as in `chancery mesh status`.",
+	}, func() float64 { return float64(len(c.trouble(0))) }))
 	return c, nil
 }
 

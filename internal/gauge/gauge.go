@@ -1,0 +1,23 @@
+// Package gauge computes values that the metrics of servers and agents have in common.
+package gauge
+
+import (
+	"crypto/x509"
+	"time"
+)
+
+// UnixSeconds returns the current time as the value of a metric.
+func UnixSeconds() float64 { return float64(time.Now().UnixMilli()) / 1e3 }
+
+// Truth returns the value of a metric that is 1 or 0.
+func Truth(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+// RemainingRatio returns the share of a certificate's lifetime that is left. It is negative after expiry.
+func RemainingRatio(c *x509.Certificate) float64 {
+	return time.Until(c.NotAfter).Seconds() / max(c.NotAfter.Sub(c.NotBefore).Seconds(), 1)
+}

@@ -1,0 +1,75 @@
+package kube
+
+import (
+	"net/http"
+	"sync"
+	"time"
+)
+
+const (
+	// maxRoundTrip is the slowest response from which a clock offset is taken. It bounds the error to 1.5 s.
+	maxRoundTrip = 2 * time.Second
+	// offsetLifetime is how long a measured offset counts. Watches reopen at least every 10 minutes.
+	offsetLifetime = 15 * time.Minute
+)
+
+// These cover the whole process, so that no client or watch can be left out of its metrics.
+var (
+	running sync.Map // of *Watch, as keys
+	offsets sync.Map // of offset, by the API server's host and port
+)
+
+// Watched names a resource of an API server.
+type Watched struct{ Server, Resource string }
+
+// FailingWatches returns, for each resource that this process watches, how many of its watches fail or have not
+// completed their first list.
+func FailingWatches() map[Watched]int {
+	out := map[Watched]int{}
+	for key := range running.Range {
+		w := key.(*Watch)
+		name := Watched{w.Client.Get().URL().Host, w.Resource}
+		n := out[name]
+		if w.Err() != nil {
+			n++
+		}
+		out[name] = n
+	}
+	return out
+}
+
+type offset struct {
+	ahead    time.Duration
+	measured time.Time
+}
+
+// ClockOffsets returns how far this process's clock is ahead of each API server that has responded recently.
+func ClockOffsets() map[string]time.Duration {
+	out := map[string]time.Duration{}
+	for server, value := range offsets.Range {
+		if o := value.(offset); time.Since(o.measured) < offsetLifetime {
+			out[server.(string)] = o.ahead
+		}
+	}
+	return out
+}
+
+// clockReader compares the Date header of responses with the local clock. It sends no requests of its own.
+type clockReader struct{ next http.RoundTripper }
+
+func (c clockReader) RoundTrip(req *http.Request) (*http.Response, error) {
+	sent := time.Now()
+	resp, err := c.next.RoundTrip(req)
+	if err != nil {
+		return nil, err
+	}
+	took := time.Since(sent)
+	if date, err := http.ParseTime(resp.Header.Get("Date")); err == nil && took <= maxRoundTrip {
+		// The header is truncated to seconds, and was written at some time during the round trip.
+		offsets.Store(req.URL.Host, offset{sent.Add(took / 2).Sub(date.Add(time.Second / 2)), sent})
+	}
+	return resp, nil
+}
+
+// WrappedRoundTripper lets client-go reach the transport, to close its idle connections.
+func (c clockReader) WrappedRoundTripper() http.RoundTripper { return c.next }

@@ -87,6 +87,30 @@ istio:
   # Publish CRLs for sidecars too. Read docs/istio.md first: a sidecar rejects peers of a CA without a CRL.
   sidecarCRLs: false
 
+# Metrics Services, ServiceMonitors, alerts and a Grafana dashboard (docs/alerts.md). The ServiceMonitors and the
+# PrometheusRule are left out if the cluster lacks their CRDs. Also set networkPolicy.metricsNamespace.
+monitoring:
+  enabled: false
+  # Labels of the ServiceMonitors and the PrometheusRule, by which your Prometheus selects them.
+  labels: {}
+  # How often to scrape: 1s to 99s, 1m or 2m.
+  interval: 30s
+  alerts:
+    enabled: true
+    # Names of alerts to leave out.
+    disabled: []
+    # Added to every alert, such as for routing.
+    labels: {}
+    # Where your copy of docs/alerts.md is served. Empty: the project's.
+    runbookURL: ""
+  # A ConfigMap for Grafana's dashboard sidecar.
+  dashboard:
+    enabled: true
+    # Empty: the release's.
+    namespace: ""
+    labels: {grafana_dashboard: "1"}
+    annotations: {}
+
 networkPolicy:
   enabled: true
   # Pods of this namespace may read the servers' and agents' metrics.

@@ -1,0 +1,374 @@
+# Prometheus alerting rules for Chancery, explained in docs/alerts.md. This is a plain rule file, which the chart also
+# wraps in a PrometheusRule. It expects the scrape jobs chancery-server and chancery-agent.
+groups:
+- name: chancery-availability
+  rules:
+  - alert: ChanceryServersAbsent
+    expr: absent(up{job="chancery-server"})
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: Prometheus finds no Chancery server.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryserversabsent
+  - alert: ChanceryNoServerReady
+    expr: max by (job, namespace) (chancery_server_ready or 0 * up{job="chancery-server"}) == 0
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: No Chancery server is known to be ready, so certificates are not renewed.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerynoserverready
+  - alert: ChanceryServerDown
+    expr: up{job="chancery-server"} == 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: Chancery server {{ $labels.instance }} cannot be scraped.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryserverdown
+  - alert: ChanceryServerNotReady
+    expr: chancery_server_ready == 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: Chancery server {{ $labels.instance }} cannot issue certificates.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryservernotready
+  - alert: ChanceryReplicaGone
+    expr: |-
+      min by (job, namespace, replica) (
+        chancery_server_time_seconds - on (job, instance) group_right chancery_ca_replica_seen_timestamp_seconds
+      ) > 180
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: Replica {{ $labels.replica }} does not report, and the next issuer waits for it.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryreplicagone
+  - alert: ChanceryAgentsAbsent
+    expr: absent(up{job="chancery-agent"})
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: Prometheus finds no Chancery agent.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryagentsabsent
+  - alert: ChanceryAgentDown
+    expr: up{job="chancery-agent"} == 0 or chancery_agent_ready == 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: Chancery agent {{ $labels.instance }} is not ready or cannot be scraped.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryagentdown
+# Certificates are renewed with at least a third of their lifetime left. The limits in days keep long-lived ones from
+# alerting for years.
+- name: chancery-expiry
+  rules:
+  - alert: ChanceryRootExpiring
+    expr: |-
+      min by (job, namespace, kind, id) (
+        chancery_ca_chain_remaining_seconds{kind="root"} < 180 * 86400
+        and chancery_ca_chain_remaining_ratio < 0.25
+      )
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: Root {{ $labels.id }} expires in {{ $value | humanizeDuration }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryrootexpiring
+  - alert: ChanceryRootExpiryImminent
+    expr: |-
+      min by (job, namespace, kind, id) (
+        chancery_ca_chain_remaining_seconds{kind="root"} < 30 * 86400
+        and chancery_ca_chain_remaining_ratio < 0.1
+      )
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: Root {{ $labels.id }} expires in {{ $value | humanizeDuration }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryrootexpiryimminent
+  - alert: ChanceryIssuerExpiring
+    expr: |-
+      min by (job, namespace, kind, id) (
+        chancery_ca_chain_remaining_seconds{kind=~"issuer|intermediate"} < 90 * 86400
+        and chancery_ca_chain_remaining_ratio < 0.25
+      )
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: The {{ $labels.kind }} {{ $labels.id }} expires in {{ $value | humanizeDuration }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryissuerexpiring
+  - alert: ChanceryIssuerExpiryImminent
+    expr: |-
+      min by (job, namespace, kind, id) (
+        chancery_ca_chain_remaining_seconds{kind=~"issuer|intermediate"} < 14 * 86400
+        and chancery_ca_chain_remaining_ratio < 0.1
+      )
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: The {{ $labels.kind }} {{ $labels.id }} expires in {{ $value | humanizeDuration }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryissuerexpiryimminent
+  - alert: ChanceryServerCertificateExpiring
+    expr: chancery_ca_chain_remaining_ratio{kind="server"} < 0.25
+    for: 2m
+    labels: {severity: critical}
+    annotations:
+      summary: Server {{ $labels.instance }} is not renewing its own certificate.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryservercertificateexpiring
+  - alert: ChanceryCRLExpiring
+    expr: chancery_ca_crl_seconds_left < 3 * 86400 != 0
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: A CRL of server {{ $labels.instance }} is overdue and expires in {{ $value | humanizeDuration }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerycrlexpiring
+  - alert: ChanceryCRLExpiryImminent
+    expr: chancery_ca_crl_seconds_left < 86400 != 0
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: A CRL of server {{ $labels.instance }} is overdue and expires in {{ $value | humanizeDuration }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerycrlexpiryimminent
+  - alert: ChanceryCRLFailing
+    expr: chancery_ca_crl_failing == 1
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: Server {{ $labels.instance }} cannot publish current CRLs.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerycrlfailing
+  - alert: ChancerySVIDExpiring
+    expr: min without (certificate) (chancery_agent_svid_remaining_ratio) < 0.25
+    for: 2m
+    labels: {severity: critical}
+    annotations:
+      summary: Agent {{ $labels.instance }} is not renewing an SVID.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerysvidexpiring
+- name: chancery-rotation
+  rules:
+  - alert: ChanceryRotationStalled
+    expr: |-
+      max by (job, namespace, kind, phase) (
+        (
+          chancery_ca_rotation_phase_seconds > (
+            clamp_min(2 * chancery_ca_rotation_phase_estimate_seconds, 600)
+            or 86400 + 0 * chancery_ca_rotation_phase_seconds
+          )
+          unless chancery_ca_rotation_paused == 1
+        )
+        * on (job, instance) group_left (kind, phase) chancery_ca_rotation_phase{phase!="issue"}
+      )
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: >-
+        The {{ $labels.kind }} rotation has been in phase {{ $labels.phase }} for {{ $value | humanizeDuration }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryrotationstalled
+  - alert: ChanceryRotationPaused
+    expr: |-
+      max by (job, namespace, kind, phase) (
+        chancery_ca_rotation_phase and on (job, instance) chancery_ca_rotation_paused == 1
+      )
+    for: 1h
+    labels: {severity: warning}
+    annotations:
+      summary: The {{ $labels.kind }} rotation is paused in phase {{ $labels.phase }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryrotationpaused
+  - alert: ChanceryRotationFailing
+    expr: max by (job, namespace) (chancery_ca_rotation_failing) == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: The leader cannot complete a rotation step.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryrotationfailing
+# The second half of a rule on a counter covers a process that counted before its first scrape.
+- name: chancery-nacks
+  rules:
+  - alert: ChancerySDSRejected
+    expr: |-
+      sum by (job, namespace, instance, pod, node) (
+        increase(chancery_agent_nacks_total[15m]) > 0
+        or chancery_agent_nacks_total
+          and on (job, instance) timestamp(process_start_time_seconds) - process_start_time_seconds < 900
+      ) > 0
+    labels: {severity: warning}
+    annotations:
+      summary: A proxy of agent {{ $labels.instance }} rejected a certificate or roots.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerysdsrejected
+  - alert: ChanceryPolicyRejected
+    expr: sum by (job, namespace) (chancery_policy_rejected) > 0
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: The proxies of {{ $value }} workloads reject their policies.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerypolicyrejected
+  - alert: ChanceryADSRejected
+    expr: chancery_agent_ads_proxies_rejecting > 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: >-
+        {{ $value }} proxies of agent {{ $labels.instance }} reject their configuration.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryadsrejected
+  - alert: ChanceryZtunnelRejected
+    expr: |-
+      sum by (job, namespace, instance, pod, node) (
+        increase(chancery_wds_nacks_total[15m]) > 0
+        or chancery_wds_nacks_total
+          and on (job, instance) timestamp(process_start_time_seconds) - process_start_time_seconds < 900
+      ) > 0
+    labels: {severity: warning}
+    annotations:
+      summary: A ztunnel rejected an update from server {{ $labels.instance }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryztunnelrejected
+  - alert: ChanceryBundleRejected
+    expr: |-
+      sum by (job, namespace, instance, pod, node) (
+        increase(chancery_agent_sync_updates_total{result="refused"}[15m]) > 0
+        or chancery_agent_sync_updates_total{result="refused"}
+          and on (job, instance) timestamp(process_start_time_seconds) - process_start_time_seconds < 900
+      ) > 0
+    labels: {severity: warning}
+    annotations:
+      summary: Agent {{ $labels.instance }} rejected roots and CRLs from a server.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerybundlerejected
+- name: chancery-refusals
+  rules:
+  - alert: ChanceryRequestsDenied
+    expr: |-
+      sum by (job, namespace) (rate(chancery_csr_requests_total{result="denied"}[10m]))
+      / sum by (job, namespace) (rate(chancery_csr_requests_total[10m])) > 0.05
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: The servers deny {{ $value | humanizePercentage }} of requests.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryrequestsdenied
+  - alert: ChanceryRequestsFailing
+    expr: |-
+      sum by (job, namespace) (rate(chancery_csr_requests_total{result=~"busy|not_ready|internal"}[10m]))
+      / sum by (job, namespace) (rate(chancery_csr_requests_total[10m])) > 0.05
+    for: 15m
+    labels: {severity: critical}
+    annotations:
+      summary: The servers fail {{ $value | humanizePercentage }} of requests.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryrequestsfailing
+  - alert: ChanceryCallersRefused
+    expr: rate(chancery_agent_calls_refused_total[5m]) > 0
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: Agent {{ $labels.instance }} keeps refusing callers on its socket.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerycallersrefused
+  - alert: ChanceryPodsWithoutSVID
+    expr: chancery_agent_pods_without_svid > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: Agent {{ $labels.instance }} has no SVID for {{ $value }} pods.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerypodswithoutsvid
+- name: chancery-disk
+  rules:
+  - alert: ChanceryDiskFilling
+    expr: |-
+      chancery_server_disk_days_left < 7
+      and chancery_server_time_seconds - process_start_time_seconds > 3600
+    for: 30m
+    labels: {severity: warning}
+    annotations:
+      summary: A disk of server {{ $labels.instance }} will be full in {{ $value | printf "%.1f" }} days.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerydiskfilling
+  - alert: ChanceryDiskLow
+    expr: |-
+      chancery_server_disk_available_bytes < clamp_max(chancery_server_disk_size_bytes / 10, 2 ^ 30)
+      or chancery_server_disk_inodes_free_ratio < 0.05
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: Server {{ $labels.instance }} is low on space or inodes in {{ $labels.path }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerydisklow
+  - alert: ChanceryDiskFull
+    expr: chancery_server_disk_full == 1 or chancery_server_disk_inodes_free_ratio == 0
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: Server {{ $labels.instance }} has no space or inodes left in {{ $labels.path }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerydiskfull
+  - alert: ChanceryAgentDiskFailing
+    expr: |-
+      sum by (job, namespace, instance, pod, node) (
+        increase(chancery_agent_svids_kept_back_total{reason="disk"}[15m]) > 0
+        or chancery_agent_svids_kept_back_total{reason="disk"}
+          and on (job, instance) timestamp(process_start_time_seconds) - process_start_time_seconds < 900
+      ) > 0
+    labels: {severity: critical}
+    annotations:
+      summary: Agent {{ $labels.instance }} withholds SVIDs because it cannot write to its disk.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryagentdiskfailing
+- name: chancery-watches
+  rules:
+  - alert: ChanceryWatchLost
+    expr: sum without (resource) (chancery_kube_watches_failing) > 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: Server {{ $labels.instance }} has lost {{ $value }} watches of {{ $labels.api_server }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerywatchlost
+  - alert: ChancerySourceFailing
+    expr: |-
+      sum by (job, namespace, instance, pod, node) (
+        chancery_policy_failing > 0 or chancery_mesh_failing > 0 or chancery_naming_cluster_failing > 0
+      )
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: Server {{ $labels.instance }} cannot read policies, services or names.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerysourcefailing
+  - alert: ChanceryClusterUnavailable
+    expr: max by (job, namespace, cluster) (chancery_server_cluster_ready) == 0
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: No server can verify the workloads of cluster {{ $labels.cluster }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryclusterunavailable
+  - alert: ChanceryStoreUnavailable
+    expr: |-
+      chancery_ca_store_failing == 1
+      or chancery_server_time_seconds - chancery_ca_store_confirmed_timestamp_seconds > 60
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: Server {{ $labels.instance }} cannot read the store.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerystoreunavailable
+  - alert: ChanceryAgentDisconnected
+    expr: chancery_agent_sync_connected == 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: Agent {{ $labels.instance }} gets no updates from any server.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryagentdisconnected
+# A clock's reading minus the time of the scrape is its offset from Prometheus, whose own error cancels out.
+- name: chancery-clocks
+  rules:
+  - alert: ChanceryReplicaClockSkew
+    expr: |-
+      max by (job, namespace) (chancery_server_time_seconds - timestamp(chancery_server_time_seconds))
+      - min by (job, namespace) (chancery_server_time_seconds - timestamp(chancery_server_time_seconds)) > 5
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: The clocks of the servers differ by {{ $value | humanizeDuration }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryreplicaclockskew
+  - alert: ChanceryAgentClockSkew
+    expr: |-
+      abs(
+        chancery_agent_time_seconds - timestamp(chancery_agent_time_seconds)
+        - scalar(quantile(0.5, chancery_server_time_seconds - timestamp(chancery_server_time_seconds)))
+      ) > 5
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: >-
+        The clock of agent {{ $labels.instance }} differs from the servers' by {{ $value | humanizeDuration }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryagentclockskew
+  - alert: ChanceryAPIServerClockSkew
+    expr: abs(chancery_kube_clock_offset_seconds) > 5
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: >-
+        The clock of server {{ $labels.instance }} differs from the API server's by {{ $value | humanizeDuration }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryapiserverclockskew

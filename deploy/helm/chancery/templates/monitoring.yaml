@@ -1,0 +1,98 @@
+{{- $monitoring := .Values.monitoring | default dict }}
+{{- if $monitoring.enabled }}
+{{- $labels := $monitoring.labels | default dict }}
+{{- $targets := list (dict "job" "chancery-server" "app" "chancery" "namespace" .Release.Namespace "port" 9443) }}
+{{- if .Values.agent.enabled }}
+{{- $agents := dict "job" "chancery-agent" "app" "chancery-agent" "namespace" .Values.agent.namespace "port" 9444 }}
+{{- $targets = append $targets $agents }}
+{{- end }}
+{{- range $targets }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .job }}-metrics
+  namespace: {{ .namespace | quote }}
+  labels: {chancery.dev/job: {{ .job }}}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true # the metrics of an unready pod say why it is unready
+  selector: {app.kubernetes.io/name: {{ .app }}}
+  ports:
+  - {name: metrics, port: {{ .port }}, targetPort: metrics}
+{{- if $.Capabilities.APIVersions.Has "monitoring.coreos.com/v1/ServiceMonitor" }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ .job }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {{ toJson $labels }}
+spec:
+  jobLabel: chancery.dev/job
+  namespaceSelector:
+    matchNames: [{{ .namespace | quote }}]
+  selector:
+    matchLabels: {chancery.dev/job: {{ .job }}}
+  endpoints:
+  - port: metrics
+    interval: {{ $monitoring.interval | default "30s" }}
+    relabelings:
+    - {action: replace, sourceLabels: [__meta_kubernetes_pod_node_name], targetLabel: node}
+    - {action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
+{{- end }}
+{{- end }}
+
+{{- $alerts := $monitoring.alerts | default dict }}
+{{- $disabled := $alerts.disabled | default list }}
+{{- if not .Values.agent.enabled }}
+{{- $disabled = append $disabled "ChanceryAgentsAbsent" }}
+{{- end }}
+{{- $unknown := $disabled }}
+{{- $groups := list }}
+{{- range $group := (.Files.Get "files/alerts.yaml" | fromYaml).groups }}
+{{- $rules := list }}
+{{- range $rule := $group.rules }}
+{{- $unknown = without $unknown $rule.alert }}
+{{- if not (has $rule.alert $disabled) }}
+{{- $_ := mergeOverwrite $rule.labels ($alerts.labels | default dict) }}
+{{- with $alerts.runbookURL }}
+{{- $_ := set $rule.annotations "runbook_url" (printf "%s#%s" . (lower $rule.alert)) }}
+{{- end }}
+{{- $rules = append $rules $rule }}
+{{- end }}
+{{- end }}
+{{- if $rules }}
+{{- $groups = append $groups (dict "name" $group.name "rules" $rules) }}
+{{- end }}
+{{- end }}
+{{- with $unknown }}
+{{- fail (printf "monitoring.alerts.disabled: no alert is named %s; see docs/alerts.md" (join ", " .)) }}
+{{- end }}
+{{- if and (dig "enabled" true $alerts) (.Capabilities.APIVersions.Has "monitoring.coreos.com/v1/PrometheusRule") }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: chancery
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{ toJson $labels }}
+spec:
+  groups: {{- toYaml $groups | nindent 2 }}
+{{- end }}
+
+{{- $dashboard := $monitoring.dashboard | default dict }}
+{{- if dig "enabled" true $dashboard }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: chancery-dashboard
+  namespace: {{ $dashboard.namespace | default .Release.Namespace | quote }}
+  labels: {{ $dashboard.labels | default (dict "grafana_dashboard" "1") | toJson }}
+  annotations: {{ $dashboard.annotations | default dict | toJson }}
+data:
+  chancery.json: |
+    {{- .Files.Get "files/dashboard.json" | trim | nindent 4 }}
+{{- end }}
+{{- end }}

@@ -128,7 +128,7 @@ func findServer(cmd *cobra.Command, args []string) error {
 			return err
 		}
 		return flags.Lookup("admin").Value.Set(settings.AdminSocket())
-	case socket != "" && flags.Lookup("admin") != nil && flags.Lookup("log") == nil:
+	case socket != "" && flags.Lookup("admin") != nil && flags.Lookup("log") == nil && name != "doctor":
 		return flags.Lookup("admin").Value.Set(socket)
 	}
 	return flags.Lookup("config").Value.Set(config)

@@ -66,6 +66,8 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		return 0
 	case ctx.Err() != nil && errors.Is(err, context.Canceled):
 		fmt.Fprintln(stderr, "chancery: interrupted")
+	case errors.Is(err, process.ErrNoConfig) && os.Getenv(adminEnv) != "" && hostOnlyError(executed) != nil:
+		fmt.Fprintf(stderr, "chancery: %s is set, but %v\n", adminEnv, hostOnlyError(executed))
 	case errors.Is(err, process.ErrNoConfig) && usesServer(executed):
 		fmt.Fprintf(stderr, "chancery: %v, or set %s\n", err, configEnv)
 	default:

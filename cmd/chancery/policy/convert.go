@@ -24,7 +24,7 @@ func convertCommand() *cobra.Command {
 			"match, and existing objects whose names the new ones must avoid.\n" +
 			"\n" +
 			"A ServerAuthorization without networks means the cluster networks, which come from --linkerd-config or\n" +
-			"-c. Exits with 1 if an object has no equivalent, such as one with unauthenticatedTLS.",
+			"the server. Exits with 1 if an object has no equivalent, such as one with unauthenticatedTLS.",
 		Example: "  chancery policy convert policies/ > converted.yaml",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			f.Files = append(f.Files, args...)

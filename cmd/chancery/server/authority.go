@@ -125,11 +125,7 @@ func importCommand() *cobra.Command {
 			if err := server.ImportIssuer(cmd.Context(), s, chain); err != nil {
 				return fmt.Errorf("importing %s: %w", args[0], err)
 			}
-			again := "-c " + selected.Config
-			if s.Address != "" {
-				again = "--admin " + s.Address
-			}
-			return printImported(cmd.OutOrStdout(), format, again, domain, hasParent, chain)
+			return printImported(cmd.OutOrStdout(), format, selected.Again(), domain, hasParent, chain)
 		},
 	}
 	selected.Add(cmd)
@@ -145,7 +141,7 @@ type importedJSON struct {
 	Warnings   []string   `json:"warnings"`
 }
 
-// printImported describes the new issuer. again holds the flag that selects the same server.
+// printImported describes the new issuer. again holds the flags that select the same server.
 func printImported(out io.Writer, format, again, domain string, hasParent bool, chain []*x509.Certificate) error {
 	cert := chain[0]
 	v := importedJSON{
@@ -163,7 +159,7 @@ func printImported(out io.Writer, format, again, domain string, hasParent bool, 
 		fmt.Fprintf(out, "Warning: %s.\n", warning)
 	}
 	if v.RenewAfter != nil {
-		fmt.Fprintf(out, "Renew it after %s: run `chancery authority csr %s`, then import the certificate.\n",
+		fmt.Fprintf(out, "Renew it after %s: run `chancery authority csr%s`, then import the certificate.\n",
 			text.Time(*v.RenewAfter), again)
 	}
 	return nil

@@ -26,7 +26,7 @@ These flags are not repeated in the flag lists below:
 | Flag | Meaning |
 | --- | --- |
 | '-c', '--config FILE' | Config file of the server. The 'agent', 'doctor' and 'ceremony' entries describe their own |
-| '--admin SOCKET' | Admin socket of the server, 'admin.sock' in its state directory |
+| '--admin ADDRESS' | Admin socket of the server, or a remote address |
 | '-o', '--output FORMAT' | 'text' (default) or 'json', unless the entry lists other formats |
 
 Durations take the units 's', 'm', 'h', 'd' (24 hours), 'w' (7 days) and 'y' (365 days), as in '90s' or '1d12h'.
@@ -58,7 +58,7 @@ func cliReference() string {
 			switch names, help, isFlag := strings.Cut(line, "  "); {
 			case serverConfig || commonFlag.MatchString(line):
 				if short, _, _ := strings.Cut(strings.Fields(line)[0], ","); !strings.Contains(usage, short+" ") {
-					usage += " [" + short + map[string]string{"-c": " FILE]", "--admin": " SOCKET]", "-o": " json]"}[short]
+					usage += " [" + short + map[string]string{"-c": " FILE]", "--admin": " ADDRESS]", "-o": " json]"}[short]
 				}
 			case isFlag && strings.HasPrefix(line, "-"):
 				fmt.Fprintf(&flags, "\n- `%s`: %s", names, strings.TrimSpace(help))

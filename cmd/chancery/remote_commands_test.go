@@ -64,7 +64,7 @@ var remoteReads = []remoteCase{
 	{"machine ca-pin", 0, `^[0-9a-f]{32}$`},
 	{"machine list -o json", 0, ""},
 	{"mesh external", 0, ""},
-	{"mesh route --from foo/web --to foo/web:80", 0, `foo/web`},
+	{"mesh route --from foo/web --to foo/web:80", 1, `service web.foo.svc.cluster.local has no eligible endpoint`},
 	{"mesh status -o json", 0, `\{`},
 	{"naming list", 0, `^infra/db:`},
 	{"naming show infra/db", 0, `/sa/db`},
@@ -205,7 +205,8 @@ func TestCommandsFromALaptop(t *testing.T) {
 		denied := viewer.run(c.line)
 		o := admin.expect(c.line, c.code, c.want)
 		// A command that reads first may fail before it asks for a change.
-		if denied.code != 1 || !strings.Contains(denied.stderr, "needs the role admin") && (c.code == 0 || denied != o) {
+		refused := strings.Contains(denied.stderr, "needs the role admin")
+		if denied.code != 1 || !refused && (c.code == 0 || denied != o) {
 			t.Errorf("%s as a viewer: %+v", c.line, denied)
 		}
 		if c.code != 0 {

@@ -90,8 +90,8 @@ func (all *replicas) unreached(what string, includeDead bool) (missing []error) 
 				continue
 			}
 			if seen = append(seen, l); !l.GetDead() {
-				missing = append(missing, fmt.Errorf("replica %s was not asked for its %s, because %s does not reach it",
-					l.GetName(), what, r.address))
+				missing = append(missing, fmt.Errorf(
+					"replica %s was not asked for its %s, because %s does not reach it", l.GetName(), what, r.address))
 			} else if includeDead {
 				missing = append(missing, fmt.Errorf("replica %s was not asked for its %s, because it is declared dead",
 					l.GetName(), what))

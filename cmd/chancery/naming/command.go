@@ -62,7 +62,7 @@ func showCommand() *cobra.Command {
 	c := new(common)
 	why := false
 	cmd := &cobra.Command{
-		Use:   "show NAMESPACE/NAME [--why] -c FILE|--admin SOCKET",
+		Use:   "show NAMESPACE/NAME [--why] -c FILE|--admin ADDRESS",
 		Short: "Show the identities that may serve a service",
 		Args:  cli.OneArg,
 		Long: "Prints the identities that may serve a service, one per line. --why adds the objects that grant each " +
@@ -94,7 +94,7 @@ func showCommand() *cobra.Command {
 func listCommand() *cobra.Command {
 	c := new(common)
 	cmd := &cobra.Command{
-		Use: "list -c FILE|--admin SOCKET", Short: "List services and the identities that may serve them",
+		Use: "list -c FILE|--admin ADDRESS", Short: "List services and the identities that may serve them",
 		Args: cli.NoArgs,
 		Long: "Prints the first 1,000 known services, sorted by name, with the identities that may serve each.",
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -35,7 +35,8 @@ type compileFlags struct {
 func compileCommand() *cobra.Command {
 	c := new(compileFlags)
 	cmd := &cobra.Command{
-		Use:   "compile --for NAMESPACE/WORKLOAD[:PORT] --format envoy|ztunnel -f FILE...|--kubeconfig FILE|-c FILE|--admin SOCKET",
+		Use: "compile --for NAMESPACE/WORKLOAD[:PORT] --format envoy|ztunnel " +
+			"-f FILE...|--kubeconfig FILE|-c FILE|--admin ADDRESS",
 		Short: "Print the proxy configuration for a workload's policies", Args: cli.NoArgs,
 		Long: "Prints the configuration for Envoy or ztunnel. For Envoy, it prints the HTTP filters, TCP filters " +
 			"and provider\n" +

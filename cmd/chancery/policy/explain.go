@@ -41,7 +41,8 @@ var requestFlags = []string{"method", "path", "host", "header", "jwt", "claim"}
 func explainCommand() *cobra.Command {
 	q := new(explainFlags)
 	cmd := &cobra.Command{
-		Use:   "explain --from ID|--plaintext --to NAMESPACE/WORKLOAD:PORT -f FILE...|--kubeconfig FILE|-c FILE|--admin SOCKET",
+		Use: "explain --from ID|--plaintext --to NAMESPACE/WORKLOAD:PORT " +
+			"-f FILE...|--kubeconfig FILE|-c FILE|--admin ADDRESS",
 		Short: "Explain why a request or connection is allowed or denied", Args: cli.NoArgs,
 		Long: "Evaluates one request as the workload's proxy would. Prints the decision, the policy and rule that " +
 			"made it, and\n" +

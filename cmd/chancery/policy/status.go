@@ -24,8 +24,9 @@ func StatusCommand() *cobra.Command {
 	var server admin.Flags
 	var format string
 	cmd := &cobra.Command{
-		Use: "status [NAMESPACE[/NAME]] [-c FILE|--admin SOCKET]", Short: "Show the status of each policy on a running server",
-		Args: cli.MaybeOneArg,
+		Use:   "status [NAMESPACE[/NAME]] [-c FILE|--admin ADDRESS]",
+		Short: "Show the status of each policy on a running server",
+		Args:  cli.MaybeOneArg,
 		Long: "Prints each policy object: whether it is accepted, how many workloads it applies to, how many " +
 			"agents' proxies\n" +
 			"have applied it, and its errors and warnings. Exits with 1 if an object is invalid or has an " +

@@ -60,7 +60,7 @@ func call[Request, Response any](
 func createCommand() *cobra.Command {
 	c, q := new(common), new(pb.CreateRegistrationRequest)
 	cmd := &cobra.Command{
-		Use:   "create --id ID --machine NAME|--group GROUP --selector TYPE:VALUE... -c FILE|--admin SOCKET",
+		Use:   "create --id ID --machine NAME|--group GROUP --selector TYPE:VALUE... -c FILE|--admin ADDRESS",
 		Short: "Give an identity to the processes that match all selectors", Args: cli.NoArgs,
 		Long: "Gives a SPIFFE ID to the processes that match all selectors, on one machine or on each machine of a " +
 			"group.\nSelectors are uid:N, user:NAME, gid:N, group:NAME, unit:NAME.service, path:/FILE and " +
@@ -90,7 +90,7 @@ func createCommand() *cobra.Command {
 func listCommand() *cobra.Command {
 	c, q := new(common), new(pb.ListRegistrationsRequest)
 	cmd := &cobra.Command{
-		Use: "list -c FILE|--admin SOCKET", Short: "List registrations", Args: cli.NoArgs,
+		Use: "list -c FILE|--admin ADDRESS", Short: "List registrations", Args: cli.NoArgs,
 		Long: "Prints the registrations, oldest first, with the number of enrolled machines that each applies to.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := call(cmd, c, q, pb.RegistrationsClient.ListRegistrations)
@@ -109,7 +109,7 @@ func listCommand() *cobra.Command {
 func deleteCommand() *cobra.Command {
 	c := new(common)
 	cmd := &cobra.Command{
-		Use: "delete REGISTRATION -c FILE|--admin SOCKET", Short: "Delete a registration", Args: cli.OneArg,
+		Use: "delete REGISTRATION -c FILE|--admin ADDRESS", Short: "Delete a registration", Args: cli.OneArg,
 		Long: "Deletes a registration, named as in the first column of `chancery registration list`. Agents " +
 			"withdraw its\nSVIDs. Copies that a workload has kept stay valid until they expire or are revoked.",
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -53,7 +53,8 @@ func Command() *cobra.Command {
 	}
 	lists.Flags().StringVarP(&format, "output", "o", "text", "text or json")
 	forgets := &cobra.Command{
-		Use: "forget -c FILE|--admin ADDRESS NAME", Short: "Declare a permanently stopped replica dead", Args: cli.OneArg,
+		Use:   "forget -c FILE|--admin ADDRESS NAME",
+		Short: "Declare a permanently stopped replica dead", Args: cli.OneArg,
 		Long: "Declares a replica dead: issuer changes no longer wait for it, and it is removed from the authority " +
 			"document\n" +
 			"once all certificates it issued have expired. They stay valid, and only its issuance log can " +

@@ -36,7 +36,7 @@ func Command() *cobra.Command {
 	var ask options
 	var format string
 	cmd := &cobra.Command{
-		Use:   "revoke SERIAL|SPIFFE-ID|--issued-before T|--node N [--dry-run] -c FILE|--admin SOCKET",
+		Use:   "revoke SERIAL|SPIFFE-ID|--issued-before T|--node N [--dry-run] -c FILE|--admin ADDRESS",
 		Short: "Revoke certificates and identities",
 		Long: "Revokes a certificate by serial (hex), all certificates of a SPIFFE ID, all issued before a time, or " +
 			"all issued to\n" +
@@ -151,7 +151,7 @@ func listCommand() *cobra.Command {
 	var server admin.Flags
 	var format string
 	cmd := &cobra.Command{
-		Use: "list -c FILE|--admin SOCKET", Short: "List revocations and their delivery to agents", Args: cli.NoArgs,
+		Use: "list -c FILE|--admin ADDRESS", Short: "List revocations and their delivery to agents", Args: cli.NoArgs,
 		Long: "Prints the current revocations, how many agents have the latest CRLs, and which consumers do not " +
 			"enforce them.\n" +
 			"\n" +
@@ -183,7 +183,7 @@ func RestoreCommand() *cobra.Command {
 	var server admin.Flags
 	var format string
 	cmd := &cobra.Command{
-		Use: "restore SPIFFE-ID -c FILE|--admin SOCKET", Short: "Allow a revoked identity to get certificates again",
+		Use: "restore SPIFFE-ID -c FILE|--admin ADDRESS", Short: "Allow a revoked identity to get certificates again",
 		Args: cli.OneArg,
 		Long: "Lifts the revocation of a SPIFFE ID so that it can get new certificates. Revoked certificates stay " +
 			"revoked.",

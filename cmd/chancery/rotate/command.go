@@ -125,8 +125,9 @@ func (w *what) request() (*chanceryv1.StartRotationRequest, error) {
 func planCommand(c *Asker) *cobra.Command {
 	var w what
 	cmd := &cobra.Command{
-		Use: "plan --root|--issuer [--now] [--reason compromised] -c FILE|--admin SOCKET", Short: "Show what a rotation would do, and how long it may take",
-		Args: cli.NoArgs,
+		Use:   "plan --root|--issuer [--now] [--reason compromised] -c FILE|--admin ADDRESS",
+		Short: "Show what a rotation would do, and how long it may take",
+		Args:  cli.NoArgs,
 		Long: "Prints the phases of a rotation, what each waits for, and how long it may take with the current " +
 			"lifetimes.\n" +
 			"It changes nothing.",
@@ -146,7 +147,8 @@ func planCommand(c *Asker) *cobra.Command {
 func startCommand(c *Asker) *cobra.Command {
 	var w what
 	cmd := &cobra.Command{
-		Use: "start --root|--issuer [--now] [--reason compromised] -c FILE|--admin SOCKET", Short: "Start a rotation", Args: cli.NoArgs,
+		Use:   "start --root|--issuer [--now] [--reason compromised] -c FILE|--admin ADDRESS",
+		Short: "Start a rotation", Args: cli.NoArgs,
 		Long: "Starts a rotation and returns. Run `chancery rotate plan` first, and `chancery rotate status -w` to " +
 			"watch.\n" +
 			"Only one runs at a time. With --reason compromised it preempts any other, taints the old key " +
@@ -195,7 +197,7 @@ func (t *target) add(cmd *cobra.Command) {
 func ChangeCommand(c *Asker, name, short, long string) *cobra.Command {
 	var t target
 	cmd := &cobra.Command{
-		Use: name + " -c FILE|--admin SOCKET", Short: short, Long: long, Args: cli.NoArgs,
+		Use: name + " -c FILE|--admin ADDRESS", Short: short, Long: long, Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: name, Rotation: t.rotation})
 		},
@@ -209,7 +211,7 @@ func ChangeCommand(c *Asker, name, short, long string) *cobra.Command {
 func OverrideCommand(c *Asker) *cobra.Command {
 	var t target
 	cmd := &cobra.Command{
-		Use: "override GATE --because TEXT -c FILE|--admin SOCKET", Short: "Pass a gate without its evidence",
+		Use: "override GATE --because TEXT -c FILE|--admin ADDRESS", Short: "Pass a gate without its evidence",
 		Args: cli.OneArg,
 		Long: "Passes a gate of the current phase: replicas, restarts, consumers, readers, stragglers or issuers, as\n" +
 			"`chancery " + c.name +
@@ -279,7 +281,7 @@ func statusCommand(c *Asker) *cobra.Command {
 func StatusCommand(c *Asker, short, long string) *cobra.Command {
 	var watch bool
 	cmd := &cobra.Command{
-		Use: "status [-w] -c FILE|--admin SOCKET", Short: short, Long: long, Args: cli.NoArgs,
+		Use: "status [-w] -c FILE|--admin ADDRESS", Short: short, Long: long, Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if watch {
 				return c.watch(cmd.Context(), cmd.OutOrStdout())

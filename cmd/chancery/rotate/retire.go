@@ -18,7 +18,8 @@ func retireCommand(c *Asker) *cobra.Command {
 	var t target
 	var dryRun bool
 	cmd := &cobra.Command{
-		Use: "retire --dry-run|--because TEXT -c FILE|--admin SOCKET", Short: "Remove a compromised root now", Args: cli.NoArgs,
+		Use:   "retire --dry-run|--because TEXT -c FILE|--admin ADDRESS",
+		Short: "Remove a compromised root now", Args: cli.NoArgs,
 		Long: "Removes the old root of a rotation started with --reason compromised, without waiting for any gate.\n" +
 			"It first prints who will break. With --dry-run it changes nothing.",
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -101,8 +101,9 @@ func importCommand() *cobra.Command {
 	var selected admin.Flags
 	var format string
 	cmd := &cobra.Command{
-		Use: "import -c FILE|--admin ADDRESS CHAIN.pem", Short: "Activate an issuer certificate signed by an external root",
-		Args: cli.OneArg,
+		Use:   "import -c FILE|--admin ADDRESS CHAIN.pem",
+		Short: "Activate an issuer certificate signed by an external root",
+		Args:  cli.OneArg,
 		Long: "Imports the certificate issued for the request from `authority csr`, followed by any intermediates. " +
 			"The key,\n" +
 			"key usage, path, root, lifetime and lints are checked; an invalid chain changes nothing. A running " +

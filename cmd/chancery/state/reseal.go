@@ -20,7 +20,7 @@ func resealCommand() *cobra.Command {
 	var server admin.Flags
 	var format string
 	cmd := &cobra.Command{
-		Use: "reseal -c FILE|--admin SOCKET", Short: "Re-encrypt the state with a new sealing key", Args: cli.NoArgs,
+		Use: "reseal -c FILE|--admin ADDRESS", Short: "Re-encrypt the state with a new sealing key", Args: cli.NoArgs,
 		Long: "Makes the running server seal the state with the first key in the sealing key file. After it " +
 			"succeeds, the other\n" +
 			"keys can be removed from the file. docs/recovery.md has the full procedure.",

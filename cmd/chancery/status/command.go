@@ -28,7 +28,7 @@ func Command() *cobra.Command {
 	var server admin.Flags
 	var format string
 	cmd := &cobra.Command{
-		Use: "status -c FILE|--admin SOCKET", Short: "Show the health of a running server", Args: cli.NoArgs,
+		Use: "status -c FILE|--admin ADDRESS", Short: "Show the health of a running server", Args: cli.NoArgs,
 		Long: "Queries the server over its admin socket and prints any problems, then a summary of its " +
 			"certificates, keys,\n" +
 			"requests, logs and clusters. Run it as root or as the server's user. `chancery doctor` also checks\n" +

@@ -74,7 +74,7 @@ func Command(dev string) *cobra.Command {
 
 func listCommand(a *asking) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "list -c FILE|--admin SOCKET", Short: "List the trusted domains", Args: cli.NoArgs,
+		Use: "list -c FILE|--admin ADDRESS", Short: "List the trusted domains", Args: cli.NoArgs,
 		Long: "Prints each trust domain with its relation (own; kin, the other domain of a migration; former; " +
 			"federated), number of\n" +
 			"roots, bundle sequence (spiffe_sequence), age, next refresh and last " +
@@ -94,7 +94,7 @@ func listCommand(a *asking) *cobra.Command {
 
 func showCommand(a *asking) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "show DOMAIN -c FILE|--admin SOCKET", Short: "Show the roots of a trust domain and their source",
+		Use: "show DOMAIN -c FILE|--admin ADDRESS", Short: "Show the roots of a trust domain and their source",
 		Args: cli.OneArg,
 		Long: "Prints each root with its subject key identifier, expiry and SHA-256 fingerprint, who imported the " +
 			"bundle and when,\n" +
@@ -116,8 +116,9 @@ func showCommand(a *asking) *cobra.Command {
 
 func diffCommand(a *asking) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "diff DOMAIN [FILE] -c FILE|--admin SOCKET", Short: "Compare a trust domain's roots with a file or the previous bundle",
-		Args: cli.OneOrTwoArgs,
+		Use:   "diff DOMAIN [FILE] -c FILE|--admin ADDRESS",
+		Short: "Compare a trust domain's roots with a file or the previous bundle",
+		Args:  cli.OneOrTwoArgs,
 		Long: "Compares the server's bundle (-) with a file (+): a SPIFFE bundle in JSON, roots in PEM, or - for " +
 			"standard input.\n" +
 			"Without a file, compares a federated domain's previous bundle (-) with the current one (+).\n" +
@@ -131,7 +132,8 @@ func diffCommand(a *asking) *cobra.Command {
 func exportCommand(a *asking) *cobra.Command {
 	var form string
 	cmd := &cobra.Command{
-		Use: "export [DOMAIN] [--format spiffe|pem] -c FILE|--admin SOCKET", Short: "Print the bundle of a trust domain", Args: cli.MaybeOneArg,
+		Use:   "export [DOMAIN] [--format spiffe|pem] -c FILE|--admin ADDRESS",
+		Short: "Print the bundle of a trust domain", Args: cli.MaybeOneArg,
 		Long: "Prints the bundle of a trust domain, by default the server's own, as a SPIFFE bundle (JSON) or as " +
 			"roots in PEM.",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -158,8 +160,9 @@ func exportCommand(a *asking) *cobra.Command {
 func importCommand(a *asking) *cobra.Command {
 	var older bool
 	cmd := &cobra.Command{
-		Use: "import DOMAIN FILE [--older] -c FILE|--admin SOCKET", Short: "Import the bundle of a federated trust domain",
-		Args: cli.TwoArgs,
+		Use:   "import DOMAIN FILE [--older] -c FILE|--admin ADDRESS",
+		Short: "Import the bundle of a federated trust domain",
+		Args:  cli.TwoArgs,
 		Long: "Imports a SPIFFE bundle in JSON or roots in PEM (- for standard input), which then verify the " +
 			"domain's identities.\n" +
 			"If the config has a relationship with the domain, the bundle is refreshed from there. Otherwise it " +
@@ -193,7 +196,7 @@ func importCommand(a *asking) *cobra.Command {
 
 func refreshCommand(a *asking) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "refresh [DOMAIN] -c FILE|--admin SOCKET", Short: "Fetch the bundles of federated trust domains now",
+		Use: "refresh [DOMAIN] -c FILE|--admin ADDRESS", Short: "Fetch the bundles of federated trust domains now",
 		Args: cli.MaybeOneArg,
 		Long: "Fetches the bundle of one federated trust domain, or of all that are configured, and waits for the " +
 			"result.\n" +
@@ -240,7 +243,7 @@ func failed(all []*chanceryv1.TrustedDomain) error {
 
 func forgetCommand(a *asking) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "forget DOMAIN -c FILE|--admin SOCKET", Short: "Remove the bundle of a federated trust domain",
+		Use: "forget DOMAIN -c FILE|--admin ADDRESS", Short: "Remove the bundle of a federated trust domain",
 		Args: cli.OneArg,
 		Long: "Removes a federated bundle, so that the domain's identities are no longer accepted. A domain that is " +
 			"in the config\n" +

@@ -116,8 +116,9 @@ func (w *where) request(cmd *cobra.Command, sub string) (*chanceryv1.StartRotati
 func planCommand(c *rotate.Asker) *cobra.Command {
 	var w where
 	cmd := &cobra.Command{
-		Use: "plan --to DOMAIN [--share N] [--namespace NS]... -c FILE|--admin SOCKET", Short: "Show what a migration would do, and what to change first",
-		Args: cli.NoArgs,
+		Use:   "plan --to DOMAIN [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
+		Short: "Show what a migration would do, and what to change first",
+		Args:  cli.NoArgs,
 		Long: "Prints the phases of a migration, what each waits for, how long it may take, and what else to " +
 			"change.\n" +
 			"It changes nothing.",
@@ -137,7 +138,8 @@ func planCommand(c *rotate.Asker) *cobra.Command {
 func startCommand(c *rotate.Asker) *cobra.Command {
 	var w where
 	cmd := &cobra.Command{
-		Use: "start --to DOMAIN [--share N] [--namespace NS]... -c FILE|--admin SOCKET", Short: "Start a migration", Args: cli.NoArgs,
+		Use:   "start --to DOMAIN [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
+		Short: "Start a migration", Args: cli.NoArgs,
 		Long: "Starts a migration and returns. Run `chancery trust migrate plan` first, and `chancery trust migrate " +
 			"status -w` to\n" +
 			"watch. By default all identities move as soon as both domains are trusted. With --share or " +
@@ -160,8 +162,9 @@ func issueCommand(c *rotate.Asker) *cobra.Command {
 	var m movers
 	var id string
 	cmd := &cobra.Command{
-		Use: "issue --share N|--namespace NS... -c FILE|--admin SOCKET", Short: "Move more identities to the new domain",
-		Args: cli.NoArgs,
+		Use:   "issue --share N|--namespace NS... -c FILE|--admin ADDRESS",
+		Short: "Move more identities to the new domain",
+		Args:  cli.NoArgs,
 		Long: "Moves more identities to the new domain, each at its next renewal. The share and the namespaces can " +
 			"only grow; use\n" +
 			"`chancery trust migrate rollback` to go back. With --share 100 all move, and phase issue can finish.",

@@ -16,6 +16,7 @@ STAMP := -X main.commit=$(shell git rev-parse HEAD 2>/dev/null)
 
 build:
 	$(GO) build -trimpath -ldflags '$(STAMP)' -o bin/chancery ./cmd/chancery
+	ln -sf chancery bin/kubectl-chancery
 
 IMAGE ?= chancery:dev
 ARCHS ?= amd64 arm64

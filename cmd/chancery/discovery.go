@@ -53,7 +53,7 @@ var (
 
 // commandName returns a command's path without the program name, such as "rotate start".
 func commandName(cmd *cobra.Command) string {
-	return strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ")
+	return strings.TrimPrefix(cmd.CommandPath(), cmd.Root().CommandPath()+" ")
 }
 
 // usesServer reports whether the command's -c is a server's config.
@@ -68,7 +68,7 @@ func needsServer(cmd *cobra.Command, args []string) bool {
 	switch {
 	case !usesServer(cmd) || flags.Changed("config") || flags.Changed("admin"):
 		return false
-	case flags.Lookup("kubeconfig") != nil: // policy commands, which would merge the server's policies into the input
+	case cmd.LocalFlags().Lookup("kubeconfig") != nil: // policy commands, which would merge in the server's policies
 		noInput := len(args) == 0 && !flags.Changed("file") && !flags.Changed("kubeconfig")
 		return noInput || cmd.Name() == "diff" && slices.Contains(args, "@server")
 	case flags.Changed("log"): // only `log audit` needs a server besides the logs

@@ -56,6 +56,9 @@ func main() {
 // signal; 1 on failure or interruption; or the code of a cli.ExitError.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	cmd := newRoot()
+	if isPlugin(os.Args[0]) {
+		stderr = asPlugin(cmd, stderr)
+	}
 	cmd.SetArgs(args)
 	cmd.SetIn(stdin)
 	cmd.SetOut(stdout)

@@ -21,7 +21,7 @@ import (
 
 // TestMain makes this test binary the program that the scripts run.
 func TestMain(m *testing.M) {
-	testscript.Main(tests{m}, map[string]func(){"chancery": main})
+	testscript.Main(tests{m}, map[string]func(){"chancery": main, pluginName: main})
 }
 
 type tests struct{ *testing.M }

@@ -25,3 +25,7 @@ data:
       issuer: https://kubernetes.default.svc.cluster.local
       audiences: [istio-ca, chancery]
       inCluster: true
+    # For kubectl chancery. Apply admin/ and publishing/ with these.
+    # kubernetesAdmins: {}
+    # adminListen: 127.0.0.1:8444
+    # publishing: {configMaps: {namespaceSelector: kubernetes.io/metadata.name=chancery}}

@@ -21,8 +21,12 @@ type adminAccess struct {
 }
 
 func (s *Settings) parseRemote() (err error) {
+	if _, err := s.adminCluster(); err != nil {
+		return err
+	}
 	s.remote, err = remote.Parse(remote.Config{
 		Admins: s.Admins, Viewers: s.Viewers, AdminListen: s.AdminListen, Listen: s.Listen,
+		Others: s.KubernetesAdmins != nil,
 	})
 	return err
 }
@@ -35,8 +39,12 @@ func (s *Server) openAccess() (err error) {
 		Tainted: s.distributor.Tainted,
 	}
 	svids.Warn(s.logger)
+	authenticators, err := c.authenticators(svids)
+	if err != nil {
+		return err
+	}
 	s.access.guard = access.NewGuard(access.GuardConfig{
-		Authenticators: []access.Authenticator{svids}, Log: s.log, Logger: s.logger, Metrics: s.registry,
+		Authenticators: authenticators, Log: s.log, Logger: s.logger, Metrics: s.registry,
 	})
 	s.access.service, err = remote.NewService(remote.ServiceConfig{
 		SVIDs: svids, Profile: c.Profile, IssuerFor: s.authority.IssuerFor, Ledger: s.distributor.Consumers(),

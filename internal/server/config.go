@@ -44,8 +44,11 @@ type Config struct {
 	Admins []string `json:"admins,omitempty"`
 	// Viewers lists the SPIFFE IDs that may run the commands that change nothing and read no secret.
 	Viewers []string `json:"viewers,omitempty"`
+	// KubernetesAdmins admits the users of a cluster, with roles from its RBAC (docs/admin.md); `{}` uses the default.
+	// Anyone who can create ClusterRoleBindings there, or impersonate an admin, controls the CA.
+	KubernetesAdmins *KubernetesAdminsConfig `json:"kubernetesAdmins,omitempty"`
 	// AdminListen is the address of the admin API over mutual TLS. Default: port 8445 on the host of `listen` if
-	// `admins` or `viewers` is set, and otherwise none.
+	// `admins`, `viewers` or `kubernetesAdmins` is set, and otherwise none.
 	AdminListen string `json:"adminListen,omitempty"`
 	// AddrFile is a file written once the server listens, with a line NAME=HOST:PORT for listen, metrics and, if
 	// configured, admin, bundleEndpoint, policyWebhook, injectionWebhook, jwtDiscovery and linkerd.

@@ -15,15 +15,16 @@ func testLifecycle(n *node) {
 	n.step("install the plain manifests")
 	n.sh(`cp -r deploy/kubernetes /tmp/plain; cd /tmp/plain
 		sed -i "s|image: chancery|image: $IMAGE|" server.yaml init/job.yaml
-		sed -i "s|drainDelay: 10s|drainDelay: 1s|" config.yaml
+		sed -i "s|drainDelay: 10s|drainDelay: 1s|; /For kubectl chancery/{n;:a;s/# //;n;ba}" config.yaml
 		kubectl apply -f namespaces.yaml -f rbac.yaml -f config.yaml -f claim.yaml -f network.yaml
 		head -c 32 /dev/urandom | base64 >/tmp/state.key
 		kubectl -n chancery create secret generic chancery-sealing-key --from-file=/tmp/state.key
 		kubectl apply -f init
 		kubectl -n chancery wait --for=condition=complete --timeout=3m job/chancery-init
 		kubectl delete -f init
-		kubectl apply -f .
+		kubectl apply -f admin -f publishing -f .
 		kubectl -n chancery rollout status statefulset/chancery`)
+	n.await(showRoots, "CERTIFICATE") // once the roots are published
 	roots := n.sh(showRoots)
 	sameCA := func() {
 		n.Helper()
@@ -49,6 +50,7 @@ func testLifecycle(n *node) {
 	n.step("reinstall")
 	n.sh(install)
 	sameCA()
+	n.sh("kubectl chancery status") // as a cluster admin
 	if out := n.sh(n.documented(guide, "Give a pod its identity")); !strings.Contains(out, "spiffe://cluster.local/ns/default/sa/default") {
 		n.Errorf("the pod printed:\n%s", out)
 	}
@@ -62,6 +64,7 @@ func testLifecycle(n *node) {
 	n.sh(n.documented(guide, "Uninstall"))
 	n.sh(n.documented(guide, "Delete the CA"))
 	n.sh(install + " --set server.replicas=1,agent.enabled=false")
+	n.await(showRoots, "CERTIFICATE")
 	if n.sh(showRoots) == roots {
 		n.Error("the deleted CA is back")
 	}

@@ -87,6 +87,7 @@ func startNode(t *testing.T, tools, images string) *node {
 			t.Log(out)
 		}
 	})
+	addAdmins(n)
 	return n
 }
 
@@ -102,10 +103,10 @@ func (n *node) step(name string) {
 	n.Logf("%3.0f s: %s", time.Since(n.started).Seconds(), name)
 }
 
-// try runs a script on the node, in the repository. The function admin runs a command of the first server.
+// try runs a script on the node, in the repository. The function admin runs a command as a user with the admin role.
 func (n *node) try(script string) (string, error) {
 	const prelude = `cd /src
-		admin() { kubectl -n chancery exec chancery-0 -c server -- /chancery "$@" -c /etc/chancery/config/server.yaml; }
+		admin() { KUBECONFIG=/root/alice.conf kubectl chancery "$@"; }
 		`
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()

@@ -56,6 +56,7 @@ func testTraffic(n *node) {
 	if strings.Contains(after, before) {
 		n.Fatal("the old root is still trusted")
 	}
+	testRoles(n)
 
 	n.step("helm upgrade")
 	const pods = "kubectl get pods -A -l 'app.kubernetes.io/name in (chancery,chancery-agent)' -o jsonpath={.items[*].metadata.uid}"

@@ -117,6 +117,7 @@ func usesKubernetes(dir string) bool {
 		"internal/server/bootstrap", "internal/server/policies", "policy/istio/kube", "trust/kube",
 		"trust/naming/kube", "trust/publish/kube",
 		"internal/inject", "internal/webhook",
+		"internal/kubeadmin/auth", "internal/kubeadmin/dial",
 	}, dir)
 }
 

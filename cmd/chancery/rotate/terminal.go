@@ -15,14 +15,18 @@ const (
 
 // screenOf returns a screen on a terminal; nil if out is none, or one that cannot move its cursor.
 func screenOf(out io.Writer) *screen {
-	f, ok := out.(*os.File)
+	raw := out
+	if wrapper, ok := out.(interface{ Unwrap() io.Writer }); ok {
+		raw = wrapper.Unwrap()
+	}
+	f, ok := raw.(*os.File)
 	if !ok || os.Getenv("TERM") == "dumb" || os.Getenv("TERM") == "" {
 		return nil
 	}
 	if _, _, ok := sys.TerminalSize(f); !ok {
 		return nil
 	}
-	return &screen{out: f, size: func() (int, int) {
+	return &screen{out: out, size: func() (int, int) {
 		width, height, _ := sys.TerminalSize(f)
 		if width < minWidth || height < minHeight {
 			return stdWidth, stdHeight

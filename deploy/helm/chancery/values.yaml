@@ -20,6 +20,13 @@ cluster:
   # Other node agents as NAMESPACE/SERVICEACCOUNT, besides ours and the ztunnel of istio.enabled.
   nodeAgents: []
 
+# `kubectl chancery`, with the ClusterRoles chancery-viewer and chancery-admin (docs/admin.md).
+admin:
+  enabled: true
+  # Kubernetes users and groups to bind to each role. Cluster admins need no binding.
+  admins: {users: [], groups: []}
+  viewers: {users: [], groups: []}
+
 # Secure naming from Services and pods (docs/naming.md).
 naming:
   enabled: true

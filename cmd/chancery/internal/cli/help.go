@@ -69,5 +69,5 @@ func prefix(cmd *cobra.Command) string {
 	if !cmd.HasParent() {
 		return ""
 	}
-	return strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ") + ": "
+	return strings.TrimPrefix(cmd.CommandPath(), cmd.Root().CommandPath()+" ") + ": "
 }

@@ -41,6 +41,10 @@ tolerations: {{ toJson .tolerations }}
 {{- if and $mesh.enabled (dig "injection" "enabled" true $mesh) }}true{{ end }}
 {{- end }}
 
+{{- define "chancery.admin" -}}
+{{- if dig "enabled" true (.Values.admin | default dict) }}true{{ end }}
+{{- end }}
+
 {{- define "chancery.meshConfig" -}}
 clusters: [{name: {{ .Values.cluster.name | quote }}}]
 clusterDomain: {{ .Values.clusterDomain | quote }}
@@ -75,6 +79,12 @@ injection:
 trustDomain: {{ .Values.trustDomain | quote }}
 listen: ":8443"
 metrics: ":9443"
+{{- if include "chancery.admin" . }}
+kubernetesAdmins: {cluster: {{ .Values.cluster.name | quote }}}
+{{- if not (or .Values.server.config.admins .Values.server.config.viewers) }}
+adminListen: 127.0.0.1:8444 # for port forwarding only
+{{- end }}
+{{- end }}
 {{- with .Values.server.minTLSVersion }}
 minTLSVersion: {{ quote . }}
 {{- end }}

@@ -77,6 +77,9 @@ spec:
         ports:
         - {name: grpc, containerPort: 8443}
         - {name: metrics, containerPort: 9443}
+        {{- if include "chancery.admin" . }}
+        - {name: admin, containerPort: {{ ($config | fromYaml).adminListen | default "8444" | splitList ":" | last }}}
+        {{- end }}
         {{- if include "chancery.webhook" . }}
         - {name: webhook, containerPort: 9444}
         {{- end }}

@@ -1,0 +1,127 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/internal/kubeadmin/dial"
+)
+
+const (
+	pluginName = "kubectl-chancery"
+	pluginHelp = "Commands reach the servers in the cluster of your kubeconfig, and need a ClusterRoleBinding to\n" +
+		"chancery-viewer or chancery-admin. To select one server, use --admin kubernetes:///POD."
+)
+
+// isPlugin reports whether the program was started under the name by which kubectl finds it.
+func isPlugin(program string) bool {
+	return strings.TrimSuffix(strings.ToLower(filepath.Base(program)), ".exe") == pluginName
+}
+
+// asPlugin turns the root command into `kubectl chancery`, and returns the writer for its errors.
+func asPlugin(root *cobra.Command, stderr io.Writer) io.Writer {
+	suggest := suggester(root)
+	root.Use = pluginName
+	root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl chancery"}
+	root.Long = strings.Replace(root.Long, discoveryHelp, pluginHelp, 1)
+	root.PersistentFlags().String("kubeconfig", "", "kubeconfig file (default: $KUBECONFIG, else ~/.kube/config)")
+	root.PersistentFlags().String("context", "", "context of the kubeconfig (default: the current one)")
+	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
+		if printsProse(cmd) {
+			cmd.SetOut(pluginWriter{cmd.OutOrStdout(), suggest})
+		}
+		passAdminOptions(cmd)
+		return findCluster(cmd, args)
+	}
+	walk(root, func(cmd *cobra.Command) {
+		cmd.Long, cmd.Example = suggest(cmd.Long), suggest(cmd.Example)
+	})
+	return pluginWriter{stderr, suggest}
+}
+
+// findCluster replaces findServer in the plugin. It never falls back to a local server: a command meant for a cluster
+// must not change another CA.
+func findCluster(cmd *cobra.Command, args []string) error {
+	flags := cmd.Flags()
+	admin := flags.Lookup("admin")
+	ownKubeconfig := cmd.LocalFlags().Lookup("kubeconfig") != nil && flags.Changed("kubeconfig")
+	if ownKubeconfig && flags.Changed("context") {
+		return errors.New("--context cannot be combined with this command's --kubeconfig, which reads policies " +
+			"from the file's current context; name the file in KUBECONFIG to ask the servers instead")
+	}
+	address := ""
+	switch env := strings.TrimSpace(os.Getenv(adminEnv)); {
+	case admin == nil:
+		return nil
+	case !needsServer(cmd, args):
+		address = admin.Value.String()
+	case strings.HasPrefix(env, dial.Scheme):
+		address = env
+	default:
+		address = dial.Scheme
+	}
+	if !strings.HasPrefix(address, dial.Scheme) {
+		if (address != "" || flags.Changed("config")) &&
+			(flags.Changed("context") || flags.Changed("kubeconfig") && !ownKubeconfig) {
+			return errors.New("--context and --kubeconfig select a cluster, but -c or --admin selects another server")
+		}
+		return nil
+	}
+	a, err := dial.Parse(address)
+	if err != nil {
+		return err
+	}
+	a.Kubeconfig = cmp.Or(flags.Lookup("kubeconfig").Value.String(), a.Kubeconfig)
+	a.Context = cmp.Or(flags.Lookup("context").Value.String(), a.Context)
+	if a.Kubeconfig != "" || a.Context != "" {
+		return flags.Set("admin", a.String()) // as if given, so that suggested commands name the same cluster
+	}
+	return admin.Value.Set(a.String())
+}
+
+// printsProse reports whether a command's standard output is for people. Records and exports are never rewritten.
+func printsProse(cmd *cobra.Command) bool {
+	name := commandName(cmd)
+	if strings.HasPrefix(name, "log ") || slices.Contains([]string{"export", "compile"}, cmd.Name()) {
+		return false
+	}
+	format := cmd.Flags().Lookup("output")
+	return format == nil || format.Value.String() == "text"
+}
+
+// suggester returns a function that puts kubectl before the commands in a text that call a server. Others, such as
+// `chancery agent`, run elsewhere. Rewriting the text also covers the suggestions that servers send.
+func suggester(root *cobra.Command) func(string) string {
+	var names []string
+	walk(root, func(cmd *cobra.Command) {
+		if cmd.Flags().Lookup("admin") != nil {
+			names = append(names, commandName(cmd))
+		}
+	})
+	command := regexp.MustCompile("(?:(^|[\\s`(])(?:kubectl )?)chancery (" + strings.Join(names, "|") + `)\b`)
+	return func(text string) string { return command.ReplaceAllString(text, "${1}kubectl chancery $2") }
+}
+
+// pluginWriter applies suggest to each write.
+type pluginWriter struct {
+	io.Writer
+	suggest func(string) string
+}
+
+func (w pluginWriter) Write(p []byte) (int, error) {
+	if _, err := io.WriteString(w.Writer, w.suggest(string(p))); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+// Unwrap lets a command find out whether its output is a terminal.
+func (w pluginWriter) Unwrap() io.Writer { return w.Writer }

@@ -1,0 +1,61 @@
+{{- if include "chancery.admin" . }}
+{{- $pods := list }}
+{{- range until (int .Values.server.replicas) }}
+{{- $pods = append $pods (printf "chancery-%d" .) }}
+{{- end }}
+{{- $roots := (include "chancery.serverConfig" . | fromYaml).publishing.configMaps.name }}
+{{- $admin := .Values.admin | default dict }}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: chancery-server-sessions
+rules:
+- {apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests], verbs: [get]}
+- {apiGroups: [authorization.k8s.io], resources: [subjectaccessreviews], verbs: [create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: chancery-server-sessions
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: chancery-server-sessions}
+subjects:
+- kind: ServiceAccount
+  name: chancery
+  namespace: {{ .Release.Namespace | quote }}
+{{- range $role, $verb := dict "viewer" "view" "admin" "administer" }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: chancery-{{ $role }}
+  {{- if eq $role "viewer" }}
+  annotations: # kubectl chancery finds the release by these
+    chancery.dev/namespace: {{ $.Release.Namespace | quote }}
+    chancery.dev/roots: {{ $roots | quote }}
+  {{- end }}
+rules:
+- {apiGroups: [admin.chancery.dev], resources: [servers], verbs: [{{ $verb }}]}
+- {apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests], verbs: [create]}
+- {apiGroups: [rbac.authorization.k8s.io], resources: [clusterroles], resourceNames: [chancery-viewer], verbs: [get]}
+- {apiGroups: [apps], resources: [statefulsets], resourceNames: [chancery], verbs: [get]}
+- {apiGroups: [""], resources: [configmaps], resourceNames: [{{ quote $roots }}], verbs: [get]}
+- {apiGroups: [""], resources: [pods], resourceNames: {{ toJson $pods }}, verbs: [get]}
+- {apiGroups: [""], resources: [pods/portforward], resourceNames: {{ toJson $pods }}, verbs: [get, create]}
+{{- $bound := get $admin (printf "%ss" $role) | default dict }}
+{{- if or $bound.users $bound.groups }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: chancery-{{ $role }}-from-values
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: chancery-{{ $role }}}
+subjects:
+{{- range $bound.users }}
+- {apiGroup: rbac.authorization.k8s.io, kind: User, name: {{ quote . }}}
+{{- end }}
+{{- range $bound.groups }}
+- {apiGroup: rbac.authorization.k8s.io, kind: Group, name: {{ quote . }}}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -25,6 +25,14 @@ step_static() {
 	bash test/tools/install.sh shellcheck
 	"$CHANCERY_TOOLS/shellcheck" .ci/run test/run.sh test/cluster/testdata/*.sh
 	lint_python test/e2e/testdata/*.py
+	lint_javascript internal/console/assets/*.js test/console/testdata/*.js
+}
+
+lint_javascript() {
+	bash test/tools/install.sh js-lint
+	local modules=$CHANCERY_TOOLS/js-lint/node_modules
+	NODE_PATH=$modules "$modules/.bin/eslint" --config test/tools/eslint.config.cjs "$@"
+	"$modules/.bin/tsc" --noEmit --allowJs --checkJs --strict --target es2022 --lib es2022,dom,dom.iterable "$@"
 }
 
 lint_python() {

@@ -46,6 +46,7 @@ func TestEveryReportHasJSONOutput(t *testing.T) {
 		"proxy capture":     "run by an injected init container; prints nothing",
 		"proxy probes":      "logs until it is stopped; has --log-format json",
 		"bootstrap prepare": "run by the Helm chart; its output is a container log",
+		"ui":                "serves a web console until it is stopped",
 		"state export":      "the export is JSON, and -o names its file",
 		"trust export":      "prints a bundle, as JSON by default; has --format",
 		"proxy bootstrap":   "prints Envoy's bootstrap, which is JSON",

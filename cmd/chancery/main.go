@@ -41,6 +41,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/status"
 	"github.com/chancery-project/chancery/cmd/chancery/svid"
 	"github.com/chancery-project/chancery/cmd/chancery/trust"
+	"github.com/chancery-project/chancery/cmd/chancery/ui"
 	"github.com/chancery-project/chancery/cmd/chancery/why"
 	agentconfig "github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/process"
@@ -107,6 +108,7 @@ func newRoot() *cobra.Command {
 	root.AddCommand(proxy.Command(agentconfig.DefaultSocket))
 	root.AddCommand(registration.Command())
 	root.AddCommand(why.Command())
+	root.AddCommand(ui.Command(dev.DefaultAdmin()))
 	root.AddCommand(join.Command(), machine.Command(), machine.TokenCommand())
 	root.AddCommand(jwt.Command(dev.DefaultAdmin()))
 	root.AddCommand(access.WhoAmICommand(), access.CertCommand())

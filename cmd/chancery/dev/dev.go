@@ -237,6 +237,7 @@ func (d *dev) printReady(settings *server.Settings, took time.Duration) {
 	d.say("Ready after %.1f s. Try, in another shell:", took.Seconds())
 	// Each line can be pasted into a shell: it uses the program name as invoked, and the explanation is a comment.
 	name := os.Args[0]
+	d.say("  %s ui%s                       # open the web console", name, admin)
 	d.say("  %s svid fetch%s               # show your identity", name, hint)
 	d.say("  %s svid watch%s               # watch renewals", name, hint)
 	d.say("  %s svid fetch%s --write DIR   # write it to files", name, hint)

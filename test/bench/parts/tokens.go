@@ -72,6 +72,11 @@ func NewTokens(jwksFile string) (*Tokens, error) {
 // Workload makes the i-th identity: a service account of its own, its pod on one of so many nodes.
 func (t *Tokens) Workload(i, nodes int) (Workload, error) {
 	namespace, account := fmt.Sprintf("bench-%d", i%10), fmt.Sprintf("app-%d", i)
+	return t.Pod(namespace, account, account+"-5d9c7b6f4-x2x7k", fmt.Sprintf("node-%d", i%nodes))
+}
+
+// Pod makes the token of a pod.
+func (t *Tokens) Pod(namespace, account, pod, node string) (Workload, error) {
 	now := time.Now().Truncate(time.Second)
 	var claims boundClaims
 	claims.Claims = jwt.Claims{
@@ -84,8 +89,8 @@ func (t *Tokens) Workload(i, nodes int) (Workload, error) {
 		ID:        uuid.NewString(),
 	}
 	claims.Kubernetes.Namespace = namespace
-	claims.Kubernetes.Node = named{Name: fmt.Sprintf("node-%d", i%nodes), UID: uuid.NewString()}
-	claims.Kubernetes.Pod = named{Name: account + "-5d9c7b6f4-x2x7k", UID: uuid.NewString()}
+	claims.Kubernetes.Node = named{Name: node, UID: uuid.NewString()}
+	claims.Kubernetes.Pod = named{Name: pod, UID: uuid.NewString()}
 	claims.Kubernetes.ServiceAccount = named{Name: account, UID: uuid.NewString()}
 	token, err := jwt.Signed(t.signer).Claims(claims).Serialize()
 	if err != nil {

@@ -1,0 +1,77 @@
+// Package ui implements `chancery ui`.
+package ui
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/console"
+)
+
+// checkTimeout bounds the first call to the server.
+const checkTimeout = 10 * time.Second
+
+type flags struct {
+	server    admin.Flags
+	port      uint16
+	noBrowser bool
+}
+
+// Command returns `chancery ui`. It uses the dev server's admin socket if no server is selected.
+func Command(devAdmin string) *cobra.Command {
+	f := &flags{server: admin.Flags{Dev: devAdmin}}
+	cmd := &cobra.Command{
+		Use: "ui [-c FILE|--admin ADDRESS] [--no-browser]", Short: "Open a read-only web console for a running server",
+		Args: cli.NoArgs,
+		Long: "Serves a console on 127.0.0.1 until it is interrupted, and opens it in the default browser. It shows\n" +
+			"problems, the CA chain, rotations, identities, refusals and who may call a workload. It needs only the\n" +
+			"viewer role. Each printed URL signs in one browser, once.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := f.run(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr()); err != nil {
+				return fmt.Errorf("ui: %w", err)
+			}
+			return nil
+		},
+	}
+	f.server.Add(cmd)
+	cmd.Flags().BoolVar(&f.noBrowser, "no-browser", false, "only print the URL")
+	cmd.Flags().Uint16Var(&f.port, "port", 0, "port on 127.0.0.1 (default: a free one)")
+	return cmd
+}
+
+func (f *flags) run(ctx context.Context, stdout, stderr io.Writer) error {
+	address, err := f.server.Path(ctx)
+	if err != nil {
+		return err
+	}
+	// A wrong address or missing credentials are better reported here than in a browser.
+	err = adminsocket.With(ctx, address, checkTimeout, func(ctx context.Context, c chanceryv1.AdminClient) error {
+		_, err := c.GetStatus(ctx, new(chanceryv1.GetStatusRequest))
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	c, err := console.Listen(console.Config{Admin: address, Port: f.port, Announce: func(url string) {
+		fmt.Fprintf(stdout, "A browser is not signed in. Use this new URL:\n  %s\n", url)
+	}})
+	if err != nil {
+		return err
+	}
+	url := c.URL()
+	fmt.Fprintf(stdout, "The console is ready; press Ctrl-C to stop it. This URL works once:\n  %s\n", url)
+	if !f.noBrowser {
+		defer openBrowser(url, func(err error) {
+			fmt.Fprintf(stderr, "Could not open a browser (%v); open the URL yourself.\n", err)
+		})()
+	}
+	return c.Serve(ctx)
+}

@@ -1,0 +1,83 @@
+// Keeps a page current by fetching it again and patching what changed, so that focus, selection and scroll position
+// stay. Without this script the pages work the same, and are reloaded by hand.
+
+const REQUEST_TIMEOUT_MS = 20_000;
+
+/**
+ * Makes a node equal to another, and keeps the descendants that did not change.
+ * @param {ChildNode} shown
+ * @param {ChildNode} fresh
+ * @returns {void}
+ */
+function patch(shown, fresh) {
+  if (shown.isEqualNode(fresh)) return;
+  if (!shown.cloneNode(false).isEqualNode(fresh.cloneNode(false))) {
+    shown.replaceWith(fresh);
+    return;
+  }
+  const before = [...shown.childNodes];
+  const after = [...fresh.childNodes];
+  after.forEach((node, i) => (before[i] ? patch(before[i], node) : shown.appendChild(node)));
+  before.slice(after.length).forEach((node) => node.remove());
+}
+
+/**
+ * Fetches the current page.
+ * @returns {Promise<Document | null>} null if the console is gone or this browser is no longer signed in
+ */
+async function load() {
+  try {
+    const response = await fetch(location.href, { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
+    const page = new DOMParser().parseFromString(await response.text(), "text/html");
+    return page.getElementById("content") ? page : null;
+  } catch {
+    return null;
+  }
+}
+
+/**
+ * Shows a fetched page. Without one it hides the old data, which may no longer be true.
+ * @param {Document | null} page
+ * @returns {void}
+ */
+function show(page) {
+  document.body.classList.toggle("disconnected", !page);
+  document.getElementById("disconnected")?.toggleAttribute("hidden", Boolean(page));
+  const focused = document.activeElement;
+  for (const region of document.querySelectorAll("[data-live]")) {
+    const fresh = page?.getElementById(region.id);
+    if (fresh) patch(region, fresh);
+  }
+  if (focused instanceof HTMLAnchorElement && !focused.isConnected) {
+    [...document.links].find((link) => link.href === focused.href)?.focus({ preventScroll: true });
+  }
+}
+
+/**
+ * Updates the page at the button's interval, unless it is paused or not visible.
+ * @param {HTMLElement} button
+ * @returns {void}
+ */
+function start(button) {
+  let paused = false;
+  let loading = false;
+  /** @returns {Promise<void>} */
+  const update = async () => {
+    if (paused || loading || document.hidden) return;
+    loading = true;
+    const page = await load();
+    loading = false;
+    if (!paused) show(page);
+  };
+  button.addEventListener("click", () => {
+    paused = !paused;
+    button.textContent = paused ? "Resume updates" : "Pause updates";
+    void update();
+  });
+  button.hidden = false;
+  document.addEventListener("visibilitychange", update);
+  setInterval(update, Number(button.dataset.seconds) * 1000);
+}
+
+const pause = document.getElementById("pause");
+if (pause) start(pause);

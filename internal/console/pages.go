@@ -1,0 +1,69 @@
+package console
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"slices"
+)
+
+// page is one page of the console. All have sibling paths, so that links are relative.
+type page struct {
+	Path, Title string
+	// Refresh is the interval of live updates, in seconds; 0 for none.
+	Refresh int
+	// Section is the path of the navigation entry of a page that has none of its own.
+	Section string
+
+	template string
+	load     func(context.Context, *fleet, url.Values) (any, error)
+}
+
+var pages = []page{
+	{Path: "", Title: "Overview", Refresh: 10, template: "overview", load: loadOverview},
+	{Path: "authority", Title: "Authority", template: "authority", load: loadAuthority},
+	{Path: "rotation", Title: "Rotation", Refresh: 2, template: "rotation", load: loadRotation},
+	{Path: "identities", Title: "Identities", template: "identities", load: loadIdentities},
+	{Path: "refusals", Title: "Refusals", template: "refusals", load: loadRefusals},
+	{Path: "access", Title: "Access", template: "access", load: loadAccess},
+	{Path: "pod", Title: "Pod", Section: "identities", template: "pod-page", load: loadPod},
+	{Path: "workload", Title: "Who may call", Section: "access", template: "workload", load: loadWorkload},
+}
+
+// view is the data of the layout.
+type view struct {
+	Page  page
+	Pages []page
+	Self  string // a link to this page
+	*fleet
+	Data  any
+	Error string // why there is no Data
+}
+
+func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {
+	path, ok := c.session.page(r)
+	if !ok {
+		c.session.refuse(w, "You are not signed in")
+		return
+	}
+	i := slices.IndexFunc(pages, func(p page) bool { return p.Path == path })
+	if i < 0 {
+		render(w, http.StatusNotFound, "notfound", c.session.path)
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), pageTimeout)
+	defer cancel()
+	query := r.URL.Query()
+	v := &view{Page: pages[i], Pages: pages, Self: link(path, query), fleet: c.servers.survey(ctx)}
+	if v.State() == nil {
+		render(w, http.StatusBadGateway, "failure", v)
+		return
+	}
+	var err error
+	if v.Data, err = v.Page.load(ctx, v.fleet, query); err != nil {
+		v.Error = err.Error()
+		render(w, http.StatusBadGateway, "failure", v)
+		return
+	}
+	render(w, http.StatusOK, v.Page.template, v)
+}

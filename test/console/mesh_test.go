@@ -1,0 +1,148 @@
+package console
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+const patience = time.Minute
+
+// markup is put wherever a user's text reaches a page.
+const markup = `<img src=/injected onerror=alert(1)>`
+
+const policies = `apiVersion: security.istio.io/v1
+kind: PeerAuthentication
+metadata: {name: default, namespace: shop}
+spec: {mtls: {mode: STRICT}}
+---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: cart-callers, namespace: shop}
+spec:
+  selector: {matchLabels: {app: cart}}
+  rules:
+  - from: [{source: {principals: [cluster.local/ns/shop/sa/frontend, cluster.local/ns/shop/sa/checkout]}}]
+    to: [{operation: {methods: [GET, POST], ports: ["8080"]}}]
+  - from: [{source: {namespaces: [monitoring]}}]
+    to: [{operation: {paths: [/metrics]}}]
+---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: no-admin, namespace: shop}
+spec:
+  action: DENY
+  rules:
+  - to: [{operation: {paths: ["/admin*"], ports: ["8080"]}}]
+  - to: [{operation: {ports: ["8080"]}}]
+    when: [{key: "request.headers[x-test]", values: ["` + markup + `"]}]
+`
+
+// pods have a sidecar agent each. The rotation waits for slowPod.
+var pods = []struct{ namespace, account, ttl string }{
+	{"shop", "frontend", "24h"}, {"shop", "cart", "24h"}, {"shop", "checkout", "24h"}, {"shop", "catalog", "20h"},
+	{"shop", "search", "20h"}, {"payments", "ledger", "12h"}, {"payments", "gateway", "4h"},
+	{"monitoring", "prometheus", "22h"},
+}
+
+const podSuffix, slowPod = "-7d9f8b6c5-x2k4q", "payments/ledger" + podSuffix
+
+// mesh is a server, its agents and a console.
+type mesh struct {
+	dir, binary, listen string
+	tokens              *parts.Tokens
+	server, ui          *process.Process
+	agents              map[string]*process.Process // by pod
+}
+
+func startMesh(t *testing.T) *mesh {
+	dir, err := os.MkdirTemp("", "console") // short enough for sockets
+	must(t, err)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	m := &mesh{dir: dir, listen: process.FreeAddr(t), agents: map[string]*process.Process{}}
+	m.binary, err = parts.Binary(t.Context(), dir)
+	must(t, err)
+	m.tokens, err = parts.NewTokens(filepath.Join(dir, "jwks.json"))
+	must(t, err)
+	config := fmt.Sprintf(parts.ServerConfig, "sqlite: state.db", "jwks.json")
+	m.write(t, "server.yaml", strings.Replace(config, "127.0.0.1:0", m.listen, 1)+
+		"issuanceLog: log\njwt: {}\npolicy: {files: [policies.yaml]}\n")
+	m.write(t, "policies.yaml", policies)
+	m.run(t, "authority", "init")
+	m.startServer(t)
+	for i, p := range pods {
+		m.agents[p.namespace+"/"+p.account+podSuffix] = m.startAgent(t, p.namespace, p.account, i,
+			fmt.Sprintf("cluster: Kubernetes\nsvidTTL: %s\nlabels: {app: %s}\n", p.ttl, p.account))
+	}
+	for _, p := range pods {
+		process.Eventually(t, patience, "agent "+p.account, func() error { return m.ready(p.account + ".addr") })
+	}
+	m.ui = m.start(t, "ui", "ui", "-c", "server.yaml", "--no-browser")
+	m.ui.WaitLog(t, patience, "/login?token=")
+	return m
+}
+
+func (m *mesh) startServer(t *testing.T) {
+	m.server = m.start(t, "server", "server", "-c", "server.yaml")
+	m.server.WaitFor(t, patience, "readiness", func() error { return m.ready("server.addr") })
+}
+
+func (m *mesh) startAgent(t *testing.T, namespace, account string, n int, config string) *process.Process {
+	w, err := m.tokens.Pod(namespace, account, account+podSuffix, fmt.Sprintf("worker-%d", n%3+1))
+	must(t, err)
+	m.write(t, account+".token", w.Token)
+	m.write(t, account+".yaml", fmt.Sprintf("server: %[1]s\nserverRoots: roots.pem\nidentity: %[2]s\n"+
+		"tokenFile: %[3]s.token\nsocket: %[3]s.sock\nmetrics: 127.0.0.1:0\naddrFile: %[3]s.addr\n%[4]s",
+		m.listen, w.ID, account, config))
+	return m.start(t, account, "agent", "-c", account+".yaml")
+}
+
+func (m *mesh) ready(addrFile string) error {
+	text, err := os.ReadFile(filepath.Join(m.dir, addrFile))
+	if err != nil {
+		return err
+	}
+	_, address, _ := strings.Cut(string(text), "metrics=")
+	address, _, _ = strings.Cut(address, "\n")
+	_, err = process.HTTPGet(http.DefaultClient, "http://"+address+"/readyz")
+	return err
+}
+
+func (m *mesh) start(t *testing.T, name string, args ...string) *process.Process {
+	return process.Start(t, process.Config{Name: name, Path: m.binary, Args: args, Dir: m.dir})
+}
+
+// run runs a command against the server, and returns its output.
+func (m *mesh) run(t *testing.T, args ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), m.binary, append(args, "-c", "server.yaml")...)
+	cmd.Dir = m.dir
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("chancery %v: %v\n%s", args, err, out)
+	}
+	return string(out)
+}
+
+func (m *mesh) write(t *testing.T, name, text string) {
+	must(t, os.WriteFile(filepath.Join(m.dir, name), []byte(text), 0o600))
+}
+
+// urls returns the sign-in URLs that the console has printed.
+func (m *mesh) urls() []string { return regexp.MustCompile(`http://\S+`).FindAllString(m.ui.Log(), -1) }
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

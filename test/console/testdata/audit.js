@@ -1,0 +1,49 @@
+/* exported audit */
+
+/**
+ * Returns the relative luminance of a computed color, as WCAG 2 defines it.
+ * @param {string} color
+ * @returns {number}
+ */
+function luminance(color) {
+  const [r, g, b] = (color.match(/[\d.]+/g) ?? [])
+    .map((value) => Number(value) / 255)
+    .map((value) => (value <= 0.04045 ? value / 12.92 : ((value + 0.055) / 1.055) ** 2.4));
+  return 0.2126 * r + 0.7152 * g + 0.0722 * b;
+}
+
+/**
+ * Returns the color behind an element's text.
+ * @param {Element} element
+ * @returns {string}
+ */
+function background(element) {
+  const color = getComputedStyle(element).backgroundColor;
+  return color === "rgba(0, 0, 0, 0)" && element.parentElement ? background(element.parentElement) : color;
+}
+
+/**
+ * Lists the faults of the current page.
+ * @param {boolean} dark whether the browser prefers a dark theme
+ * @returns {string[]}
+ */
+function audit(dark) {
+  const faults = [];
+  if (luminance(background(document.body)) < 0.5 !== dark) faults.push("the theme is not the preferred one");
+  if (document.documentElement.scrollWidth > innerWidth) faults.push("the page is wider than the window");
+  if (document.querySelectorAll("h1").length !== 1) faults.push("there is not exactly one h1");
+  if (document.querySelector("[onerror], main img:not(.brand img)")) faults.push("a user's text became markup");
+  for (const element of document.body.querySelectorAll("*")) {
+    const start = element.outerHTML.slice(0, 100);
+    if (element.id && document.getElementById(element.id) !== element) faults.push(`duplicate ID: ${start}`);
+    if (element.matches("table:not(:has(thead th))")) faults.push(`no column headers: ${start}`);
+    if (element.matches("input:not([type=hidden]), select, textarea")) {
+      if (!(/** @type {HTMLInputElement} */ (element).labels?.length)) faults.push(`no label: ${start}`);
+    }
+    if ([...element.childNodes].some((node) => node instanceof Text && node.data.trim())) {
+      const [low, high] = [luminance(getComputedStyle(element).color), luminance(background(element))].sort();
+      if ((high + 0.05) / (low + 0.05) < 4.5) faults.push(`contrast is below 4.5: ${start}`);
+    }
+  }
+  return faults;
+}

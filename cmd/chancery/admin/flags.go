@@ -116,8 +116,8 @@ func (f *Flags) Path(ctx context.Context) (string, error) {
 	}
 	if f.Dev != "" {
 		return "", errors.New(
-			"no server specified: use -c FILE or --admin SOCKET, or set CHANCERY_CONFIG; no dev server is " +
+			"no server specified: use -c FILE or --admin ADDRESS, or set CHANCERY_CONFIG; no dev server is " +
 				"listening on " + f.Dev)
 	}
-	return "", errors.New("no server specified: use -c FILE or --admin SOCKET, or set CHANCERY_CONFIG")
+	return "", errors.New("no server specified: use -c FILE or --admin ADDRESS, or set CHANCERY_CONFIG")
 }

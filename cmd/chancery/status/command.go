@@ -29,7 +29,7 @@ func Command() *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use: "status -c FILE|--admin ADDRESS", Short: "Show the health of a running server", Args: cli.NoArgs,
-		Long: "Queries the server over its admin socket and prints any problems, then a summary of its " +
+		Long: "Queries the server and prints any problems, then a summary of its " +
 			"certificates, keys,\n" +
 			"requests, logs and clusters. Run it as root or as the server's user. `chancery doctor` also checks\n" +
 			"files and the host.\n" +

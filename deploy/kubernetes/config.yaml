@@ -27,5 +27,5 @@ data:
       inCluster: true
     # For kubectl chancery. Apply admin/ and publishing/ with these.
     # kubernetesAdmins: {}
-    # adminListen: 127.0.0.1:8444
+    # adminListen: 127.0.0.1:8445
     # publishing: {configMaps: {namespaceSelector: kubernetes.io/metadata.name=chancery}}

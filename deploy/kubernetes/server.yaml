@@ -50,7 +50,7 @@ spec:
         ports:
         - {name: grpc, containerPort: 8443}
         - {name: metrics, containerPort: 9443}
-        - {name: admin, containerPort: 8444} # for kubectl chancery
+        - {name: admin, containerPort: 8445} # for kubectl chancery
         startupProbe: # a log is verified at the start; a million entries take seconds
           httpGet: {path: /healthz, port: metrics}
           periodSeconds: 2

@@ -1,6 +1,13 @@
 package cluster
 
-import "strings"
+import (
+	"io"
+	"net/http"
+	"net/http/cookiejar"
+	"strings"
+)
+
+const viewer = "kubectl chancery --kubeconfig /root/bob.conf "
 
 // addAdmins installs the plugin, and gives alice the admin role and bob the viewer role. They have no other permission.
 func addAdmins(n *node) {
@@ -21,7 +28,6 @@ func addAdmins(n *node) {
 
 // testRoles follows a rotation by alice.
 func testRoles(n *node) {
-	const viewer = "kubectl chancery --kubeconfig /root/bob.conf "
 	n.fails("kubectl --kubeconfig /root/alice.conf -n chancery exec chancery-0 -- /chancery version", "pods/exec")
 	n.sh(viewer + "rotate status --admin kubernetes:///chancery-1")
 	n.fails(viewer+"rotate start --root", "ClusterRole chancery-admin")
@@ -29,4 +35,28 @@ func testRoles(n *node) {
 		n.Errorf("the audit logs do not name alice for the rotation:\n%s", out)
 	}
 	n.sh(`grep -q 'kubernetes:bob.*StartRotation' /var/lib/volumes/*/audit.jsonl`)
+}
+
+// testInspection has a viewer diagnose a pod and find it in the console. Both ask all servers.
+func testInspection(n *node) {
+	n.await(viewer+"why demo/web -o json", `"verdict": "healthy"`)
+
+	pid := n.sh(`KUBECONFIG=/root/bob.conf kubectl-chancery ui --no-browser >/root/ui.log 2>&1 & echo $!`)
+	defer n.sh("kill " + pid)
+	n.await("cat /root/ui.log", "/login?token=")
+	jar, err := cookiejar.New(nil)
+	n.check(err)
+	browser := &http.Client{Transport: &http.Transport{DialContext: n.dial}, Jar: jar, Timeout: timeout}
+	defer browser.CloseIdleConnections()
+	url := n.sh("grep -o 'http://.*' /root/ui.log")
+	for _, want := range []string{"cluster.local", webID} {
+		resp, err := browser.Get(url)
+		n.check(err)
+		page, err := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		if err != nil || resp.StatusCode != http.StatusOK || !strings.Contains(string(page), want) {
+			n.Fatalf("the console's page lacks %q: %s, %v\n%s", want, resp.Status, err, page)
+		}
+		url = resp.Request.URL.JoinPath("identities").String()
+	}
 }

@@ -43,6 +43,9 @@ func testTraffic(n *node) {
 	n.step("leaf renewal")
 	l.awaitRenewal(n)
 
+	n.step("why and the console")
+	testInspection(n)
+
 	n.step("kill -9 of the agent")
 	n.sh(`id=$(kubectl -n chancery-agents get pods -o jsonpath='{..containerStatuses[?(@.name=="agent")].containerID}')
 		ctr -n k8s.io tasks kill -s KILL "${id#containerd://}"`)

@@ -82,7 +82,7 @@ metrics: ":9443"
 {{- if include "chancery.admin" . }}
 kubernetesAdmins: {cluster: {{ .Values.cluster.name | quote }}}
 {{- if not (or .Values.server.config.admins .Values.server.config.viewers) }}
-adminListen: 127.0.0.1:8444 # for port forwarding only
+adminListen: 127.0.0.1:8445 # for port forwarding only
 {{- end }}
 {{- end }}
 {{- with .Values.server.minTLSVersion }}

@@ -78,7 +78,7 @@ spec:
         - {name: grpc, containerPort: 8443}
         - {name: metrics, containerPort: 9443}
         {{- if include "chancery.admin" . }}
-        - {name: admin, containerPort: {{ ($config | fromYaml).adminListen | default "8444" | splitList ":" | last }}}
+        - {name: admin, containerPort: {{ ($config | fromYaml).adminListen | default "8445" | splitList ":" | last }}}
         {{- end }}
         {{- if include "chancery.webhook" . }}
         - {name: webhook, containerPort: 9444}

@@ -71,6 +71,7 @@ bench: build tools ## each claim of speed against a floor or a peer in the same 
 	$(GO) run ./test/bench/policy
 	$(GO) run ./test/bench/policy/clients
 	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/ads
+	CHANCERY_BIN=$(CURDIR)/bin/chancery $(GO) run ./test/bench/console
 	FLEET_AGENTS=10000 $(GO) test -count=1 -v -run AFleet ./internal/agent
 
 generate: ## code from the .proto files below api

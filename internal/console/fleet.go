@@ -42,7 +42,8 @@ type fleet struct {
 	// Gaps say which of this page's calls failed.
 	Gaps []string
 
-	failures []error
+	failures   []error
+	identities []identity // once this page has asked for them
 }
 
 // survey asks every replica for its status.

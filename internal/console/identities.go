@@ -69,6 +69,9 @@ func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error
 
 // askIdentities merges the replicas' lists.
 func askIdentities(ctx context.Context, f *fleet) ([]identity, error) {
+	if f.identities != nil {
+		return f.identities, nil
+	}
 	answers, err := gather(f, func(c *adminclient.Conn) (*inspectionv1.ListIdentitiesResponse, error) {
 		return inspectionv1.NewInspectionClient(c).ListIdentities(ctx, new(inspectionv1.ListIdentitiesRequest),
 			largeResponse)
@@ -79,7 +82,8 @@ func askIdentities(ctx context.Context, f *fleet) ([]identity, error) {
 				a.GetReplica(), number(n)))
 		}
 	}
-	return mergeIdentities(answers), err
+	f.identities = mergeIdentities(answers)
+	return f.identities, err
 }
 
 // mergeIdentities lists each holder once, although two replicas report one that has moved between them.

@@ -2,10 +2,11 @@ package console
 
 import (
 	"context"
-	"errors"
 	"net/url"
+	"slices"
 
 	"github.com/chancery-project/chancery/internal/adminclient"
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/diagnosis"
 )
 
@@ -33,12 +34,21 @@ func loadPod(ctx context.Context, f *fleet, query url.Values) (any, error) {
 			return v, nil
 		}
 	}
-	conns := make([]*adminclient.Conn, len(f.Replicas))
-	for i, r := range f.Replicas {
-		conns[i] = r.conn
-	}
-	if v.Report, err = diagnosis.Run(ctx, f.Address, conns, errors.Join(f.failures...), q); err != nil {
+	// diagnosis.Run would wait for an update that is on its way. A page says so instead.
+	facts := diagnosis.Facts{Request: q, Unasked: f.Unasked}
+	facts.Answers, err = gather(f, func(c *adminclient.Conn) (*inspectionv1.InspectWorkloadResponse, error) {
+		return inspectionv1.NewInspectionClient(c).InspectWorkload(ctx, q)
+	})
+	if err != nil {
 		v.Invalid = err.Error() // often about the name, so the form stays
+		return v, nil
 	}
+	for _, r := range f.Replicas {
+		answered := func(a *inspectionv1.InspectWorkloadResponse) bool { return a.GetReplica() == r.Name }
+		if len(facts.Answers) < len(f.Replicas) && !slices.ContainsFunc(facts.Answers, answered) {
+			facts.Unasked = append(slices.Clip(facts.Unasked), r.Name)
+		}
+	}
+	v.Report = diagnosis.Diagnose(facts)
 	return v, nil
 }

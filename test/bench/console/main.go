@@ -1,0 +1,138 @@
+// Command console measures each page of `chancery ui` with many identities, beside the same page with 10.
+//
+// A real server holds the Sync streams of simulated sidecar agents, one for each identity.
+// A root rotation waits for all agents. The time is that of an HTTP request to the console, including its calls to the
+// server; the console caches no answers. The first request counts too.
+package main
+
+import (
+	"bytes"
+	"context"
+	"flag"
+	"fmt"
+	"net/http"
+	"net/http/cookiejar"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+const (
+	target     = 300 * time.Millisecond
+	baseline   = 10
+	namespaces = 10
+	patience   = time.Minute
+)
+
+// pages lists the requests, each with text that shows that the page has its data. {n} is the number of identities.
+var pages = []struct{ name, path, want string }{
+	{"overview", "", "<dd>{n}</dd>"},
+	{"authority", "authority", "in use"},
+	{"rotation", "rotation", "Waiting for pod"},
+	{"identities", "identities", "of {n}<"},
+	{"identities, search", "identities?q=cluster.local+app&sort=expiry&page=100", "of {n}<"},
+	{"refusals", "refusals", "<tbody>"},
+	{"access", "access", "of {n}<"},
+	{"who may call, explain", "workload?name=bench-1/app-1&from=bench-2/app-2", "Rules tried"},
+	{"pod", "pod?name=bench-1/app-1-5d9c7b6f4-x2x7k", "bench-1/sa/app-1"},
+}
+
+func main() {
+	identities := flag.Int("identities", 10_000, "number of identities")
+	rounds := flag.Int("rounds", 20, "requests for each page")
+	flag.Parse()
+	dir := parts.Must(os.MkdirTemp("", "console"))
+	defer os.RemoveAll(dir)
+	binary := parts.Must(parts.Binary(context.Background(), dir))
+	few := measure(filepath.Join(dir, "few"), binary, baseline, *rounds)
+	many := measure(filepath.Join(dir, "many"), binary, *identities, *rounds)
+	fmt.Printf("Time for a page in ms, median and slowest of %d; the target is %v\n", *rounds, target)
+	fmt.Printf("%-24s %17s %17s\n", "identities", fmt.Sprint(baseline), fmt.Sprint(*identities))
+	for i, p := range pages {
+		verdict := "met"
+		if slices.Max(many[i]) >= target {
+			verdict = "MISSED"
+		}
+		fmt.Printf("%-24s %s %s  %s\n", p.name, summary(few[i]), summary(many[i]), verdict)
+	}
+}
+
+func summary(times []time.Duration) string {
+	slices.Sort(times)
+	return fmt.Sprintf("%8.1f %8.1f", times[len(times)/2].Seconds()*1e3, slices.Max(times).Seconds()*1e3)
+}
+
+// measure returns the times of each page.
+func measure(dir, binary string, identities, rounds int) [][]time.Duration {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	parts.Check(os.Mkdir(dir, 0o700))
+	tokens := parts.Must(parts.NewTokens(filepath.Join(dir, "jwks.json")))
+	config := filepath.Join(dir, "server.yaml")
+	parts.Check(os.WriteFile(config, fmt.Appendf(nil, parts.ServerConfig+
+		"issuanceLog: log\njwt: {}\npolicy: {files: [policies.yaml]}\n", "sqlite: state.db", "jwks.json"), 0o600))
+	parts.Check(os.WriteFile(filepath.Join(dir, "policies.yaml"), policies(identities), 0o600))
+	parts.Check(parts.MakeAuthority(ctx, binary, config))
+	server := parts.Must(parts.Start(ctx, dir, binary, "server", "-c", config))
+	defer server.Stop()
+	addresses := parts.Must(server.Addresses(ctx, filepath.Join(dir, "server.addr")))
+	parts.Check(server.WaitFor(ctx, "readiness", func() bool {
+		return parts.Get(ctx, "http://"+addresses["metrics"]+"/readyz") == nil
+	}))
+	defer connectAgents(ctx, dir, addresses["listen"], tokens, identities)()
+	parts.Must(exec.CommandContext(ctx, binary, "rotate", "start", "--root", "-c", config).Output())
+
+	ui := parts.Must(process.Launch(process.Config{Name: "ui", Path: binary, Log: filepath.Join(dir, "ui.log"),
+		Args: []string{"ui", "--no-browser", "-c", config}}))
+	defer ui.Kill()
+	parts.Check(ui.Await(patience, "the rotation to wait for the agents", func() error {
+		out, err := exec.CommandContext(ctx, binary, "rotate", "status", "-c", config).Output()
+		if err == nil && (!bytes.Contains(out, []byte("counts until")) || !strings.Contains(ui.Log(), "token=")) {
+			err = fmt.Errorf("not yet: %s", out)
+		}
+		return err
+	}))
+	client := &http.Client{Jar: parts.Must(cookiejar.New(nil)), CheckRedirect: func(*http.Request, []*http.Request) error {
+		return http.ErrUseLastResponse
+	}}
+	login := parts.Must(client.Get(regexp.MustCompile(`http://\S+`).FindString(ui.Log())))
+	login.Body.Close()
+	base := parts.Must(login.Location()).String()
+
+	count := regexp.MustCompile(`\B(\d{3})$`).ReplaceAllString(fmt.Sprint(identities), ",$1")
+	times := make([][]time.Duration, len(pages))
+	for range rounds {
+		for i, p := range pages {
+			start := time.Now()
+			body := string(parts.Must(process.HTTPGet(client, base+p.path)))
+			times[i] = append(times[i], time.Since(start))
+			want := strings.ReplaceAll(p.want, "{n}", count)
+			if !strings.Contains(body, want) || strings.Contains(body, "Incomplete.") {
+				panic(fmt.Sprintf("page %s is incomplete or lacks %q:\n%.4000s", p.name, want, body))
+			}
+		}
+	}
+	return times
+}
+
+// policies returns a policy for each namespace, and one for every tenth workload.
+func policies(identities int) (out []byte) {
+	const head = "---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\n"
+	for i := range namespaces {
+		out = fmt.Appendf(out, head+"metadata: {name: neighbors, namespace: bench-%d}\n"+
+			"spec: {rules: [{from: [{source: {namespaces: [bench-%d]}}]}]}\n", i, (i+1)%namespaces)
+	}
+	for i := range identities / 10 {
+		out = fmt.Appendf(out, head+"metadata: {name: app-%[1]d, namespace: bench-%[2]d}\n"+
+			"spec: {selector: {matchLabels: {app: app-%[1]d}}, rules: [{to: [{operation: {paths: [/api/*]}}], "+
+			"from: [{source: {principals: [cluster.local/ns/bench-0/sa/app-0]}}]}]}\n", i, i%namespaces)
+	}
+	return out
+}

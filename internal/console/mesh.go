@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"net/url"
 	"slices"
+	"sync"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/adminclient"
@@ -69,14 +70,31 @@ func parseMesh(exports []*chanceryv1.ExportPoliciesResponse) (m *mesh, err error
 		}
 	}
 	var volatile []string
-	known := map[policy.Ref]bool{}
-	for _, data := range first.GetObjects() {
-		if o := m.parser.ParseJSON(data, policySource); !known[o.Ref] {
+	var parsing sync.WaitGroup
+	parsing.Go(func() { m.objects, volatile = parseObjects(m.parser, first.GetObjects()) })
+	m.workloads, err = parseWorkloads(exports)
+	if parsing.Wait(); err != nil {
+		return nil, err
+	}
+	m.workloads = workloads.Distinguish(m.workloads, volatile)
+	return m, nil
+}
+
+// parseObjects also returns the labels that policies select although they differ between the pods of a workload.
+func parseObjects(parser frontend.Parser, raw [][]byte) (objects []policy.Object, volatile []string) {
+	known := make(map[policy.Ref]bool, len(raw))
+	for _, data := range raw {
+		if o := parser.ParseJSON(data, policySource); !known[o.Ref] {
 			known[o.Ref] = true
-			m.objects, volatile = append(m.objects, o), append(volatile, workloads.VolatileIn(data)...)
+			objects, volatile = append(objects, o), append(volatile, workloads.VolatileIn(data)...)
 		}
 	}
-	seen := map[string]bool{} // replicas watch the same pods
+	slices.Sort(volatile)
+	return objects, slices.Compact(volatile)
+}
+
+func parseWorkloads(exports []*chanceryv1.ExportPoliciesResponse) (all []*workloads.Workload, _ error) {
+	seen := make(map[string]bool, len(exports[0].GetWorkloads())) // replicas watch the same pods
 	for _, e := range exports {
 		for _, data := range e.GetWorkloads() {
 			if seen[string(data)] {
@@ -87,12 +105,10 @@ func parseMesh(exports []*chanceryv1.ExportPoliciesResponse) (m *mesh, err error
 			if err := json.Unmarshal(data, &w); err != nil {
 				return nil, err
 			}
-			m.workloads = append(m.workloads, workloads.OfPod(w, policySource))
+			all = append(all, workloads.OfPod(w, policySource))
 		}
 	}
-	slices.Sort(volatile)
-	m.workloads = workloads.Distinguish(m.workloads, slices.Compact(volatile))
-	return m, nil
+	return all, nil
 }
 
 // sets returns the policies that apply to each workload.

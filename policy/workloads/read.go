@@ -339,8 +339,7 @@ func check(w *Workload) error {
 
 // Join drops those that occur twice, as the pods of one Deployment do, joining their ports, and sorts by namespace and name.
 func Join(all []*Workload) []*Workload {
-	var out []*Workload
-	seen := map[string][]*Workload{}
+	seen := make(map[string][]*Workload, len(all))
 next:
 	for _, w := range all {
 		key := w.String()
@@ -361,9 +360,11 @@ next:
 		copied := *w
 		copied.Ports, copied.pods = slices.Clone(w.Ports), slices.Clone(w.pods)
 		seen[key] = append(seen[key], &copied)
-		out = append(out, &copied)
 	}
-	slices.SortStableFunc(out, func(a, b *Workload) int { return strings.Compare(a.String(), b.String()) })
+	var out []*Workload
+	for _, key := range slices.Sorted(maps.Keys(seen)) {
+		out = append(out, seen[key]...)
+	}
 	return out
 }
 

@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
+	"runtime/debug"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -18,6 +20,10 @@ import (
 
 // checkTimeout bounds the first call to the server.
 const checkTimeout = 10 * time.Second
+
+// gcPercent is the default GOGC. The console keeps nothing between pages, so at Go's default it would collect several
+// times during each large one.
+const gcPercent = 800
 
 type flags struct {
 	server    admin.Flags
@@ -65,6 +71,9 @@ func (f *flags) run(ctx context.Context, stdout, stderr io.Writer) error {
 	}})
 	if err != nil {
 		return err
+	}
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(gcPercent)
 	}
 	url := c.URL()
 	fmt.Fprintf(stdout, "The console is ready; press Ctrl-C to stop it. This URL works once:\n  %s\n", url)

@@ -99,8 +99,12 @@ func (e *entry) judge(a *aim, words bool) (v verdict) {
 					return "pod " + pod + " still has an SVID from the old issuer"
 				}
 			}
-			return cmp.Or(x.why, fmt.Sprintf("its consumers have bundle generation %d and certificates from %d issuers",
-				x.low, len(x.held)))
+			issuers := "issuers"
+			if len(x.held) == 1 {
+				issuers = "issuer"
+			}
+			return cmp.Or(x.why, fmt.Sprintf("its consumers have bundle generation %d and certificates from %d %s",
+				x.low, len(x.held), issuers))
 		}
 		if x.blind && (a.generation > 0 || len(a.leave) > 0) || a.kin && !x.kin || a.generation > 0 && x.low < a.generation {
 			behind(v.last, x.stream != nil, said)

@@ -11,11 +11,17 @@ import (
 // authenticator (token, mtls, machine, enroll, none) and outcome (ok or a reason constant).
 type Metrics struct {
 	requests       *prometheus.HistogramVec
-	results        map[string]prometheus.Counter // by outcome; "" for all denials
+	results        *resultCounters
 	deniedUnlogged prometheus.Counter
 	panics         prometheus.Counter
 	handshakes     prometheus.Counter // refused
 	recent         *Tally
+}
+
+// resultCounters is behind a pointer because Metrics must stay comparable.
+type resultCounters struct {
+	byOutcome map[string]prometheus.Counter
+	denied    prometheus.Counter // all other outcomes
 }
 
 // NewMetrics registers the metrics of the CSR endpoint.
@@ -44,11 +50,11 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 		Name: "chancery_csr_requests_total",
 		Help: "Requests by result: ok, denied (the caller or its request), busy, not_ready or internal.",
 	}, []string{"result"})
-	m.results = map[string]prometheus.Counter{}
+	m.results = &resultCounters{map[string]prometheus.Counter{}, results.WithLabelValues("denied")}
 	for outcome, result := range map[string]string{
-		outcome(nil): "ok", "": "denied", ReasonBusy: "busy", ReasonNotReady: "not_ready", ReasonInternal: "internal",
+		outcome(nil): "ok", ReasonBusy: "busy", ReasonNotReady: "not_ready", ReasonInternal: "internal",
 	} {
-		m.results[outcome] = results.WithLabelValues(result)
+		m.results.byOutcome[outcome] = results.WithLabelValues(result)
 	}
 	r.MustRegister(results, m.requests, m.deniedUnlogged, m.panics, m.handshakes)
 	return m
@@ -59,7 +65,7 @@ func (m *Metrics) observe(api, authenticator, outcome string, took time.Duration
 		authenticator = "none"
 	}
 	m.recent.Add(outcome)
-	cmp.Or(m.results[outcome], m.results[""]).Inc()
+	cmp.Or(m.results.byOutcome[outcome], m.results.denied).Inc()
 	m.requests.WithLabelValues(api, authenticator, outcome).Observe(took.Seconds())
 }
 

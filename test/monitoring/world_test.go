@@ -122,7 +122,7 @@ func (w *world) localize(config any, kubeconfig string) {
 func (w *world) serverConfig(name string, objects map[string]object, kubeconfig string) string {
 	c := decode[tree](w.T, []byte(objects["ConfigMap/chancery"].Data["server.yaml"]))
 	w.localize(c, kubeconfig)
-	c["auditLog"], c["issuanceLog"] = "audit.jsonl", "log"
+	c["auditLog"], c["issuanceLog"], c["adminListen"] = "audit.jsonl", "log", process.FreeAddr(w.T)
 	maps.Copy(c["state"].(tree), tree{"sealingKey": w.path("state.key"), "replica": name})
 	if err := os.MkdirAll(w.path(name), 0o700); err != nil {
 		w.Fatal(err)

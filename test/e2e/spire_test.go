@@ -598,15 +598,22 @@ func (f *federated) weRotate() {
 	f.knows(trustDomain, 2)
 	f.chancery("rotate", "override", "readers", "--because", "the one who federates has it")
 	Eventually(t, time.Minute, "our workload has an SVID under the new root", func() error {
-		if f.root().Equal(before) {
-			return errors.New(f.chancery("rotate", "status"))
+		trusted := f.bundleOf(mustDomain(t, trustDomain)).HasRoot(before) // first: it may leave once the SVID has
+		if !f.root().Equal(before) {
+			return nil
+		}
+		if !trusted {
+			t.Error("the old root has left before its SVIDs have")
+		}
+		return errors.New(f.chancery("rotate", "status"))
+	})
+	f.accepted("our new root", web)
+	Eventually(t, 2*time.Minute, "the rotation finishes", func() error {
+		if out := f.chancery("rotate", "status"); !strings.Contains(out, "No rotation is in progress") {
+			return errors.New(out)
 		}
 		return nil
 	})
-	f.accepted("our new root", web)
-	if !f.bundleOf(mustDomain(t, trustDomain)).HasRoot(before) {
-		t.Error("the old root has left before its SVIDs have")
-	}
-	f.spireRefreshes(2) // the endpoint shows an SVID under the new root
+	f.spireRefreshes(1) // the endpoint shows an SVID under the new root
 	f.accepted("after our rotation", web)
 }

@@ -455,10 +455,8 @@ func (f *serverFleet) checkAgents() {
 		f.t.Error(gap)
 	}
 	for i, a := range f.agents {
-		for _, wrong := range []string{`updates_total{result="refused"}`, "chancery_agent_log_inconsistencies_total{"} {
-			if strings.Contains(a.page(f.t, "/metrics"), wrong) {
-				f.t.Errorf("the metrics of agent %d have %s", i, wrong)
-			}
+		for _, wrong := range syncFaults.FindAllString(a.page(f.t, "/metrics"), -1) {
+			f.t.Errorf("the metrics of agent %d have %s", i, wrong)
 		}
 	}
 }

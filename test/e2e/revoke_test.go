@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
+
+// syncFaults matches an agent's counters of refused updates and inconsistent logs, if they are above 0.
+var syncFaults = regexp.MustCompile(
+	`(?m)^chancery_agent_(sync_updates_total\{result="refused"\}|log_inconsistencies_total\{.*\}) [1-9].*$`)
 
 // TestD22RevokeAgainstLiveEnvoys: a client that is revoked is refused within seconds by an Envoy that was there all along;
 // clients under the former and the present issuer lose no request meanwhile, while the root is offline and the server comes
@@ -149,10 +154,8 @@ func (m *revokeMesh) agentsAgree() {
 			}
 			return nil
 		})
-		for _, wrong := range []string{`updates_total{result="refused"}`, "chancery_agent_log_inconsistencies_total{"} {
-			if strings.Contains(c.agent.page(m.t, "/metrics"), wrong) {
-				m.t.Errorf("the metrics of %s have %s", c.id, wrong)
-			}
+		for _, wrong := range syncFaults.FindAllString(c.agent.page(m.t, "/metrics"), -1) {
+			m.t.Errorf("the metrics of %s have %s", c.id, wrong)
 		}
 		if log := c.agent.Log(); strings.Contains(log, "not serving CRLs") {
 			m.t.Errorf("CRLs were withheld on the way: %s", log)

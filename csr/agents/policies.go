@@ -414,12 +414,19 @@ func encodeHeader(key string, set *encodedSet, readings []byte) []byte {
 }
 
 // Reports returns the state of each workload of each agent.
-func (d *PolicyRegistry) Reports() []PolicyReport {
+func (d *PolicyRegistry) Reports() []PolicyReport { return d.reports(false) }
+
+func (d *PolicyRegistry) reports(onlyProblems bool) (out []PolicyReport) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	out := make([]PolicyReport, 0, d.all)
+	if !onlyProblems {
+		out = make([]PolicyReport, 0, d.all)
+	}
 	for s := range d.streams {
 		for _, it := range s.items {
+			if onlyProblems && it.failure == "" && it.degraded == "" && len(it.rejections)+len(it.newer) == 0 {
+				continue
+			}
 			out = append(out, PolicyReport{
 				Agent: s.agent, Remote: s.remote, Workload: it.entry.workload, Set: it.sent, Trouble: it.failure,
 				Acknowledged: it.acknowledged, Degraded: it.degraded,

@@ -201,6 +201,7 @@ func (s *Server) openDistribution(clusterNames []string) {
 		s.mesh.NamingChanged(services...)
 	})
 	s.policies.Reported(s.distributor.Agents().Policies)
+	s.policies.ReportedProblems(s.distributor.Agents().PolicyProblems)
 }
 
 // openNaming opens naming, policies and the mesh. It precedes the distributor, which sends their data to agents.

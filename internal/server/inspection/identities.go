@@ -29,7 +29,8 @@ func (s *Service) ListIdentities(
 ) (*inspectionv1.ListIdentitiesResponse, error) {
 	now, pods, revoked := time.Now(), s.pods(), s.config.Revocations()
 	resp := &inspectionv1.ListIdentitiesResponse{Replica: s.config.Replica, Time: timestamppb.New(now)}
-	size, listed := 0, map[string]bool{}
+	connected := s.config.Agents.Agents()
+	size, listed := 0, make(map[string]bool, len(connected))
 	add := func(x *inspectionv1.IdentityInUse) {
 		if listed[string(x.Serial)] { // an agent without a consumer table is also in the ledger
 			return
@@ -42,7 +43,7 @@ func (s *Service) ListIdentities(
 		x.Revoked, _ = isRevoked(revoked, x.Serial)
 		resp.Identities = append(resp.Identities, x)
 	}
-	for _, a := range s.config.Agents.Agents() {
+	for _, a := range connected {
 		resp.Omitted += a.Omitted
 		for _, x := range a.Served {
 			if now.Before(x.GetNotAfter().AsTime()) {

@@ -110,12 +110,15 @@ func (d *Controller) ExportPolicies(
 
 // workloads returns the workloads that agents subscribe to, and other known pods.
 func (d *Controller) workloads() []policy.Workload {
-	all := d.attacher.Workloads()
-	seen := map[string]bool{}
+	all, pods := d.attacher.Workloads(), d.env.Pods()
+	if len(pods) == 0 {
+		return all
+	}
+	seen := make(map[string]bool, len(all))
 	for _, w := range all {
 		seen[w.String()] = true
 	}
-	for _, w := range d.env.Pods() {
+	for _, w := range pods {
 		if !seen[w.String()] {
 			all = append(all, w)
 		}
@@ -147,7 +150,7 @@ func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
 		out.InvalidNames = append(out.InvalidNames,
 			text.Shorten(fmt.Sprintf("%s at %s: %s", r.Ref, r.Source, r.Errors[0]), maxMessage))
 	}
-	said := d.reports()
+	said := d.problemReports()
 	out.Rejected, out.Rejections = Rejected(said)
 	out.Older, out.OlderNames = Older(said)
 	out.Degraded, out.DegradedNames = Degraded(said)
@@ -198,12 +201,12 @@ func (d *Controller) register() {
 	gauge("chancery_policy_workloads", "Workloads for which agents subscribe to policies.",
 		nil, func() float64 { return float64(len(d.attacher.Workloads())) })
 	gauge("chancery_policy_rejected", "Workloads whose proxies reject their compiled policies.", nil, func() float64 {
-		n, _ := Rejected(d.reports())
+		n, _ := Rejected(d.problemReports())
 		return float64(n)
 	})
 	gauge("chancery_policy_older", "Workloads whose agents reject this server's policies because they have newer ones.",
 		nil, func() float64 {
-			n, _ := Older(d.reports())
+			n, _ := Older(d.problemReports())
 			return float64(n)
 		})
 	d.env.Metrics.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{

@@ -65,7 +65,8 @@ type Controller struct {
 	readers    []*reader
 	revisions  Readings
 	reports    func() []agents.PolicyReport
-	hook       *webhook.Server // may be nil
+	problems   func() []agents.PolicyReport // includes all reports of a problem; may be nil
+	hook       *webhook.Server              // may be nil
 	mesh       meshes
 	duplicates atomic.Pointer[[]string] // objects that files define twice
 	stored     string                   // contents of the JWKS cache file
@@ -178,6 +179,20 @@ func (d *Controller) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
+// ReportedProblems sets a cheaper source of the reports that health checks need. Call it before Run.
+func (d *Controller) ReportedProblems(problems func() []agents.PolicyReport) {
+	if d != nil {
+		d.problems = problems
+	}
+}
+
+func (d *Controller) problemReports() []agents.PolicyReport {
+	if d.problems == nil {
+		return d.reports()
+	}
+	return d.problems()
+}
+
 // failureGrace is how long a read may fail before it is reported, to allow for an API server restart.
 const failureGrace = time.Minute
 
@@ -204,7 +219,7 @@ func (d *Controller) trouble(long time.Duration) (all []string) {
 		}
 	}
 	var untold []string
-	for _, r := range d.reports() {
+	for _, r := range d.problemReports() {
 		if r.Trouble != "" {
 			untold = append(untold, fmt.Sprintf("workload %s of %s keeps its previous policies: %s",
 				r.Workload, r.Agent, r.Trouble))

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/adminclient"
@@ -89,11 +90,19 @@ func quote(word string) string {
 // Call calls do with a client for the server, and makes gRPC errors readable.
 func (f *Flags) Call(ctx context.Context, timeout time.Duration,
 	do func(context.Context, chanceryv1.AdminClient) error) error {
-	socket, err := f.Path(ctx)
+	return f.CallConn(ctx, timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
+		return do(ctx, chanceryv1.NewAdminClient(conn))
+	})
+}
+
+// CallConn is Call for any service of the admin API.
+func (f *Flags) CallConn(ctx context.Context, timeout time.Duration,
+	do func(context.Context, *grpc.ClientConn) error) error {
+	address, err := f.Path(ctx)
 	if err != nil {
 		return err
 	}
-	return adminsocket.With(ctx, socket, timeout, do)
+	return adminsocket.WithConn(ctx, address, timeout, do)
 }
 
 // Path returns the server's admin address: the path of its socket, or a remote address.

@@ -14,7 +14,6 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -72,11 +71,7 @@ func call[Q any](
 	ctx context.Context, o *options,
 	method func(jwtv1.JWTKeysClient, context.Context, Q, ...grpc.CallOption) (*jwtv1.JWTKeyList, error), q Q,
 ) (list *jwtv1.JWTKeyList, err error) {
-	socket, err := o.server.Path(ctx)
-	if err != nil {
-		return nil, err
-	}
-	err = adminsocket.WithConn(ctx, socket, callTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+	err = o.server.CallConn(ctx, callTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 		list, err = method(jwtv1.NewJWTKeysClient(conn), ctx, q)
 		return err
 	})

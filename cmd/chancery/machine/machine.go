@@ -16,7 +16,6 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
@@ -41,19 +40,15 @@ func withServer(cmd *cobra.Command, run func(context.Context, invocation) error)
 	server.Add(cmd)
 	cli.AddFormat(cmd, &format)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		socket, err := server.Path(cmd.Context())
 		var exit error
-		if err == nil {
-			err = adminsocket.WithConn(cmd.Context(), socket, timeout,
-				func(ctx context.Context, conn *grpc.ClientConn) error {
-					err := run(ctx, invocation{machinesv1.NewMachinesClient(conn), conn, args, cmd.OutOrStdout(),
-						cmd.ErrOrStderr(), format == "json"})
-					if _, ok := err.(*cli.ExitError); ok { // not an error of the call
-						exit, err = err, nil
-					}
-					return err
-				})
-		}
+		err := server.CallConn(cmd.Context(), timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
+			err := run(ctx, invocation{machinesv1.NewMachinesClient(conn), conn, args, cmd.OutOrStdout(),
+				cmd.ErrOrStderr(), format == "json"})
+			if _, ok := err.(*cli.ExitError); ok { // not an error of the call
+				exit, err = err, nil
+			}
+			return err
+		})
 		if err = cmp.Or(err, exit); err != nil {
 			return fmt.Errorf("%s %s: %w", cmd.Parent().Name(), cmd.Name(), err)
 		}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 )
 
 // timeout bounds a call to the server.
@@ -25,11 +24,7 @@ func Command() *cobra.Command {
 
 // call runs do against the server's Mesh service.
 func call(ctx context.Context, server *admin.Flags, do func(context.Context, chanceryv1.MeshClient) error) error {
-	socket, err := server.Path(ctx)
-	if err != nil {
-		return err
-	}
-	return adminsocket.WithConn(ctx, socket, timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
+	return server.CallConn(ctx, timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		return do(ctx, chanceryv1.NewMeshClient(conn))
 	})
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
 )
 
@@ -43,14 +42,10 @@ func call[Request, Response any](
 	cmd *cobra.Command, c *common, request Request,
 	method func(pb.RegistrationsClient, context.Context, Request, ...grpc.CallOption) (Response, error),
 ) (resp Response, err error) {
-	socket, err := c.server.Path(cmd.Context())
-	if err == nil {
-		err = adminsocket.WithConn(cmd.Context(), socket, timeout,
-			func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-				resp, err = method(pb.NewRegistrationsClient(conn), ctx, request)
-				return err
-			})
-	}
+	err = c.server.CallConn(cmd.Context(), timeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		resp, err = method(pb.NewRegistrationsClient(conn), ctx, request)
+		return err
+	})
 	if err != nil {
 		err = fmt.Errorf("registration %s: %w", cmd.Name(), err)
 	}

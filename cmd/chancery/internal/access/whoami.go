@@ -11,7 +11,6 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/adminsocket"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -22,11 +21,7 @@ const callTimeout = 30 * time.Second
 func call[Q, R any](ctx context.Context, server *admin.Flags,
 	method func(accessv1.AccessClient, context.Context, Q, ...grpc.CallOption) (R, error), q Q,
 ) (response R, err error) {
-	address, err := server.Path(ctx)
-	if err != nil {
-		return response, err
-	}
-	err = adminsocket.WithConn(ctx, address, callTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+	err = server.CallConn(ctx, callTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 		response, err = method(accessv1.NewAccessClient(conn), ctx, q)
 		return err
 	})

@@ -200,8 +200,7 @@ func (s *Server) openDistribution(clusterNames []string) {
 		s.distributor.Agents().NamingChanged(services...)
 		s.mesh.NamingChanged(services...)
 	})
-	s.policies.Reported(s.distributor.Agents().Policies)
-	s.policies.ReportedProblems(s.distributor.Agents().PolicyProblems)
+	s.policies.ReportedBy(s.distributor.Agents().Policies, s.distributor.Agents().PolicyProblems)
 }
 
 // openNaming opens naming, policies and the mesh. It precedes the distributor, which sends their data to agents.

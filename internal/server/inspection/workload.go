@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/enroll"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -27,8 +28,7 @@ const (
 )
 
 var (
-	validPodName     = regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
-	validMachineName = regexp.MustCompile(`^[A-Za-z0-9][\w.-]{0,127}$`)
+	validPodName = regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
 )
 
 // subject is the pod or machine of a request. Apart from cluster, any field may be unknown.
@@ -134,7 +134,7 @@ func (s *Service) findMachine(
 	if q.GetCluster()+q.GetNamespace()+q.GetPod() != "" {
 		return nil, fmt.Errorf("machine %.80q has no cluster, namespace or pod", q.GetMachine())
 	}
-	if !validMachineName.MatchString(q.GetMachine()) {
+	if !enroll.ValidName(q.GetMachine()) {
 		return nil, fmt.Errorf("invalid machine name %.80q", q.GetMachine())
 	}
 	w := &subject{cluster: csr.MachineCluster, node: q.GetMachine()}

@@ -1,6 +1,10 @@
 package logs
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/internal/gauge"
+)
 
 var (
 	sizeDesc = prometheus.NewDesc("chancery_server_disk_size_bytes",
@@ -30,15 +34,13 @@ func (c diskCollector) Collect(ch chan<- prometheus.Metric) {
 		if m == nil {
 			continue
 		}
-		inodes, full := 1.0, 0.0
+		inodes := 1.0
 		if m.Inodes > 0 {
 			inodes = float64(m.FreeInodes) / float64(m.Inodes)
 		}
-		if m.full {
-			full = 1
-		}
 		for desc, value := range map[*prometheus.Desc]float64{
-			sizeDesc: float64(m.Size), availableDesc: float64(m.Available), inodesDesc: inodes, fullDesc: full,
+			sizeDesc: float64(m.Size), availableDesc: float64(m.Available), inodesDesc: inodes,
+			fullDesc: gauge.Truth(m.full),
 		} {
 			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, d.dir)
 		}

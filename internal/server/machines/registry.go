@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"regexp"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -24,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/enroll"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -122,7 +122,7 @@ func (r *Registry) Run(ctx context.Context) error {
 			return nil
 		case <-tick.C:
 		}
-		if !r.env.Replica.Drives() || !prune(r.document().Clone(), time.Now()) {
+		if !r.env.Replica.Drives() || !prunable(r.document(), time.Now()) {
 			continue
 		}
 		err := r.env.Replica.Drive(ctx, func(next *document.Document) error {
@@ -135,6 +135,13 @@ func (r *Registry) Run(ctx context.Context) error {
 			r.env.Logger.Warn("cannot remove expired machines and join tokens", "reason", err.Error())
 		}
 	}
+}
+
+// prunable reports whether prune would remove anything. It copies only the maps that prune changes.
+func prunable(d *document.Document, now time.Time) bool {
+	return prune(&document.Document{
+		Machines: maps.Clone(d.Machines), JoinTokens: maps.Clone(d.JoinTokens), UsedTokens: maps.Clone(d.UsedTokens),
+	}, now)
 }
 
 // prune removes what has expired, and reports whether there was any.
@@ -184,11 +191,9 @@ func live(d *document.Document, name string, now time.Time) *document.Machine {
 	return nil
 }
 
-var validName = regexp.MustCompile(`^[A-Za-z0-9][\w.-]{0,127}$`)
-
 // checkName checks the name of a machine, group or method.
 func checkName(what, name string) error {
-	if !validName.MatchString(name) {
+	if !enroll.ValidName(name) {
 		return fmt.Errorf("invalid %s %.80q: use up to 128 letters, digits, dots, dashes and underscores, starting "+
 			"with a letter or digit", what, name)
 	}

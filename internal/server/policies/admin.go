@@ -150,7 +150,7 @@ func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
 		out.InvalidNames = append(out.InvalidNames,
 			text.Shorten(fmt.Sprintf("%s at %s: %s", r.Ref, r.Source, r.Errors[0]), maxMessage))
 	}
-	said := d.problemReports()
+	said := d.problems()
 	out.Rejected, out.Rejections = Rejected(said)
 	out.Older, out.OlderNames = Older(said)
 	out.Degraded, out.DegradedNames = Degraded(said)
@@ -201,12 +201,12 @@ func (d *Controller) register() {
 	gauge("chancery_policy_workloads", "Workloads for which agents subscribe to policies.",
 		nil, func() float64 { return float64(len(d.attacher.Workloads())) })
 	gauge("chancery_policy_rejected", "Workloads whose proxies reject their compiled policies.", nil, func() float64 {
-		n, _ := Rejected(d.problemReports())
+		n, _ := Rejected(d.problems())
 		return float64(n)
 	})
 	gauge("chancery_policy_older", "Workloads whose agents reject this server's policies because they have newer ones.",
 		nil, func() float64 {
-			n, _ := Older(d.problemReports())
+			n, _ := Older(d.problems())
 			return float64(n)
 		})
 	d.env.Metrics.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{

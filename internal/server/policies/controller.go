@@ -65,7 +65,7 @@ type Controller struct {
 	readers    []*reader
 	revisions  Readings
 	reports    func() []agents.PolicyReport
-	problems   func() []agents.PolicyReport // includes all reports of a problem; may be nil
+	problems   func() []agents.PolicyReport // only the reports of a problem
 	hook       *webhook.Server              // may be nil
 	mesh       meshes
 	duplicates atomic.Pointer[[]string] // objects that files define twice
@@ -85,6 +85,7 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 	}
 	d := &Controller{
 		env: env, settings: p, texts: map[string][]ReadObjects{}, reports: func() []agents.PolicyReport { return nil },
+		problems: func() []agents.PolicyReport { return nil },
 	}
 	if err := d.openMesh(); err != nil {
 		return nil, err
@@ -142,9 +143,12 @@ func (d *Controller) Attacher() *attach.Attacher {
 }
 
 // Reported sets the source of the agents' policy reports. Call it before Run.
-func (d *Controller) Reported(reports func() []agents.PolicyReport) {
+func (d *Controller) Reported(reports func() []agents.PolicyReport) { d.ReportedBy(reports, reports) }
+
+// ReportedBy is Reported with a cheaper source for health checks, which need only the reports of a problem.
+func (d *Controller) ReportedBy(all, problems func() []agents.PolicyReport) {
 	if d != nil {
-		d.reports = reports
+		d.reports, d.problems = all, problems
 	}
 }
 
@@ -179,20 +183,6 @@ func (d *Controller) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// ReportedProblems sets a cheaper source of the reports that health checks need. Call it before Run.
-func (d *Controller) ReportedProblems(problems func() []agents.PolicyReport) {
-	if d != nil {
-		d.problems = problems
-	}
-}
-
-func (d *Controller) problemReports() []agents.PolicyReport {
-	if d.problems == nil {
-		return d.reports()
-	}
-	return d.problems()
-}
-
 // failureGrace is how long a read may fail before it is reported, to allow for an API server restart.
 const failureGrace = time.Minute
 
@@ -219,7 +209,7 @@ func (d *Controller) trouble(long time.Duration) (all []string) {
 		}
 	}
 	var untold []string
-	for _, r := range d.problemReports() {
+	for _, r := range d.problems() {
 		if r.Trouble != "" {
 			untold = append(untold, fmt.Sprintf("workload %s of %s keeps its previous policies: %s",
 				r.Workload, r.Agent, r.Trouble))

@@ -344,14 +344,14 @@ func TestReached(t *testing.T) {
 	w := newWorld(t, &Config{}, map[string]string{"a.yaml": strictMesh + authorization("shop", "web", "DENY", "td/a") + authorization("other", "x", "DENY", "td/a")})
 	w.run()
 	set := w.until("the set", func(s *policy.Set) bool { return s != nil })
-	w.reports = func() []agents.PolicyReport {
+	w.Reported(func() []agents.PolicyReport {
 		return []agents.PolicyReport{
 			{Agent: "a", Set: set, Acknowledged: set.Generation, Consumers: 1},
 			{Agent: "b", Workload: set.Workload, Set: set, Rejections: []*chanceryv1.PolicyRejection{{Resource: "chancery.http.deny", Why: "no such filter"}}},
 			{Agent: "c"},
 			{Agent: "d", Workload: set.Workload, Trouble: "4000000 bytes of policies count for it"},
 		}
-	}
+	})
 	all, resp := w.list()
 	if text := strings.Join(resp.GetTrouble(), "; "); !strings.Contains(text, "shop/web-1 of d keeps its previous policies: 4000000 bytes") {
 		t.Errorf("that an agent is told nothing is no trouble: %s", text)

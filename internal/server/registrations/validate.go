@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/enroll"
 	"github.com/chancery-project/chancery/internal/selector"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -27,8 +27,6 @@ const (
 	maxBytes = 512 << 10
 )
 
-var validName = regexp.MustCompile(`^[A-Za-z0-9][\w.-]{0,127}$`)
-
 // parse validates a request.
 func (g *Registry) parse(q *registrationsv1.CreateRegistrationRequest) (*document.Registration, error) {
 	id, err := g.parseID(q.GetSpiffeId())
@@ -39,7 +37,7 @@ func (g *Registry) parse(q *registrationsv1.CreateRegistrationRequest) (*documen
 	switch name := q.GetMachine() + q.GetGroup(); {
 	case (q.GetMachine() == "") == (q.GetGroup() == ""):
 		return nil, errors.New("specify either --machine NAME or --group GROUP")
-	case !validName.MatchString(name):
+	case !enroll.ValidName(name):
 		return nil, fmt.Errorf("%.80q is not a valid name: use up to 128 letters, digits, '.', '_' and '-'", name)
 	case err != nil:
 		return nil, err

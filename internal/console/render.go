@@ -25,7 +25,7 @@ var files embed.FS
 var templates = sync.OnceValue(func() *template.Template {
 	return template.Must(template.New("").Funcs(template.FuncMap{
 		"ago": ago, "left": left, "stamp": stamp, "number": number, "plural": plural, "short": short,
-		"span": checkup.Span, "join": strings.Join, "quoted": quoted, "mentions": mentions, "pairs": pairs,
+		"join": strings.Join, "quoted": quoted, "mentions": mentions, "pairs": pairs,
 	}).ParseFS(files, "templates/*.html"))
 })
 

@@ -14,9 +14,6 @@ const (
 // TryLock is not supported.
 func TryLock(*os.File) error { return ErrNeedsLinux }
 
-// Lock is not supported.
-func Lock(*os.File) error { return ErrNeedsLinux }
-
 // IDOf reports false.
 func IDOf(fs.FileInfo) (FileID, bool) { return FileID{}, false }
 

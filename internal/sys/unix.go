@@ -26,9 +26,6 @@ func TryLock(f *os.File) error {
 	return err
 }
 
-// Lock is like TryLock, but waits for the lock.
-func Lock(f *os.File) error { return unix.Flock(int(f.Fd()), unix.LOCK_EX) }
-
 // IDOf reports false if the system does not identify files in this way.
 func IDOf(info fs.FileInfo) (FileID, bool) {
 	st, ok := info.Sys().(*syscall.Stat_t)

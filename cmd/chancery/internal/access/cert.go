@@ -60,9 +60,6 @@ func CertCommand() *cobra.Command {
 }
 
 func (o *createOptions) create(cmd *cobra.Command, identity string) error {
-	if err := process.CheckFormat(o.format, "text", "json"); err != nil {
-		return err
-	}
 	if o.dir == "" {
 		return errors.New("--write is missing; name a directory for the credentials")
 	}

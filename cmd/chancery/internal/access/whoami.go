@@ -37,9 +37,6 @@ func WhoAmICommand() *cobra.Command {
 		Long: "Prints the name that the server records in its audit log for you, and your role: admin or viewer.\n" +
 			"It fails, with the reason, if you have no role.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := process.CheckFormat(format, "text", "json"); err != nil {
-				return err
-			}
 			me, err := call(cmd.Context(), &server, accessv1.AccessClient.WhoAmI, new(accessv1.WhoAmIRequest))
 			if err != nil {
 				return fmt.Errorf("whoami: %w", err)

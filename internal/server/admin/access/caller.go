@@ -53,8 +53,6 @@ type Peer struct {
 	// leaf's key, and nothing else: an Authenticator must verify the chain.
 	Chain    []*x509.Certificate
 	Metadata metadata.MD
-	// Need is the role that the call needs.
-	Need Role
 }
 
 // Authenticator identifies the client of a call over TLS. It runs on every call.

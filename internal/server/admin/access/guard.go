@@ -108,7 +108,7 @@ func (g *Guard) admit(ctx context.Context, method string) (context.Context, erro
 		from = new(peer.Peer)
 	}
 	need, listed := RoleFor(method)
-	caller, refusal := g.identify(ctx, from, max(need, Viewer))
+	caller, refusal := g.identify(ctx, from)
 	if w, ok := from.LocalAddr.(Watcher); ok {
 		w.Called(refusal == nil && caller.Role >= Viewer)
 	}
@@ -134,14 +134,14 @@ func (g *Guard) admit(ctx context.Context, method string) (context.Context, erro
 	return nil, status.Error(code, refusal.Message)
 }
 
-func (g *Guard) identify(ctx context.Context, from *peer.Peer, need Role) (Caller, *Refusal) {
+func (g *Guard) identify(ctx context.Context, from *peer.Peer) (Caller, *Refusal) {
 	info, overTLS := from.AuthInfo.(credentials.TLSInfo)
 	if !overTLS {
 		return SocketCaller(ctx)
 	}
 	md, _ := metadata.FromIncomingContext(ctx)
 	for _, a := range g.authenticators {
-		caller, err := a.Authenticate(ctx, Peer{Chain: info.State.PeerCertificates, Metadata: md, Need: need})
+		caller, err := a.Authenticate(ctx, Peer{Chain: info.State.PeerCertificates, Metadata: md})
 		if refusal, ok := errors.AsType[*Refusal](err); ok {
 			return Caller{}, refusal
 		}

@@ -500,8 +500,9 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 		g.Go(func() error { return c.Run(ctx) })
 	}
 	g.Go(func() error { return process.HTTP{Metrics: s.registry, Ready: s.readyToServe}.Run(ctx, s.metrics) })
-	g.Go(func() error { return adminsocket.Serve(ctx, s.admin, s.service(), s.access.guard.Options()...) })
-	g.Go(func() error { return s.access.listener.Serve(ctx, s.service(), s.access.guard, s.adminCertificate) })
+	service := s.service() // one for both listeners, so that they share its limits
+	g.Go(func() error { return adminsocket.Serve(ctx, s.admin, service, s.access.guard.Options()...) })
+	g.Go(func() error { return s.access.listener.Serve(ctx, service, s.access.guard, s.adminCertificate) })
 	g.Go(func() error { return ReopenAuditLog(ctx, s.log, s.logger) })
 	go RetryAuditLog(ctx, s.log, s.logger) // not waited for: a write to a hung disk never returns
 	g.Go(func() error { return s.watchReady(serving, started) })

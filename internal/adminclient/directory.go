@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 
 	"google.golang.org/grpc"
 
@@ -72,6 +73,10 @@ func (d Directory) WriteKey(key crypto.Signer) error {
 	return process.ReplaceFile(d.KeyFile(), data, 0o600)
 }
 
+// writing serializes Write: DialAll refreshes one directory from several connections, and ReplaceFile always uses the
+// same temporary name.
+var writing sync.Mutex
+
 // Write checks that a certificate is valid for the key under its roots, stores both, and returns the leaf. The roots
 // are written first, so that the files are usable at every moment.
 func (d Directory) Write(c *accessv1.AdminCertificate, key crypto.PublicKey) (*x509.Certificate, error) {
@@ -90,6 +95,8 @@ func (d Directory) Write(c *accessv1.AdminCertificate, key crypto.PublicKey) (*x
 	if _, _, err := trust.Verify(chain, lookup(all), chain[0].NotAfter); err != nil { // whatever this clock says
 		return nil, fmt.Errorf("invalid certificate from the server: %w", err)
 	}
+	writing.Lock()
+	defer writing.Unlock()
 	if err := process.ReplaceFile(d.files().bundle, trust.EncodeCertificates(roots...), 0o600); err != nil {
 		return nil, err
 	}

@@ -3,16 +3,15 @@ package agent
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/join"
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/enroll"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/strictjson"
 )
 
 // options are the command's flags.
@@ -76,16 +75,11 @@ func (o *options) settings(given func(flag string) bool) (*agent.Settings, error
 }
 
 func (o *options) joinToken() (string, error) {
-	token := o.token
 	if o.tokenFile != "" {
-		data, err := strictjson.Read(o.tokenFile, enroll.MaxJoinToken)
-		if err != nil {
-			return "", fmt.Errorf("reading the join token: %w", err)
-		}
-		token = string(data)
+		return join.ReadTokenFile("--join-file", o.tokenFile)
 	}
-	if token == "" {
+	if o.token == "" {
 		return "", errors.New("the join token is empty; create one with `chancery join-token create`")
 	}
-	return token, nil
+	return o.token, nil
 }

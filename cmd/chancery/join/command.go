@@ -1,4 +1,4 @@
-// Package join implements `chancery join`, and the flags that it shares with `chancery agent`.
+// Package join implements `chancery join`.
 package join
 
 import (

@@ -53,7 +53,7 @@ func (f *Flags) Options(stdin io.Reader) (o enroll.Options, err error) {
 	case f.Token != "":
 		o.Token = f.Token
 	case f.tokenFile != "":
-		o.Token, err = readTokenFile(f.tokenFile)
+		o.Token, err = ReadTokenFile("--token-file", f.tokenFile)
 	case !f.method.given():
 		o.Token = os.Getenv(TokenEnv)
 	}
@@ -63,9 +63,10 @@ func (f *Flags) Options(stdin io.Reader) (o enroll.Options, err error) {
 	return o, f.method.apply(&o)
 }
 
-func readTokenFile(path string) (string, error) {
+// ReadTokenFile reads a join token from the file that a flag names. Its errors never quote a token.
+func ReadTokenFile(flag, path string) (string, error) {
 	if _, err := enroll.ParseJoinToken(path); err == nil {
-		return "", errors.New("--token-file takes the path of a file, not the token itself")
+		return "", fmt.Errorf("%s takes the path of a file, not the token itself", flag)
 	}
 	file, err := os.Open(path)
 	if err != nil {

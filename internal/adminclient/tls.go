@@ -100,10 +100,7 @@ func connect(ctx context.Context, server string, o Options, c *credential, from 
 	if err != nil {
 		return nil, err
 	}
-	own := &tls.Certificate{PrivateKey: c.key}
-	for _, cert := range c.chain {
-		own.Certificate = append(own.Certificate, cert.Raw)
-	}
+	own := (&trust.Identity{Chain: c.chain, Key: c.key}).TLSCertificate()
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	var rejected error

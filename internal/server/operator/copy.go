@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/strictjson"
 )
 
 const (
@@ -132,14 +133,10 @@ func partialFiles(size int64) (names []string) {
 }
 
 func (c copier) read(name string) ([]byte, error) {
-	f, err := os.Open(filepath.Join(c.dir, name))
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxLogFile+1))
+	path := filepath.Join(c.dir, name)
+	data, err := strictjson.Read(path, maxLogFile)
 	if len(data) > maxLogFile {
-		return nil, fmt.Errorf("%s is larger than %d bytes", f.Name(), maxLogFile)
+		return nil, fmt.Errorf("%s is larger than %d bytes", path, maxLogFile)
 	}
 	return data, err
 }

@@ -30,7 +30,7 @@ const (
 	writeEvery = time.Second
 	// checkpointEvery is the write interval if only the checkpoint has changed and there are other replicas.
 	checkpointEvery = 10 * time.Second
-	// evidenceEvery is the write interval if only the set of lagging consumers has changed. See Hurry.
+	// evidenceEvery is the write interval if only the lagging consumers or their reasons have changed. See Hurry.
 	evidenceEvery = 10 * time.Second
 	// readEvery is the polling interval, and readApart the minimum time between reads after Wake.
 	readEvery = 10 * time.Second
@@ -601,7 +601,7 @@ func (b *Board) due(now time.Time) (write, read time.Time) {
 		write = b.wrote.Add(writeEvery) // long ago, before the first
 	case b.hurry:
 		write = b.wrote.Add(writeEvery)
-	case !b.own.Evidence.sets(&b.stored.Evidence):
+	case !b.own.Evidence.sameLaggards(&b.stored.Evidence):
 		write = b.wrote.Add(evidenceEvery)
 	// else it goes with the next beat
 	case b.own.Checkpoint != b.stored.Checkpoint && len(b.list) > 0 && len(b.own.Revoked) < 1000:

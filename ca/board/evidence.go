@@ -78,12 +78,13 @@ func (e *Evidence) Stragglers(goal document.Goal) time.Time {
 
 // says reports whether e and o are equal.
 func (e *Evidence) says(o *Evidence) bool {
-	return e.Ahead.Equal(o.Ahead) && e.Total == o.Total && slices.Equal(e.Sample, o.Sample) && e.sets(o)
+	return e.Ahead.Equal(o.Ahead) && e.Total == o.Total && e.sameLaggards(o)
 }
 
-// sets is like says, but compares only what gates use. Changes of Ahead are written separately.
-func (e *Evidence) sets(o *Evidence) bool {
+// sameLaggards compares whom gates wait for, and why. Changes of Ahead are written separately.
+func (e *Evidence) sameLaggards(o *Evidence) bool {
 	return e.Goal.Equal(o.Goal) && e.Lost.Equal(o.Lost) && slices.Equal(e.Settled, o.Settled) &&
+		slices.Equal(e.Sample, o.Sample) &&
 		slices.EqualFunc(e.Behind, o.Behind,
 			func(a, b Behind) bool { return a.Consumer == b.Consumer && a.Here == b.Here && a.Until.Equal(b.Until) })
 }

@@ -124,6 +124,23 @@ func TestEvidenceIsWrittenSeldom(t *testing.T) {
 	})
 }
 
+func TestNewReasonDoesNotWaitForTheHeartbeat(t *testing.T) {
+	inYard(t, func(y *yard) {
+		a := y.open("a")
+		y.run(a)
+		behind := behindOf(1)
+		for _, why := range []string{"has not acknowledged the roots", "rejected the roots", "disconnected"} {
+			a.Own(func(n *Note) {
+				n.Evidence.Behind, n.Evidence.Sample = behind, []Laggard{{Consumer: behind[0].Consumer, Why: why}}
+			})
+			sleep(evidenceEvery + time.Second)
+			if got := a.All()[0].Evidence.Sample; len(got) != 1 || got[0].Why != why {
+				t.Errorf("the stored reasons are %v, want %q", got, why)
+			}
+		}
+	})
+}
+
 // TestEvidenceFitsANarrowStore: revoked certificates come first.
 func TestEvidenceFitsANarrowStore(t *testing.T) {
 	inYard(t, func(y *yard) {

@@ -75,6 +75,9 @@ func TestSnapshot(t *testing.T) {
 					t.Fatalf("unknown consumers count until %v", lost)
 				}
 				if complete {
+					if got := r.Holdings(time.Now()); len(got) != 1 || got[0].Client.Identity != pod(1).Identity {
+						t.Errorf("the restored clients are %v", got)
+					}
 					r.expect("restored", 2, 0)
 					r.say(r.open(2), state(2, 2, i1))
 					sleep(15 * time.Second)

@@ -1,7 +1,8 @@
 package evidence
 
 import (
-	json "encoding/json"
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -38,6 +39,7 @@ type savedEntry struct {
 	Given                          []savedLeaf
 	Said                           []savedStatement
 	Client                         *Client `json:",omitempty"`
+	Holder                         *Client `json:",omitempty"` // only if it is not Client
 	Latest                         *Leaf   `json:",omitempty"`
 }
 
@@ -76,6 +78,9 @@ func (e *entry) saved(now time.Time) savedEntry {
 		Answered: e.answered, Proof: e.proof, Sure: e.sure, Keep: e.keep, Given: saveLeaves(e.given), Client: e.client,
 		Latest: e.latest,
 	}
+	if e.holder != e.client {
+		s.Holder = e.holder
+	}
 	for _, x := range e.said {
 		if x.blind && x.stream != nil {
 			x.at = now.UnixMilli()
@@ -91,7 +96,7 @@ func (s *savedEntry) load() *entry {
 	e := &entry{
 		name: s.Name, agent: s.Agent, twice: s.Twice, pod: s.Pod, low: s.Low, last: s.Last, serial: s.Serial, before: s.Before,
 		answered: s.Answered, proof: s.Proof, sure: s.Sure, keep: s.Keep, given: loadLeaves(s.Given), client: s.Client,
-		holder: s.Client, latest: s.Latest,
+		holder: cmp.Or(s.Holder, s.Client), latest: s.Latest,
 	}
 	for _, x := range s.Said {
 		e.said = append(e.said, statement{

@@ -68,7 +68,8 @@ func (d *Document) keepRefusals(replaced *Document) (kept []string) {
 	maps.Copy(d.UsedTokens, replaced.UsedTokens)
 	for _, name := range slices.Sorted(maps.Keys(replaced.Evictions)) {
 		e := replaced.Evictions[name]
-		if m := d.Machines[name]; d.Evictions[name] != nil || m != nil && m.Enrolled.After(e.Time) {
+		m, known := d.Machines[name], d.Evictions[name]
+		if known != nil && !known.Time.Before(e.Time) || m != nil && m.Enrolled.After(e.Time) {
 			continue
 		}
 		if d.Evictions == nil {

@@ -49,7 +49,7 @@ func lost(has, gets *document.Document) (all []string) {
 func lostOfMachines(has, gets *document.Document) (all []string) {
 	for _, name := range keysOf(has.Machines, gets.Machines) {
 		switch old, now := has.Machines[name], gets.Machines[name]; {
-		case old == nil && has.Version > gets.Version && !now.Expired(time.Now()) && has.Evictions[name] == nil:
+		case old == nil && has.Version > gets.Version && !now.Expired(time.Now()) && !staysEvicted(has, gets, name):
 			all = append(all, fmt.Sprintf("the eviction of machine %s: evict it again", name))
 		case old != nil && now == nil:
 			all = append(all, fmt.Sprintf("the enrollment of machine %s: enroll it again", name))
@@ -66,6 +66,12 @@ func lostOfMachines(has, gets *document.Document) (all []string) {
 		}
 	}
 	return all
+}
+
+// staysEvicted reports whether document.KeepExport removes a machine from gets because has records its eviction.
+func staysEvicted(has, gets *document.Document, name string) bool {
+	e, known := has.Evictions[name], gets.Evictions[name]
+	return e != nil && (known == nil || known.Time.Before(e.Time)) && !gets.Machines[name].Enrolled.After(e.Time)
 }
 
 func keysOf[T any](a, b map[string]T) []string {

@@ -47,3 +47,22 @@ func TestRestoreOfMachines(t *testing.T) {
 		t.Errorf("join tokens: %v", restored.JoinTokens)
 	}
 }
+
+// An evicted machine can return with a join token. Its next eviction is either kept or listed as lost.
+func TestRestoreOfAMachineThatWasEvictedTwice(t *testing.T) {
+	first := time.Now().Add(-time.Hour)
+	for _, c := range []struct {
+		recorded time.Time
+		kept     bool
+	}{{first, false}, {first.Add(2 * time.Minute), true}} {
+		export, present := document.New(), document.New()
+		export.Evictions = map[string]*document.Eviction{"vm": {Time: first}}
+		export.Machines = map[string]*document.Machine{"vm": {UID: "1", Enrolled: first.Add(time.Minute)}}
+		present.Version, present.Evictions = 9, map[string]*document.Eviction{"vm": {Time: c.recorded}}
+		listed := slices.Contains(lost(present, export), "the eviction of machine vm: evict it again")
+		document.KeepExport(export, present)
+		if kept := export.Machines["vm"] == nil; kept != c.kept || listed == kept {
+			t.Errorf("eviction after %s: kept %t, listed as lost %t", c.recorded.Sub(first), kept, listed)
+		}
+	}
+}

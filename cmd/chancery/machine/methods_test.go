@@ -124,6 +124,15 @@ func TestOIDCEnrollment(t *testing.T) {
 	mustJoin(t, ci+i.file(jwttest.Set("sub", "account-2")))
 }
 
+func TestEnrollmentFollowsTheProfile(t *testing.T) {
+	t.Parallel()
+	i := newIssuer(t)
+	s := start(t, i.config()+"profile: {idPaths: [/gce/*]}\n")
+	token := i.file()
+	s.refusesJoin(csr.ReasonIdentity, s.method("ci")+token)
+	s.mustSVID(mustJoin(t, s.method("gce")+token)) // the refusal did not spend the token
+}
+
 func TestTokensFromGCEAndGitHubActions(t *testing.T) {
 	i := newIssuer(t)
 	s := start(t, i.config())

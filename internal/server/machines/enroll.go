@@ -95,6 +95,9 @@ func (r *Registry) enroll(ctx context.Context, call *csr.EnrollCall) (*machinesv
 	}
 	c.machine.Key = q.GetKey()
 	id, err := r.id(c.machine.Path)
+	if err == nil {
+		err = r.checkIssuable(id)
+	}
 	if err != nil {
 		return nil, deny(codes.PermissionDenied, csr.ReasonIdentity, "%v", err)
 	}

@@ -191,8 +191,16 @@ func (r *Registry) parsePath(s string) (string, error) {
 	case id.Reserved():
 		return "", fmt.Errorf("%s is reserved for Chancery", id)
 	default:
-		return id.Path(), nil
+		return id.Path(), r.checkIssuable(id)
 	}
+}
+
+// checkIssuable returns an error if the profile would refuse a machine its own SVID.
+func (r *Registry) checkIssuable(id trust.ID) error {
+	if !r.env.Profile.ForMachines().AllowsPath(id) {
+		return fmt.Errorf("%s matches no pattern of profile.idPaths in the server's config", id)
+	}
+	return nil
 }
 
 func (r *Registry) tokenInfo(id string, t *document.JoinToken) *machinesv1.JoinTokenInfo {

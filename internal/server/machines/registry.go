@@ -18,6 +18,7 @@ import (
 	"golang.org/x/time/rate"
 	"google.golang.org/grpc/codes"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
@@ -46,6 +47,7 @@ const (
 type Env struct {
 	Replica *replica.Hold
 	Board   *board.Board
+	Profile *ca.Profile
 	Store   string               // its kind
 	Address func() string        // the default for Config.Servers
 	Revoked func(id string) bool // reports whether an identity is revoked

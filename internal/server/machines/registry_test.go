@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
@@ -56,8 +57,9 @@ func newFixture(t *testing.T) fixture {
 	return fixture{pkitest.Must(Open(nil, Env{
 		Replica: pkitest.Must(replica.Open(t.Context(),
 			replica.Config{Name: "server", Domain: td, Store: st, Sealer: sealer})),
-		Board: board.Open(board.Config{Store: st, Sealer: sealer, Domain: td, Replica: "server", Logger: logger}),
-		Store: "kubernetes", Address: func() string { return "ca.example.org:8443" }, Log: log, Logger: logger,
+		Board:   board.Open(board.Config{Store: st, Sealer: sealer, Domain: td, Replica: "server", Logger: logger}),
+		Profile: pkitest.Must(ca.NewProfile("test", ca.ProfileConfig{})),
+		Store:   "kubernetes", Address: func() string { return "ca.example.org:8443" }, Log: log, Logger: logger,
 		ActorOf: func(context.Context) (string, error) { return "admin", nil }, Metrics: prometheus.NewRegistry(),
 	})), st, sealer}
 }
@@ -115,6 +117,17 @@ func TestAFullStoreRefusesTokensUntilAMachineIsEvicted(t *testing.T) {
 	}
 	if err := create(); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestJoinTokensFollowTheProfile(t *testing.T) {
+	f := newFixture(t)
+	f.env.Profile = pkitest.Must(ca.NewProfile("test", ca.ProfileConfig{IDPaths: []string{"/vm/*"}}))
+	for id, allowed := range map[string]bool{"": false, "/other/db": false, "/vm/db": true} {
+		_, _, _, err := f.newToken(&machinesv1.CreateJoinTokenRequest{Ttl: durationpb.New(time.Hour), Id: id})
+		if allowed != (err == nil) || !allowed && !strings.Contains(err.Error(), "profile.idPaths") {
+			t.Errorf("--id %q: %v", id, err)
+		}
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/chancery-project/chancery/trust"
@@ -45,5 +46,25 @@ func TestFederatedRootsDoNotVerifyTheServer(t *testing.T) {
 	roots := []*x509.Certificate{root("partner"), root("own"), {}}
 	if got := rootsFor(own, roots); len(got) != 2 || got[0] != roots[1] || got[1] != roots[2] {
 		t.Errorf("got %v, want the own and the unnamed root", got)
+	}
+}
+
+func TestConcurrentWritersLeaveWholeFiles(t *testing.T) {
+	dir, content := t.TempDir(), strings.Repeat("certificate\n", 1000)
+	path := filepath.Join(dir, "svid.pem")
+	var wg sync.WaitGroup
+	for range 16 {
+		wg.Go(func() {
+			if err := replace(path, []byte(content)); err != nil {
+				t.Error(err)
+			}
+			if got, err := os.ReadFile(path); string(got) != content {
+				t.Errorf("read %d of %d bytes: %v", len(got), len(content), err)
+			}
+		})
+	}
+	wg.Wait()
+	if all, err := os.ReadDir(dir); len(all) != 1 {
+		t.Errorf("the directory has %v: %v", all, err)
 	}
 }

@@ -3,6 +3,7 @@ package adminclient
 import (
 	"context"
 	"crypto"
+	"crypto/rand"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -10,10 +11,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 
 	"google.golang.org/grpc"
 
+	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
@@ -73,9 +74,20 @@ func (d Directory) WriteKey(key crypto.Signer) error {
 	return process.ReplaceFile(d.KeyFile(), data, 0o600)
 }
 
-// writing serializes Write: DialAll refreshes one directory from several connections, and ReplaceFile always uses the
-// same temporary name.
-var writing sync.Mutex
+// replace writes a file atomically. Its temporary name is unique, because several connections and commands may refresh
+// one directory at once.
+func replace(path string, data []byte) error {
+	tmp := path + ".new-" + rand.Text()
+	err := durable.WriteNew(tmp, data, 0o600)
+	if err == nil {
+		err = durable.RenameFile(tmp, path)
+	}
+	if err != nil {
+		os.Remove(tmp)
+		return fmt.Errorf("writing %s: %w", path, err)
+	}
+	return durable.SyncDirectory(filepath.Dir(path))
+}
 
 // Write checks that a certificate is valid for the key under its roots, stores both, and returns the leaf. The roots
 // are written first, so that the files are usable at every moment.
@@ -95,12 +107,10 @@ func (d Directory) Write(c *accessv1.AdminCertificate, key crypto.PublicKey) (*x
 	if _, _, err := trust.Verify(chain, lookup(all), chain[0].NotAfter); err != nil { // whatever this clock says
 		return nil, fmt.Errorf("invalid certificate from the server: %w", err)
 	}
-	writing.Lock()
-	defer writing.Unlock()
-	if err := process.ReplaceFile(d.files().bundle, trust.EncodeCertificates(roots...), 0o600); err != nil {
+	if err := replace(d.files().bundle, trust.EncodeCertificates(roots...)); err != nil {
 		return nil, err
 	}
-	return chain[0], process.ReplaceFile(d.files().cert, trust.EncodeCertificates(chain...), 0o600)
+	return chain[0], replace(d.files().cert, trust.EncodeCertificates(chain...))
 }
 
 // refresh asks the server whether a rotation has outdated the files, and if so replaces them. Failed calls are ignored:

@@ -117,12 +117,12 @@ func connect(ctx context.Context, server string, o Options, c *credential, from 
 	case rejected != nil:
 		return nil, fmt.Errorf("cannot trust the server at %s: %w", server, rejected)
 	case err != nil:
-		return nil, &unreachableError{server, err}
+		return nil, cannotConnect(server, err)
 	}
 	conn, err := over(ctx, raw)
 	if err != nil {
 		raw.Close()
-		return nil, &unreachableError{server, err}
+		return nil, cannotConnect(server, err)
 	}
 	return conn, nil
 }
@@ -156,14 +156,14 @@ func over(ctx context.Context, raw net.Conn) (*grpc.ClientConn, error) {
 // ErrUnreachable matches the errors of remote servers that accept no connection.
 var ErrUnreachable = errors.New("the server is unreachable")
 
-type unreachableError struct {
-	server string
-	cause  error
-}
+// Unreachable returns an error with the text of err that also matches ErrUnreachable.
+func Unreachable(err error) error { return unreachableError{err} }
 
-func (e *unreachableError) Error() string {
-	return fmt.Sprintf("cannot connect to the server at %s; check that it is running, and that this is its "+
-		"adminListen address: %v", e.server, e.cause)
-}
+type unreachableError struct{ error }
 
-func (e *unreachableError) Unwrap() []error { return []error{ErrUnreachable, e.cause} }
+func (e unreachableError) Unwrap() []error { return []error{ErrUnreachable, e.error} }
+
+func cannotConnect(server string, cause error) error {
+	return Unreachable(fmt.Errorf("cannot connect to the server at %s; check that it is running, and that this is its "+
+		"adminListen address: %w", server, cause))
+}

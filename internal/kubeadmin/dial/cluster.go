@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/chancery-project/chancery/internal/adminclient"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kubeadmin"
 	"github.com/chancery-project/chancery/trust"
@@ -140,7 +141,7 @@ func (c *cluster) podNames(ctx context.Context) ([]string, error) {
 		names = append(names, fmt.Sprintf("%s-%d", statefulSet, i))
 	}
 	if len(names) == 0 {
-		return nil, fmt.Errorf("StatefulSet %s/%s is scaled to zero", c.namespace, statefulSet)
+		return nil, adminclient.Unreachable(fmt.Errorf("StatefulSet %s/%s is scaled to zero", c.namespace, statefulSet))
 	}
 	return names, nil
 }
@@ -167,7 +168,9 @@ func (c *cluster) pods(ctx context.Context, names []string) []pod {
 
 func (c *cluster) pod(ctx context.Context, name string) pod {
 	var object corev1.Pod
-	if err := c.get(ctx, &object, "/api/v1/namespaces", c.namespace, "pods", name); err != nil {
+	if err := c.get(ctx, &object, "/api/v1/namespaces", c.namespace, "pods", name); apierrors.IsNotFound(err) {
+		return pod{name: name, err: adminclient.Unreachable(c.explain("reading the pod", err))}
+	} else if err != nil {
 		return pod{name: name, err: c.explain("reading the pod", err)}
 	}
 	p := pod{name: name}
@@ -182,7 +185,7 @@ func (c *cluster) pod(ctx context.Context, name string) pod {
 	case p.port == 0:
 		p.err = fmt.Errorf("it has no port named %s; upgrade the chart, with admin.enabled=true", portName)
 	case object.Status.Phase != corev1.PodRunning:
-		p.err = fmt.Errorf("it is %s, not Running", object.Status.Phase)
+		p.err = adminclient.Unreachable(fmt.Errorf("it is %s, not Running", object.Status.Phase))
 	}
 	p.ready = object.DeletionTimestamp == nil && slices.ContainsFunc(object.Status.Conditions,
 		func(c corev1.PodCondition) bool { return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue })

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/chancery-project/chancery/internal/adminclient"
 	"github.com/chancery-project/chancery/trust"
@@ -126,20 +127,29 @@ func (c *client) handshake(ctx context.Context, p pod, roots []*x509.Certificate
 	ctx, cancel := context.WithTimeout(ctx, podTimeout)
 	defer cancel()
 	raw, err := c.cluster.forward(ctx, p)
-	if err != nil {
+	if apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {
 		return nil, err
+	} else if err != nil {
+		return nil, adminclient.Unreachable(err)
 	}
+	var untrusted error
 	conn := tls.Client(raw, &tls.Config{
 		MinVersion: tls.VersionTLS13, NextProtos: []string{"h2"},
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return &c.session.certificate, nil
 		},
 		InsecureSkipVerify: true, // of the host name; VerifyConnection checks the chain and the SPIFFE ID
-		VerifyConnection:   func(s tls.ConnectionState) error { return verify(s.PeerCertificates, roots) },
+		VerifyConnection: func(s tls.ConnectionState) error {
+			untrusted = verify(s.PeerCertificates, roots)
+			return untrusted
+		},
 	})
 	if err := conn.HandshakeContext(ctx); err != nil {
 		raw.Close()
-		return nil, fmt.Errorf("TLS handshake: %w", err)
+		if err = fmt.Errorf("TLS handshake: %w", err); untrusted == nil { // a tunnel opens even to a closed port
+			err = adminclient.Unreachable(err)
+		}
+		return nil, err
 	}
 	return conn, nil
 }

@@ -232,6 +232,9 @@ func testRoles(t *testing.T, f *fixture) {
 	f.kubectl("-n ca create rolebinding reader --role reader --user carol")
 	carol := strings.Replace(f.as("carol"), Scheme, Scheme+namespace, 1)
 	f.expect(carol, `cannot get resource "pods/portforward"`, "chancery-viewer")
+	if _, err := adminclient.Dial(t.Context(), carol); errors.Is(err, adminclient.ErrUnreachable) {
+		t.Errorf("a missing permission counts as an outage: %v", err)
+	}
 	f.kubectl("-n ca create rolebinding carol --clusterrole chancery-admin --user carol")
 	f.expect(carol, "PermissionDenied", "chancery-viewer")
 
@@ -288,6 +291,12 @@ func testPods(t *testing.T, f *fixture) {
 	call(t.Context(), conns[0])
 	f.serve("chancery-2", issue(issue(nil, pkix.Name{CommonName: "other"}, ""), pkix.Name{CommonName: "server"}, serverID))
 	f.expect(strings.Replace(alice, Scheme, Scheme+"/chancery-2", 1), "verifying the server against the published roots")
+	for pod, down := range map[string]bool{"chancery-1": true, "chancery-2": false} {
+		_, err := adminclient.Dial(t.Context(), strings.Replace(alice, Scheme, Scheme+"/"+pod, 1))
+		if err == nil || errors.Is(err, adminclient.ErrUnreachable) != down {
+			t.Errorf("%s: got %v; want unreachable to be %t", pod, err, down)
+		}
+	}
 
 	f.rotate()
 	process.Eventually(t, 20*time.Second, "the connection returns under the new root", func() error {
@@ -302,6 +311,11 @@ func testPods(t *testing.T, f *fixture) {
 	}
 	if len(all) != 3 {
 		t.Errorf("%d of 3 servers were reached", len(all))
+	}
+
+	f.kubectl("-n ca delete pods --all --force")
+	if _, err := adminclient.Dial(t.Context(), alice); !errors.Is(err, adminclient.ErrUnreachable) {
+		t.Errorf("without pods: %v", err)
 	}
 }
 

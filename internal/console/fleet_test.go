@@ -2,10 +2,12 @@ package console
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -21,7 +23,9 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/adminclient"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/frontend"
 	roles "github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/policy"
 )
 
 // The address replicas://A,B reaches the listed servers. The one named "gone" cannot be dialed.
@@ -45,6 +49,7 @@ type fakeReplica struct {
 	inspectionv1.UnimplementedInspectionServer
 	name, notReady string
 	identities     []*inspectionv1.IdentityInUse // nil fails the call
+	pods           int                           // in the policy export
 	called         sync.Map
 }
 
@@ -71,6 +76,15 @@ func (r *fakeReplica) ListIdentities(
 		return nil, status.Error(codes.Unavailable, "overloaded")
 	}
 	return &inspectionv1.ListIdentitiesResponse{Replica: r.name, Identities: r.identities}, nil
+}
+
+func (r *fakeReplica) ExportPolicies(
+	context.Context, *chanceryv1.ExportPoliciesRequest,
+) (*chanceryv1.ExportPoliciesResponse, error) {
+	mesh, err := json.Marshal(policy.Mesh{TrustDomains: []string{"example.org"}})
+	pod, podErr := json.Marshal(policy.Workload{Namespace: "shop", Name: "web", ServiceAccount: "web"})
+	return &chanceryv1.ExportPoliciesResponse{Mesh: mesh, Workloads: slices.Repeat([][]byte{pod}, r.pods)},
+		errors.Join(err, podErr)
 }
 
 func (r *fakeReplica) serve(t *testing.T) string {
@@ -127,6 +141,15 @@ func TestReplicasAreMerged(t *testing.T) {
 	get = browse(t, b.serve(t), failing.serve(t))
 	get("identities", "1–2 of 2", "Replica c did not answer: overloaded")
 	get("refusals", "too old for this page")
+}
+
+func TestTruncatedExportIsMarked(t *testing.T) {
+	for _, pods := range []int{frontend.MaxExportedPods - 1, frontend.MaxExportedPods} {
+		body := browse(t, (&fakeReplica{name: "a", pods: pods}).serve(t))("access", "shop/web")
+		if marked := strings.Contains(body, "Workloads may be missing"); marked != (pods == frontend.MaxExportedPods) {
+			t.Errorf("with %d pods, the page is marked as incomplete: %t", pods, marked)
+		}
+	}
 }
 
 func TestRotationTextStaysText(t *testing.T) {

@@ -45,6 +45,10 @@ func askMesh(ctx context.Context, f *fleet) (*mesh, error) {
 	for _, message := range exports[0].GetSourceErrors() {
 		f.Gaps = append(f.Gaps, "Policies may be missing or out of date: "+message)
 	}
+	if len(exports[0].GetWorkloads()) >= frontend.MaxExportedPods {
+		f.Gaps = append(f.Gaps, fmt.Sprintf("Workloads may be missing: a server lists at most %d pods besides those "+
+			"of its agents.", frontend.MaxExportedPods))
+	}
 	m, err := parseMesh(exports)
 	if err != nil {
 		return nil, fmt.Errorf("invalid policy export from the server: %w", err)

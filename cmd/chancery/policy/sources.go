@@ -27,9 +27,6 @@ import (
 // serverTimeout limits a call to the server.
 const serverTimeout = 30 * time.Second
 
-// maxServerPods is the number of watched pods at which a server cuts its export short.
-const maxServerPods = 20_000
-
 // defaultDomain is the default trust domain.
 const defaultDomain = "cluster.local"
 
@@ -144,9 +141,9 @@ func (f *SourceFlags) Load(ctx context.Context) (*World, error) {
 		if err := w.export(exported); err != nil {
 			return nil, err
 		}
-		if len(exported.GetWorkloads()) >= maxServerPods && f.Kubeconfig == "" {
+		if len(exported.GetWorkloads()) >= frontend.MaxExportedPods && f.Kubeconfig == "" {
 			w.gaps = append(w.gaps, fmt.Sprintf("the server lists at most %d pods besides those of its agents, so "+
-				"workloads may be missing; add --kubeconfig", maxServerPods))
+				"workloads may be missing; add --kubeconfig", frontend.MaxExportedPods))
 		}
 	}
 	if len(w.gaps) > 0 && !f.AllowIncomplete {

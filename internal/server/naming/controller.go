@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/frontend"
 	api "github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/policy"
@@ -258,15 +259,12 @@ func (d *Controller) Former(from trust.Domain) (uses []staged.Use) {
 	return uses
 }
 
-// maxPods limits the result of Pods.
-const maxPods = 20_000
-
-// Pods returns up to maxPods watched pods, with their labels.
+// Pods returns up to frontend.MaxExportedPods watched pods, with their labels.
 func (d *Controller) Pods() (all []policy.Workload) {
 	if d == nil {
 		return nil
 	}
-	for _, p := range d.engine.Pods(maxPods) {
+	for _, p := range d.engine.Pods(frontend.MaxExportedPods) {
 		w := policy.Workload{
 			Namespace: p.Namespace, ServiceAccount: p.Account, Name: p.Name, Labels: map[string]string{},
 		}

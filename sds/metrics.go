@@ -44,8 +44,8 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Help: "SDS and Workload API calls refused by attestation, for any reason.",
 		}),
 		refusals: counter("attestation_failures_total",
-			"SDS and Workload API calls refused by attestation, by reason (uid_not_allowed, process_not_visible, "+
-				"process_exited, not_in_a_pod, pod_not_on_node, pod_list_unavailable, not_attested).", "reason"),
+			"SDS and Workload API calls refused by attestation, by the reason that the caller was given, such as "+
+				"uid_not_allowed, not_in_a_pod or not_registered.", "reason"),
 	}
 	// A series that starts at 1 has no increase to alert on.
 	for _, kind := range []Kind{

@@ -515,6 +515,10 @@ func TestMetrics(t *testing.T) {
 	if err := a.poller.Refresh(t.Context(), partner); err == nil || !strings.Contains(err.Error(), "its sequence number decreased") {
 		t.Errorf("%v", err)
 	}
+	must(0, a.k.Change(t.Context(), func(next *document.Document) error {
+		next.State(own).JWTChanges = 2 // on top of generation 1
+		return nil
+	}))
 	err := testutil.GatherAndCompare(a.reg, strings.NewReader(`
 # HELP chancery_federation_failing 1 if this server's last fetch of a federated bundle failed, else 0.
 # TYPE chancery_federation_failing gauge
@@ -526,10 +530,10 @@ chancery_federation_failures_total{trust_domain="b.example"} 1
 # TYPE chancery_trust_bundle_roots gauge
 chancery_trust_bundle_roots{trust_domain="b.example"} 1
 chancery_trust_bundle_roots{trust_domain="cluster.local"} 1
-# HELP chancery_trust_bundle_sequence Sequence number of a bundle: the generation of a local trust domain, or the spiffe_sequence of a federated one.
+# HELP chancery_trust_bundle_sequence The spiffe_sequence of the bundle of a local or federated trust domain.
 # TYPE chancery_trust_bundle_sequence gauge
 chancery_trust_bundle_sequence{trust_domain="b.example"} 7
-chancery_trust_bundle_sequence{trust_domain="cluster.local"} 1
+chancery_trust_bundle_sequence{trust_domain="cluster.local"} 3
 `), "chancery_federation_failing", "chancery_federation_failures_total", "chancery_trust_bundle_roots", "chancery_trust_bundle_sequence")
 	if err != nil {
 		t.Error(err)

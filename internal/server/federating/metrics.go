@@ -14,8 +14,7 @@ var (
 		"Roots in the bundle of a trust domain. With 0, none of its certificates are trusted.",
 		[]string{"trust_domain"}, nil)
 	sequenceDesc = prometheus.NewDesc("chancery_trust_bundle_sequence",
-		"Sequence number of a bundle: the generation of a local trust domain, or the spiffe_sequence of a "+
-			"federated one.", []string{"trust_domain"}, nil)
+		"The spiffe_sequence of the bundle of a local or federated trust domain.", []string{"trust_domain"}, nil)
 	sinceDesc = prometheus.NewDesc("chancery_trust_bundle_since_timestamp_seconds",
 		"When the bundle of a federated trust domain was last updated.", []string{"trust_domain"}, nil)
 	successDesc = prometheus.NewDesc("chancery_federation_success_timestamp_seconds",
@@ -40,11 +39,9 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(d, kind, value, td.String())
 	}
 	k := m.controller.known()
-	if k.own != nil {
-		for _, b := range append([]*trust.Bundle{k.own}, k.own.Kin()...) {
-			send(rootsDesc, prometheus.GaugeValue, float64(len(b.Roots())), b.Domain())
-			send(sequenceDesc, prometheus.GaugeValue, float64(b.Generation()), b.Domain())
-		}
+	for _, b := range k.served {
+		send(rootsDesc, prometheus.GaugeValue, float64(len(b.Roots)), b.Domain)
+		send(sequenceDesc, prometheus.GaugeValue, float64(b.Sequence), b.Domain)
 	}
 	for td, f := range k.foreign {
 		if k.own.Of(td) != nil || f.bundle == nil {

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -138,7 +139,8 @@ func (f *flags) validateJWT(ctx context.Context, in io.Reader, out io.Writer, au
 	return err
 }
 
-// readToken reads a token as people save or copy it: with a BOM, white space, or the scheme of an Authorization header.
+// readToken reads a token as people save or copy it: in UTF-8 or UTF-16, with white space, or with the scheme of an
+// Authorization header.
 func readToken(ctx context.Context, in io.Reader) (string, error) {
 	var data []byte
 	done := make(chan error, 1)
@@ -158,7 +160,7 @@ func readToken(ctx context.Context, in io.Reader) (string, error) {
 	if len(data) > maxTokenInput {
 		return "", fmt.Errorf("standard input has more than %d bytes; expected one JWT-SVID", maxTokenInput)
 	}
-	words := strings.Fields(strings.TrimPrefix(string(data), "\ufeff"))
+	words := strings.Fields(pki.Text(data))
 	if len(words) == 2 && strings.EqualFold(words[0], "Bearer") {
 		words = words[1:]
 	}

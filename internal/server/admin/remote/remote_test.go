@@ -69,19 +69,20 @@ func TestPendingConnectionsAreBounded(t *testing.T) {
 		}
 		open := func(c net.Conn) bool { return c.SetDeadline(time.Time{}) == nil }
 		called := func(c net.Conn, hasRole bool) { c.LocalAddr().(access.Watcher).Called(hasRole) }
+		pending := func() int { l.mu.Lock(); defer l.mu.Unlock(); return len(l.pending) }
 
 		admitted, slow, oldest := accept("192.0.2.1"), accept("192.0.2.2"), accept("192.0.2.1")
 		called(admitted, true)
 		for range 3 * maxPending {
 			accept("192.0.2.1")
 		}
-		if !open(admitted) || !open(slow) || open(oldest) || len(l.pending) != maxPending {
+		if !open(admitted) || !open(slow) || open(oldest) || pending() != maxPending {
 			t.Errorf("after a flood: admitted %t, other host %t, oldest %t, %d pending",
-				open(admitted), open(slow), open(oldest), len(l.pending))
+				open(admitted), open(slow), open(oldest), pending())
 		}
 		<-time.After(pendingTime + time.Second)
-		if !open(admitted) || open(slow) || len(l.pending) != 0 {
-			t.Errorf("later: admitted %t, pending %t, %d pending", open(admitted), open(slow), len(l.pending))
+		if !open(admitted) || open(slow) || pending() != 0 {
+			t.Errorf("later: admitted %t, pending %t, %d pending", open(admitted), open(slow), pending())
 		}
 
 		for range pendingRefusals + 1 {

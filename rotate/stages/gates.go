@@ -220,35 +220,51 @@ func (v *view) consumers() Gate {
 	return g
 }
 
-// behind joins the sets of those notes that vouch. Nobody is settled elsewhere who is connected to a live replica and says itself that
-// it is behind: what the others have of it is older.
-func (v *view) behind() map[uint64]board.Behind {
-	voices, most := v.voices(), 0
-	for _, n := range voices {
-		most = max(most, len(n.Evidence.Behind))
-	}
-	all, here := make(map[uint64]board.Behind, most), map[uint64]bool{}
-	for _, n := range voices {
+// behind merges the sets of the notes that vouch, sorted by consumer. Another replica cannot settle a consumer that is
+// connected to a live replica and reports itself as behind, because that report is newer.
+func (v *view) behind() []board.Behind {
+	var all []board.Behind
+	settled := map[uint64]bool{}
+	for _, n := range v.voices() {
+		live, set := v.lives(n.Replica), make([]board.Behind, 0, len(n.Evidence.Behind))
 		for _, b := range n.Evidence.Behind {
-			if !v.now.Before(b.Until.Add(skew)) {
-				continue
-			}
-			if b.Here && v.lives(n.Replica) {
-				here[b.Consumer] = true
-			}
-			if have, is := all[b.Consumer]; !is || b.Until.After(have.Until) {
-				all[b.Consumer] = b
+			if b.Here = b.Here && live; v.now.Before(b.Until.Add(skew)) {
+				set = append(set, b)
 			}
 		}
-	}
-	for _, n := range voices {
+		all = union(all, set)
 		for _, c := range n.Evidence.Settled {
-			if !here[c] {
-				delete(all, c)
-			}
+			settled[c] = true
 		}
 	}
-	return all
+	return slices.DeleteFunc(all, func(b board.Behind) bool { return !b.Here && settled[b.Consumer] })
+}
+
+// union merges two sets that are sorted by consumer. One that is in both counts until the later time.
+func union(a, b []board.Behind) []board.Behind {
+	if len(a) == 0 {
+		return b
+	}
+	out := make([]board.Behind, 0, len(a)+len(b))
+	for len(a) > 0 && len(b) > 0 {
+		switch x, y := a[0], b[0]; {
+		case x.Consumer < y.Consumer:
+			out, a = append(out, x), a[1:]
+		case x.Consumer > y.Consumer:
+			out, b = append(out, y), b[1:]
+		default:
+			x.Until, x.Here = later(x.Until, y.Until), x.Here || y.Here
+			out, a, b = append(out, x), a[1:], b[1:]
+		}
+	}
+	return append(append(out, a...), b...)
+}
+
+// reportsTo reports whether a note lists a consumer as behind by the consumer's own report.
+func reportsTo(n *board.Note, consumer uint64) bool {
+	i, found := slices.BinarySearchFunc(n.Evidence.Behind, consumer,
+		func(b board.Behind, c uint64) int { return cmp.Compare(b.Consumer, c) })
+	return found && n.Evidence.Behind[i].Here
 }
 
 func (v *view) lives(replica string) bool {
@@ -268,20 +284,14 @@ func (v *view) voices() []*board.Note {
 	return all
 }
 
-// words says who is behind, those with words first: no more than are shown, since ten thousand may be behind, and the driver asks each second.
-func (v *view) words(behind map[uint64]board.Behind) []string {
-	why, here := map[uint64]string{}, map[uint64]bool{}
-	for _, n := range v.voices() {
-		for _, b := range n.Evidence.Behind {
-			if b.Here {
-				here[b.Consumer] = true
-			}
-		}
-	}
-	for _, n := range v.voices() {
+// words describes at most maxWaiting of the consumers that are behind, those with a reason first.
+func (v *view) words(behind []board.Behind) []string {
+	why, voices := map[uint64]string{}, v.voices()
+	for _, n := range voices {
 		for _, l := range n.Evidence.Sample {
-			i, is := slices.BinarySearchFunc(n.Evidence.Behind, l.Consumer, func(b board.Behind, c uint64) int { return cmp.Compare(b.Consumer, c) })
-			if own := is && n.Evidence.Behind[i].Here; own || !here[l.Consumer] { // its own words, not what another server guesses
+			// The consumer's own report overrides what another replica infers.
+			if reportsTo(n, l.Consumer) ||
+				!slices.ContainsFunc(voices, func(o *board.Note) bool { return reportsTo(o, l.Consumer) }) {
 				why[l.Consumer] = fmt.Sprintf("%s: %s", l.Name, l.Why)
 			}
 		}

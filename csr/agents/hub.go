@@ -203,8 +203,8 @@ func (h *Hub) Ledger() *evidence.Ledger { return h.config.Ledger }
 func (h *Hub) Policies() []PolicyReport { return h.policies.Reports() }
 
 // PolicyProblems returns only the reports that have Trouble, Degraded, Rejections or Newer. Health checks run often,
-// and would otherwise copy the report of every workload.
-func (h *Hub) PolicyProblems() []PolicyReport { return h.policies.reports(true) }
+// and would otherwise visit every workload.
+func (h *Hub) PolicyProblems() []PolicyReport { return h.policies.problemReports() }
 
 // Again requests a fresh report from every agent, even if nothing has changed: each is resent the current update and
 // acknowledges it. This happens with the next PushCheckpoints, subject to its rate limit.

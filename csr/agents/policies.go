@@ -89,6 +89,8 @@ type PolicyRegistry struct {
 	bytes   quota                      // of workloads and their reports
 	waiting bool                       // pollRevisions is running
 	cache   map[uint64]weak.Pointer[encodedSet]
+
+	problems map[*policyItem]struct{} // the items that Hub.PolicyProblems reports
 }
 
 // PolicyStream holds the policy subscriptions of one agent.
@@ -137,7 +139,8 @@ func NewPolicyRegistry(c PolicyConfig) *PolicyRegistry {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	return &PolicyRegistry{
-		config: c, warnings: rate.Sometimes{Interval: time.Minute},
+		problems: map[*policyItem]struct{}{},
+		config:   c, warnings: rate.Sometimes{Interval: time.Minute},
 		bytes:   newQuota(maxPolicyBytes, maxPlacePolicyBytes),
 		entries: map[string]*workloadEntry{}, streams: map[*PolicyStream]struct{}{},
 		cache: map[uint64]weak.Pointer[encodedSet]{},
@@ -302,6 +305,7 @@ func (d *PolicyRegistry) release(it *policyItem) {
 		delete(d.entries, e.name)
 		close(e.gone)
 	}
+	delete(d.problems, it)
 	d.all--
 	d.bytes.add(it.stream.place, -it.bytes)
 }
@@ -324,6 +328,7 @@ func (d *PolicyRegistry) report(it *policyItem, w *chanceryv1.PolicyWorkload) {
 		return
 	}
 	it.rejections, it.newer = w.GetRejections(), w.GetNewer()
+	d.index(it)
 	d.await(it)
 	it.bytes += size
 	d.bytes.add(it.stream.place, size)
@@ -378,6 +383,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 		set, err := d.encode(it.entry.set, !s.ports)
 		if err != nil { // the agent keeps its current set; a partial one could drop a DENY
 			it.pending, it.failure = false, err.Error()
+			d.index(it)
 			d.warnings.Do(func() {
 				d.config.Logger.Warn("cannot send a workload's policies to an agent",
 					"agent", s.agent, "workload", it.entry.name, "reason", err.Error())
@@ -389,6 +395,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 			break
 		}
 		it.pending, it.failure, it.sent, it.read, it.degraded = false, "", it.entry.set, read, set.loss
+		d.index(it)
 	}
 	return b.parts
 }
@@ -414,25 +421,40 @@ func encodeHeader(key string, set *encodedSet, readings []byte) []byte {
 }
 
 // Reports returns the state of each workload of each agent.
-func (d *PolicyRegistry) Reports() []PolicyReport { return d.reports(false) }
-
-func (d *PolicyRegistry) reports(onlyProblems bool) (out []PolicyReport) {
+func (d *PolicyRegistry) Reports() []PolicyReport {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !onlyProblems {
-		out = make([]PolicyReport, 0, d.all)
-	}
+	out := make([]PolicyReport, 0, d.all)
 	for s := range d.streams {
 		for _, it := range s.items {
-			if onlyProblems && it.failure == "" && it.degraded == "" && len(it.rejections)+len(it.newer) == 0 {
-				continue
-			}
-			out = append(out, PolicyReport{
-				Agent: s.agent, Remote: s.remote, Workload: it.entry.workload, Set: it.sent, Trouble: it.failure,
-				Acknowledged: it.acknowledged, Degraded: it.degraded,
-				Consumers: int(it.consumers), Rejections: it.rejections, Newer: it.newer, Read: it.read,
-			})
+			out = append(out, it.describe())
 		}
 	}
 	return out
+}
+
+func (d *PolicyRegistry) problemReports() (out []PolicyReport) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for it := range d.problems {
+		out = append(out, it.describe())
+	}
+	return out
+}
+
+// index updates d.problems after a change of an item. The caller holds mu.
+func (d *PolicyRegistry) index(it *policyItem) {
+	if it.failure == "" && it.degraded == "" && len(it.rejections)+len(it.newer) == 0 {
+		delete(d.problems, it)
+	} else {
+		d.problems[it] = struct{}{}
+	}
+}
+
+func (it *policyItem) describe() PolicyReport {
+	return PolicyReport{
+		Agent: it.stream.agent, Remote: it.stream.remote, Workload: it.entry.workload, Set: it.sent,
+		Trouble: it.failure, Acknowledged: it.acknowledged, Degraded: it.degraded, Consumers: int(it.consumers),
+		Rejections: it.rejections, Newer: it.newer, Read: it.read,
+	}
 }

@@ -201,12 +201,18 @@ func TestReports(t *testing.T) {
 		if len(all) != 1 || all[0].Set.Generation != set.Generation || all[0].Acknowledged != set.Generation || len(all[0].Rejections) != 1 || all[0].Rejections[0].GetWhy() != "no" {
 			t.Errorf("then it is %+v", all)
 		}
+		eq(t, "problems after a rejection", len(w.registry.problemReports()), 1)
 		say = proto.CloneOf(say)
 		say.Rejections = nil
 		a.Ask([]*chanceryv1.PolicyWorkload{say})
 		if all := w.registry.Reports(); len(all[0].Rejections) != 0 {
 			t.Errorf("what is taken is still rejected: %+v", all)
 		}
+		eq(t, "problems after an acknowledgment", len(w.registry.problemReports()), 0)
+		say.Rejections = all[0].Rejections
+		a.Ask([]*chanceryv1.PolicyWorkload{say})
+		a.Ask(nil)
+		eq(t, "problems without subscriptions", len(w.registry.problemReports()), 0)
 		// A server without policies says nothing, and follows nothing.
 		mute := NewPolicyRegistry(PolicyConfig{}).Open("a", "", "a", func() { t.Error("there is news") })
 		mute.Ask([]*chanceryv1.PolicyWorkload{say})
@@ -300,6 +306,7 @@ func TestPoliciesBounds(t *testing.T) {
 			t.Errorf("all came in %d messages", messages)
 		}
 		trouble := 0
+		eq(t, "problems", len(w.registry.problemReports()), 1)
 		for _, r := range w.registry.Reports() {
 			if r.Trouble != "" {
 				trouble++

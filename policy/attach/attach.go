@@ -7,9 +7,11 @@ package attach
 
 import (
 	"fmt"
+	"iter"
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/notify"
@@ -255,6 +257,21 @@ func (a *Attacher) Workloads() []policy.Workload {
 		out = append(out, a.followed[k].workload)
 	}
 	return out
+}
+
+// EncodedWorkloads iterates over the subscribed workloads and their JSON, in the order of Workloads.
+func (a *Attacher) EncodedWorkloads() iter.Seq2[policy.Workload, string] {
+	return func(yield func(policy.Workload, string) bool) {
+		a.mu.Lock()
+		nodes := slices.AppendSeq(make([]*node, 0, len(a.followed)), maps.Values(a.followed))
+		a.mu.Unlock()
+		slices.SortFunc(nodes, func(x, y *node) int { return strings.Compare(x.key, y.key) })
+		for _, n := range nodes { // key and workload never change
+			if !yield(n.workload, n.key) {
+				return
+			}
+		}
+	}
 }
 
 // Sets computes each workload's set from the objects, for commands that have all input at once. It also returns the

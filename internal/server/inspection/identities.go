@@ -30,6 +30,7 @@ func (s *Service) ListIdentities(
 	now, pods, revoked := time.Now(), s.pods(), s.config.Revocations()
 	resp := &inspectionv1.ListIdentitiesResponse{Replica: s.config.Replica, Time: timestamppb.New(now)}
 	connected := s.config.Agents.Agents()
+	resp.Identities = make([]*inspectionv1.IdentityInUse, 0, len(connected))
 	size, listed := 0, make(map[string]bool, len(connected))
 	add := func(x *inspectionv1.IdentityInUse) {
 		if listed[string(x.Serial)] { // an agent without a consumer table is also in the ledger

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc/codes"
@@ -12,7 +13,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
 	"github.com/chancery-project/chancery/internal/text"
-	"github.com/chancery-project/chancery/policy"
 )
 
 // Limits of responses.
@@ -88,17 +88,12 @@ func (d *Controller) ExportPolicies(
 	if resp.Linkerd, err = json.Marshal(d.parse.LinkerdSettings()); err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
-	size := len(text)
-	for _, o := range resp.Objects {
-		size += len(o)
+	if resp.Workloads, err = d.workloads(); err != nil {
+		return nil, status.Error(codes.Internal, err.Error())
 	}
-	for _, w := range d.workloads() {
-		one, err := json.Marshal(w)
-		if err != nil {
-			return nil, status.Error(codes.Internal, err.Error())
-		}
-		size += len(one)
-		resp.Workloads = append(resp.Workloads, one)
+	size := len(text)
+	for _, o := range slices.Concat(resp.Objects, resp.Workloads) {
+		size += len(o)
 	}
 	if size > maxExported {
 		return nil, status.Errorf(codes.ResourceExhausted,
@@ -108,22 +103,25 @@ func (d *Controller) ExportPolicies(
 	return resp, nil
 }
 
-// workloads returns the workloads that agents subscribe to, and other known pods.
-func (d *Controller) workloads() []policy.Workload {
-	all, pods := d.attacher.Workloads(), d.env.Pods()
-	if len(pods) == 0 {
-		return all
-	}
-	seen := make(map[string]bool, len(all))
-	for _, w := range all {
-		seen[w.String()] = true
+// workloads returns the JSON of the workloads that agents subscribe to, and of other known pods.
+func (d *Controller) workloads() (all [][]byte, _ error) {
+	pods := d.env.Pods()
+	seen := make(map[string]bool, len(pods))
+	for w, encoded := range d.attacher.EncodedWorkloads() {
+		if all = append(all, []byte(encoded)); len(pods) > 0 {
+			seen[w.String()] = true
+		}
 	}
 	for _, w := range pods {
 		if !seen[w.String()] {
-			all = append(all, w)
+			encoded, err := json.Marshal(w)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, encoded)
 		}
 	}
-	return all
+	return all, nil
 }
 
 // Status reports on policies for `chancery status`. It is nil if they are not configured.

@@ -42,6 +42,7 @@ type fleet struct {
 	// Gaps say which of this page's calls failed.
 	Gaps []string
 
+	parser     *exportParser
 	failures   []error
 	identities []identity // once this page has asked for them
 }
@@ -62,7 +63,7 @@ func (s *servers) survey(ctx context.Context) *fleet {
 }
 
 func (s *servers) ask(ctx context.Context) (f *fleet, fresh bool) {
-	f = &fleet{Address: s.address}
+	f = &fleet{Address: s.address, parser: &s.parser}
 	dialing, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	conns, fresh, err := s.get(dialing)

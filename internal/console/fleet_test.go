@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/url"
@@ -50,6 +51,7 @@ type fakeReplica struct {
 	name, notReady string
 	identities     []*inspectionv1.IdentityInUse // nil fails the call
 	pods           int                           // in the policy export
+	objects        [][]byte                      // likewise
 	called         sync.Map
 }
 
@@ -83,8 +85,9 @@ func (r *fakeReplica) ExportPolicies(
 ) (*chanceryv1.ExportPoliciesResponse, error) {
 	mesh, err := json.Marshal(policy.Mesh{TrustDomains: []string{"example.org"}})
 	pod, podErr := json.Marshal(policy.Workload{Namespace: "shop", Name: "web", ServiceAccount: "web"})
-	return &chanceryv1.ExportPoliciesResponse{Mesh: mesh, Workloads: slices.Repeat([][]byte{pod}, r.pods)},
-		errors.Join(err, podErr)
+	return &chanceryv1.ExportPoliciesResponse{
+		Mesh: mesh, Objects: r.objects, Workloads: slices.Repeat([][]byte{pod}, r.pods),
+	}, errors.Join(err, podErr)
 }
 
 func (r *fakeReplica) serve(t *testing.T) string {
@@ -150,6 +153,29 @@ func TestTruncatedExportIsMarked(t *testing.T) {
 			t.Errorf("with %d pods, the page is marked as incomplete: %t", pods, marked)
 		}
 	}
+}
+
+// Pages share parsed objects, so the race detector also checks that none changes them.
+func TestConcurrentPagesAgree(t *testing.T) {
+	r := &fakeReplica{name: "a", pods: 1}
+	for _, o := range [][3]string{
+		{"security.istio.io/v1", "AuthorizationPolicy", `{"rules": [{"from": [{"source": {"namespaces": ["z", "a"]}}]}]}`},
+		{"policy.linkerd.io/v1beta3", "Server", `{"podSelector": {}, "port": 80}`},
+		{"policy.linkerd.io/v1beta1", "ServerAuthorization",
+			`{"server": {"name": "open"}, "client": {"meshTLS": {"identities": ["*"]}}}`},
+	} {
+		r.objects = append(r.objects, fmt.Appendf(nil,
+			`{"apiVersion": %q, "kind": %q, "metadata": {"namespace": "shop", "name": "open"}, "spec": %s}`, o[0], o[1], o[2]))
+	}
+	get := browse(t, r.serve(t))
+	var wg sync.WaitGroup
+	for range 8 {
+		wg.Go(func() {
+			get("access", "1 authorization", "port policies")
+			get("workload?name=shop/web&from=a/web", "shop/open")
+		})
+	}
+	wg.Wait()
 }
 
 func TestRotationTextStaysText(t *testing.T) {

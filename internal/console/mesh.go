@@ -49,14 +49,26 @@ func askMesh(ctx context.Context, f *fleet) (*mesh, error) {
 		f.Gaps = append(f.Gaps, fmt.Sprintf("Workloads may be missing: a server lists at most %d pods besides those "+
 			"of its agents.", frontend.MaxExportedPods))
 	}
-	m, err := parseMesh(exports)
+	m, err := f.parser.parse(exports)
 	if err != nil {
 		return nil, fmt.Errorf("invalid policy export from the server: %w", err)
 	}
 	return m, nil
 }
 
-func parseMesh(exports []*chanceryv1.ExportPoliciesResponse) (m *mesh, err error) {
+// exportParser parses policy exports. It is safe for concurrent use.
+type exportParser struct {
+	objects   memo[object]
+	workloads memo[*workloads.Workload]
+}
+
+// object is a policy object, and the labels that it selects although they differ between the pods of a workload.
+type object struct {
+	policy.Object
+	volatile []string
+}
+
+func (p *exportParser) parse(exports []*chanceryv1.ExportPoliciesResponse) (m *mesh, err error) {
 	m, first := new(mesh), exports[0]
 	if err := json.Unmarshal(first.GetMesh(), &m.settings); err != nil {
 		return nil, err
@@ -75,8 +87,8 @@ func parseMesh(exports []*chanceryv1.ExportPoliciesResponse) (m *mesh, err error
 	}
 	var volatile []string
 	var parsing sync.WaitGroup
-	parsing.Go(func() { m.objects, volatile = parseObjects(m.parser, first.GetObjects()) })
-	m.workloads, err = parseWorkloads(exports)
+	parsing.Go(func() { m.objects, volatile = p.parseObjects(m.parser, first) })
+	m.workloads, err = p.parseWorkloads(exports)
 	if parsing.Wait(); err != nil {
 		return nil, err
 	}
@@ -84,35 +96,35 @@ func parseMesh(exports []*chanceryv1.ExportPoliciesResponse) (m *mesh, err error
 	return m, nil
 }
 
-// parseObjects also returns the labels that policies select although they differ between the pods of a workload.
-func parseObjects(parser frontend.Parser, raw [][]byte) (objects []policy.Object, volatile []string) {
-	known := make(map[policy.Ref]bool, len(raw))
-	for _, data := range raw {
-		if o := parser.ParseJSON(data, policySource); !known[o.Ref] {
+func (p *exportParser) parseObjects(
+	parser frontend.Parser, e *chanceryv1.ExportPoliciesResponse,
+) (objects []policy.Object, volatile []string) {
+	settings := fmt.Sprintf("%q %q %q", parser.DefaultNamespace, parser.RootNamespace, e.GetLinkerd())
+	all, _ := p.objects.parse(settings, e.GetObjects(), func(data []byte) (object, error) {
+		return object{parser.ParseJSON(data, policySource), workloads.VolatileIn(data)}, nil
+	})
+	known := make(map[policy.Ref]bool, len(all))
+	for _, o := range all {
+		if !known[o.Ref] {
 			known[o.Ref] = true
-			objects, volatile = append(objects, o), append(volatile, workloads.VolatileIn(data)...)
+			objects, volatile = append(objects, o.Object), append(volatile, o.volatile...)
 		}
 	}
 	slices.Sort(volatile)
 	return objects, slices.Compact(volatile)
 }
 
-func parseWorkloads(exports []*chanceryv1.ExportPoliciesResponse) (all []*workloads.Workload, _ error) {
-	seen := make(map[string]bool, len(exports[0].GetWorkloads())) // replicas watch the same pods
+// parseWorkloads lists a pod once, although all replicas watch it.
+func (p *exportParser) parseWorkloads(exports []*chanceryv1.ExportPoliciesResponse) ([]*workloads.Workload, error) {
+	var raw [][]byte
 	for _, e := range exports {
-		for _, data := range e.GetWorkloads() {
-			if seen[string(data)] {
-				continue
-			}
-			seen[string(data)] = true
-			var w policy.Workload
-			if err := json.Unmarshal(data, &w); err != nil {
-				return nil, err
-			}
-			all = append(all, workloads.OfPod(w, policySource))
-		}
+		raw = append(raw, e.GetWorkloads()...)
 	}
-	return all, nil
+	return p.workloads.parse("", raw, func(data []byte) (*workloads.Workload, error) {
+		var w policy.Workload
+		err := json.Unmarshal(data, &w)
+		return workloads.OfPod(w, policySource), err
+	})
 }
 
 // sets returns the policies that apply to each workload.

@@ -14,6 +14,7 @@ const redialInterval = 10 * time.Second
 // servers keeps the connections to the replicas between pages, because a remote connection is slow to open.
 type servers struct {
 	address string
+	parser  exportParser
 
 	mu     sync.Mutex
 	conns  []*adminclient.Conn

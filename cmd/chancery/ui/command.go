@@ -21,7 +21,7 @@ import (
 // checkTimeout bounds the first call to the server.
 const checkTimeout = 10 * time.Second
 
-// gcPercent is the default GOGC. The console keeps nothing between pages, so at Go's default it would collect several
+// gcPercent is the default GOGC. The console keeps little between pages, so at Go's default it would collect several
 // times during each large one.
 const gcPercent = 800
 

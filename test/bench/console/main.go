@@ -2,7 +2,7 @@
 //
 // A real server holds the Sync streams of simulated sidecar agents, one for each identity.
 // A root rotation waits for all agents. The time is that of an HTTP request to the console, including its calls to the
-// server; the console caches no answers. The first request counts too.
+// server. Each page asks anew, but parses only the policies and workloads that changed. The first request counts too.
 package main
 
 import (

@@ -1,0 +1,36 @@
+package console
+
+import "sync"
+
+// memo keeps what was parsed from the last response, because little of it changes between two pages.
+type memo[T any] struct {
+	mu       sync.Mutex
+	settings string
+	parsed   map[string]T // by input
+}
+
+// parse returns the result for each distinct input, in order. Besides the input, the results may depend only on
+// settings. They are shared, and must not be changed.
+func (m *memo[T]) parse(settings string, inputs [][]byte, parse func([]byte) (T, error)) ([]T, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if settings != m.settings {
+		m.settings, m.parsed = settings, nil
+	}
+	all, next := make([]T, 0, len(inputs)), make(map[string]T, len(inputs))
+	for _, data := range inputs {
+		if _, repeated := next[string(data)]; repeated {
+			continue
+		}
+		result, known := m.parsed[string(data)]
+		if !known {
+			var err error
+			if result, err = parse(data); err != nil {
+				return nil, err
+			}
+		}
+		all, next[string(data)] = append(all, result), result
+	}
+	m.parsed = next
+	return all, nil
+}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -86,9 +87,16 @@ func TestAdminActionsOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
 	a := devAdmin{t, durabletest.SmallDisk(t, 64<<20)}
-	startDev(t, a.dir)
+	dev := startDev(t, a.dir)
 	a.run("svid fetch")
+	// A running server could free its reserve before the disk is filled, and the filler would take that space too.
+	if err := dev.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
 	free := durabletest.Fill(t, a.dir)
+	if err := dev.Signal(syscall.SIGCONT); err != nil {
+		t.Fatal(err)
+	}
 	a.await("status", "reserved for admin actions")
 	a.run("revoke spiffe://cluster.local/ns/a/sa/b --wait 0s")
 	a.run("state export -o " + t.TempDir() + "/export")

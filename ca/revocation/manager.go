@@ -300,7 +300,8 @@ func (m *Manager) refresh(ctx context.Context) error {
 	m.publish(&Lists{Version: doc.Version, Bundle: bundle, CRLs: crls,
 		Leave: doc.Domains[m.config.Domain.String()].Hurried()}, signers, off)
 	late = errors.Join(late, failed)
-	if m.dirty, m.due = false, now.Add(reviewEvery); late != nil || m.waiting {
+	m.dirty = m.version != doc.Version // syncListing has loaded a newer document, which is not published yet
+	if m.due = now.Add(reviewEvery); late != nil || m.waiting {
 		m.due = now
 	}
 	if late == nil {

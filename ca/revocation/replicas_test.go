@@ -619,3 +619,17 @@ func anyOrder(t *testing.T, random *rand.Rand) {
 		t.Errorf("%d revocations of %d certificates made %d versions of the document", len(o.revoked), certs, versions)
 	}
 }
+
+// A refresh loads any version that appears while it runs, but publishes and acknowledges the one that it began with.
+func TestVersionThatAppearsDuringARefreshIsNotSkipped(t *testing.T) {
+	a := newFleet(t, "a").replicas["a"]
+	before := a.keeper.Document().Version
+	for range 2 { // the first stores a CRL number
+		if err := a.manager.Refresh(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got, want := a.board.Mine().Acknowledged, a.keeper.Document().Version; got != want || want == before {
+		t.Errorf("acknowledged version %d; the document went from %d to %d", got, before, want)
+	}
+}

@@ -47,9 +47,11 @@ func lost(has, gets *document.Document) (all []string) {
 
 // lostOfMachines lists the changes to machines and registrations that a restore undoes.
 func lostOfMachines(has, gets *document.Document) (all []string) {
+	restored := gets.Clone()
+	document.KeepExport(restored, has) // removes the machines whose eviction survives
 	for _, name := range keysOf(has.Machines, gets.Machines) {
 		switch old, now := has.Machines[name], gets.Machines[name]; {
-		case old == nil && has.Version > gets.Version && !now.Expired(time.Now()) && !staysEvicted(has, gets, name):
+		case old == nil && has.Version > gets.Version && !now.Expired(time.Now()) && restored.Machines[name] != nil:
 			all = append(all, fmt.Sprintf("the eviction of machine %s: evict it again", name))
 		case old != nil && now == nil:
 			all = append(all, fmt.Sprintf("the enrollment of machine %s: enroll it again", name))
@@ -66,12 +68,6 @@ func lostOfMachines(has, gets *document.Document) (all []string) {
 		}
 	}
 	return all
-}
-
-// staysEvicted reports whether document.KeepExport removes a machine from gets because has records its eviction.
-func staysEvicted(has, gets *document.Document, name string) bool {
-	e, known := has.Evictions[name], gets.Evictions[name]
-	return e != nil && (known == nil || known.Time.Before(e.Time)) && !gets.Machines[name].Enrolled.After(e.Time)
 }
 
 func keysOf[T any](a, b map[string]T) []string {

@@ -2,10 +2,12 @@ package staged
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
@@ -30,7 +32,13 @@ func (w *world) run(name string) *running {
 	w.t.Helper()
 	s := w.start(name, w.store)
 	b := board.Open(board.Config{Store: w.store, Sealer: w.config.Sealer, Domain: td, Replica: name, Format: document.Format, Logger: s.m.config.Logger})
-	s.m.config.Notes, s.m.config.Changed = b.All, b.Changed
+	s.m.config.Changed = b.Changed
+	s.m.config.Notes = func() []board.Note {
+		if r := s.k.Document().Rotating(td); r != nil && w.held != nil && w.held(r.Phase) {
+			return nil
+		}
+		return b.All()
+	}
 	r := revocation.New(revocation.Config{
 		Domain: td, Authority: s.k, Board: b, Logger: s.m.config.Logger, Publish: func(*revocation.Lists) {},
 		Acknowledge: func(ctx context.Context, doc *authority.Document) error {
@@ -55,8 +63,24 @@ func (w *world) run(name string) *running {
 	return &running{s, b, func() { cancel(); wg.Wait() }}
 }
 
-// TestServersRotateByThemselves: two servers with their boards, notes and CRLs, through a root's rotation in which the one that drives is lost in
-// each phase, and through an issuer's by policy.
+// failOver restarts the leader, once there is one.
+func (w *world) failOver(all map[string]*running) {
+	w.t.Helper()
+	for range 600 {
+		for name, s := range all {
+			if s.k.Drives() {
+				s.stop()
+				all[name] = w.run(name)
+				return
+			}
+		}
+		time.Sleep(time.Second)
+	}
+	w.t.Fatal("there is no leader")
+}
+
+// TestServersRotateByThemselves runs two servers through a root rotation that loses its leader in every phase, and then
+// through an issuer rotation started by policy.
 func TestServersRotateByThemselves(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", func(c *authority.Config) {
@@ -64,46 +88,43 @@ func TestServersRotateByThemselves(t *testing.T) {
 			c.IssuerTTL = 3 * time.Hour
 		})
 		w.leaf = 5 * time.Minute
+		var released sync.Map // of phases
+		w.held = func(phase document.Phase) bool {
+			_, ok := released.Load(phase)
+			return !ok
+		}
 		all := map[string]*running{}
 		for _, name := range []string{"a", "b"} {
 			all[name] = w.run(name)
 		}
 		time.Sleep(time.Minute)
 		first := w.issues(all["a"].server)
+
+		// Each phase is held until its leader is lost: prepare by the key store, the others by missing status records.
+		w.keys.fail(errors.New("the key store is down"))
 		if err := all["a"].m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil {
 			t.Fatal(err)
 		}
-		var seen []document.Phase
-		lost := 0
-		for begun := time.Now(); ; time.Sleep(5 * time.Second) {
-			phase := w.phase()
-			if phase == "" {
-				break
+		for _, phase := range []document.Phase{"prepare", "distribute", "activate", "reissue", "retire"} {
+			time.Sleep(time.Minute)
+			if got := w.phase(); got != phase {
+				t.Fatalf("the phase is %q, want %q", got, phase)
 			}
-			if time.Since(begun) > time.Hour {
-				t.Fatalf("after an hour it is in %s: %+v\n%s", phase, all["a"].m.Status().Gates, all["a"].log)
-			}
-			for _, s := range all {
-				w.issues(s.server)
-			}
-			if slices.Contains(seen, phase) {
-				continue
-			}
-			seen = append(seen, phase)
-			for name, s := range all { // the one that drives is lost, and starts anew
-				if s.k.Drives() {
-					lost++
-					s.stop()
-					all[name] = w.run(name)
-					break
+			w.failOver(all)
+			released.Store(phase, true)
+			w.keys.fail(nil)
+			for begun := time.Now(); w.phase() == phase; time.Sleep(5 * time.Second) {
+				if time.Since(begun) > time.Hour {
+					t.Fatalf("still in %s after an hour: %+v", phase, all["a"].m.Status().Gates)
+				}
+				for _, s := range all {
+					w.issues(s.server)
 				}
 			}
 		}
+		synctest.Wait() // for the leader to finish the last step
 		if s := w.state(); len(s.Past) != 1 || s.Past[0].Outcome != stages.OutcomeDone || s.Get(document.KindIssuer, first) != nil || s.Generation != 3 {
 			t.Errorf("%+v, generation %d", s.Past, s.Generation)
-		}
-		if lost < 2 {
-			t.Errorf("a driver was lost %d times, in %q", lost, seen)
 		}
 		w.keysFit()
 

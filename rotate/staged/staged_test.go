@@ -509,7 +509,7 @@ func TestSuccessorThatCannotBeMade(t *testing.T) {
 		if err := a.m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil {
 			t.Fatal(err)
 		}
-		w.keys.broken = fmt.Errorf("the token is gone")
+		w.keys.fail(fmt.Errorf("the token is gone"))
 		tries := 0
 		for range 600 {
 			before := a.m.retry.wait
@@ -528,7 +528,7 @@ func TestSuccessorThatCannotBeMade(t *testing.T) {
 		if n := strings.Count(a.log.String(), "rotation step failed"); n != 1 || tries > 12 {
 			t.Errorf("%d lines, %d tries:\n%s", n, tries, a.log)
 		}
-		w.keys.broken = nil
+		w.keys.fail(nil)
 		time.Sleep(maxRetry)
 		w.until("b", "")
 		w.keysFit()

@@ -59,6 +59,13 @@ func (c *counted) Generate(ctx context.Context, kt ca.KeyType) (string, error) {
 	return ref, err
 }
 
+// fail makes Generate return err, or work again if that is nil.
+func (c *counted) fail(err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.broken = err
+}
+
 func (c *counted) Delete(ctx context.Context, ref string) error {
 	err := c.Store.Delete(ctx, ref)
 	if err == nil {
@@ -114,6 +121,9 @@ type world struct {
 	all    map[string]*server
 	age    time.Duration // RootMaxAge
 	leaf   time.Duration // LeafTTL of servers that start
+
+	// held reports whether running servers are denied the status records that end a phase. It may be nil.
+	held func(document.Phase) bool
 }
 
 // server is one of them.

@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/chancery-project/chancery/internal/adminclient"
 	"github.com/chancery-project/chancery/trust"
@@ -127,10 +126,8 @@ func (c *client) handshake(ctx context.Context, p pod, roots []*x509.Certificate
 	ctx, cancel := context.WithTimeout(ctx, podTimeout)
 	defer cancel()
 	raw, err := c.cluster.forward(ctx, p)
-	if apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {
+	if err != nil {
 		return nil, err
-	} else if err != nil {
-		return nil, adminclient.Unreachable(err)
 	}
 	var untrusted error
 	conn := tls.Client(raw, &tls.Config{

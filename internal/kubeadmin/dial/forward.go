@@ -15,12 +15,15 @@ import (
 	"k8s.io/client-go/tools/portforward"
 	"k8s.io/client-go/transport/spdy"
 	"k8s.io/streaming/pkg/httpstream"
+
+	"github.com/chancery-project/chancery/internal/adminclient"
 )
 
 // errorWait is how long the kubelet's explanation may arrive after the end of the data.
 const errorWait = time.Second
 
-// forward connects to a port on a pod's loopback interface.
+// forward connects to a port on a pod's loopback interface. Any failure but a refusal of the user marks the pod as
+// unreachable.
 func (c *cluster) forward(ctx context.Context, p pod) (net.Conn, error) {
 	type result struct {
 		conn net.Conn
@@ -37,16 +40,24 @@ func (c *cluster) forward(ctx context.Context, p pod) (net.Conn, error) {
 			}
 		}
 	}()
+	var r result
 	select {
-	case r := <-done:
-		if r.err != nil {
-			return nil, c.explain("forwarding a port", r.err)
-		}
-		return r.conn, nil
+	case r = <-done:
 	case <-ctx.Done():
-		return nil, c.explain("forwarding a port", ctx.Err())
+		r.err = ctx.Err()
 	}
+	if r.err == nil {
+		return r.conn, nil
+	}
+	err := c.explain("forwarding a port", r.err)
+	if !refusesUser(r.err) {
+		err = adminclient.Unreachable(err)
+	}
+	return nil, err
 }
+
+// refusesUser reports whether the API server rejected the user's credentials or permissions.
+func refusesUser(err error) bool { return apierrors.IsUnauthorized(err) || apierrors.IsForbidden(err) }
 
 // upgrade opens a multiplexed connection over WebSocket, or over SPDY for older API servers and proxies.
 func (c *cluster) upgrade(name string) (httpstream.Connection, error) {
@@ -66,7 +77,7 @@ func (c *cluster) upgrade(name string) (httpstream.Connection, error) {
 	}
 	conn, _, err = spdy.NewDialerForStreaming(upgrader, &http.Client{Transport: transport}, http.MethodPost, url).
 		Dial(portforward.PortForwardProtocolV1Name)
-	if err != nil && refused && apierrors.IsForbidden(failure.Cause) {
+	if err != nil && refused && refusesUser(failure.Cause) {
 		return nil, failure.Cause // SPDY's error has lost its type
 	}
 	return conn, err

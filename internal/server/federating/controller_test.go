@@ -648,3 +648,21 @@ func TestEndpointOfAServer(t *testing.T) {
 		t.Error("a server without a certificate shows one")
 	}
 }
+
+// TestMetricsWithAnInvalidJWTKey checks that the series of the local roots outlast a key that cannot be published.
+func TestMetricsWithAnInvalidJWTKey(t *testing.T) {
+	w := newWorld(t).serve()
+	a := w.server("a", w.federated())
+	must(0, a.k.Change(t.Context(), func(next *document.Document) error {
+		key := must(document.NewJWTKey(must(ca.GenerateKey(ca.P256)), own, w.sealer, time.Now()))
+		key.Public = []byte("damaged")
+		next.State(own).JWTKeys = []document.JWTKey{key}
+		return nil
+	}))
+	if _, err := a.bundles(); err == nil {
+		t.Fatal("the damaged key is published")
+	}
+	if n := testutil.CollectAndCount(a.reg, "chancery_trust_bundle_roots", "chancery_trust_bundle_sequence"); n != 2 {
+		t.Errorf("got %d series, want 2", n)
+	}
+}

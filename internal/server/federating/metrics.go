@@ -39,9 +39,12 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(d, kind, value, td.String())
 	}
 	k := m.controller.known()
-	for _, b := range k.served {
-		send(rootsDesc, prometheus.GaugeValue, float64(len(b.Roots)), b.Domain)
-		send(sequenceDesc, prometheus.GaugeValue, float64(b.Sequence), b.Domain)
+	if k.own != nil { // not k.served, which an invalid JWT key empties
+		sequence := k.document.Of(m.controller.config.Domain).Sequence()
+		for _, b := range append([]*trust.Bundle{k.own}, k.own.Kin()...) {
+			send(rootsDesc, prometheus.GaugeValue, float64(len(b.Roots())), b.Domain())
+			send(sequenceDesc, prometheus.GaugeValue, float64(sequence), b.Domain())
+		}
 	}
 	for td, f := range k.foreign {
 		if k.own.Of(td) != nil || f.bundle == nil {

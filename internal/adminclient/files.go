@@ -4,15 +4,11 @@ import (
 	"context"
 	"crypto/x509"
 	"fmt"
-	"io"
-	"os"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
-
-// maxFile bounds a PEM file.
-const maxFile = 1 << 20
 
 // files is a credential in PEM files, which are read again for each connection.
 type files struct {
@@ -68,17 +64,9 @@ func rootsFor(d trust.Domain, roots []*x509.Certificate) []*x509.Certificate {
 
 // ReadFile parses a PEM file of at most 1 MiB. Its errors name the file.
 func ReadFile[T any](path string, parse func([]byte) (T, error)) (value T, err error) {
-	file, err := os.Open(path)
+	data, err := pki.ReadFile(path)
 	if err != nil {
 		return value, err
-	}
-	defer file.Close()
-	data, err := io.ReadAll(io.LimitReader(file, maxFile+1))
-	if err != nil {
-		return value, err
-	}
-	if len(data) > maxFile {
-		return value, fmt.Errorf("%s is larger than 1 MiB; expected a PEM file", path)
 	}
 	if value, err = parse(data); err != nil {
 		return value, fmt.Errorf("%s: %w", path, err)

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/enroll"
+	"github.com/chancery-project/chancery/internal/server/machineid"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -96,7 +97,7 @@ func (r *Registry) enroll(ctx context.Context, call *csr.EnrollCall) (*machinesv
 	c.machine.Key = q.GetKey()
 	id, err := r.id(c.machine.Path)
 	if err == nil {
-		err = r.checkIssuable(id)
+		err = machineid.CheckProfile(id, r.env.Profile)
 	}
 	if err != nil {
 		return nil, deny(codes.PermissionDenied, csr.ReasonIdentity, "%v", err)

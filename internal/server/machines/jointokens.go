@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -25,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/internal/enroll"
 	"github.com/chancery-project/chancery/internal/selector"
 	"github.com/chancery-project/chancery/internal/server/admin/access"
+	"github.com/chancery-project/chancery/internal/server/machineid"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -166,41 +166,15 @@ func (r *Registry) newToken(
 	t.Name = cmp.Or(q.GetName(), "m-"+id)
 	selectors, selectorErr := selector.ParseAll(q.GetSelectors())
 	t.Selectors = selectors.Strings()
-	var groupErr, pathErr error
+	var groupErr error
 	if t.Group != "" {
 		groupErr = checkName("group", t.Group)
 	}
-	t.Path, pathErr = r.parsePath(cmp.Or(q.GetId(), defaultPath(t.Name)))
+	domains := r.document().Names(r.env.Replica.Domain())
+	spiffeID, pathErr := machineid.Parse(cmp.Or(q.GetId(), defaultPath(t.Name)), domains, r.env.Profile)
+	t.Path = spiffeID.Path()
 	return id, t, content,
 		cmp.Or(checkName("name", t.Name), groupErr, pathErr, selectorErr, enroll.CheckServers(content.Servers))
-}
-
-// parsePath returns the path of a SPIFFE ID of this CA, which may be given as a path.
-func (r *Registry) parsePath(s string) (string, error) {
-	domains := r.document().Names(r.env.Replica.Domain())
-	if strings.HasPrefix(s, "/") {
-		s = domains[0].URI() + s
-	} else if !strings.HasPrefix(s, "spiffe:") {
-		return "", fmt.Errorf("invalid ID %.80q: expected a path such as /vm/db, or a SPIFFE ID", s)
-	}
-	switch id, err := trust.ParseID(s); {
-	case err != nil:
-		return "", err
-	case !slices.Contains(domains, id.Domain()):
-		return "", fmt.Errorf("%s is not in trust domain %s", id, domains[0])
-	case id.Reserved():
-		return "", fmt.Errorf("%s is reserved for Chancery", id)
-	default:
-		return id.Path(), r.checkIssuable(id)
-	}
-}
-
-// checkIssuable returns an error if the profile would refuse a machine its own SVID.
-func (r *Registry) checkIssuable(id trust.ID) error {
-	if !r.env.Profile.ForMachines().AllowsPath(id) {
-		return fmt.Errorf("%s matches no pattern of profile.idPaths in the server's config", id)
-	}
-	return nil
 }
 
 func (r *Registry) tokenInfo(id string, t *document.JoinToken) *machinesv1.JoinTokenInfo {

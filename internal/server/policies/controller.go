@@ -142,7 +142,7 @@ func (d *Controller) Attacher() *attach.Attacher {
 	return d.attacher
 }
 
-// Reported sets the source of the agents' policy reports. Call it before Run.
+// Reported sets the source of the agents' policy reports. Call it before Run. It is public through the alias Desk.
 func (d *Controller) Reported(reports func() []agents.PolicyReport) { d.ReportedBy(reports, reports) }
 
 // ReportedBy is Reported with a cheaper source for health checks, which need only the reports of a problem.

@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/enroll"
 	"github.com/chancery-project/chancery/internal/selector"
-	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/internal/server/machineid"
 )
 
 const (
@@ -29,7 +29,8 @@ const (
 
 // parse validates a request.
 func (g *Registry) parse(q *registrationsv1.CreateRegistrationRequest) (*document.Registration, error) {
-	id, err := g.parseID(q.GetSpiffeId())
+	domains := g.config.Authority.Document().Names(g.config.Authority.Domain())
+	id, err := machineid.Parse(q.GetSpiffeId(), domains, g.config.Profile)
 	if err != nil {
 		return nil, err
 	}
@@ -50,30 +51,6 @@ func (g *Registry) parse(q *registrationsv1.CreateRegistrationRequest) (*documen
 		Path: id.Path(), Machine: q.GetMachine(), Group: q.GetGroup(), Selectors: set.Strings(), Hint: q.GetHint(),
 		Created: time.Now().UTC(),
 	}, nil
-}
-
-// parseID reads a path, or a SPIFFE ID in one of the CA's trust domains.
-func (g *Registry) parseID(text string) (trust.ID, error) {
-	doc, lineage := g.config.Authority.Document(), g.config.Authority.Domain()
-	domain := doc.Present(lineage)
-	if strings.HasPrefix(text, "/") {
-		text = domain.URI() + text
-	} else if !strings.Contains(text, "://") {
-		return trust.ID{}, fmt.Errorf("--id must be a SPIFFE ID or a path such as /web, not %.80q", text)
-	}
-	id, err := trust.ParseID(text)
-	if err != nil {
-		return trust.ID{}, err
-	}
-	switch of, known := doc.Line(id.Domain()); {
-	case !known || of != lineage:
-		return trust.ID{}, fmt.Errorf("%s is not in trust domain %s", id, domain)
-	case id.Reserved():
-		return trust.ID{}, fmt.Errorf("%s is reserved for Chancery itself; choose a path outside /chancery", id)
-	case !g.config.Profile.ForMachines().AllowsPath(id):
-		return trust.ID{}, fmt.Errorf("%s matches no pattern of profile.idPaths in the server's config", id)
-	}
-	return id, nil
 }
 
 // idOf derives a registration's ID from its contents, so that an ID never changes its meaning.

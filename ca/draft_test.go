@@ -22,13 +22,13 @@ import (
 // A draft is the right to one token, and without its intent in the log to none.
 func TestInvariant1DraftIsOneShot(t *testing.T) {
 	i, _, path := newIssuer(t, CreateConfig{})
-	before := len(readLog(t, path))
+	before := intents(t, path)
 	d, err := i.Draft(profile(t, ProfileConfig{}), Request{ID: id(t, "spiffe://cluster.local/ns/a/sa/b"), PublicKey: publicKey(t, P256)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := len(readLog(t, path)); n != before {
-		t.Errorf("a draft wrote %d lines to the log", n-before)
+	if n := intents(t, path); n != before {
+		t.Errorf("a draft wrote %d intents to the log", n-before)
 	}
 	if err := d.Zlint(); err != nil {
 		t.Error(err)

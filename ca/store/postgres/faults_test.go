@@ -168,8 +168,10 @@ func TestWatchThatFailsSaysSo(t *testing.T) {
 	c := pgtest.Shared(t)
 	db := c.Database(t)
 	create(t, c.URL(db, pgtest.Admin))
-	c.Exec(t, db, "CREATE ROLE one LOGIN CONNECTION LIMIT 1", "GRANT ALL ON SCHEMA chancery TO one", "GRANT ALL ON ALL TABLES IN SCHEMA chancery TO one")
-	s := create(t, c.URL(db, "one")) // which keeps its one connection
+	role := db + "_user" // roles are shared by all databases
+	c.Exec(t, db, "CREATE ROLE "+role+" LOGIN CONNECTION LIMIT 1", "GRANT ALL ON SCHEMA chancery TO "+role,
+		"GRANT ALL ON ALL TABLES IN SCHEMA chancery TO "+role)
+	s := create(t, c.URL(db, role)) // which keeps its one connection
 	logged := new(lines)
 	s.LogTo(slog.New(slog.NewTextHandler(logged, nil)))
 	calls := watched(t, s)
@@ -180,7 +182,7 @@ func TestWatchThatFailsSaysSo(t *testing.T) {
 	if n := calls(); n > 0 {
 		t.Errorf("it told of %d changes", n)
 	}
-	c.Exec(t, db, "ALTER ROLE one CONNECTION LIMIT -1")
+	c.Exec(t, db, "ALTER ROLE "+role+" CONNECTION LIMIT -1")
 	within(t, "it works again", func() bool { return strings.Contains(logged.String(), "state watch recovered") && calls() > 0 })
 	if text := logged.String(); strings.Count(text, "\n") != 2 {
 		t.Errorf("it says: %s", text)

@@ -103,6 +103,7 @@ func start(t *testing.T) *fixture {
 		Args: []string{"--client-ca-file=" + caFile},
 	}))
 	t.Cleanup(f.Stop)
+	t.Cleanup(clients.Clear)
 	f.install("admin.admins.users={alice,system:serviceaccount:ca:robot},admin.viewers.groups={oncall}")
 	f.auth = must(auth.New(f.kubeconfig(&clientcmdapi.AuthInfo{Token: f.token("chancery")})))
 	f.auth.Now = func() time.Time { return time.Now().Add(time.Duration(f.ahead.Load())) }

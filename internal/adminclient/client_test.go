@@ -9,7 +9,6 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -19,7 +18,7 @@ func TestDialExplainsBadInput(t *testing.T) {
 		t.Setenv(name, "")
 	}
 	large := t.TempDir()
-	if err := os.WriteFile(filepath.Join(large, "svid.pem"), make([]byte, pki.MaxFileSize+1), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(large, "svid.pem"), make([]byte, maxFile+1), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ address, credentials, want string }{
@@ -29,7 +28,7 @@ func TestDialExplainsBadInput(t *testing.T) {
 		{"tls://127.0.0.1:1,127.0.0.1:70000", "", "expected tls://HOST:PORT"},
 		{"tls://127.0.0.1:1,127.0.0.1:2", "", "needs a client certificate"},
 		{"tls://127.0.0.1:1", t.TempDir(), "svid.pem: no such file"},
-		{"tls://127.0.0.1:1", large, "larger than 1048576 bytes"},
+		{"tls://127.0.0.1:1", large, "larger than 1 MiB"},
 		{"tls://127.0.0.1:1", "unix:relative", "invalid agent address"},
 	} {
 		_, err := Dial(WithOptions(t.Context(), Options{Credentials: c.credentials}), c.address)

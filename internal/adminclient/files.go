@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/pki"
+	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/trust"
 )
+
+// maxFile bounds a PEM file.
+const maxFile = 1 << 20
 
 // files is a credential in PEM files, which are read again for each connection.
 type files struct {
@@ -64,9 +67,12 @@ func rootsFor(d trust.Domain, roots []*x509.Certificate) []*x509.Certificate {
 
 // ReadFile parses a PEM file of at most 1 MiB. Its errors name the file.
 func ReadFile[T any](path string, parse func([]byte) (T, error)) (value T, err error) {
-	data, err := pki.ReadFile(path)
+	data, err := strictjson.Read(path, maxFile)
 	if err != nil {
 		return value, err
+	}
+	if len(data) > maxFile {
+		return value, fmt.Errorf("%s is larger than 1 MiB; expected a PEM file", path)
 	}
 	if value, err = parse(data); err != nil {
 		return value, fmt.Errorf("%s: %w", path, err)

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"math/big"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -22,13 +23,19 @@ import (
 // A draft is the right to one token, and without its intent in the log to none.
 func TestInvariant1DraftIsOneShot(t *testing.T) {
 	i, _, path := newIssuer(t, CreateConfig{})
-	before := intents(t, path)
+	lines := func() int { // without its own records, which flush the results that are still queued
+		if err := i.log.Append(audit.Record{Event: audit.Started}); err != nil {
+			t.Fatal(err)
+		}
+		return len(slices.DeleteFunc(readLog(t, path), func(r audit.Record) bool { return r.Event == audit.Started }))
+	}
+	before := lines()
 	d, err := i.Draft(profile(t, ProfileConfig{}), Request{ID: id(t, "spiffe://cluster.local/ns/a/sa/b"), PublicKey: publicKey(t, P256)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := intents(t, path); n != before {
-		t.Errorf("a draft wrote %d intents to the log", n-before)
+	if n := lines(); n != before {
+		t.Errorf("a draft wrote %d lines to the log", n-before)
 	}
 	if err := d.Zlint(); err != nil {
 		t.Error(err)

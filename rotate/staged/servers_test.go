@@ -105,6 +105,7 @@ func TestServersRotateByThemselves(t *testing.T) {
 		if err := all["a"].m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil {
 			t.Fatal(err)
 		}
+		begun := time.Now()
 		for _, phase := range []document.Phase{"prepare", "distribute", "activate", "reissue", "retire"} {
 			time.Sleep(time.Minute)
 			if got := w.phase(); got != phase {
@@ -113,9 +114,9 @@ func TestServersRotateByThemselves(t *testing.T) {
 			w.failOver(all)
 			released.Store(phase, true)
 			w.keys.fail(nil)
-			for begun := time.Now(); w.phase() == phase; time.Sleep(5 * time.Second) {
+			for ; w.phase() == phase; time.Sleep(5 * time.Second) {
 				if time.Since(begun) > time.Hour {
-					t.Fatalf("still in %s after an hour: %+v", phase, all["a"].m.Status().Gates)
+					t.Fatalf("after an hour it is in %s: %+v\n%s", phase, all["a"].m.Status().Gates, all["a"].log)
 				}
 				for _, s := range all {
 					w.issues(s.server)

@@ -1,15 +1,22 @@
 #!/usr/bin/env bash
-# run.sh STEP...: runs checks and prints the time of each. The Makefile sets the environment and names the steps.
+# run.sh STEP...: runs checks, and prints the time of each and the errors. The Makefile sets the environment.
 # CHANCERY_FULL=1 selects the long form of each step. A failed step is never retried, and does not stop the others.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
-full=${CHANCERY_FULL:-}
+root=$PWD full=${CHANCERY_FULL:-}
 export CHANCERY_BIN=$PWD/bin/chancery
 fleet=TestD19AFleetComesBack # needs the processors to itself
 rings='^Test(Ring|RingLeaves|D4PausedReplica|AgentOffDuringRotation|NACKBlocksRotation|D17Migration|UrgentRotations|IstiodCutOver)$'
 clouds=awskms,gcpkms,azurekms
 
-gotest() { go test -vet=off -count=1 -timeout 30m "$@" | grep --line-buffered -v 'no test files'; }
+failures=$(mktemp) # the first error of each failed test, printed last
+trap 'rm -f "$failures"' EXIT
+
+gotest() {
+	local verbose=false
+	[[ $1 != -v ]] || verbose=true
+	go test -json -vet=off -count=1 -timeout 30m "$@" | go -C "$root" run ./test/report -v=$verbose "$failures"
+}
 
 step_static() {
 	if gofmt -l . | grep .; then exit 1; fi
@@ -127,4 +134,5 @@ for step in "$@"; do
 	summary+=$line$'\n'
 done
 printf '\n%s== %-16s %4d s\n' "$summary" total $SECONDS
+cat "$failures"
 ((failed == 0))

@@ -1,0 +1,8 @@
+package panics
+
+import "testing"
+
+func TestPanics(t *testing.T) {
+	go panic("in a goroutine")
+	<-t.Context().Done()
+}

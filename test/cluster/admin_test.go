@@ -34,7 +34,8 @@ func testRoles(n *node) {
 	if out := n.sh(`grep -h '"actor":"kubernetes:alice"' /var/lib/volumes/*/audit.jsonl`); !strings.Contains(out, "rotat") {
 		n.Errorf("the audit logs do not name alice for the rotation:\n%s", out)
 	}
-	n.sh(`grep -q 'kubernetes:bob.*StartRotation' /var/lib/volumes/*/audit.jsonl`)
+	// A refusal is returned before its record is written.
+	n.await(`grep -h 'kubernetes:bob.*StartRotation' /var/lib/volumes/*/audit.jsonl`, "StartRotation")
 }
 
 // testInspection has a viewer diagnose a pod and find it in the console. Both ask all servers.

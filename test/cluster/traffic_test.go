@@ -98,6 +98,7 @@ func testIsolation(n *node, l *load) {
 
 	// Secure naming: the third pod's valid SVID is rejected when web's traffic is routed to it.
 	rule := " PREROUTING -p tcp --dport 8443 -d $(kubectl -n demo get service web -o jsonpath={.spec.clusterIP}) -j DNAT --to " + ip
+	n.await("busybox wget -qO- http://"+ip+":9901/ready", "LIVE") // or the 503 is for a refused connection
 	n.sh("iptables -t nat -I" + rule)
 	l.awaitError(n, "503")
 	n.await(`nsenter -n -t "$(pgrep -f '^envoy .*client.yaml')" busybox wget -qO- http://127.0.0.1:9901/stats |

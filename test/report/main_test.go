@@ -25,6 +25,7 @@ func TestReport(t *testing.T) {
 			"--- FAIL: TestFails/sub": {true, true},
 			"first line":              {true, true},
 			"last line":               {true, true},
+			"a.txtar:1: no match":     {true, true},
 			"second error":            {true, false},
 			"log of a process":        {true, false},
 			"panic: in a goroutine":   {true, true},

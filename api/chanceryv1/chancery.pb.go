@@ -141,7 +141,11 @@ type ConsumersState struct {
 	Held      []*HeldIssuer `protobuf:"bytes,4,rep,name=held,proto3" json:"held,omitempty"`
 	Consumers uint32        `protobuf:"varint,5,opt,name=consumers,proto3" json:"consumers,omitempty"`
 	// Some of the consumers that are behind, at most 5.
-	Lagging       []*LaggingConsumer `protobuf:"bytes,6,rep,name=lagging,proto3" json:"lagging,omitempty"`
+	Lagging []*LaggingConsumer `protobuf:"bytes,6,rep,name=lagging,proto3" json:"lagging,omitempty"`
+	// Each consumer, the lowest generation first, at most 500. Only for display: gates use the fields above.
+	Details []*ReportedConsumer `protobuf:"bytes,7,rep,name=details,proto3" json:"details,omitempty"`
+	// How many consumers are missing from details.
+	Omitted       uint32 `protobuf:"varint,8,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -218,6 +222,110 @@ func (x *ConsumersState) GetLagging() []*LaggingConsumer {
 	return nil
 }
 
+func (x *ConsumersState) GetDetails() []*ReportedConsumer {
+	if x != nil {
+		return x.Details
+	}
+	return nil
+}
+
+func (x *ConsumersState) GetOmitted() uint32 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
+// ReportedConsumer is a process that may present an SVID that it got from an agent.
+type ReportedConsumer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// For people, at most 200 bytes.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Set by a node agent: NAMESPACE/NAME, at most 200 bytes.
+	Pod string `protobuf:"bytes,2,opt,name=pod,proto3" json:"pod,omitempty"`
+	// The lowest bundle generation that it has acknowledged; 0 if that is unknown.
+	Generation uint64 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Subject key identifiers of the issuers of its SVIDs, at most 32.
+	Issuers   [][]byte `protobuf:"bytes,4,rep,name=issuers,proto3" json:"issuers,omitempty"`
+	Connected bool     `protobuf:"varint,5,opt,name=connected,proto3" json:"connected,omitempty"`
+	// Why it is behind its agent, or that it is not connected; at most 300 bytes.
+	Why           string `protobuf:"bytes,6,opt,name=why,proto3" json:"why,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportedConsumer) Reset() {
+	*x = ReportedConsumer{}
+	mi := &file_chancery_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportedConsumer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportedConsumer) ProtoMessage() {}
+
+func (x *ReportedConsumer) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportedConsumer.ProtoReflect.Descriptor instead.
+func (*ReportedConsumer) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ReportedConsumer) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ReportedConsumer) GetPod() string {
+	if x != nil {
+		return x.Pod
+	}
+	return ""
+}
+
+func (x *ReportedConsumer) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *ReportedConsumer) GetIssuers() [][]byte {
+	if x != nil {
+		return x.Issuers
+	}
+	return nil
+}
+
+func (x *ReportedConsumer) GetConnected() bool {
+	if x != nil {
+		return x.Connected
+	}
+	return false
+}
+
+func (x *ReportedConsumer) GetWhy() string {
+	if x != nil {
+		return x.Why
+	}
+	return ""
+}
+
 type HeldIssuer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Subject key identifier.
@@ -233,7 +341,7 @@ type HeldIssuer struct {
 
 func (x *HeldIssuer) Reset() {
 	*x = HeldIssuer{}
-	mi := &file_chancery_proto_msgTypes[3]
+	mi := &file_chancery_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -245,7 +353,7 @@ func (x *HeldIssuer) String() string {
 func (*HeldIssuer) ProtoMessage() {}
 
 func (x *HeldIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[3]
+	mi := &file_chancery_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -258,7 +366,7 @@ func (x *HeldIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldIssuer.ProtoReflect.Descriptor instead.
 func (*HeldIssuer) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{3}
+	return file_chancery_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *HeldIssuer) GetIssuer() []byte {
@@ -302,7 +410,7 @@ type LaggingConsumer struct {
 
 func (x *LaggingConsumer) Reset() {
 	*x = LaggingConsumer{}
-	mi := &file_chancery_proto_msgTypes[4]
+	mi := &file_chancery_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -314,7 +422,7 @@ func (x *LaggingConsumer) String() string {
 func (*LaggingConsumer) ProtoMessage() {}
 
 func (x *LaggingConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[4]
+	mi := &file_chancery_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -327,7 +435,7 @@ func (x *LaggingConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaggingConsumer.ProtoReflect.Descriptor instead.
 func (*LaggingConsumer) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{4}
+	return file_chancery_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LaggingConsumer) GetName() string {
@@ -364,7 +472,7 @@ type Reissue struct {
 
 func (x *Reissue) Reset() {
 	*x = Reissue{}
-	mi := &file_chancery_proto_msgTypes[5]
+	mi := &file_chancery_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -376,7 +484,7 @@ func (x *Reissue) String() string {
 func (*Reissue) ProtoMessage() {}
 
 func (x *Reissue) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[5]
+	mi := &file_chancery_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -389,7 +497,7 @@ func (x *Reissue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reissue.ProtoReflect.Descriptor instead.
 func (*Reissue) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{5}
+	return file_chancery_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Reissue) GetIssuers() [][]byte {
@@ -450,7 +558,7 @@ type SyncRequest struct {
 
 func (x *SyncRequest) Reset() {
 	*x = SyncRequest{}
-	mi := &file_chancery_proto_msgTypes[6]
+	mi := &file_chancery_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -462,7 +570,7 @@ func (x *SyncRequest) String() string {
 func (*SyncRequest) ProtoMessage() {}
 
 func (x *SyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[6]
+	mi := &file_chancery_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -475,7 +583,7 @@ func (x *SyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncRequest.ProtoReflect.Descriptor instead.
 func (*SyncRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{6}
+	return file_chancery_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SyncRequest) GetAcknowledged() uint64 {
@@ -602,7 +710,7 @@ type AgentQuery struct {
 
 func (x *AgentQuery) Reset() {
 	*x = AgentQuery{}
-	mi := &file_chancery_proto_msgTypes[7]
+	mi := &file_chancery_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -614,7 +722,7 @@ func (x *AgentQuery) String() string {
 func (*AgentQuery) ProtoMessage() {}
 
 func (x *AgentQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[7]
+	mi := &file_chancery_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -627,7 +735,7 @@ func (x *AgentQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentQuery.ProtoReflect.Descriptor instead.
 func (*AgentQuery) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{7}
+	return file_chancery_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AgentQuery) GetId() uint64 {
@@ -656,7 +764,7 @@ type AgentAnswer struct {
 
 func (x *AgentAnswer) Reset() {
 	*x = AgentAnswer{}
-	mi := &file_chancery_proto_msgTypes[8]
+	mi := &file_chancery_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -668,7 +776,7 @@ func (x *AgentAnswer) String() string {
 func (*AgentAnswer) ProtoMessage() {}
 
 func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[8]
+	mi := &file_chancery_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -681,7 +789,7 @@ func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentAnswer.ProtoReflect.Descriptor instead.
 func (*AgentAnswer) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{8}
+	return file_chancery_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AgentAnswer) GetId() uint64 {
@@ -712,7 +820,7 @@ type NodePods struct {
 
 func (x *NodePods) Reset() {
 	*x = NodePods{}
-	mi := &file_chancery_proto_msgTypes[9]
+	mi := &file_chancery_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -724,7 +832,7 @@ func (x *NodePods) String() string {
 func (*NodePods) ProtoMessage() {}
 
 func (x *NodePods) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[9]
+	mi := &file_chancery_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -737,7 +845,7 @@ func (x *NodePods) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePods.ProtoReflect.Descriptor instead.
 func (*NodePods) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{9}
+	return file_chancery_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *NodePods) GetNode() string {
@@ -774,7 +882,7 @@ type NodePod struct {
 
 func (x *NodePod) Reset() {
 	*x = NodePod{}
-	mi := &file_chancery_proto_msgTypes[10]
+	mi := &file_chancery_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -786,7 +894,7 @@ func (x *NodePod) String() string {
 func (*NodePod) ProtoMessage() {}
 
 func (x *NodePod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[10]
+	mi := &file_chancery_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -799,7 +907,7 @@ func (x *NodePod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePod.ProtoReflect.Descriptor instead.
 func (*NodePod) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{10}
+	return file_chancery_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *NodePod) GetUid() string {
@@ -867,7 +975,7 @@ type PolicyWorkload struct {
 
 func (x *PolicyWorkload) Reset() {
 	*x = PolicyWorkload{}
-	mi := &file_chancery_proto_msgTypes[11]
+	mi := &file_chancery_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -879,7 +987,7 @@ func (x *PolicyWorkload) String() string {
 func (*PolicyWorkload) ProtoMessage() {}
 
 func (x *PolicyWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[11]
+	mi := &file_chancery_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -892,7 +1000,7 @@ func (x *PolicyWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyWorkload.ProtoReflect.Descriptor instead.
 func (*PolicyWorkload) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{11}
+	return file_chancery_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PolicyWorkload) GetKey() string {
@@ -989,7 +1097,7 @@ type PolicyReading struct {
 
 func (x *PolicyReading) Reset() {
 	*x = PolicyReading{}
-	mi := &file_chancery_proto_msgTypes[12]
+	mi := &file_chancery_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1001,7 +1109,7 @@ func (x *PolicyReading) String() string {
 func (*PolicyReading) ProtoMessage() {}
 
 func (x *PolicyReading) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[12]
+	mi := &file_chancery_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1014,7 +1122,7 @@ func (x *PolicyReading) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyReading.ProtoReflect.Descriptor instead.
 func (*PolicyReading) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{12}
+	return file_chancery_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PolicyReading) GetCluster() string {
@@ -1061,7 +1169,7 @@ type PolicyRejection struct {
 
 func (x *PolicyRejection) Reset() {
 	*x = PolicyRejection{}
-	mi := &file_chancery_proto_msgTypes[13]
+	mi := &file_chancery_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1073,7 +1181,7 @@ func (x *PolicyRejection) String() string {
 func (*PolicyRejection) ProtoMessage() {}
 
 func (x *PolicyRejection) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[13]
+	mi := &file_chancery_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1086,7 +1194,7 @@ func (x *PolicyRejection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyRejection.ProtoReflect.Descriptor instead.
 func (*PolicyRejection) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{13}
+	return file_chancery_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PolicyRejection) GetGeneration() uint64 {
@@ -1134,7 +1242,7 @@ type PolicySet struct {
 
 func (x *PolicySet) Reset() {
 	*x = PolicySet{}
-	mi := &file_chancery_proto_msgTypes[14]
+	mi := &file_chancery_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1146,7 +1254,7 @@ func (x *PolicySet) String() string {
 func (*PolicySet) ProtoMessage() {}
 
 func (x *PolicySet) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[14]
+	mi := &file_chancery_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1159,7 +1267,7 @@ func (x *PolicySet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicySet.ProtoReflect.Descriptor instead.
 func (*PolicySet) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{14}
+	return file_chancery_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PolicySet) GetKey() string {
@@ -1206,7 +1314,7 @@ type DocumentMark struct {
 
 func (x *DocumentMark) Reset() {
 	*x = DocumentMark{}
-	mi := &file_chancery_proto_msgTypes[15]
+	mi := &file_chancery_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1218,7 +1326,7 @@ func (x *DocumentMark) String() string {
 func (*DocumentMark) ProtoMessage() {}
 
 func (x *DocumentMark) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[15]
+	mi := &file_chancery_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1231,7 +1339,7 @@ func (x *DocumentMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DocumentMark.ProtoReflect.Descriptor instead.
 func (*DocumentMark) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{15}
+	return file_chancery_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DocumentMark) GetVersion() uint64 {
@@ -1273,7 +1381,7 @@ type ServedSvid struct {
 
 func (x *ServedSvid) Reset() {
 	*x = ServedSvid{}
-	mi := &file_chancery_proto_msgTypes[16]
+	mi := &file_chancery_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1285,7 +1393,7 @@ func (x *ServedSvid) String() string {
 func (*ServedSvid) ProtoMessage() {}
 
 func (x *ServedSvid) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[16]
+	mi := &file_chancery_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1298,7 +1406,7 @@ func (x *ServedSvid) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedSvid.ProtoReflect.Descriptor instead.
 func (*ServedSvid) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{16}
+	return file_chancery_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ServedSvid) GetSpiffeId() string {
@@ -1391,7 +1499,7 @@ type SyncUpdate struct {
 
 func (x *SyncUpdate) Reset() {
 	*x = SyncUpdate{}
-	mi := &file_chancery_proto_msgTypes[17]
+	mi := &file_chancery_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1403,7 +1511,7 @@ func (x *SyncUpdate) String() string {
 func (*SyncUpdate) ProtoMessage() {}
 
 func (x *SyncUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[17]
+	mi := &file_chancery_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1416,7 +1524,7 @@ func (x *SyncUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncUpdate.ProtoReflect.Descriptor instead.
 func (*SyncUpdate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{17}
+	return file_chancery_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SyncUpdate) GetVersion() uint64 {
@@ -1546,7 +1654,7 @@ type MeshChange struct {
 
 func (x *MeshChange) Reset() {
 	*x = MeshChange{}
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1558,7 +1666,7 @@ func (x *MeshChange) String() string {
 func (*MeshChange) ProtoMessage() {}
 
 func (x *MeshChange) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1571,7 +1679,7 @@ func (x *MeshChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshChange.ProtoReflect.Descriptor instead.
 func (*MeshChange) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{18}
+	return file_chancery_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *MeshChange) GetKey() string {
@@ -1610,7 +1718,7 @@ type GetExternalServicesRequest struct {
 
 func (x *GetExternalServicesRequest) Reset() {
 	*x = GetExternalServicesRequest{}
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1622,7 +1730,7 @@ func (x *GetExternalServicesRequest) String() string {
 func (*GetExternalServicesRequest) ProtoMessage() {}
 
 func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1635,7 +1743,7 @@ func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesRequest.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{19}
+	return file_chancery_proto_rawDescGZIP(), []int{20}
 }
 
 type GetExternalServicesResponse struct {
@@ -1648,7 +1756,7 @@ type GetExternalServicesResponse struct {
 
 func (x *GetExternalServicesResponse) Reset() {
 	*x = GetExternalServicesResponse{}
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1660,7 +1768,7 @@ func (x *GetExternalServicesResponse) String() string {
 func (*GetExternalServicesResponse) ProtoMessage() {}
 
 func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1673,7 +1781,7 @@ func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesResponse.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{20}
+	return file_chancery_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GetExternalServicesResponse) GetStatus() []byte {
@@ -1695,7 +1803,7 @@ type ExplainRouteRequest struct {
 
 func (x *ExplainRouteRequest) Reset() {
 	*x = ExplainRouteRequest{}
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1707,7 +1815,7 @@ func (x *ExplainRouteRequest) String() string {
 func (*ExplainRouteRequest) ProtoMessage() {}
 
 func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1720,7 +1828,7 @@ func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRouteRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{21}
+	return file_chancery_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ExplainRouteRequest) GetFrom() string {
@@ -1747,7 +1855,7 @@ type ExplainRouteResponse struct {
 
 func (x *ExplainRouteResponse) Reset() {
 	*x = ExplainRouteResponse{}
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1759,7 +1867,7 @@ func (x *ExplainRouteResponse) String() string {
 func (*ExplainRouteResponse) ProtoMessage() {}
 
 func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1772,7 +1880,7 @@ func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteResponse.ProtoReflect.Descriptor instead.
 func (*ExplainRouteResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{22}
+	return file_chancery_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ExplainRouteResponse) GetSteps() []string {
@@ -1813,7 +1921,7 @@ type RouteHop struct {
 
 func (x *RouteHop) Reset() {
 	*x = RouteHop{}
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1825,7 +1933,7 @@ func (x *RouteHop) String() string {
 func (*RouteHop) ProtoMessage() {}
 
 func (x *RouteHop) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1838,7 +1946,7 @@ func (x *RouteHop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteHop.ProtoReflect.Descriptor instead.
 func (*RouteHop) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{23}
+	return file_chancery_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RouteHop) GetShare() float64 {
@@ -1912,7 +2020,7 @@ type GetMeshStatusRequest struct {
 
 func (x *GetMeshStatusRequest) Reset() {
 	*x = GetMeshStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1924,7 +2032,7 @@ func (x *GetMeshStatusRequest) String() string {
 func (*GetMeshStatusRequest) ProtoMessage() {}
 
 func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1937,7 +2045,7 @@ func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{24}
+	return file_chancery_proto_rawDescGZIP(), []int{25}
 }
 
 type GetMeshStatusResponse struct {
@@ -1961,7 +2069,7 @@ type GetMeshStatusResponse struct {
 
 func (x *GetMeshStatusResponse) Reset() {
 	*x = GetMeshStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1973,7 +2081,7 @@ func (x *GetMeshStatusResponse) String() string {
 func (*GetMeshStatusResponse) ProtoMessage() {}
 
 func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1986,7 +2094,7 @@ func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{25}
+	return file_chancery_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *GetMeshStatusResponse) GetSynced() bool {
@@ -2069,7 +2177,7 @@ type InvalidMeshObject struct {
 
 func (x *InvalidMeshObject) Reset() {
 	*x = InvalidMeshObject{}
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2081,7 +2189,7 @@ func (x *InvalidMeshObject) String() string {
 func (*InvalidMeshObject) ProtoMessage() {}
 
 func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2094,7 +2202,7 @@ func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InvalidMeshObject.ProtoReflect.Descriptor instead.
 func (*InvalidMeshObject) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{26}
+	return file_chancery_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *InvalidMeshObject) GetKind() string {
@@ -2151,7 +2259,7 @@ type IssueRequest struct {
 
 func (x *IssueRequest) Reset() {
 	*x = IssueRequest{}
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2163,7 +2271,7 @@ func (x *IssueRequest) String() string {
 func (*IssueRequest) ProtoMessage() {}
 
 func (x *IssueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2176,7 +2284,7 @@ func (x *IssueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueRequest.ProtoReflect.Descriptor instead.
 func (*IssueRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{27}
+	return file_chancery_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *IssueRequest) GetRequests() []*CertificateRequest {
@@ -2215,7 +2323,7 @@ type CertificateRequest struct {
 
 func (x *CertificateRequest) Reset() {
 	*x = CertificateRequest{}
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2227,7 +2335,7 @@ func (x *CertificateRequest) String() string {
 func (*CertificateRequest) ProtoMessage() {}
 
 func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2240,7 +2348,7 @@ func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateRequest.ProtoReflect.Descriptor instead.
 func (*CertificateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{28}
+	return file_chancery_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CertificateRequest) GetCsr() []byte {
@@ -2301,7 +2409,7 @@ type IssueResponse struct {
 
 func (x *IssueResponse) Reset() {
 	*x = IssueResponse{}
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2313,7 +2421,7 @@ func (x *IssueResponse) String() string {
 func (*IssueResponse) ProtoMessage() {}
 
 func (x *IssueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2326,7 +2434,7 @@ func (x *IssueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueResponse.ProtoReflect.Descriptor instead.
 func (*IssueResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{29}
+	return file_chancery_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *IssueResponse) GetResults() []*Result {
@@ -2370,7 +2478,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2382,7 +2490,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2395,7 +2503,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{30}
+	return file_chancery_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Result) GetOutcome() isResult_Outcome {
@@ -2454,7 +2562,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2466,7 +2574,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2479,7 +2587,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{31}
+	return file_chancery_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -2522,7 +2630,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2534,7 +2642,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2547,7 +2655,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{32}
+	return file_chancery_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -2587,7 +2695,7 @@ type Bundle struct {
 
 func (x *Bundle) Reset() {
 	*x = Bundle{}
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2599,7 +2707,7 @@ func (x *Bundle) String() string {
 func (*Bundle) ProtoMessage() {}
 
 func (x *Bundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2612,7 +2720,7 @@ func (x *Bundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bundle.ProtoReflect.Descriptor instead.
 func (*Bundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{33}
+	return file_chancery_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Bundle) GetTrustDomain() string {
@@ -2654,7 +2762,7 @@ type DomainRoots struct {
 
 func (x *DomainRoots) Reset() {
 	*x = DomainRoots{}
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2666,7 +2774,7 @@ func (x *DomainRoots) String() string {
 func (*DomainRoots) ProtoMessage() {}
 
 func (x *DomainRoots) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2679,7 +2787,7 @@ func (x *DomainRoots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainRoots.ProtoReflect.Descriptor instead.
 func (*DomainRoots) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{34}
+	return file_chancery_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DomainRoots) GetTrustDomain() string {
@@ -2711,7 +2819,7 @@ type Federation struct {
 
 func (x *Federation) Reset() {
 	*x = Federation{}
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2723,7 +2831,7 @@ func (x *Federation) String() string {
 func (*Federation) ProtoMessage() {}
 
 func (x *Federation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2736,7 +2844,7 @@ func (x *Federation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Federation.ProtoReflect.Descriptor instead.
 func (*Federation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{35}
+	return file_chancery_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Federation) GetTrustDomain() string {
@@ -2774,7 +2882,7 @@ type ForeignBundle struct {
 
 func (x *ForeignBundle) Reset() {
 	*x = ForeignBundle{}
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2786,7 +2894,7 @@ func (x *ForeignBundle) String() string {
 func (*ForeignBundle) ProtoMessage() {}
 
 func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2799,7 +2907,7 @@ func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForeignBundle.ProtoReflect.Descriptor instead.
 func (*ForeignBundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{36}
+	return file_chancery_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ForeignBundle) GetTrustDomain() string {
@@ -2838,7 +2946,7 @@ type SignedFederation struct {
 
 func (x *SignedFederation) Reset() {
 	*x = SignedFederation{}
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2850,7 +2958,7 @@ func (x *SignedFederation) String() string {
 func (*SignedFederation) ProtoMessage() {}
 
 func (x *SignedFederation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2863,7 +2971,7 @@ func (x *SignedFederation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedFederation.ProtoReflect.Descriptor instead.
 func (*SignedFederation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{37}
+	return file_chancery_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SignedFederation) GetFederation() []byte {
@@ -2903,7 +3011,7 @@ type ServiceIdentities struct {
 
 func (x *ServiceIdentities) Reset() {
 	*x = ServiceIdentities{}
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2915,7 +3023,7 @@ func (x *ServiceIdentities) String() string {
 func (*ServiceIdentities) ProtoMessage() {}
 
 func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2928,7 +3036,7 @@ func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceIdentities.ProtoReflect.Descriptor instead.
 func (*ServiceIdentities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{38}
+	return file_chancery_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ServiceIdentities) GetService() string {
@@ -2964,14 +3072,16 @@ type StartRotationRequest struct {
 	// retired. The rest follow by ChangeRotation "issue".
 	Share *uint32 `protobuf:"varint,4,opt,name=share,proto3,oneof" json:"share,omitempty"`
 	// Of a migration: namespaces whose identities get one, whatever the share.
-	Namespaces    []string `protobuf:"bytes,5,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	Namespaces []string `protobuf:"bytes,5,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	// With the reason "compromised": how long to wait for lagging consumers before proceeding without them.
+	Deadline      *durationpb.Duration `protobuf:"bytes,6,opt,name=deadline,proto3" json:"deadline,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StartRotationRequest) Reset() {
 	*x = StartRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2983,7 +3093,7 @@ func (x *StartRotationRequest) String() string {
 func (*StartRotationRequest) ProtoMessage() {}
 
 func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2996,7 +3106,7 @@ func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRotationRequest.ProtoReflect.Descriptor instead.
 func (*StartRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{39}
+	return file_chancery_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *StartRotationRequest) GetKind() string {
@@ -3034,6 +3144,13 @@ func (x *StartRotationRequest) GetNamespaces() []string {
 	return nil
 }
 
+func (x *StartRotationRequest) GetDeadline() *durationpb.Duration {
+	if x != nil {
+		return x.Deadline
+	}
+	return nil
+}
+
 type PlanRotationResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Phases []*PlannedPhase        `protobuf:"bytes,1,rep,name=phases,proto3" json:"phases,omitempty"`
@@ -3048,7 +3165,7 @@ type PlanRotationResponse struct {
 
 func (x *PlanRotationResponse) Reset() {
 	*x = PlanRotationResponse{}
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3060,7 +3177,7 @@ func (x *PlanRotationResponse) String() string {
 func (*PlanRotationResponse) ProtoMessage() {}
 
 func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3073,7 +3190,7 @@ func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRotationResponse.ProtoReflect.Descriptor instead.
 func (*PlanRotationResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{40}
+	return file_chancery_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PlanRotationResponse) GetPhases() []*PlannedPhase {
@@ -3118,7 +3235,7 @@ type PlannedPhase struct {
 
 func (x *PlannedPhase) Reset() {
 	*x = PlannedPhase{}
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3130,7 +3247,7 @@ func (x *PlannedPhase) String() string {
 func (*PlannedPhase) ProtoMessage() {}
 
 func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3143,7 +3260,7 @@ func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedPhase.ProtoReflect.Descriptor instead.
 func (*PlannedPhase) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{41}
+	return file_chancery_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PlannedPhase) GetPhase() string {
@@ -3189,7 +3306,7 @@ type GetRotationRequest struct {
 
 func (x *GetRotationRequest) Reset() {
 	*x = GetRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3201,7 +3318,7 @@ func (x *GetRotationRequest) String() string {
 func (*GetRotationRequest) ProtoMessage() {}
 
 func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3214,12 +3331,12 @@ func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRotationRequest.ProtoReflect.Descriptor instead.
 func (*GetRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{42}
+	return file_chancery_proto_rawDescGZIP(), []int{43}
 }
 
 type ChangeRotationRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "pause", "resume", "abort", "rollback", "override", "retire", or, in a migration, "issue".
+	// "pause", "resume", "abort", "rollback", "override", "retire", "deadline", or, in a migration, "issue".
 	Change string `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
 	// Of override: the gate. Of override and retire: why.
 	Gate    string `protobuf:"bytes,2,opt,name=gate,proto3" json:"gate,omitempty"`
@@ -3227,15 +3344,17 @@ type ChangeRotationRequest struct {
 	// The rotation that is meant; another one is not touched. Empty: whichever is under way.
 	Rotation string `protobuf:"bytes,4,opt,name=rotation,proto3" json:"rotation,omitempty"`
 	// Of issue: as in StartRotationRequest. Namespaces are added; they and the share never shrink, rollback is for that.
-	Share         *uint32  `protobuf:"varint,5,opt,name=share,proto3,oneof" json:"share,omitempty"`
-	Namespaces    []string `protobuf:"bytes,6,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	Share      *uint32  `protobuf:"varint,5,opt,name=share,proto3,oneof" json:"share,omitempty"`
+	Namespaces []string `protobuf:"bytes,6,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	// Of deadline: as in StartRotationRequest, counted from now.
+	Deadline      *durationpb.Duration `protobuf:"bytes,7,opt,name=deadline,proto3" json:"deadline,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChangeRotationRequest) Reset() {
 	*x = ChangeRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3247,7 +3366,7 @@ func (x *ChangeRotationRequest) String() string {
 func (*ChangeRotationRequest) ProtoMessage() {}
 
 func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3260,7 +3379,7 @@ func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRotationRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{43}
+	return file_chancery_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ChangeRotationRequest) GetChange() string {
@@ -3305,6 +3424,13 @@ func (x *ChangeRotationRequest) GetNamespaces() []string {
 	return nil
 }
 
+func (x *ChangeRotationRequest) GetDeadline() *durationpb.Duration {
+	if x != nil {
+		return x.Deadline
+	}
+	return nil
+}
+
 type RotationStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Absent if none is under way.
@@ -3324,7 +3450,7 @@ type RotationStatus struct {
 
 func (x *RotationStatus) Reset() {
 	*x = RotationStatus{}
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3336,7 +3462,7 @@ func (x *RotationStatus) String() string {
 func (*RotationStatus) ProtoMessage() {}
 
 func (x *RotationStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3349,7 +3475,7 @@ func (x *RotationStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus.ProtoReflect.Descriptor instead.
 func (*RotationStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{44}
+	return file_chancery_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RotationStatus) GetRotation() *Rotation {
@@ -3410,7 +3536,7 @@ type FormerUse struct {
 
 func (x *FormerUse) Reset() {
 	*x = FormerUse{}
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3422,7 +3548,7 @@ func (x *FormerUse) String() string {
 func (*FormerUse) ProtoMessage() {}
 
 func (x *FormerUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3435,7 +3561,7 @@ func (x *FormerUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerUse.ProtoReflect.Descriptor instead.
 func (*FormerUse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{45}
+	return file_chancery_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *FormerUse) GetKind() string {
@@ -3495,17 +3621,21 @@ type Rotation struct {
 	// How long the phase takes at most, estimated; absent likewise.
 	PhaseEstimate *durationpb.Duration `protobuf:"bytes,21,opt,name=phase_estimate,json=phaseEstimate,proto3" json:"phase_estimate,omitempty"`
 	// Of a migration.
-	FromDomain    string   `protobuf:"bytes,22,opt,name=from_domain,json=fromDomain,proto3" json:"from_domain,omitempty"`
-	ToDomain      string   `protobuf:"bytes,23,opt,name=to_domain,json=toDomain,proto3" json:"to_domain,omitempty"`
-	Share         uint32   `protobuf:"varint,24,opt,name=share,proto3" json:"share,omitempty"`
-	Namespaces    []string `protobuf:"bytes,25,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	FromDomain string   `protobuf:"bytes,22,opt,name=from_domain,json=fromDomain,proto3" json:"from_domain,omitempty"`
+	ToDomain   string   `protobuf:"bytes,23,opt,name=to_domain,json=toDomain,proto3" json:"to_domain,omitempty"`
+	Share      uint32   `protobuf:"varint,24,opt,name=share,proto3" json:"share,omitempty"`
+	Namespaces []string `protobuf:"bytes,25,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	// When a rotation for a compromised key proceeds without lagging consumers; absent if it waits for them.
+	Deadline *timestamppb.Timestamp `protobuf:"bytes,26,opt,name=deadline,proto3" json:"deadline,omitempty"`
+	// The latest time at which a compromised root leaves the bundle; absent if it has left, or if that is not known.
+	TrustedUntil  *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=trusted_until,json=trustedUntil,proto3" json:"trusted_until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Rotation) Reset() {
 	*x = Rotation{}
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3517,7 +3647,7 @@ func (x *Rotation) String() string {
 func (*Rotation) ProtoMessage() {}
 
 func (x *Rotation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3530,7 +3660,7 @@ func (x *Rotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rotation.ProtoReflect.Descriptor instead.
 func (*Rotation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{46}
+	return file_chancery_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Rotation) GetId() string {
@@ -3708,6 +3838,20 @@ func (x *Rotation) GetNamespaces() []string {
 	return nil
 }
 
+func (x *Rotation) GetDeadline() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Deadline
+	}
+	return nil
+}
+
+func (x *Rotation) GetTrustedUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.TrustedUntil
+	}
+	return nil
+}
+
 // Gate is what a phase waits for.
 type Gate struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -3727,7 +3871,7 @@ type Gate struct {
 
 func (x *Gate) Reset() {
 	*x = Gate{}
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3739,7 +3883,7 @@ func (x *Gate) String() string {
 func (*Gate) ProtoMessage() {}
 
 func (x *Gate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3752,7 +3896,7 @@ func (x *Gate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gate.ProtoReflect.Descriptor instead.
 func (*Gate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{47}
+	return file_chancery_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Gate) GetName() string {
@@ -3817,7 +3961,7 @@ type RotationOverride struct {
 
 func (x *RotationOverride) Reset() {
 	*x = RotationOverride{}
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3829,7 +3973,7 @@ func (x *RotationOverride) String() string {
 func (*RotationOverride) ProtoMessage() {}
 
 func (x *RotationOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3842,7 +3986,7 @@ func (x *RotationOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationOverride.ProtoReflect.Descriptor instead.
 func (*RotationOverride) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{48}
+	return file_chancery_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RotationOverride) GetGate() string {
@@ -3888,7 +4032,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3900,7 +4044,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3913,7 +4057,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{49}
+	return file_chancery_proto_rawDescGZIP(), []int{50}
 }
 
 type ListReplicasResponse struct {
@@ -3928,7 +4072,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3940,7 +4084,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3953,7 +4097,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{50}
+	return file_chancery_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -3999,7 +4143,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4011,7 +4155,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4024,7 +4168,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51}
+	return file_chancery_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Replica) GetName() string {
@@ -4113,7 +4257,7 @@ type ForgetReplicaRequest struct {
 
 func (x *ForgetReplicaRequest) Reset() {
 	*x = ForgetReplicaRequest{}
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4125,7 +4269,7 @@ func (x *ForgetReplicaRequest) String() string {
 func (*ForgetReplicaRequest) ProtoMessage() {}
 
 func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4138,7 +4282,7 @@ func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaRequest.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{52}
+	return file_chancery_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ForgetReplicaRequest) GetName() string {
@@ -4156,7 +4300,7 @@ type ForgetReplicaResponse struct {
 
 func (x *ForgetReplicaResponse) Reset() {
 	*x = ForgetReplicaResponse{}
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4168,7 +4312,7 @@ func (x *ForgetReplicaResponse) String() string {
 func (*ForgetReplicaResponse) ProtoMessage() {}
 
 func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4181,7 +4325,7 @@ func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{53}
+	return file_chancery_proto_rawDescGZIP(), []int{54}
 }
 
 type ResealStateRequest struct {
@@ -4192,7 +4336,7 @@ type ResealStateRequest struct {
 
 func (x *ResealStateRequest) Reset() {
 	*x = ResealStateRequest{}
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4204,7 +4348,7 @@ func (x *ResealStateRequest) String() string {
 func (*ResealStateRequest) ProtoMessage() {}
 
 func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4217,7 +4361,7 @@ func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateRequest.ProtoReflect.Descriptor instead.
 func (*ResealStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{54}
+	return file_chancery_proto_rawDescGZIP(), []int{55}
 }
 
 type ResealStateResponse struct {
@@ -4230,7 +4374,7 @@ type ResealStateResponse struct {
 
 func (x *ResealStateResponse) Reset() {
 	*x = ResealStateResponse{}
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4242,7 +4386,7 @@ func (x *ResealStateResponse) String() string {
 func (*ResealStateResponse) ProtoMessage() {}
 
 func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4255,7 +4399,7 @@ func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateResponse.ProtoReflect.Descriptor instead.
 func (*ResealStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{55}
+	return file_chancery_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ResealStateResponse) GetRemainingKeys() []string {
@@ -4273,7 +4417,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4285,7 +4429,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4298,7 +4442,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{56}
+	return file_chancery_proto_rawDescGZIP(), []int{57}
 }
 
 type ExportStateResponse struct {
@@ -4311,7 +4455,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4323,7 +4467,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4336,7 +4480,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{57}
+	return file_chancery_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ExportStateResponse) GetExport() []byte {
@@ -4361,7 +4505,7 @@ type Predicate struct {
 
 func (x *Predicate) Reset() {
 	*x = Predicate{}
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4373,7 +4517,7 @@ func (x *Predicate) String() string {
 func (*Predicate) ProtoMessage() {}
 
 func (x *Predicate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4386,7 +4530,7 @@ func (x *Predicate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Predicate.ProtoReflect.Descriptor instead.
 func (*Predicate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{58}
+	return file_chancery_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Predicate) GetSerial() string {
@@ -4431,7 +4575,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4443,7 +4587,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4456,7 +4600,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{59}
+	return file_chancery_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RevokeRequest) GetPredicate() *Predicate {
@@ -4511,7 +4655,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4523,7 +4667,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4536,7 +4680,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{60}
+	return file_chancery_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RevokeResponse) GetCertificates() []*RevokedCertificate {
@@ -4614,7 +4758,7 @@ type RevokedCertificate struct {
 
 func (x *RevokedCertificate) Reset() {
 	*x = RevokedCertificate{}
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4626,7 +4770,7 @@ func (x *RevokedCertificate) String() string {
 func (*RevokedCertificate) ProtoMessage() {}
 
 func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4639,7 +4783,7 @@ func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedCertificate.ProtoReflect.Descriptor instead.
 func (*RevokedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{61}
+	return file_chancery_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RevokedCertificate) GetSerial() string {
@@ -4679,7 +4823,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4691,7 +4835,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4704,7 +4848,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{62}
+	return file_chancery_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RestoreRequest) GetSpiffeId() string {
@@ -4722,7 +4866,7 @@ type RestoreResponse struct {
 
 func (x *RestoreResponse) Reset() {
 	*x = RestoreResponse{}
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4734,7 +4878,7 @@ func (x *RestoreResponse) String() string {
 func (*RestoreResponse) ProtoMessage() {}
 
 func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4747,7 +4891,7 @@ func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
 func (*RestoreResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{63}
+	return file_chancery_proto_rawDescGZIP(), []int{64}
 }
 
 type ListRevocationsRequest struct {
@@ -4758,7 +4902,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4770,7 +4914,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4783,7 +4927,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64}
+	return file_chancery_proto_rawDescGZIP(), []int{65}
 }
 
 type ListRevocationsResponse struct {
@@ -4803,7 +4947,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4815,7 +4959,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4828,7 +4972,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{65}
+	return file_chancery_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -4890,7 +5034,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4902,7 +5046,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4915,7 +5059,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66}
+	return file_chancery_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Revocation) GetId() string {
@@ -4975,7 +5119,7 @@ type ListServedRequest struct {
 
 func (x *ListServedRequest) Reset() {
 	*x = ListServedRequest{}
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4987,7 +5131,7 @@ func (x *ListServedRequest) String() string {
 func (*ListServedRequest) ProtoMessage() {}
 
 func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5000,7 +5144,7 @@ func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedRequest.ProtoReflect.Descriptor instead.
 func (*ListServedRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{67}
+	return file_chancery_proto_rawDescGZIP(), []int{68}
 }
 
 type ListServedResponse struct {
@@ -5014,7 +5158,7 @@ type ListServedResponse struct {
 
 func (x *ListServedResponse) Reset() {
 	*x = ListServedResponse{}
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5026,7 +5170,7 @@ func (x *ListServedResponse) String() string {
 func (*ListServedResponse) ProtoMessage() {}
 
 func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5039,7 +5183,7 @@ func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedResponse.ProtoReflect.Descriptor instead.
 func (*ListServedResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68}
+	return file_chancery_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListServedResponse) GetAgents() []*ServedByAgent {
@@ -5068,7 +5212,7 @@ type ServedByAgent struct {
 
 func (x *ServedByAgent) Reset() {
 	*x = ServedByAgent{}
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5080,7 +5224,7 @@ func (x *ServedByAgent) String() string {
 func (*ServedByAgent) ProtoMessage() {}
 
 func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5093,7 +5237,7 @@ func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedByAgent.ProtoReflect.Descriptor instead.
 func (*ServedByAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{69}
+	return file_chancery_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ServedByAgent) GetSpiffeId() string {
@@ -5127,7 +5271,7 @@ type RequestIssuerRequest struct {
 
 func (x *RequestIssuerRequest) Reset() {
 	*x = RequestIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5139,7 +5283,7 @@ func (x *RequestIssuerRequest) String() string {
 func (*RequestIssuerRequest) ProtoMessage() {}
 
 func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5152,7 +5296,7 @@ func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerRequest.ProtoReflect.Descriptor instead.
 func (*RequestIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{70}
+	return file_chancery_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RequestIssuerRequest) GetFresh() bool {
@@ -5172,7 +5316,7 @@ type RequestIssuerResponse struct {
 
 func (x *RequestIssuerResponse) Reset() {
 	*x = RequestIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5184,7 +5328,7 @@ func (x *RequestIssuerResponse) String() string {
 func (*RequestIssuerResponse) ProtoMessage() {}
 
 func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5197,7 +5341,7 @@ func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerResponse.ProtoReflect.Descriptor instead.
 func (*RequestIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{71}
+	return file_chancery_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RequestIssuerResponse) GetRequest() []byte {
@@ -5217,7 +5361,7 @@ type ImportIssuerRequest struct {
 
 func (x *ImportIssuerRequest) Reset() {
 	*x = ImportIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5229,7 +5373,7 @@ func (x *ImportIssuerRequest) String() string {
 func (*ImportIssuerRequest) ProtoMessage() {}
 
 func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5242,7 +5386,7 @@ func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerRequest.ProtoReflect.Descriptor instead.
 func (*ImportIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{72}
+	return file_chancery_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ImportIssuerRequest) GetCertificates() [][]byte {
@@ -5260,7 +5404,7 @@ type ImportIssuerResponse struct {
 
 func (x *ImportIssuerResponse) Reset() {
 	*x = ImportIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5272,7 +5416,7 @@ func (x *ImportIssuerResponse) String() string {
 func (*ImportIssuerResponse) ProtoMessage() {}
 
 func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5285,7 +5429,7 @@ func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerResponse.ProtoReflect.Descriptor instead.
 func (*ImportIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{73}
+	return file_chancery_proto_rawDescGZIP(), []int{74}
 }
 
 type GetAuthoritiesRequest struct {
@@ -5296,7 +5440,7 @@ type GetAuthoritiesRequest struct {
 
 func (x *GetAuthoritiesRequest) Reset() {
 	*x = GetAuthoritiesRequest{}
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5308,7 +5452,7 @@ func (x *GetAuthoritiesRequest) String() string {
 func (*GetAuthoritiesRequest) ProtoMessage() {}
 
 func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5321,7 +5465,7 @@ func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{74}
+	return file_chancery_proto_rawDescGZIP(), []int{75}
 }
 
 type GetAuthoritiesResponse struct {
@@ -5333,7 +5477,7 @@ type GetAuthoritiesResponse struct {
 
 func (x *GetAuthoritiesResponse) Reset() {
 	*x = GetAuthoritiesResponse{}
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5345,7 +5489,7 @@ func (x *GetAuthoritiesResponse) String() string {
 func (*GetAuthoritiesResponse) ProtoMessage() {}
 
 func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5358,7 +5502,7 @@ func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{75}
+	return file_chancery_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GetAuthoritiesResponse) GetDomains() []*DomainAuthorities {
@@ -5381,7 +5525,7 @@ type DomainAuthorities struct {
 
 func (x *DomainAuthorities) Reset() {
 	*x = DomainAuthorities{}
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5393,7 +5537,7 @@ func (x *DomainAuthorities) String() string {
 func (*DomainAuthorities) ProtoMessage() {}
 
 func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5406,7 +5550,7 @@ func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainAuthorities.ProtoReflect.Descriptor instead.
 func (*DomainAuthorities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{76}
+	return file_chancery_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DomainAuthorities) GetTrustDomain() string {
@@ -5456,7 +5600,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5468,7 +5612,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5481,7 +5625,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77}
+	return file_chancery_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Authority) GetId() string {
@@ -5534,7 +5678,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5546,7 +5690,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5559,7 +5703,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{78}
+	return file_chancery_proto_rawDescGZIP(), []int{79}
 }
 
 type GetStatusResponse struct {
@@ -5619,7 +5763,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5631,7 +5775,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5644,7 +5788,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79}
+	return file_chancery_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *GetStatusResponse) GetTime() *timestamppb.Timestamp {
@@ -5860,7 +6004,7 @@ type ListTrustRequest struct {
 
 func (x *ListTrustRequest) Reset() {
 	*x = ListTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5872,7 +6016,7 @@ func (x *ListTrustRequest) String() string {
 func (*ListTrustRequest) ProtoMessage() {}
 
 func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5885,7 +6029,7 @@ func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustRequest.ProtoReflect.Descriptor instead.
 func (*ListTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80}
+	return file_chancery_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListTrustRequest) GetTrustDomain() string {
@@ -5907,7 +6051,7 @@ type ListTrustResponse struct {
 
 func (x *ListTrustResponse) Reset() {
 	*x = ListTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5919,7 +6063,7 @@ func (x *ListTrustResponse) String() string {
 func (*ListTrustResponse) ProtoMessage() {}
 
 func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5932,7 +6076,7 @@ func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustResponse.ProtoReflect.Descriptor instead.
 func (*ListTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81}
+	return file_chancery_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListTrustResponse) GetDomains() []*TrustedDomain {
@@ -5972,7 +6116,7 @@ type TrustedDomain struct {
 
 func (x *TrustedDomain) Reset() {
 	*x = TrustedDomain{}
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5984,7 +6128,7 @@ func (x *TrustedDomain) String() string {
 func (*TrustedDomain) ProtoMessage() {}
 
 func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5997,7 +6141,7 @@ func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedDomain.ProtoReflect.Descriptor instead.
 func (*TrustedDomain) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82}
+	return file_chancery_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *TrustedDomain) GetTrustDomain() string {
@@ -6076,7 +6220,7 @@ type Relationship struct {
 
 func (x *Relationship) Reset() {
 	*x = Relationship{}
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6088,7 +6232,7 @@ func (x *Relationship) String() string {
 func (*Relationship) ProtoMessage() {}
 
 func (x *Relationship) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6101,7 +6245,7 @@ func (x *Relationship) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relationship.ProtoReflect.Descriptor instead.
 func (*Relationship) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83}
+	return file_chancery_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Relationship) GetUrl() string {
@@ -6175,7 +6319,7 @@ type ImportTrustRequest struct {
 
 func (x *ImportTrustRequest) Reset() {
 	*x = ImportTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6187,7 +6331,7 @@ func (x *ImportTrustRequest) String() string {
 func (*ImportTrustRequest) ProtoMessage() {}
 
 func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6200,7 +6344,7 @@ func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustRequest.ProtoReflect.Descriptor instead.
 func (*ImportTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84}
+	return file_chancery_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ImportTrustRequest) GetTrustDomain() string {
@@ -6240,7 +6384,7 @@ type ImportTrustResponse struct {
 
 func (x *ImportTrustResponse) Reset() {
 	*x = ImportTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6252,7 +6396,7 @@ func (x *ImportTrustResponse) String() string {
 func (*ImportTrustResponse) ProtoMessage() {}
 
 func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6265,7 +6409,7 @@ func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustResponse.ProtoReflect.Descriptor instead.
 func (*ImportTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{85}
+	return file_chancery_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ImportTrustResponse) GetChanged() bool {
@@ -6285,7 +6429,7 @@ type RefreshTrustRequest struct {
 
 func (x *RefreshTrustRequest) Reset() {
 	*x = RefreshTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6297,7 +6441,7 @@ func (x *RefreshTrustRequest) String() string {
 func (*RefreshTrustRequest) ProtoMessage() {}
 
 func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6310,7 +6454,7 @@ func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustRequest.ProtoReflect.Descriptor instead.
 func (*RefreshTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{86}
+	return file_chancery_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *RefreshTrustRequest) GetTrustDomain() string {
@@ -6329,7 +6473,7 @@ type RefreshTrustResponse struct {
 
 func (x *RefreshTrustResponse) Reset() {
 	*x = RefreshTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6341,7 +6485,7 @@ func (x *RefreshTrustResponse) String() string {
 func (*RefreshTrustResponse) ProtoMessage() {}
 
 func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6354,7 +6498,7 @@ func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustResponse.ProtoReflect.Descriptor instead.
 func (*RefreshTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{87}
+	return file_chancery_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RefreshTrustResponse) GetDomains() []*TrustedDomain {
@@ -6374,7 +6518,7 @@ type ShowNamingRequest struct {
 
 func (x *ShowNamingRequest) Reset() {
 	*x = ShowNamingRequest{}
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6386,7 +6530,7 @@ func (x *ShowNamingRequest) String() string {
 func (*ShowNamingRequest) ProtoMessage() {}
 
 func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6399,7 +6543,7 @@ func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingRequest.ProtoReflect.Descriptor instead.
 func (*ShowNamingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88}
+	return file_chancery_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ShowNamingRequest) GetService() string {
@@ -6422,7 +6566,7 @@ type ShowNamingResponse struct {
 
 func (x *ShowNamingResponse) Reset() {
 	*x = ShowNamingResponse{}
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6434,7 +6578,7 @@ func (x *ShowNamingResponse) String() string {
 func (*ShowNamingResponse) ProtoMessage() {}
 
 func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6447,7 +6591,7 @@ func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingResponse.ProtoReflect.Descriptor instead.
 func (*ShowNamingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{89}
+	return file_chancery_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ShowNamingResponse) GetServices() []*NamedService {
@@ -6484,7 +6628,7 @@ type NamedService struct {
 
 func (x *NamedService) Reset() {
 	*x = NamedService{}
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6496,7 +6640,7 @@ func (x *NamedService) String() string {
 func (*NamedService) ProtoMessage() {}
 
 func (x *NamedService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6509,7 +6653,7 @@ func (x *NamedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedService.ProtoReflect.Descriptor instead.
 func (*NamedService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{90}
+	return file_chancery_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *NamedService) GetService() string {
@@ -6554,7 +6698,7 @@ type NamedIdentity struct {
 
 func (x *NamedIdentity) Reset() {
 	*x = NamedIdentity{}
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6566,7 +6710,7 @@ func (x *NamedIdentity) String() string {
 func (*NamedIdentity) ProtoMessage() {}
 
 func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6579,7 +6723,7 @@ func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedIdentity.ProtoReflect.Descriptor instead.
 func (*NamedIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{91}
+	return file_chancery_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *NamedIdentity) GetSpiffeId() string {
@@ -6621,7 +6765,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6633,7 +6777,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6646,7 +6790,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{92}
+	return file_chancery_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -6680,7 +6824,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6692,7 +6836,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6705,7 +6849,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93}
+	return file_chancery_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*PolicyStatus {
@@ -6758,7 +6902,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6770,7 +6914,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6783,7 +6927,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94}
+	return file_chancery_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *PolicyStatus) GetStatus() []byte {
@@ -6822,7 +6966,7 @@ type ExportPoliciesRequest struct {
 
 func (x *ExportPoliciesRequest) Reset() {
 	*x = ExportPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6834,7 +6978,7 @@ func (x *ExportPoliciesRequest) String() string {
 func (*ExportPoliciesRequest) ProtoMessage() {}
 
 func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6847,7 +6991,7 @@ func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95}
+	return file_chancery_proto_rawDescGZIP(), []int{96}
 }
 
 type ExportPoliciesResponse struct {
@@ -6871,7 +7015,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6883,7 +7027,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6896,7 +7040,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96}
+	return file_chancery_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -6978,7 +7122,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6990,7 +7134,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7003,7 +7147,7 @@ func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Policies.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Policies) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{80, 0}
 }
 
 func (x *GetStatusResponse_Policies) GetError() string {
@@ -7119,7 +7263,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7131,7 +7275,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7144,7 +7288,7 @@ func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Federated.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Federated) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{80, 1}
 }
 
 func (x *GetStatusResponse_Federated) GetTrustDomain() string {
@@ -7188,7 +7332,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7200,7 +7344,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7213,7 +7357,7 @@ func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_BundleEndpoint.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_BundleEndpoint) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79, 2}
+	return file_chancery_proto_rawDescGZIP(), []int{80, 2}
 }
 
 func (x *GetStatusResponse_BundleEndpoint) GetListen() string {
@@ -7255,7 +7399,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7267,7 +7411,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7280,7 +7424,7 @@ func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Document.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Document) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79, 3}
+	return file_chancery_proto_rawDescGZIP(), []int{80, 3}
 }
 
 func (x *GetStatusResponse_Document) GetVersion() uint64 {
@@ -7336,7 +7480,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7348,7 +7492,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7361,7 +7505,7 @@ func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Log.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Log) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79, 4}
+	return file_chancery_proto_rawDescGZIP(), []int{80, 4}
 }
 
 func (x *GetStatusResponse_Log) GetId() uint32 {
@@ -7404,7 +7548,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7416,7 +7560,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7429,7 +7573,7 @@ func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Store.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Store) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79, 5}
+	return file_chancery_proto_rawDescGZIP(), []int{80, 5}
 }
 
 func (x *GetStatusResponse_Store) GetKind() string {
@@ -7520,7 +7664,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7532,7 +7676,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7545,7 +7689,7 @@ func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Certificate.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79, 6}
+	return file_chancery_proto_rawDescGZIP(), []int{80, 6}
 }
 
 func (x *GetStatusResponse_Certificate) GetKind() string {
@@ -7602,7 +7746,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7614,7 +7758,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7627,7 +7771,7 @@ func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Key.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Key) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79, 7}
+	return file_chancery_proto_rawDescGZIP(), []int{80, 7}
 }
 
 func (x *GetStatusResponse_Key) GetName() string {
@@ -7687,7 +7831,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7699,7 +7843,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7712,7 +7856,7 @@ func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Outcome.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Outcome) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79, 8}
+	return file_chancery_proto_rawDescGZIP(), []int{80, 8}
 }
 
 func (x *GetStatusResponse_Outcome) GetOutcome() string {
@@ -7758,7 +7902,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7770,7 +7914,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7783,7 +7927,7 @@ func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Disk.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Disk) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{80, 9}
 }
 
 func (x *GetStatusResponse_Disk) GetPath() string {
@@ -7835,7 +7979,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7847,7 +7991,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7860,7 +8004,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{80, 10}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -7910,7 +8054,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7922,7 +8066,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7935,7 +8079,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{80, 11}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -8011,7 +8155,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8023,7 +8167,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8036,7 +8180,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{80, 12}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -8122,7 +8266,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8134,7 +8278,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8147,7 +8291,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79, 13}
+	return file_chancery_proto_rawDescGZIP(), []int{80, 13}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -8180,7 +8324,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\fSignedBundle\x12\x16\n" +
 	"\x06bundle\x18\x01 \x01(\fR\x06bundle\x12\x1c\n" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xfb\x01\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xce\x02\n" +
 	"\x0eConsumersState\x12\x14\n" +
 	"\x05agent\x18\x01 \x01(\fR\x05agent\x12\x1e\n" +
 	"\n" +
@@ -8189,7 +8333,18 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12+\n" +
 	"\x04held\x18\x04 \x03(\v2\x17.chancery.v1.HeldIssuerR\x04held\x12\x1c\n" +
 	"\tconsumers\x18\x05 \x01(\rR\tconsumers\x126\n" +
-	"\alagging\x18\x06 \x03(\v2\x1c.chancery.v1.LaggingConsumerR\alagging\"\x86\x01\n" +
+	"\alagging\x18\x06 \x03(\v2\x1c.chancery.v1.LaggingConsumerR\alagging\x127\n" +
+	"\adetails\x18\a \x03(\v2\x1d.chancery.v1.ReportedConsumerR\adetails\x12\x18\n" +
+	"\aomitted\x18\b \x01(\rR\aomitted\"\xa2\x01\n" +
+	"\x10ReportedConsumer\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
+	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x03 \x01(\x04R\n" +
+	"generation\x12\x18\n" +
+	"\aissuers\x18\x04 \x03(\fR\aissuers\x12\x1c\n" +
+	"\tconnected\x18\x05 \x01(\bR\tconnected\x12\x10\n" +
+	"\x03why\x18\x06 \x01(\tR\x03why\"\x86\x01\n" +
 	"\n" +
 	"HeldIssuer\x12\x16\n" +
 	"\x06issuer\x18\x01 \x01(\fR\x06issuer\x120\n" +
@@ -8417,7 +8572,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1d\n" +
 	"\n" +
 	"spiffe_ids\x18\x02 \x03(\tR\tspiffeIds\x12\x18\n" +
-	"\aunknown\x18\x03 \x01(\bR\aunknown\"\xa4\x01\n" +
+	"\aunknown\x18\x03 \x01(\bR\aunknown\"\xdb\x01\n" +
 	"\x14StartRotationRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1b\n" +
@@ -8425,7 +8580,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05share\x18\x04 \x01(\rH\x00R\x05share\x88\x01\x01\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x05 \x03(\tR\n" +
-	"namespacesB\b\n" +
+	"namespaces\x125\n" +
+	"\bdeadline\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\bdeadlineB\b\n" +
 	"\x06_share\"\x9d\x01\n" +
 	"\x14PlanRotationResponse\x121\n" +
 	"\x06phases\x18\x01 \x03(\v2\x19.chancery.v1.PlannedPhaseR\x06phases\x12\x14\n" +
@@ -8439,7 +8595,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\twaits_for\x18\x03 \x03(\tR\bwaitsFor\x12/\n" +
 	"\x05least\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05least\x12-\n" +
 	"\x04most\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x04most\"\x14\n" +
-	"\x12GetRotationRequest\"\xbe\x01\n" +
+	"\x12GetRotationRequest\"\xf5\x01\n" +
 	"\x15ChangeRotationRequest\x12\x16\n" +
 	"\x06change\x18\x01 \x01(\tR\x06change\x12\x12\n" +
 	"\x04gate\x18\x02 \x01(\tR\x04gate\x12\x18\n" +
@@ -8448,7 +8604,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05share\x18\x05 \x01(\rH\x00R\x05share\x88\x01\x01\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x06 \x03(\tR\n" +
-	"namespacesB\b\n" +
+	"namespaces\x125\n" +
+	"\bdeadline\x18\a \x01(\v2\x19.google.protobuf.DurationR\bdeadlineB\b\n" +
 	"\x06_share\"\x8b\x02\n" +
 	"\x0eRotationStatus\x121\n" +
 	"\brotation\x18\x01 \x01(\v2\x15.chancery.v1.RotationR\brotation\x12)\n" +
@@ -8461,7 +8618,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x10\n" +
 	"\x03who\x18\x02 \x01(\tR\x03who\x12\x16\n" +
 	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\x04R\x05count\"\xe9\x06\n" +
+	"\x05count\x18\x04 \x01(\x04R\x05count\"\xe2\a\n" +
 	"\bRotation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -8492,7 +8649,9 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05share\x18\x18 \x01(\rR\x05share\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x19 \x03(\tR\n" +
-	"namespaces\"\xc6\x01\n" +
+	"namespaces\x126\n" +
+	"\bdeadline\x18\x1a \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\x12?\n" +
+	"\rtrusted_until\x18\x1b \x01(\v2\x1a.google.protobuf.TimestampR\ftrustedUntil\"\xc6\x01\n" +
 	"\x04Gate\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06passed\x18\x02 \x01(\bR\x06passed\x12\x1e\n" +
@@ -8894,315 +9053,321 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 113)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 114)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
 	(*ConsumersState)(nil),                   // 2: chancery.v1.ConsumersState
-	(*HeldIssuer)(nil),                       // 3: chancery.v1.HeldIssuer
-	(*LaggingConsumer)(nil),                  // 4: chancery.v1.LaggingConsumer
-	(*Reissue)(nil),                          // 5: chancery.v1.Reissue
-	(*SyncRequest)(nil),                      // 6: chancery.v1.SyncRequest
-	(*AgentQuery)(nil),                       // 7: chancery.v1.AgentQuery
-	(*AgentAnswer)(nil),                      // 8: chancery.v1.AgentAnswer
-	(*NodePods)(nil),                         // 9: chancery.v1.NodePods
-	(*NodePod)(nil),                          // 10: chancery.v1.NodePod
-	(*PolicyWorkload)(nil),                   // 11: chancery.v1.PolicyWorkload
-	(*PolicyReading)(nil),                    // 12: chancery.v1.PolicyReading
-	(*PolicyRejection)(nil),                  // 13: chancery.v1.PolicyRejection
-	(*PolicySet)(nil),                        // 14: chancery.v1.PolicySet
-	(*DocumentMark)(nil),                     // 15: chancery.v1.DocumentMark
-	(*ServedSvid)(nil),                       // 16: chancery.v1.ServedSvid
-	(*SyncUpdate)(nil),                       // 17: chancery.v1.SyncUpdate
-	(*MeshChange)(nil),                       // 18: chancery.v1.MeshChange
-	(*GetExternalServicesRequest)(nil),       // 19: chancery.v1.GetExternalServicesRequest
-	(*GetExternalServicesResponse)(nil),      // 20: chancery.v1.GetExternalServicesResponse
-	(*ExplainRouteRequest)(nil),              // 21: chancery.v1.ExplainRouteRequest
-	(*ExplainRouteResponse)(nil),             // 22: chancery.v1.ExplainRouteResponse
-	(*RouteHop)(nil),                         // 23: chancery.v1.RouteHop
-	(*GetMeshStatusRequest)(nil),             // 24: chancery.v1.GetMeshStatusRequest
-	(*GetMeshStatusResponse)(nil),            // 25: chancery.v1.GetMeshStatusResponse
-	(*InvalidMeshObject)(nil),                // 26: chancery.v1.InvalidMeshObject
-	(*IssueRequest)(nil),                     // 27: chancery.v1.IssueRequest
-	(*CertificateRequest)(nil),               // 28: chancery.v1.CertificateRequest
-	(*IssueResponse)(nil),                    // 29: chancery.v1.IssueResponse
-	(*Result)(nil),                           // 30: chancery.v1.Result
-	(*Refusal)(nil),                          // 31: chancery.v1.Refusal
-	(*Certificate)(nil),                      // 32: chancery.v1.Certificate
-	(*Bundle)(nil),                           // 33: chancery.v1.Bundle
-	(*DomainRoots)(nil),                      // 34: chancery.v1.DomainRoots
-	(*Federation)(nil),                       // 35: chancery.v1.Federation
-	(*ForeignBundle)(nil),                    // 36: chancery.v1.ForeignBundle
-	(*SignedFederation)(nil),                 // 37: chancery.v1.SignedFederation
-	(*ServiceIdentities)(nil),                // 38: chancery.v1.ServiceIdentities
-	(*StartRotationRequest)(nil),             // 39: chancery.v1.StartRotationRequest
-	(*PlanRotationResponse)(nil),             // 40: chancery.v1.PlanRotationResponse
-	(*PlannedPhase)(nil),                     // 41: chancery.v1.PlannedPhase
-	(*GetRotationRequest)(nil),               // 42: chancery.v1.GetRotationRequest
-	(*ChangeRotationRequest)(nil),            // 43: chancery.v1.ChangeRotationRequest
-	(*RotationStatus)(nil),                   // 44: chancery.v1.RotationStatus
-	(*FormerUse)(nil),                        // 45: chancery.v1.FormerUse
-	(*Rotation)(nil),                         // 46: chancery.v1.Rotation
-	(*Gate)(nil),                             // 47: chancery.v1.Gate
-	(*RotationOverride)(nil),                 // 48: chancery.v1.RotationOverride
-	(*ListReplicasRequest)(nil),              // 49: chancery.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),             // 50: chancery.v1.ListReplicasResponse
-	(*Replica)(nil),                          // 51: chancery.v1.Replica
-	(*ForgetReplicaRequest)(nil),             // 52: chancery.v1.ForgetReplicaRequest
-	(*ForgetReplicaResponse)(nil),            // 53: chancery.v1.ForgetReplicaResponse
-	(*ResealStateRequest)(nil),               // 54: chancery.v1.ResealStateRequest
-	(*ResealStateResponse)(nil),              // 55: chancery.v1.ResealStateResponse
-	(*ExportStateRequest)(nil),               // 56: chancery.v1.ExportStateRequest
-	(*ExportStateResponse)(nil),              // 57: chancery.v1.ExportStateResponse
-	(*Predicate)(nil),                        // 58: chancery.v1.Predicate
-	(*RevokeRequest)(nil),                    // 59: chancery.v1.RevokeRequest
-	(*RevokeResponse)(nil),                   // 60: chancery.v1.RevokeResponse
-	(*RevokedCertificate)(nil),               // 61: chancery.v1.RevokedCertificate
-	(*RestoreRequest)(nil),                   // 62: chancery.v1.RestoreRequest
-	(*RestoreResponse)(nil),                  // 63: chancery.v1.RestoreResponse
-	(*ListRevocationsRequest)(nil),           // 64: chancery.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),          // 65: chancery.v1.ListRevocationsResponse
-	(*Revocation)(nil),                       // 66: chancery.v1.Revocation
-	(*ListServedRequest)(nil),                // 67: chancery.v1.ListServedRequest
-	(*ListServedResponse)(nil),               // 68: chancery.v1.ListServedResponse
-	(*ServedByAgent)(nil),                    // 69: chancery.v1.ServedByAgent
-	(*RequestIssuerRequest)(nil),             // 70: chancery.v1.RequestIssuerRequest
-	(*RequestIssuerResponse)(nil),            // 71: chancery.v1.RequestIssuerResponse
-	(*ImportIssuerRequest)(nil),              // 72: chancery.v1.ImportIssuerRequest
-	(*ImportIssuerResponse)(nil),             // 73: chancery.v1.ImportIssuerResponse
-	(*GetAuthoritiesRequest)(nil),            // 74: chancery.v1.GetAuthoritiesRequest
-	(*GetAuthoritiesResponse)(nil),           // 75: chancery.v1.GetAuthoritiesResponse
-	(*DomainAuthorities)(nil),                // 76: chancery.v1.DomainAuthorities
-	(*Authority)(nil),                        // 77: chancery.v1.Authority
-	(*GetStatusRequest)(nil),                 // 78: chancery.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                // 79: chancery.v1.GetStatusResponse
-	(*ListTrustRequest)(nil),                 // 80: chancery.v1.ListTrustRequest
-	(*ListTrustResponse)(nil),                // 81: chancery.v1.ListTrustResponse
-	(*TrustedDomain)(nil),                    // 82: chancery.v1.TrustedDomain
-	(*Relationship)(nil),                     // 83: chancery.v1.Relationship
-	(*ImportTrustRequest)(nil),               // 84: chancery.v1.ImportTrustRequest
-	(*ImportTrustResponse)(nil),              // 85: chancery.v1.ImportTrustResponse
-	(*RefreshTrustRequest)(nil),              // 86: chancery.v1.RefreshTrustRequest
-	(*RefreshTrustResponse)(nil),             // 87: chancery.v1.RefreshTrustResponse
-	(*ShowNamingRequest)(nil),                // 88: chancery.v1.ShowNamingRequest
-	(*ShowNamingResponse)(nil),               // 89: chancery.v1.ShowNamingResponse
-	(*NamedService)(nil),                     // 90: chancery.v1.NamedService
-	(*NamedIdentity)(nil),                    // 91: chancery.v1.NamedIdentity
-	(*ListPoliciesRequest)(nil),              // 92: chancery.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),             // 93: chancery.v1.ListPoliciesResponse
-	(*PolicyStatus)(nil),                     // 94: chancery.v1.PolicyStatus
-	(*ExportPoliciesRequest)(nil),            // 95: chancery.v1.ExportPoliciesRequest
-	(*ExportPoliciesResponse)(nil),           // 96: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 97: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 98: chancery.v1.PolicyWorkload.LabelsEntry
-	(*GetStatusResponse_Policies)(nil),       // 99: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 100: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 101: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 102: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 103: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 104: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 105: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 106: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 107: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 108: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 109: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 110: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 111: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 112: chancery.v1.GetStatusResponse.Cluster
-	(*timestamppb.Timestamp)(nil),            // 113: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 114: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 115: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 116: chancery.v1.SignedJWTBundles
+	(*ReportedConsumer)(nil),                 // 3: chancery.v1.ReportedConsumer
+	(*HeldIssuer)(nil),                       // 4: chancery.v1.HeldIssuer
+	(*LaggingConsumer)(nil),                  // 5: chancery.v1.LaggingConsumer
+	(*Reissue)(nil),                          // 6: chancery.v1.Reissue
+	(*SyncRequest)(nil),                      // 7: chancery.v1.SyncRequest
+	(*AgentQuery)(nil),                       // 8: chancery.v1.AgentQuery
+	(*AgentAnswer)(nil),                      // 9: chancery.v1.AgentAnswer
+	(*NodePods)(nil),                         // 10: chancery.v1.NodePods
+	(*NodePod)(nil),                          // 11: chancery.v1.NodePod
+	(*PolicyWorkload)(nil),                   // 12: chancery.v1.PolicyWorkload
+	(*PolicyReading)(nil),                    // 13: chancery.v1.PolicyReading
+	(*PolicyRejection)(nil),                  // 14: chancery.v1.PolicyRejection
+	(*PolicySet)(nil),                        // 15: chancery.v1.PolicySet
+	(*DocumentMark)(nil),                     // 16: chancery.v1.DocumentMark
+	(*ServedSvid)(nil),                       // 17: chancery.v1.ServedSvid
+	(*SyncUpdate)(nil),                       // 18: chancery.v1.SyncUpdate
+	(*MeshChange)(nil),                       // 19: chancery.v1.MeshChange
+	(*GetExternalServicesRequest)(nil),       // 20: chancery.v1.GetExternalServicesRequest
+	(*GetExternalServicesResponse)(nil),      // 21: chancery.v1.GetExternalServicesResponse
+	(*ExplainRouteRequest)(nil),              // 22: chancery.v1.ExplainRouteRequest
+	(*ExplainRouteResponse)(nil),             // 23: chancery.v1.ExplainRouteResponse
+	(*RouteHop)(nil),                         // 24: chancery.v1.RouteHop
+	(*GetMeshStatusRequest)(nil),             // 25: chancery.v1.GetMeshStatusRequest
+	(*GetMeshStatusResponse)(nil),            // 26: chancery.v1.GetMeshStatusResponse
+	(*InvalidMeshObject)(nil),                // 27: chancery.v1.InvalidMeshObject
+	(*IssueRequest)(nil),                     // 28: chancery.v1.IssueRequest
+	(*CertificateRequest)(nil),               // 29: chancery.v1.CertificateRequest
+	(*IssueResponse)(nil),                    // 30: chancery.v1.IssueResponse
+	(*Result)(nil),                           // 31: chancery.v1.Result
+	(*Refusal)(nil),                          // 32: chancery.v1.Refusal
+	(*Certificate)(nil),                      // 33: chancery.v1.Certificate
+	(*Bundle)(nil),                           // 34: chancery.v1.Bundle
+	(*DomainRoots)(nil),                      // 35: chancery.v1.DomainRoots
+	(*Federation)(nil),                       // 36: chancery.v1.Federation
+	(*ForeignBundle)(nil),                    // 37: chancery.v1.ForeignBundle
+	(*SignedFederation)(nil),                 // 38: chancery.v1.SignedFederation
+	(*ServiceIdentities)(nil),                // 39: chancery.v1.ServiceIdentities
+	(*StartRotationRequest)(nil),             // 40: chancery.v1.StartRotationRequest
+	(*PlanRotationResponse)(nil),             // 41: chancery.v1.PlanRotationResponse
+	(*PlannedPhase)(nil),                     // 42: chancery.v1.PlannedPhase
+	(*GetRotationRequest)(nil),               // 43: chancery.v1.GetRotationRequest
+	(*ChangeRotationRequest)(nil),            // 44: chancery.v1.ChangeRotationRequest
+	(*RotationStatus)(nil),                   // 45: chancery.v1.RotationStatus
+	(*FormerUse)(nil),                        // 46: chancery.v1.FormerUse
+	(*Rotation)(nil),                         // 47: chancery.v1.Rotation
+	(*Gate)(nil),                             // 48: chancery.v1.Gate
+	(*RotationOverride)(nil),                 // 49: chancery.v1.RotationOverride
+	(*ListReplicasRequest)(nil),              // 50: chancery.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),             // 51: chancery.v1.ListReplicasResponse
+	(*Replica)(nil),                          // 52: chancery.v1.Replica
+	(*ForgetReplicaRequest)(nil),             // 53: chancery.v1.ForgetReplicaRequest
+	(*ForgetReplicaResponse)(nil),            // 54: chancery.v1.ForgetReplicaResponse
+	(*ResealStateRequest)(nil),               // 55: chancery.v1.ResealStateRequest
+	(*ResealStateResponse)(nil),              // 56: chancery.v1.ResealStateResponse
+	(*ExportStateRequest)(nil),               // 57: chancery.v1.ExportStateRequest
+	(*ExportStateResponse)(nil),              // 58: chancery.v1.ExportStateResponse
+	(*Predicate)(nil),                        // 59: chancery.v1.Predicate
+	(*RevokeRequest)(nil),                    // 60: chancery.v1.RevokeRequest
+	(*RevokeResponse)(nil),                   // 61: chancery.v1.RevokeResponse
+	(*RevokedCertificate)(nil),               // 62: chancery.v1.RevokedCertificate
+	(*RestoreRequest)(nil),                   // 63: chancery.v1.RestoreRequest
+	(*RestoreResponse)(nil),                  // 64: chancery.v1.RestoreResponse
+	(*ListRevocationsRequest)(nil),           // 65: chancery.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),          // 66: chancery.v1.ListRevocationsResponse
+	(*Revocation)(nil),                       // 67: chancery.v1.Revocation
+	(*ListServedRequest)(nil),                // 68: chancery.v1.ListServedRequest
+	(*ListServedResponse)(nil),               // 69: chancery.v1.ListServedResponse
+	(*ServedByAgent)(nil),                    // 70: chancery.v1.ServedByAgent
+	(*RequestIssuerRequest)(nil),             // 71: chancery.v1.RequestIssuerRequest
+	(*RequestIssuerResponse)(nil),            // 72: chancery.v1.RequestIssuerResponse
+	(*ImportIssuerRequest)(nil),              // 73: chancery.v1.ImportIssuerRequest
+	(*ImportIssuerResponse)(nil),             // 74: chancery.v1.ImportIssuerResponse
+	(*GetAuthoritiesRequest)(nil),            // 75: chancery.v1.GetAuthoritiesRequest
+	(*GetAuthoritiesResponse)(nil),           // 76: chancery.v1.GetAuthoritiesResponse
+	(*DomainAuthorities)(nil),                // 77: chancery.v1.DomainAuthorities
+	(*Authority)(nil),                        // 78: chancery.v1.Authority
+	(*GetStatusRequest)(nil),                 // 79: chancery.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                // 80: chancery.v1.GetStatusResponse
+	(*ListTrustRequest)(nil),                 // 81: chancery.v1.ListTrustRequest
+	(*ListTrustResponse)(nil),                // 82: chancery.v1.ListTrustResponse
+	(*TrustedDomain)(nil),                    // 83: chancery.v1.TrustedDomain
+	(*Relationship)(nil),                     // 84: chancery.v1.Relationship
+	(*ImportTrustRequest)(nil),               // 85: chancery.v1.ImportTrustRequest
+	(*ImportTrustResponse)(nil),              // 86: chancery.v1.ImportTrustResponse
+	(*RefreshTrustRequest)(nil),              // 87: chancery.v1.RefreshTrustRequest
+	(*RefreshTrustResponse)(nil),             // 88: chancery.v1.RefreshTrustResponse
+	(*ShowNamingRequest)(nil),                // 89: chancery.v1.ShowNamingRequest
+	(*ShowNamingResponse)(nil),               // 90: chancery.v1.ShowNamingResponse
+	(*NamedService)(nil),                     // 91: chancery.v1.NamedService
+	(*NamedIdentity)(nil),                    // 92: chancery.v1.NamedIdentity
+	(*ListPoliciesRequest)(nil),              // 93: chancery.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),             // 94: chancery.v1.ListPoliciesResponse
+	(*PolicyStatus)(nil),                     // 95: chancery.v1.PolicyStatus
+	(*ExportPoliciesRequest)(nil),            // 96: chancery.v1.ExportPoliciesRequest
+	(*ExportPoliciesResponse)(nil),           // 97: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 98: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 99: chancery.v1.PolicyWorkload.LabelsEntry
+	(*GetStatusResponse_Policies)(nil),       // 100: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 101: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 102: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 103: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 104: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 105: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 106: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 107: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 108: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 109: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 110: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 111: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 112: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 113: chancery.v1.GetStatusResponse.Cluster
+	(*timestamppb.Timestamp)(nil),            // 114: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 115: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 116: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 117: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	113, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
-	3,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
-	4,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
-	113, // 3: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	114, // 4: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
-	16,  // 5: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
-	15,  // 6: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
-	2,   // 7: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
-	11,  // 8: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
-	8,   // 9: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
-	10,  // 10: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	97,  // 11: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
-	98,  // 12: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
-	13,  // 13: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
-	12,  // 14: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
-	12,  // 15: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	113, // 16: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
-	33,  // 17: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
-	15,  // 18: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
-	1,   // 19: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
-	5,   // 20: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
-	37,  // 21: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
-	38,  // 22: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
-	14,  // 23: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
-	9,   // 24: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
-	18,  // 25: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	115, // 26: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	116, // 27: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
-	7,   // 28: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
-	23,  // 29: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
-	26,  // 30: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
-	28,  // 31: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	114, // 32: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	113, // 33: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
-	30,  // 34: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
-	33,  // 35: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
-	1,   // 36: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
-	32,  // 37: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
-	31,  // 38: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	114, // 39: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	113, // 40: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	34,  // 41: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
-	36,  // 42: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	41,  // 43: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	114, // 44: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	114, // 45: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	46,  // 46: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
-	46,  // 47: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	113, // 48: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
-	45,  // 49: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	113, // 50: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	113, // 51: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	113, // 52: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	113, // 53: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
-	47,  // 54: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
-	48,  // 55: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	113, // 56: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	114, // 57: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	113, // 58: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	113, // 59: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	51,  // 60: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	113, // 61: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	113, // 62: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	113, // 63: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	58,  // 64: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	114, // 65: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	61,  // 66: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	113, // 67: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	66,  // 68: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	58,  // 69: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	113, // 70: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	113, // 71: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	69,  // 72: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	16,  // 73: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	76,  // 74: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	77,  // 75: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	113, // 76: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	113, // 77: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	113, // 78: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	102, // 79: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	105, // 80: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	114, // 81: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	106, // 82: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	107, // 83: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	109, // 84: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	110, // 85: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	112, // 86: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	111, // 87: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	104, // 88: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	46,  // 89: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	99,  // 90: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	100, // 91: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	101, // 92: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	108, // 93: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	82,  // 94: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	113, // 95: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	113, // 96: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	83,  // 97: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	113, // 98: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	113, // 99: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	113, // 100: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	114, // 101: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	82,  // 102: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	90,  // 103: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	91,  // 104: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	113, // 105: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	94,  // 106: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	13,  // 107: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	113, // 108: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	83,  // 109: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	113, // 110: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	103, // 111: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	113, // 112: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	113, // 113: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	51,  // 114: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	113, // 115: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	113, // 116: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	113, // 117: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	113, // 118: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	114, // 119: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	113, // 120: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	114, // 121: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	113, // 122: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	113, // 123: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	113, // 124: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	113, // 125: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	113, // 126: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	27,  // 127: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	6,   // 128: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 129: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	24,  // 130: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	21,  // 131: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	19,  // 132: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	74,  // 133: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	70,  // 134: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	72,  // 135: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	59,  // 136: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	62,  // 137: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	64,  // 138: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	67,  // 139: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	78,  // 140: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	49,  // 141: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	52,  // 142: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	56,  // 143: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	39,  // 144: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	39,  // 145: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	42,  // 146: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	80,  // 147: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	84,  // 148: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	86,  // 149: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	88,  // 150: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	92,  // 151: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	95,  // 152: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	43,  // 153: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	54,  // 154: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	29,  // 155: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	17,  // 156: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 157: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	25,  // 158: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	22,  // 159: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	20,  // 160: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	75,  // 161: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	71,  // 162: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	73,  // 163: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	60,  // 164: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	63,  // 165: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	65,  // 166: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	68,  // 167: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	79,  // 168: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	50,  // 169: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	53,  // 170: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	57,  // 171: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	40,  // 172: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	44,  // 173: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	44,  // 174: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	81,  // 175: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	85,  // 176: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	87,  // 177: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	89,  // 178: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	93,  // 179: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	96,  // 180: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	44,  // 181: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	55,  // 182: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	155, // [155:183] is the sub-list for method output_type
-	127, // [127:155] is the sub-list for method input_type
-	127, // [127:127] is the sub-list for extension type_name
-	127, // [127:127] is the sub-list for extension extendee
-	0,   // [0:127] is the sub-list for field type_name
+	114, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	4,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
+	5,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
+	3,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
+	114, // 4: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	115, // 5: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	17,  // 6: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
+	16,  // 7: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
+	2,   // 8: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
+	12,  // 9: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
+	9,   // 10: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
+	11,  // 11: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
+	98,  // 12: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	99,  // 13: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	14,  // 14: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
+	13,  // 15: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
+	13,  // 16: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
+	114, // 17: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	34,  // 18: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
+	16,  // 19: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
+	1,   // 20: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
+	6,   // 21: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
+	38,  // 22: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
+	39,  // 23: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
+	15,  // 24: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
+	10,  // 25: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
+	19,  // 26: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
+	116, // 27: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	117, // 28: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	8,   // 29: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
+	24,  // 30: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
+	27,  // 31: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
+	29,  // 32: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
+	115, // 33: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	114, // 34: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	31,  // 35: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
+	34,  // 36: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
+	1,   // 37: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
+	33,  // 38: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
+	32,  // 39: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
+	115, // 40: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	114, // 41: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	35,  // 42: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
+	37,  // 43: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
+	115, // 44: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
+	42,  // 45: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
+	115, // 46: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	115, // 47: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	115, // 48: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
+	47,  // 49: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
+	47,  // 50: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
+	114, // 51: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	46,  // 52: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
+	114, // 53: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	114, // 54: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	114, // 55: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	114, // 56: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	48,  // 57: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
+	49,  // 58: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
+	114, // 59: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	115, // 60: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	114, // 61: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
+	114, // 62: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
+	114, // 63: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	114, // 64: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	52,  // 65: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	114, // 66: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	114, // 67: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	114, // 68: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	59,  // 69: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	115, // 70: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	62,  // 71: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	114, // 72: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	67,  // 73: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	59,  // 74: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	114, // 75: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	114, // 76: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	70,  // 77: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	17,  // 78: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	77,  // 79: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	78,  // 80: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	114, // 81: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	114, // 82: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	114, // 83: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	103, // 84: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	106, // 85: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	115, // 86: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	107, // 87: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	108, // 88: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	110, // 89: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	111, // 90: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	113, // 91: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	112, // 92: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	105, // 93: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	47,  // 94: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	100, // 95: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	101, // 96: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	102, // 97: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	109, // 98: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	83,  // 99: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	114, // 100: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	114, // 101: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	84,  // 102: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	114, // 103: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	114, // 104: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	114, // 105: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	115, // 106: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	83,  // 107: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	91,  // 108: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	92,  // 109: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	114, // 110: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	95,  // 111: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	14,  // 112: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	114, // 113: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	84,  // 114: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	114, // 115: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	104, // 116: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	114, // 117: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	114, // 118: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	52,  // 119: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	114, // 120: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	114, // 121: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	114, // 122: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	114, // 123: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	115, // 124: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	114, // 125: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	115, // 126: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	114, // 127: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	114, // 128: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	114, // 129: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	114, // 130: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	114, // 131: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	28,  // 132: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	7,   // 133: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 134: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	25,  // 135: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	22,  // 136: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	20,  // 137: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	75,  // 138: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	71,  // 139: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	73,  // 140: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	60,  // 141: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	63,  // 142: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	65,  // 143: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	68,  // 144: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	79,  // 145: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	50,  // 146: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	53,  // 147: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	57,  // 148: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	40,  // 149: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	40,  // 150: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	43,  // 151: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	81,  // 152: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	85,  // 153: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	87,  // 154: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	89,  // 155: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	93,  // 156: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	96,  // 157: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	44,  // 158: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	55,  // 159: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	30,  // 160: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	18,  // 161: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 162: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	26,  // 163: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	23,  // 164: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	21,  // 165: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	76,  // 166: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	72,  // 167: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	74,  // 168: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	61,  // 169: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	64,  // 170: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	66,  // 171: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	69,  // 172: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	80,  // 173: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	51,  // 174: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	54,  // 175: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	58,  // 176: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	41,  // 177: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	45,  // 178: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	45,  // 179: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	82,  // 180: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	86,  // 181: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	88,  // 182: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	90,  // 183: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	94,  // 184: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	97,  // 185: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	45,  // 186: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	56,  // 187: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	160, // [160:188] is the sub-list for method output_type
+	132, // [132:160] is the sub-list for method input_type
+	132, // [132:132] is the sub-list for extension type_name
+	132, // [132:132] is the sub-list for extension extendee
+	0,   // [0:132] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -9212,20 +9377,20 @@ func file_chancery_proto_init() {
 	}
 	file_chancery_jwt_proto_init()
 	file_chancery_registration_proto_init()
-	file_chancery_proto_msgTypes[30].OneofWrappers = []any{
+	file_chancery_proto_msgTypes[31].OneofWrappers = []any{
 		(*Result_Certificate)(nil),
 		(*Result_Refusal)(nil),
 	}
-	file_chancery_proto_msgTypes[39].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[43].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[108].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[40].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[44].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[109].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   113,
+			NumMessages:   114,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

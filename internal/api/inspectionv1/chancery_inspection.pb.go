@@ -458,7 +458,9 @@ func (x *RecentRefusal) GetLast() *timestamppb.Timestamp {
 }
 
 type ListLaggingRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The most laggards to return, up to 100,000; 0 for 1,000.
+	Limit         uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -493,10 +495,17 @@ func (*ListLaggingRequest) Descriptor() ([]byte, []int) {
 	return file_chancery_inspection_proto_rawDescGZIP(), []int{6}
 }
 
+func (x *ListLaggingRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
 type ListLaggingResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Replica string                 `protobuf:"bytes,1,opt,name=replica,proto3" json:"replica,omitempty"`
-	// At most 1,000, sorted by pod. Empty while no gate waits for consumers.
+	// Sorted by pod. Empty while no gate waits for consumers.
 	Laggards      []*Laggard `protobuf:"bytes,2,rep,name=laggards,proto3" json:"laggards,omitempty"`
 	Omitted       uint64     `protobuf:"varint,3,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -567,7 +576,12 @@ type Laggard struct {
 	// The gate stops waiting for it then, unless it renews.
 	Until *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=until,proto3" json:"until,omitempty"`
 	// Its agent is connected to this replica.
-	Connected     bool `protobuf:"varint,6,opt,name=connected,proto3" json:"connected,omitempty"`
+	Connected bool `protobuf:"varint,6,opt,name=connected,proto3" json:"connected,omitempty"`
+	// CLUSTER/NAME of its node, or the name of its machine; empty if unknown.
+	Node    string `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
+	Machine string `protobuf:"bytes,8,opt,name=machine,proto3" json:"machine,omitempty"`
+	// One consumer of an agent, as the agent names it; empty for a client, or for an agent as a whole.
+	Process       string `protobuf:"bytes,9,opt,name=process,proto3" json:"process,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -642,6 +656,27 @@ func (x *Laggard) GetConnected() bool {
 		return x.Connected
 	}
 	return false
+}
+
+func (x *Laggard) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *Laggard) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *Laggard) GetProcess() string {
+	if x != nil {
+		return x.Process
+	}
+	return ""
 }
 
 type InspectWorkloadRequest struct {
@@ -1793,19 +1828,23 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\x06remote\x18\x06 \x01(\tR\x06remote\x12\x14\n" +
 	"\x05count\x18\a \x01(\x04R\x05count\x120\n" +
 	"\x05first\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05first\x12.\n" +
-	"\x04last\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x04last\"\x14\n" +
-	"\x12ListLaggingRequest\"{\n" +
+	"\x04last\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x04last\"*\n" +
+	"\x12ListLaggingRequest\x12\x14\n" +
+	"\x05limit\x18\x01 \x01(\rR\x05limit\"{\n" +
 	"\x13ListLaggingResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x120\n" +
 	"\blaggards\x18\x02 \x03(\v2\x14.chancery.v1.LaggardR\blaggards\x12\x18\n" +
-	"\aomitted\x18\x03 \x01(\x04R\aomitted\"\xad\x01\n" +
+	"\aomitted\x18\x03 \x01(\x04R\aomitted\"\xf5\x01\n" +
 	"\aLaggard\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x10\n" +
 	"\x03why\x18\x04 \x01(\tR\x03why\x120\n" +
 	"\x05until\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x1c\n" +
-	"\tconnected\x18\x06 \x01(\bR\tconnected\"|\n" +
+	"\tconnected\x18\x06 \x01(\bR\tconnected\x12\x12\n" +
+	"\x04node\x18\a \x01(\tR\x04node\x12\x18\n" +
+	"\amachine\x18\b \x01(\tR\amachine\x12\x18\n" +
+	"\aprocess\x18\t \x01(\tR\aprocess\"|\n" +
 	"\x16InspectWorkloadRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +

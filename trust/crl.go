@@ -243,6 +243,15 @@ func (c *CRLs) Check(cert *x509.Certificate) error {
 		time.Unix(r.time, 0).UTC().Format(time.RFC3339), ReasonName(int(r.reason)), l.number)
 }
 
+// Lists reports whether a serial number is on the CRL of the issuer with the given subject key identifier.
+func (c *CRLs) Lists(issuerKeyID []byte, serialNumber *big.Int) bool {
+	serial, ok := serialOf(serialNumber)
+	return ok && c != nil && slices.ContainsFunc(c.lists, func(l crl) bool {
+		_, found := slices.BinarySearchFunc(l.revoked, serial, revocation.compare)
+		return found && bytes.Equal(l.keyID, issuerKeyID)
+	})
+}
+
 // ReasonName returns the name of a CRLReason of RFC 5280 section 5.3.1.
 func ReasonName(r int) string {
 	names := []string{"unspecified", "keyCompromise", "cACompromise", "affiliationChanged", "superseded", "cessationOfOperation",

@@ -31,6 +31,7 @@ var repeatSpread = backoff.Backoff{Initial: 10 * time.Second, Max: 10 * time.Min
 // take effect with it. If none arrives within unfitTime, roots signed by the pinned bundle key are enforced anyway:
 // peers that have them already reject this SVID, and a possibly compromised root must not stay trusted.
 func (k *Keeper) apply(b *trust.Bundle) error {
+	k.table.SetCRLs(b.CRLs())
 	err := k.Adopt(b)
 	_, unfit := errors.AsType[*rotate.Unfit](err)
 	id, _ := k.Current()
@@ -116,12 +117,18 @@ func consumersState(table *consumers.Table, own uint64) *chanceryv1.ConsumersSta
 	for _, l := range known.Lagging {
 		s.Lagging = append(s.Lagging, &chanceryv1.LaggingConsumer{Name: l.Name, Generation: l.Generation, Why: l.Why})
 	}
+	for _, d := range known.Details {
+		s.Details = append(s.Details, &chanceryv1.ReportedConsumer{
+			Name: d.Name, Pod: d.Pod, Generation: d.Generation, Issuers: d.Issuers, Connected: d.Connected, Why: d.Why,
+		})
+	}
+	s.Omitted = uint32(known.Omitted)
 	return s
 }
 
-// addHeld adds an SVID that the agent holds and could hand out at any time. id may be nil.
+// addHeld adds an SVID that the agent holds and could hand out at any time, unless it is revoked. id may be nil.
 func addHeld(s *chanceryv1.ConsumersState, id *trust.Identity, pod string) {
-	if id == nil || !time.Now().Before(id.NotAfter()) {
+	if id == nil || !time.Now().Before(id.NotAfter()) || id.Bundle.CRLs().Check(id.Leaf()) != nil {
 		return
 	}
 	issuer, expiry := id.Leaf().AuthorityKeyId, timestamppb.New(id.NotAfter())

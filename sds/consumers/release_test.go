@@ -1,12 +1,20 @@
 package consumers
 
 import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"math/big"
 	"os"
 	"os/exec"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/chancery-project/chancery/trust"
 )
 
 func TestOnlyEvidenceReleases(t *testing.T) {
@@ -45,4 +53,105 @@ func TestOnlyEvidenceReleases(t *testing.T) {
 			t.Errorf("%s: still counted after its pod terminated", name)
 		}
 	}
+}
+
+// TestEveryEndOfEveryProcess checks the table in docs/rotation.md for the processes behind an agent. The end of a pod is in
+// TestOnlyEvidenceReleases.
+func TestEveryEndOfEveryProcess(t *testing.T) {
+	crls := revoking(t)
+	stat, _ := os.ReadFile("/proc/self/stat")
+	start, _ := strconv.ParseUint(strings.Fields(string(stat))[21], 10, 64)
+	type kind struct{ inMemory, visible bool }
+	for name, end := range map[string]struct {
+		exits    bool
+		happen   func(*Table)
+		released func(kind) bool
+	}{
+		"disconnects":  {false, func(*Table) {}, func(kind) bool { return false }},
+		"exits":        {true, func(*Table) {}, func(k kind) bool { return k.inMemory && k.visible }},
+		"reboot":       {false, func(t *Table) { bootedEarlier(t, "an earlier boot") }, func(k kind) bool { return k.inMemory }},
+		"boot unknown": {false, func(t *Table) { bootedEarlier(t, "") }, func(kind) bool { return false }},
+		"revoked":      {false, func(*Table) {}, func(kind) bool { return true }},
+	} {
+		for _, k := range []kind{{true, true}, {true, false}, {false, true}, {false, false}} {
+			p := Process{0, int32(os.Getpid()), start}
+			if end.exits {
+				p.Start-- // an earlier process with this PID
+			}
+			if !k.visible {
+				p = Process{0, 0, 1 << 63}
+			}
+			table, _ := open(t, t.TempDir())
+			s := table.Join(p, "sds")
+			if k.inMemory {
+				s.KeysInMemory()
+			}
+			hand(t, s, svid("default", "v1", time.Hour))
+			s.Leave()
+			end.happen(table)
+			table.mu.Lock()
+			written := table.join()
+			table.mu.Unlock()
+			<-written.done
+			if table, _ = table.again(t); name == "revoked" {
+				table.SetCRLs(crls)
+			}
+			if got := table.State(1); (got.Consumers == 0) != end.released(k) || len(got.Details) != got.Consumers {
+				t.Errorf("%s, %+v: %+v", name, k, got)
+			}
+		}
+	}
+}
+
+// TestRevokedSVIDOfAConnectedProcess is not waited for, but the process must still get new roots.
+func TestRevokedSVIDOfAConnectedProcess(t *testing.T) {
+	table, _ := open(t, t.TempDir())
+	s := table.Join(Process{0, 7, 1}, "sds")
+	hand(t, s, svid("default", "v1", time.Hour))
+	s.See(acked("default", "v1", "ROOTCA", 1))
+	table.SetCRLs(revoking(t))
+	if got := table.State(2); len(got.Held) != 0 || got.Generation != 1 || len(got.Lagging) != 1 {
+		t.Errorf("%+v", got)
+	}
+}
+
+func bootedEarlier(t *Table, boot string) {
+	for _, c := range t.live {
+		c.Boot = boot
+	}
+}
+
+// revoking returns CRLs that list the SVID that svid returns.
+func revoking(t *testing.T) *trust.CRLs {
+	t.Helper()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	check(err)
+	now := time.Now()
+	root := &x509.Certificate{
+		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "root"}, SubjectKeyId: issuer, IsCA: true,
+		BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+		NotBefore: now.Add(-time.Hour), NotAfter: now.Add(time.Hour),
+	}
+	der, err := x509.CreateCertificate(rand.Reader, root, root, key.Public(), key)
+	check(err)
+	root, err = x509.ParseCertificate(der)
+	check(err)
+	der, err = x509.CreateRevocationList(rand.Reader, &x509.RevocationList{
+		Number: big.NewInt(1), ThisUpdate: now.Add(-time.Minute), NextUpdate: now.Add(time.Hour),
+		RevokedCertificateEntries: []x509.RevocationListEntry{{SerialNumber: big.NewInt(1), RevocationTime: now}},
+	}, root, key)
+	check(err)
+	domain, err := trust.ParseDomain("example.org")
+	check(err)
+	bundle, err := trust.NewBundle(domain, 1, []*x509.Certificate{root})
+	check(err)
+	crls, err := trust.NewCRLs(bundle, [][]byte{der}, nil, now)
+	check(err)
+	return crls
 }

@@ -15,6 +15,7 @@ import (
 const (
 	maxHeld    = 32
 	maxLagging = 5
+	maxDetails = 500
 )
 
 // State summarizes a table for the server.
@@ -25,6 +26,17 @@ type State struct {
 	Until      time.Time // when the last SVID expires; zero without consumers
 	Held       []Held    // by issuer
 	Lagging    []Lagging // a sample of the lagging consumers, furthest behind first
+	Details    []Detail  // the consumers, furthest behind first
+	Omitted    int       // consumers that did not fit into Details
+}
+
+// Detail describes one consumer, so that a server can name it when a rotation waits for it.
+type Detail struct {
+	Name, Pod  string
+	Generation uint64
+	Issuers    [][]byte // of the SVIDs that it may present
+	Connected  bool
+	Why        string // set if it is lagging or disconnected
 }
 
 // Held is an issuer whose SVIDs consumers may still present.
@@ -50,12 +62,8 @@ func (t *Table) State(newest uint64) State {
 	s := State{Agent: t.id}
 	held := map[string]*Held{}
 	for _, c := range t.rows() {
-		n, until := max(c.Count, 1), time.Time{}
-		for _, h := range c.SVIDs {
-			if !h.ended(now) && h.NotAfter.After(until) {
-				until = h.NotAfter
-			}
-		}
+		n := max(c.Count, 1)
+		issuers, until := t.inUse(c, now)
 		if until.IsZero() {
 			continue
 		}
@@ -67,14 +75,27 @@ func (t *Table) State(newest uint64) State {
 		if until.After(s.Until) {
 			s.Until = until
 		}
-		c.hold(held, now, n)
-		if generation < newest {
-			s.Lagging = append(s.Lagging, Lagging{c.name(), generation, c.why(until)})
+		d := Detail{Name: c.name(), Pod: c.Pod, Generation: generation, Connected: len(c.streams) > 0}
+		for _, key := range slices.Sorted(maps.Keys(issuers)) {
+			addHolders(held, key, issuers[key], n, c.Pod)
+			d.Issuers = append(d.Issuers, []byte(key))
+		}
+		d.Issuers = d.Issuers[:min(len(d.Issuers), maxHeld)]
+		if generation < newest || !d.Connected {
+			d.Why = c.why(until)
+		}
+		s.Details = append(s.Details, d)
+	}
+	slices.SortFunc(s.Details, func(a, b Detail) int {
+		return cmp.Or(cmp.Compare(a.Generation, b.Generation), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Why, b.Why))
+	})
+	s.Omitted = max(0, len(s.Details)-maxDetails)
+	s.Details = s.Details[:len(s.Details)-s.Omitted]
+	for _, d := range s.Details {
+		if d.Generation < newest {
+			s.Lagging = append(s.Lagging, Lagging{d.Name, d.Generation, d.Why})
 		}
 	}
-	slices.SortFunc(s.Lagging, func(a, b Lagging) int {
-		return cmp.Or(cmp.Compare(a.Generation, b.Generation), cmp.Compare(a.Name, b.Name))
-	})
 	s.Lagging = s.Lagging[:min(len(s.Lagging), maxLagging)]
 	for _, key := range slices.Sorted(maps.Keys(held)) {
 		s.Held = append(s.Held, *held[key])
@@ -97,25 +118,38 @@ func (t *Table) rows() []*consumer {
 	return out
 }
 
-// hold adds the issuers of a consumer's unexpired SVIDs to all, once each.
-func (c *consumer) hold(all map[string]*Held, now moment, n int) {
-	mine := map[string]time.Time{}
-	for _, h := range c.SVIDs {
-		if key := string(h.Issuer); !h.ended(now) && h.NotAfter.After(mine[key]) {
-			mine[key] = h.NotAfter
+// inUse returns the last expiry of the SVIDs that a consumer may present, by issuer and overall. A connected consumer
+// whose SVIDs are all revoked still has an overall expiry: it may get a new SVID at any time, so it needs the roots. mu
+// is held.
+func (t *Table) inUse(c *consumer, now moment) (issuers map[string]time.Time, until time.Time) {
+	issuers = map[string]time.Time{}
+	for i := range c.SVIDs {
+		h := &c.SVIDs[i]
+		revoked := t.revoked(h)
+		if h.ended(now) || revoked && len(c.streams) == 0 {
+			continue
+		}
+		if h.NotAfter.After(until) {
+			until = h.NotAfter
+		}
+		if key := string(h.Issuer); !revoked && h.NotAfter.After(issuers[key]) {
+			issuers[key] = h.NotAfter
 		}
 	}
-	for key, until := range mine {
-		h := all[key]
-		if h == nil {
-			h = &Held{Issuer: []byte(key)}
-			all[key] = h
-		}
-		h.Consumers += n
-		h.Pod = max(h.Pod, c.Pod) // a deterministic choice
-		if until.After(h.Until) {
-			h.Until = until
-		}
+	return issuers, until
+}
+
+// addHolders adds n consumers in a pod to the holders of an issuer's SVIDs.
+func addHolders(all map[string]*Held, issuer string, until time.Time, n int, pod string) {
+	h := all[issuer]
+	if h == nil {
+		h = &Held{Issuer: []byte(issuer)}
+		all[issuer] = h
+	}
+	h.Consumers += n
+	h.Pod = max(h.Pod, pod) // a deterministic choice
+	if until.After(h.Until) {
+		h.Until = until
 	}
 }
 

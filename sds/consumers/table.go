@@ -1,7 +1,7 @@
 // Package consumers records which processes received SVIDs from an agent: the SVIDs that each may still present, the
 // bundle generation that it has acknowledged, and its NACKs. Rotations use this as evidence. A consumer counts until
-// its last SVID expires, whether or not it is connected. An SVID is written to disk before it is served, so the record
-// survives agent restarts.
+// its last SVID expires, whether or not it is connected, unless it is proven to be gone. An SVID is written to disk
+// before it is served, so the record survives agent restarts.
 //
 // Nothing is assumed. A consumer has only what it acknowledged, and one with an SVID but no validation context is
 // unknown. A table that replaces a lost one gets a new ID, so that it cannot be mistaken for evidence that there are no
@@ -20,6 +20,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds/socket"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // Limits of a table.
@@ -93,6 +94,7 @@ type Table struct {
 	id      [16]byte
 	live    map[Process]*consumer // of this boot
 	gone    []*consumer           // of earlier boots, and merged rows
+	crls    *trust.CRLs           // see SetCRLs
 	changed chan struct{}         // closed when the result of State changes
 	dirty   bool                  // there are unwritten changes that are safe to lose
 	saved   time.Time             // when the file was last written
@@ -457,7 +459,9 @@ func (t *Table) prune(now moment) {
 	all := t.gone[:0:0]
 	for _, c := range t.gone {
 		changed = c.drop(now) || changed
-		if len(c.SVIDs) > 0 {
+		if c.endedWithBoot(t.boot) {
+			changed = true
+		} else if len(c.SVIDs) > 0 {
 			all = append(all, c)
 		}
 	}

@@ -144,6 +144,7 @@ func NewService(c Config) (*Service, error) {
 		s.machineProfile = c.Profile.ForMachines()
 	}
 	s.ledger.WatchPods(s.running)
+	s.ledger.WatchExclusions(s.excluded)
 	return s, nil
 }
 
@@ -257,7 +258,7 @@ func (s *Service) reserve(ctx context.Context, i *ca.Issuer, asked time.Duration
 // recordIssued tells the ledger who was issued a certificate.
 func (s *Service) recordIssued(ctx context.Context, c caller, g grant, a certRequest, leaf evidence.Leaf) {
 	if len(a.agent) > 0 {
-		s.ledger.ToAgentInPod(c.ID.String(), a.agent, c.attestation.PodHash, leaf)
+		s.ledger.ToAgentFrom(c.ID.String(), a.agent, c.attestation.PodHash, c.origin(a.pod != ""), leaf)
 		s.observeIssued(c, g, a, leaf)
 		return
 	}

@@ -7,7 +7,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file tells the ledger which clients are alive but get no certificate, so that rotations wait for them.
+// This file tells the ledger which clients are alive but get no certificate, so that rotations wait for them, and
+// which consumers are meant to get none, so that rotations do not.
 
 // PodIndex is implemented by a Cluster that may watch pods.
 type PodIndex interface {
@@ -30,11 +31,33 @@ func (s *Service) running(c evidence.Client) (running, known bool) {
 	return pods.Running(c.Pod, namespace, account)
 }
 
+// excluded reports whether a consumer's machine has lost its enrollment, or its only identity is revoked.
+func (s *Service) excluded(identity string, o evidence.Origin) bool {
+	if o.Machine != "" {
+		return s.machines != nil && s.machines.Enrolled(o.Machine, o.MachineUID) != nil
+	}
+	return !o.NodeAgent && s.revocations().Identity(identity)
+}
+
+// origin describes where a caller runs to the ledger.
+func (c caller) origin(nodeAgent bool) evidence.Origin {
+	return evidence.Origin{
+		Cluster: c.Cluster, Node: c.Node, PodName: c.pod(), Machine: c.Machine, MachineUID: c.MachineUID,
+		NodeAgent: nodeAgent,
+	}
+}
+
+// isNodeAgent reports whether a caller may serve the pods of its node.
+func (s *Service) isNodeAgent(c caller) bool {
+	cluster, ok := s.clusters[c.Cluster].Cluster.(interface{ CheckNodeAgent(Caller) error })
+	return ok && cluster.CheckNodeAgent(c.Caller) == nil
+}
+
 // client describes a caller to the ledger.
 func (c caller) client(identity string, exact bool) evidence.Client {
 	return evidence.Client{
 		Cluster: c.Cluster, Pod: c.attestation.PodHash, Identity: identity, Exact: exact, Renews: true,
-		Caller: c.ID.String(), Place: c.nodeKey(), Remote: c.remote,
+		Caller: c.ID.String(), Place: c.nodeKey(), Remote: c.remote, Machine: c.Machine, MachineUID: c.MachineUID,
 	}
 }
 

@@ -58,7 +58,7 @@ func (s *Service) sync(g grpc.ServerStream) error {
 		err := s.agents.Serve(agents.Caller{
 			ID: c.ID.String(), Remote: c.remote, Place: place, Pod: string(c.attestation.PodHash), Ends: c.Ends,
 			MaxAge: s.maxAge, Machine: s.machineOf(c),
-			Origin: agents.Origin{Cluster: c.Cluster, Node: c.Node, PodName: c.pod()},
+			Origin: agents.Origin(c.origin(s.isNodeAgent(c))),
 			Node:   &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
 		}, s.untilEvicted(c, g))
 		if !errors.Is(err, agents.ErrBusy) {

@@ -25,9 +25,15 @@ import (
 
 // Document formats. A document is written in the lowest format that can express it; see Needs.
 const (
-	Format    = 4 // adds migrations and federation
-	MaxFormat = 5 // adds machines and JWT keys; the newest that this binary reads
+	Format = 4 // adds migrations and federation
+	// MaxFormat adds machines and JWT keys. Despite its name, NewestFormat is the newest that this binary reads.
+	MaxFormat = 5
+
+	deadlineFormat = 6 // adds the deadline of a rotation in progress
 )
+
+// NewestFormat returns the newest document format that this binary reads.
+func NewestFormat() int { return deadlineFormat }
 
 // Document is the authority document: the state that all replicas must agree on. It is kept in a compare-and-swap
 // store, authenticated, with sealed keys.
@@ -238,9 +244,9 @@ func Decode(data []byte, version uint64, s *keys.Sealer) (*Document, error) {
 	if err := json.Unmarshal(e.Document, &format); err != nil {
 		return nil, fmt.Errorf("authority document: %w", err)
 	}
-	if format.Format > MaxFormat {
+	if format.Format > NewestFormat() {
 		return nil, fmt.Errorf("authority document has format %d; this binary supports up to %d: use a newer one",
-			format.Format, MaxFormat)
+			format.Format, NewestFormat())
 	}
 	d := new(Document)
 	if err := strictjson.Unmarshal(e.Document, d); err != nil {

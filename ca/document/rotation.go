@@ -47,6 +47,9 @@ const OutcomePreempted = "preempted"
 // OverrideAll is the gate of the Override that records the forced removal of a compromised root.
 const OverrideAll = "all"
 
+// ActorDeadline is the actor of the overrides that a rotation makes when its deadline has passed.
+const ActorDeadline = "deadline"
+
 // Rotation is a change of root or issuer in progress. A trust domain has at most one. Only package rotate/stages
 // advances it.
 type Rotation struct {
@@ -75,6 +78,9 @@ type Rotation struct {
 	// Spread is when all replicas had acknowledged the phase's document version. Until then, consumers that only read
 	// published roots may have read the old ones. It is zero before that, or if there are no such consumers.
 	Spread time.Time `json:"spread,omitzero"`
+	// Deadline is when a rotation for a compromised key proceeds without the consumers that still lag. It is zero if
+	// the rotation waits for them.
+	Deadline time.Time `json:"deadline,omitzero"`
 
 	Paused    *time.Time `json:"paused,omitempty"` // when it was paused; no gate passes meanwhile
 	PausedBy  string     `json:"pausedBy,omitempty"`

@@ -10,6 +10,9 @@ import (
 type Origin struct {
 	Cluster, Node string
 	PodName       string // NAMESPACE/NAME
+	// Machine and MachineUID are set for an enrolled machine.
+	Machine, MachineUID string
+	NodeAgent           bool // it may serve the pods of its node
 }
 
 // Agent is a snapshot of a connected agent.

@@ -65,6 +65,7 @@ func (h *Hub) Serve(c Caller, g grpc.ServerStream) error {
 	go func() { // exits when the stream closes, at the latest after Serve returns
 		consumers := h.config.Ledger.Open(c.ID, c.Place, c.Remote)
 		consumers.InPod([]byte(c.Pod))
+		consumers.From(evidence.Origin(c.Origin))
 		defer consumers.Close()
 		cancel(h.receive(s, consumers, g))
 	}()

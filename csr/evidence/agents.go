@@ -20,6 +20,7 @@ const (
 	maxLagging = 5
 	maxName    = 200
 	maxWhy     = 300
+	maxDetails = 500
 )
 
 // Check validates an agent's report, which may be nil.
@@ -58,6 +59,9 @@ func Check(m *chanceryv1.ConsumersState, now time.Time) error {
 					"%d", len(x.GetName()), len(x.GetWhy()), maxName, maxWhy)
 		}
 	}
+	if n := len(m.GetDetails()); n > maxDetails {
+		return fmt.Errorf("consumers: %d consumers described; the limit is %d", n, maxDetails)
+	}
 	return nil
 }
 
@@ -72,10 +76,10 @@ type statement struct {
 	low    uint64
 	ends   uint32
 	held   []leaf
-	why    string
 	pods   map[uint64]string // by issuer, one pod that holds an SVID from it
 
-	lagging []laggingPod // of a node agent
+	details []detail // its consumers, for display
+	omitted int      // consumers that are not in details
 }
 
 func (x *statement) until(now int64) uint32 {
@@ -98,7 +102,8 @@ type Stream struct {
 	identity string
 	place    string
 	pod      string // as in Client.Pod
-	name     string
+	remote   string
+	origin   Origin
 	began    int64
 	consumer uint64 // 0 before it has said anything
 	reads    uint32 // what it can read of an update
@@ -113,9 +118,12 @@ func (s *Stream) Reads(bits uint32) { s.reads = bits }
 // InPod records the agent's pod, given as in Client.Pod.
 func (s *Stream) InPod(pod []byte) { s.pod = string(pod) }
 
+// From records where the agent runs.
+func (s *Stream) From(o Origin) { s.origin = o }
+
 // Open returns a stream of an agent that authenticated as an identity; place tells agents without a table apart.
 func (l *Ledger) Open(identity, place, remote string) *Stream {
-	return &Stream{ledger: l, identity: identity, place: place, name: "agent " + identity + " at " + remote, began: time.Now().UnixNano()}
+	return &Stream{ledger: l, identity: identity, place: place, remote: remote, began: time.Now().UnixNano()}
 }
 
 // Say replaces the agent's report. It must have passed Check. m is nil for an agent without a consumer table, whose
@@ -131,20 +139,21 @@ func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
 	}
 	now := time.Now()
 	x := s.statement(m, now)
+	name := s.origin.agentName(s.identity) + " at " + s.remote
 	sh := l.shard(consumer)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	e := sh.all[consumer]
 	if e == nil {
-		e = l.add(sh, consumer, s.name)
+		e = l.add(sh, consumer, name)
 	}
 	if e == nil {
 		l.ends(&l.over, time.Unix(int64(x.until(now.UnixMilli())), 0))
 		return nil
 	}
-	e.agent = true
+	e.agent, e.identity, e.origin = true, s.identity, s.origin
 	e.runsIn([]byte(s.pod))
-	e.name = shorten(s.name, board.MaxName)
+	e.name = shorten(name, board.MaxName)
 	if err := l.put(e, x); err != nil {
 		return err
 	}
@@ -166,8 +175,6 @@ func (s *Stream) statement(m *chanceryv1.ConsumersState, now time.Time) statemen
 	x := statement{stream: s, began: s.began, kin: s.reads&ReadsKin != 0, at: now.UnixMilli(), blind: m == nil, low: m.GetGeneration(), ends: uint32(max(0, m.GetUntil().GetSeconds()))}
 	if x.blind {
 		x.life = uint32(s.ledger.config.MaxLife / time.Second)
-		x.why = "its version does not report consumers, so it blocks the gate as long as it renews: upgrade it, or " +
-			"override the gate"
 		return x
 	}
 	if m.GetUntil().GetNanos() > 0 {
@@ -186,14 +193,7 @@ func (s *Stream) statement(m *chanceryv1.ConsumersState, now time.Time) statemen
 			x.pods[issuerOf(h.GetIssuer())] = strings.Clone(shorten(h.GetPod(), maxName))
 		}
 	}
-	var words []string
-	for _, c := range m.GetLagging() {
-		words = append(words, c.GetName()+": "+c.GetWhy())
-		if pod := podOfConsumer(c.GetName()); pod != "" {
-			x.lagging = append(x.lagging, laggingPod{pod, c.GetWhy()})
-		}
-	}
-	x.why = shorten(strings.Join(words, "; "), board.MaxWhy)
+	x.details, x.omitted = detailsOf(m, s.origin.detailLimit())
 	return x
 }
 

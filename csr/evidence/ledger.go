@@ -1,6 +1,7 @@
 package evidence
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"log/slog"
@@ -48,9 +49,11 @@ type Config struct {
 	// block. Optional.
 	Kin func() bool
 	// File keeps the consumers across a clean restart, sealed by Sealer. Optional.
-	File   string
-	Sealer *keys.Sealer
-	Logger *slog.Logger // nil for none
+	File string
+	// Journal keeps them across a crash or a power cut, authenticated by Sealer. Optional.
+	Journal string
+	Sealer  *keys.Sealer
+	Logger  *slog.Logger // nil for none
 }
 
 // Ledger keeps the consumers of this replica. Its methods are safe for concurrent use.
@@ -69,24 +72,26 @@ type Ledger struct {
 	entering atomic.Int64
 	names    *rate.Sometimes
 	failures failures
+	journal  *journal // nil without one
 
 	mu sync.Mutex // guards all below; taken before a shard's and before the board's
 	phase
 	former     former
-	restored   *snapshot                          // without its entries; nil if there was none
-	terminated map[uint64]termination             // by podKey
-	known      bool                               // former was looked for
-	told       []board.Note                       // of others, as they were last looked at
-	changed    <-chan struct{}                    // of the board, then
-	made       time.Time                          // when the sets were made last
-	ahead      time.Time                          // as in the own note
-	hurries    *rate.Limiter                      // of writes that do not wait
-	ask        func()                             // see Ask
-	asked      time.Time                          // when it was called last
-	running    func(Client) (running, known bool) // see WatchPods
-	rootsShown func(Client) bool                  // see WatchRoots
-	cut        time.Time                          // when the store last failed to take what was announced in time
-	pointed    map[uint64]time.Time               // consumers that others have as behind, and since when we know it
+	restored   coverage                             // of the entries that were loaded at the start
+	terminated map[uint64]termination               // by podKey
+	known      bool                                 // former was looked for
+	told       []board.Note                         // of others, as they were last looked at
+	changed    <-chan struct{}                      // of the board, then
+	made       time.Time                            // when the sets were made last
+	ahead      time.Time                            // as in the own note
+	hurries    *rate.Limiter                        // of writes that do not wait
+	ask        func()                               // see Ask
+	asked      time.Time                            // when it was called last
+	running    func(Client) (running, known bool)   // see WatchPods
+	excluded   func(identity string, o Origin) bool // see WatchExclusions
+	rootsShown func(Client) bool                    // see WatchRoots
+	cut        time.Time                            // when the store last failed to take what was announced in time
+	pointed    map[uint64]time.Time                 // consumers that others have as behind, and since when we know it
 }
 
 // phase is what the sets are about.
@@ -103,6 +108,7 @@ type former struct {
 	behind       []board.Behind
 	lost, ahead  time.Time // as in Evidence
 	unlisted     time.Time // when the last certificate expires whose holder has no entry
+	listed       bool      // every consumer of that process has an entry, so behind adds none
 }
 
 type shard struct {
@@ -112,12 +118,19 @@ type shard struct {
 
 // entry is one consumer. Times are in milliseconds, ends in seconds.
 type entry struct {
-	name  string
-	pod   uint64 // podKey of the consumer's pod; 0 if unknown
-	agent bool
-	twice bool        // two processes at least say that they are it
-	said  []statement // of agents: of each stream, and the last one of those that are gone
-	given []leaf      // agents: not covered by what they said; clients: all that may be in use, the last one last
+	name     string
+	identity string // of an agent
+	origin   Origin // of an agent
+	pod      uint64 // podKey of the consumer's pod; 0 if unknown
+	agent    bool
+	twice    bool        // two processes at least say that they are it
+	said     []statement // of agents: of each stream, and the last one of those that are gone
+	given    []leaf      // agents: not covered by what they said; clients: all that may be in use, the last one last
+
+	recorded  leaf   // the journal covers its certificates from this issuer up to this expiry,
+	sequence  uint64 // once this record is on disk
+	recovered bool   // it was loaded from the journal, so what it had acknowledged is unknown,
+	reached   uint64 // except that it had reached the goal of the phase that began with this version
 
 	// Of clients.
 	client   *Client // as of its last call, if it renews
@@ -167,6 +180,8 @@ type Client struct {
 
 	// API is the one that it called, and CallerPod the NAMESPACE/NAME of its token's pod. Both may be empty.
 	API, CallerPod string `json:",omitempty"`
+	// Machine and MachineUID are set if the caller is an enrolled machine.
+	Machine, MachineUID string `json:",omitempty"`
 }
 
 // name says who a client is.
@@ -175,10 +190,12 @@ func (c *Client) name() string {
 	if c.Caller != c.Identity {
 		name += " for " + c.Caller
 	}
-	if c.PodName != "" {
-		name += " in pod " + c.PodName
+	if pod := cmp.Or(c.CallerPod, c.PodName); pod != "" {
+		name += " in pod " + pod
 	}
-	if c.Place != "" {
+	if c.Machine != "" {
+		name += " on machine " + c.Machine
+	} else if c.Place != "" {
 		name += " on " + c.Place
 	}
 	return name + " at " + c.Remote
@@ -200,6 +217,7 @@ func New(c Config) *Ledger {
 	}
 	if c.Board != nil {
 		l.restore()
+		l.openJournal()
 		c.Board.Last(l.close)
 	}
 	return l
@@ -281,23 +299,41 @@ func (l *Ledger) ToAgent(identity string, id []byte, x Leaf) { l.ToAgentInPod(id
 
 // ToAgentInPod is ToAgent for an agent that runs in a pod, given as in Client.Pod.
 func (l *Ledger) ToAgentInPod(identity string, id, pod []byte, x Leaf) {
+	l.ToAgentFrom(identity, id, pod, Origin{}, x)
+}
+
+// ToAgentFrom is ToAgentInPod for an agent whose origin is known. It returns once the agent is in the journal.
+func (l *Ledger) ToAgentFrom(identity string, id, pod []byte, o Origin, x Leaf) {
+	l.record(Agent(l.same(identity), id), x, func() string { return o.agentName(identity) }, func(e *entry) {
+		o.NodeAgent = o.NodeAgent || e.origin.NodeAgent
+		e.agent, e.identity, e.origin = true, identity, o
+		e.runsIn(pod)
+		e.give(leaf{x.key(), uint32(x.NotAfter.Unix()), time.Now().UnixMilli()})
+	})
+}
+
+// record applies an issued certificate to its consumer's entry, and returns once the journal has it.
+func (l *Ledger) record(consumer uint64, x Leaf, name func() string, apply func(*entry)) {
 	l.ends(&l.issued, x.NotAfter)
-	consumer := Agent(l.same(identity), id)
 	s := l.shard(consumer)
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	e := s.all[consumer]
 	if e == nil {
-		e = l.add(s, consumer, "agent "+identity)
+		e = l.add(s, consumer, name())
 	}
+	var sequence uint64
 	if e == nil {
 		l.ends(&l.over, x.NotAfter)
-		return
+		sequence = l.journal.addUnlisted(x.NotAfter)
+	} else {
+		apply(e)
+		sequence = l.journal.addCertificate(consumer, e, x)
 	}
-	e.agent = true
-	e.runsIn(pod)
-	e.give(leaf{x.key(), uint32(x.NotAfter.Unix()), time.Now().UnixMilli()})
+	s.mu.Unlock()
 	l.dirty.Store(true)
+	if !l.journal.sync(sequence) { // only the status record can tell the next process
+		l.ends(&l.over, x.NotAfter)
+	}
 }
 
 // give adds a certificate. Of one issuer's the last end counts; what is too much is put together.
@@ -313,9 +349,8 @@ func (e *entry) give(x leaf) {
 	e.given = append(e.given, x)
 }
 
-// ToClient records a call from a client without a table, and its response.
+// ToClient records a call from a client without a table, and its response. It returns once the client is in the journal.
 func (l *Ledger) ToClient(c Client, x Leaf) {
-	l.ends(&l.issued, x.NotAfter)
 	now := time.Now().UnixMilli()
 	identity := c.Identity
 	if !c.Exact {
@@ -329,25 +364,15 @@ func (l *Ledger) ToClient(c Client, x Leaf) {
 			l.arrived(before, now)
 		}
 	}
-	s := l.shard(consumer)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e := s.all[consumer]
-	if e == nil {
-		e = l.add(s, consumer, c.name())
-	}
-	if e == nil {
-		l.ends(&l.over, x.NotAfter)
-		return
-	}
-	e.answer(c.Shown, x, now)
-	e.before, e.holder, e.latest = before, &c, &x
-	if c.Renews {
-		e.client = &c
-		l.failures.recovered(&c)
-	}
-	e.runsIn(c.Pod)
-	l.dirty.Store(true)
+	l.record(consumer, x, c.name, func(e *entry) {
+		e.answer(c.Shown, x, now)
+		e.before, e.holder, e.latest = before, &c, &x
+		if c.Renews {
+			e.client = &c
+			l.failures.recovered(&c)
+		}
+		e.runsIn(c.Pod)
+	})
 }
 
 // answer notes a call and its answer.

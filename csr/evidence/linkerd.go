@@ -20,6 +20,12 @@ func (l *Ledger) judgeEntry(e *entry, a aim) verdict {
 	}
 	v := e.judge(&a, false)
 	l.prolong(e, &a, &v)
+	if v.behind && !v.here {
+		v.excluded = l.isExcluded(e)
+		if v.excluded || e.reached != 0 && e.reached == l.since {
+			v.behind = false
+		}
+	}
 	if fixed && a.generation > 0 && v.behind {
 		if running, known := l.isRunning(e.client); running || !known {
 			v.why = board.NeedsAction + "the roots of this Linkerd proxy cannot be read from its pod; restart it with " +

@@ -3,7 +3,6 @@ package evidence
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -31,7 +30,7 @@ func (l *Ledger) Holdings(now time.Time) []Holding {
 	return all
 }
 
-// Laggard is a consumer that a rotation waits for, or one pod of a node agent that it waits for.
+// Laggard is a client or an agent that a rotation waits for, or one consumer of such an agent.
 type Laggard struct {
 	Consumer  uint64
 	Name, Why string
@@ -40,23 +39,20 @@ type Laggard struct {
 	// Pod is NAMESPACE/NAME as far as the ledger knows it. Otherwise PodKey, unless it is 0, identifies the pod.
 	Pod    string
 	PodKey uint64
+	// Node is CLUSTER/NAME. Process names one consumer of an agent. Each may be empty.
+	Node, Machine, Process string
+}
+
+// String describes the laggard and its reason in one line.
+func (l Laggard) String() string {
+	if l.Process == "" {
+		return l.Name + ": " + l.Why
+	}
+	return l.Name + ": " + l.Process + ": " + l.Why
 }
 
 // PodKey returns the key of a pod, given as in Client.Pod, or 0 for none.
 func PodKey(hash []byte) uint64 { return podKey(hash) }
-
-// laggingPod is a pod that a node agent reports as behind.
-type laggingPod struct{ name, why string }
-
-// podOfConsumer returns the pod in the name of a node agent's consumer, which is "pod NAMESPACE/NAME, pid N".
-func podOfConsumer(name string) string {
-	rest, is := strings.CutPrefix(name, "pod ")
-	if !is {
-		return ""
-	}
-	pod, _, _ := strings.Cut(rest, ",")
-	return pod
-}
 
 // Laggards returns up to limit consumers that are behind the current goal, and counts the others. As in the gate, one
 // that another replica has settled does not count, unless it is connected here.
@@ -99,34 +95,34 @@ func (l *Ledger) settledElsewhere(consumer uint64) bool {
 	return false
 }
 
-// laggards returns one copy of whole for each pod that a node agent names, or else whole with the consumer's own pod.
+// laggards returns one copy of whole for each lagging consumer that an agent has described, or else whole itself.
 func (e *entry) laggards(a *aim, whole Laggard) (out []Laggard) {
-	add := func(pod, why string) {
-		if pod != "" && !slices.ContainsFunc(out, func(o Laggard) bool { return o.Pod == pod }) {
-			one := whole
-			if one.Pod = pod; whole.Connected {
-				one.Why = why
-			}
-			out = append(out, one)
+	if whole.Node, whole.Machine = e.origin.node(), e.origin.Machine; e.holder != nil {
+		whole.Pod, whole.Machine = e.holder.CallerPod, e.holder.Machine
+		if whole.Machine == "" {
+			whole.Node = e.holder.Place
+		}
+	}
+	if !e.origin.NodeAgent {
+		if whole.Pod = cmp.Or(whole.Pod, e.origin.PodName); e.pod != severalPods {
+			whole.PodKey = e.pod
 		}
 	}
 	for i := range e.said {
 		x := &e.said[i]
-		for _, p := range x.lagging {
-			add(p.name, p.why)
+		for _, d := range x.lagging(a) {
+			one := whole
+			if one.Process, one.Why = d.Name, d.Why; d.Pod != "" {
+				one.Pod, one.PodKey = d.Pod, 0
+			}
+			if x.stream == nil {
+				one.Why = "its agent has been disconnected since " + moment(x.at)
+			}
+			out = append(out, one)
 		}
-		for _, issuer := range a.leave {
-			add(x.pods[issuer], "still has an SVID from the old issuer")
-		}
 	}
-	if out != nil {
-		return out
+	if out == nil {
+		return []Laggard{whole}
 	}
-	if e.holder != nil {
-		whole.Pod = e.holder.CallerPod
-	}
-	if e.pod != severalPods {
-		whole.PodKey = e.pod
-	}
-	return []Laggard{whole}
+	return out
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"runtime"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -176,6 +177,7 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 	if !l.acknowledged || !l.goal.Equal(goal) || l.since != since {
 		l.phase = phase{true, goal, since}
 		l.pointed, l.changed = map[uint64]time.Time{}, nil
+		l.resume()
 	}
 	l.goal = goal // Equal ignores some fields
 	l.failures.wanted.Store(goal.Live)
@@ -192,19 +194,30 @@ func (l *Ledger) take(now time.Time) bool {
 		return l.known
 	}
 	l.known = true
+	l.inherit(n)
+	covered := coverage{Instances: []uint64{l.config.Board.Mine().Instance}, Unlisted: l.unlisted()}
+	if n != nil { // its record stays in the store until this process writes one
+		covered.Instances = append(covered.Instances, n.Instance)
+	}
+	l.journal.cover(covered)
+	return true
+}
+
+// inherit takes what the previous process's status record says about its consumers. n is nil if there is none. The
+// caller holds mu.
+func (l *Ledger) inherit(n *board.Note) {
 	if n == nil {
 		if l.config.Served {
 			l.former.lost = l.start.Add(l.config.MaxLife + time.Minute)
 		}
-		return true
+		return
 	}
 	e := &n.Evidence
-	l.former = former{e.Goal, n.Acknowledged, e.Behind, e.Lost, e.Ahead, e.Ahead}
+	l.former = former{goal: e.Goal, acknowledged: n.Acknowledged, behind: e.Behind, lost: e.Lost, ahead: e.Ahead, unlisted: e.Ahead}
 	switch {
-	case l.restored != nil && l.restored.Instance == n.Instance: // no other process has run since the snapshot
-		if l.former.unlisted = l.restored.Unlisted; !now.Before(l.former.unlisted) {
-			l.former.behind = nil
-		} // all of them have entries
+	case slices.Contains(l.restored.Instances, n.Instance): // no other process has run since
+		l.former.unlisted = l.restored.Unlisted
+		l.former.listed = !time.Now().Before(l.former.unlisted)
 	case e.Ahead.IsZero(): // of a version that announced nothing
 		l.former.lost = l.start.Add(l.config.MaxLife + time.Minute)
 	case l.start.Sub(n.Seen) > l.leeway(): // it may have gone on without the store, beyond what it had announced, if it had not just stopped
@@ -213,7 +226,11 @@ func (l *Ledger) take(now time.Time) bool {
 			l.former.unlisted = l.former.ahead
 		}
 	}
-	return true
+}
+
+// unlisted returns when the last certificate expires whose holder has no entry. The caller holds mu.
+func (l *Ledger) unlisted() time.Time {
+	return slices.MaxFunc([]time.Time{l.former.unlisted, l.former.lost, time.Unix(l.over.Load(), 0)}, time.Time.Compare)
 }
 
 // look makes the sets. Caller holds mu.
@@ -299,6 +316,7 @@ func (l *Ledger) Run(ctx context.Context) error {
 			ticker.Reset(tick)
 		}
 		l.mu.Unlock()
+		l.journal.maintain()
 		select {
 		case <-ctx.Done():
 			return nil

@@ -37,10 +37,13 @@ func (l *Ledger) aimOf(g document.Goal, now time.Time) aim {
 	return a
 }
 
+// isLeaving reports whether certificates of an issuer must be replaced. Issuer 0 may be any.
+func (a *aim) isLeaving(issuer uint64) bool { return issuer == 0 || slices.Contains(a.leave, issuer) }
+
 // leaves returns when the last of some certificates ends that should be left behind; 0: there is none.
 func (a *aim) leaves(all []leaf) (end uint32) {
 	for _, x := range all {
-		if x.issuer == 0 || slices.Contains(a.leave, x.issuer) {
+		if a.isLeaving(x.issuer) {
 			end = max(end, x.until)
 		}
 	}
@@ -57,6 +60,8 @@ type verdict struct {
 	until  uint32 // how long that counts at most
 	last   uint32 // when its last certificate ends
 	why    string
+
+	excluded bool // see WatchExclusions
 }
 
 func stamp(end uint32) string { return text.Time(time.Unix(int64(end), 0)) }
@@ -85,27 +90,7 @@ func (e *entry) judge(a *aim, words bool) (v verdict) {
 	}
 	for i := range e.said {
 		x := &e.said[i]
-		said := func() string {
-			if x.stream == nil {
-				return strings.TrimPrefix(fmt.Sprintf(
-					"%s; disconnected since %s; its last reported certificate expires at %s",
-					x.why, moment(x.at), stamp(x.until(a.now))), "; ")
-			}
-			if a.kin && !x.kin && !x.blind {
-				return "its version does not support trust domain migration: upgrade it"
-			}
-			for _, issuer := range a.leave {
-				if pod := x.pods[issuer]; pod != "" && x.why == "" {
-					return "pod " + pod + " still has an SVID from the old issuer"
-				}
-			}
-			issuers := "issuers"
-			if len(x.held) == 1 {
-				issuers = "issuer"
-			}
-			return cmp.Or(x.why, fmt.Sprintf("its consumers have bundle generation %d and certificates from %d %s",
-				x.low, len(x.held), issuers))
-		}
+		said := func() string { return x.summary(a) }
 		if x.blind && (a.generation > 0 || len(a.leave) > 0) || a.kin && !x.kin || a.generation > 0 && x.low < a.generation {
 			behind(v.last, x.stream != nil, said)
 		}
@@ -114,6 +99,9 @@ func (e *entry) judge(a *aim, words bool) (v verdict) {
 		}
 	}
 	given := func() string {
+		if e.recovered && len(e.said) == 0 {
+			return "has not reported to this server since its restart; its last certificate expires by " + stamp(v.last)
+		}
 		return fmt.Sprintf(
 			"it was issued a certificate at %s that expires at %s, and has not reported to this server since",
 			moment(e.given[len(e.given)-1].at), stamp(v.last))
@@ -167,7 +155,7 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 	var sample []board.Laggard
 	l.others(&out, &sample, now) // first: who is not under way any more is in the shards
 	judged := map[uint64]bool{}  // of those that the former process had as behind
-	inherits := l.inherits()
+	inherits := l.inherits() && !l.former.listed
 	if inherits {
 		for _, b := range l.former.behind {
 			judged[b.Consumer] = false
@@ -186,6 +174,7 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 			case l.released(e):
 				delete(s.all, consumer)
 				l.count.Add(-1)
+				l.journal.addRelease(consumer)
 				continue
 			case v.behind:
 				out.Behind = append(out.Behind, board.Behind{Consumer: consumer, Until: time.Unix(int64(v.until), 0).UTC(), Here: v.here})
@@ -203,7 +192,7 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 				}
 			}
 			pins.add(e, v.last)
-			if _, is := judged[consumer]; is && (v.behind || e.heardSince(l.start)) { // else nothing is known of it that the former process did not know
+			if _, is := judged[consumer]; is && (v.behind || v.excluded || e.heardSince(l.start)) { // else nothing is known of it that the former process did not know
 				judged[consumer] = true
 			}
 		}

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"maps"
 	"os"
-	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/durable"
@@ -20,7 +19,7 @@ const (
 )
 
 // snapshot is the ledger of a process that has stopped signing. It is complete only if that process also wrote the
-// replica's last note. After a crash there is none, and rotations wait for every certificate that may have been signed.
+// replica's last note. After a crash there is none, and the journal takes its place.
 type snapshot struct {
 	Instance uint64    // of the process, as in its notes
 	Unlisted time.Time // when the last certificate expires whose holder is not in Entries
@@ -41,6 +40,9 @@ type savedEntry struct {
 	Client                         *Client `json:",omitempty"`
 	Holder                         *Client `json:",omitempty"` // only if it is not Client
 	Latest                         *Leaf   `json:",omitempty"`
+	Identity                       string  `json:",omitempty"`
+	Origin                         Origin  `json:",omitzero"`
+	Recovered                      bool    `json:",omitempty"`
 }
 
 type savedStatement struct {
@@ -48,7 +50,8 @@ type savedStatement struct {
 	Blind, Kin bool
 	Life, Ends uint32
 	Low        uint64
-	Why        string
+	Details    []detail `json:",omitempty"`
+	Omitted    int      `json:",omitempty"`
 	Held       []savedLeaf
 }
 
@@ -76,7 +79,7 @@ func (e *entry) saved(now time.Time) savedEntry {
 	s := savedEntry{
 		Name: e.name, Agent: e.agent, Twice: e.twice, Pod: e.pod, Low: e.low, Last: e.last, Serial: e.serial, Before: e.before,
 		Answered: e.answered, Proof: e.proof, Sure: e.sure, Keep: e.keep, Given: saveLeaves(e.given), Client: e.client,
-		Latest: e.latest,
+		Latest: e.latest, Identity: e.identity, Origin: e.origin, Recovered: e.recovered,
 	}
 	if e.holder != e.client {
 		s.Holder = e.holder
@@ -85,8 +88,12 @@ func (e *entry) saved(now time.Time) savedEntry {
 		if x.blind && x.stream != nil {
 			x.at = now.UnixMilli()
 		} // as when its stream closes
+		if x.stream != nil || now.UnixMilli()-x.at < time.Minute.Milliseconds() { // it will report them again
+			x.details, x.omitted = nil, x.omitted+len(x.details)
+		}
 		s.Said = append(s.Said, savedStatement{
-			Began: x.began, At: x.at, Blind: x.blind, Kin: x.kin, Life: x.life, Ends: x.ends, Low: x.low, Why: x.why, Held: saveLeaves(x.held),
+			Began: x.began, At: x.at, Blind: x.blind, Kin: x.kin, Life: x.life, Ends: x.ends, Low: x.low, Held: saveLeaves(x.held),
+			Details: x.details, Omitted: x.omitted,
 		})
 	}
 	return s
@@ -96,11 +103,12 @@ func (s *savedEntry) load() *entry {
 	e := &entry{
 		name: s.Name, agent: s.Agent, twice: s.Twice, pod: s.Pod, low: s.Low, last: s.Last, serial: s.Serial, before: s.Before,
 		answered: s.Answered, proof: s.Proof, sure: s.Sure, keep: s.Keep, given: loadLeaves(s.Given), client: s.Client,
-		holder: cmp.Or(s.Holder, s.Client), latest: s.Latest,
+		holder: cmp.Or(s.Holder, s.Client), latest: s.Latest, identity: s.Identity, origin: s.Origin, recovered: s.Recovered,
 	}
 	for _, x := range s.Said {
 		e.said = append(e.said, statement{
-			began: x.Began, at: x.At, blind: x.Blind, kin: x.Kin, life: x.Life, ends: x.Ends, low: x.Low, why: x.Why, held: loadLeaves(x.Held),
+			began: x.Began, at: x.At, blind: x.Blind, kin: x.Kin, life: x.Life, ends: x.Ends, low: x.Low, held: loadLeaves(x.Held),
+			details: x.Details, omitted: x.Omitted,
 		})
 	}
 	return e
@@ -113,7 +121,7 @@ func (l *Ledger) save(now time.Time) error {
 	}
 	s := snapshot{
 		Instance: l.config.Board.Mine().Instance, Entries: map[uint64]savedEntry{},
-		Unlisted: slices.MaxFunc([]time.Time{l.former.unlisted, l.former.lost, time.Unix(l.over.Load(), 0)}, time.Time.Compare),
+		Unlisted: l.unlisted(),
 	}
 	for i := range l.shards {
 		shard := &l.shards[i]
@@ -137,7 +145,7 @@ func (l *Ledger) save(now time.Time) error {
 func (l *Ledger) restore() {
 	s, err := l.takeSnapshot()
 	if err != nil {
-		l.config.Logger.Warn("cannot load the saved consumers; rotations wait until their certificates expire", "file", l.config.File, "reason", err.Error())
+		l.config.Logger.Warn("cannot load the saved consumers; rotations may wait until their certificates expire", "file", l.config.File, "reason", err.Error())
 	}
 	if s == nil {
 		return
@@ -148,7 +156,7 @@ func (l *Ledger) restore() {
 	l.count.Store(int64(len(s.Entries)))
 	maps.Copy(l.failures.byHost, s.Failed)
 	maps.Copy(l.failures.byName, s.Refused)
-	s.Entries, s.Failed, s.Refused, l.restored = nil, nil, nil, s
+	l.restored = coverage{Instances: []uint64{s.Instance}, Unlisted: s.Unlisted}
 }
 
 // takeSnapshot reads the file and empties it. Otherwise, if this process signed and crashed before its first note,

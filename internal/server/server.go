@@ -257,7 +257,7 @@ func (s *Server) openRotation(byName map[string]csr.ClusterConfig) {
 		RootMaxAge: c.rotation.RootMaxAge, Former: s.former, Holders: c.linkerd.WatchRoots(byName),
 		Blind:   func() []string { return s.distributor.Agents().NotEnforcing(time.Now()) },
 		Refuses: admin.RefusesMigration(c.aliases, c.federation.Domains()), Log: s.log, Logger: s.logger,
-		Metrics: s.registry,
+		Metrics: s.registry, ReissueTime: s.distributor.ReissueTime, CheckFormat: s.board.CheckFormat,
 	})
 	s.rotations = admin.OpenRotations(admin.RotationsConfig{
 		Manager: s.rotation, ActorOf: adminsocket.ActorOf, Note: s.notes.Note,
@@ -330,7 +330,7 @@ func (s *Server) openState(ctx context.Context) (err error) {
 		return err
 	}
 	s.board = board.Open(board.Config{
-		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(), Format: document.MaxFormat,
+		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(), Format: document.NewestFormat(),
 		Logger: s.logger,
 	})
 	s.parent, err = c.parent.Open(ParentEnv{

@@ -33,8 +33,12 @@ type Config struct {
 	Unpublished func() []string
 	// Holders: see stages.Evidence. May be nil.
 	Holders func() ([]publish.Holder, error)
-	LeafTTL time.Duration // longest life of a leaf
-	Typical time.Duration // life of most, for estimates; zero: LeafTTL
+	// ReissueTime: see stages.Evidence. May be nil.
+	ReissueTime func() time.Duration
+	// CheckFormat refuses a change that a live replica could not read. May be nil.
+	CheckFormat func(next *document.Document) error
+	LeafTTL     time.Duration // longest life of a leaf
+	Typical     time.Duration // life of most, for estimates; zero: LeafTTL
 	// RootMaxAge is the age at which a root is rotated by itself; 0: never. An admin sets it (decision D11).
 	RootMaxAge time.Duration
 	// Refuses says why the config of this server does not let it become another trust domain; nil: it has nothing against any.
@@ -178,6 +182,9 @@ func (m *Manager) evidence() stages.Evidence {
 	}
 	if r := m.config.Authority.Document().Rotating(m.config.Domain); r != nil {
 		e.Floor = m.floor(r.Reason)
+		if !r.Deadline.IsZero() && m.config.ReissueTime != nil {
+			e.ReissueTime = m.config.ReissueTime()
+		}
 	}
 	if m.config.Unpublished != nil {
 		e.Unpublished = m.config.Unpublished()

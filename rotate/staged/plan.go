@@ -184,7 +184,7 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 				"verifiers that check the whole chain, like OpenSSL with X509_V_FLAG_CRL_CHECK_ALL, would see it")
 		}
 		add("until the old root is removed from a bundle, its consumers accept certificates forged with the " +
-			"stolen key; investigate any phase that waits long, and consider an override")
+			"stolen key; --deadline limits how long the rotation waits for consumers that do not respond")
 	}
 	if kind == document.KindRoot || reason == document.ReasonCompromised {
 		add("the new root gets a new key (%s); the old root's key is deleted when it retires",

@@ -20,9 +20,10 @@ import (
 
 // Asked is what somebody asks for.
 type Asked struct {
-	Kind    document.AuthorityKind
-	Reason  document.Reason
-	Migrate *stages.Target // to another trust domain; Kind is KindRoot then. May be nil
+	Kind     document.AuthorityKind
+	Reason   document.Reason
+	Migrate  *stages.Target // to another trust domain; Kind is KindRoot then. May be nil
+	Deadline time.Duration  // see stages.Request
 }
 
 // Start starts a rotation that somebody asks for. It can be called on any server.
@@ -31,7 +32,18 @@ func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
 		return fmt.Errorf("the reason must be %q or empty, not %.40q", document.ReasonCompromised, q.Reason)
 	}
 	m.config.Authority.Follow(ctx) // so that the answer is about the newest document
-	return m.start(ctx, m.config.Authority.Change, stages.Request{Kind: q.Kind, Reason: q.Reason, Actor: actor, Migrate: q.Migrate}, nil)
+	return m.start(ctx, m.config.Authority.Change, stages.Request{Kind: q.Kind, Reason: q.Reason, Actor: actor, Migrate: q.Migrate, Deadline: q.Deadline}, m.readable)
+}
+
+// readable refuses a deadline that a live replica could not read.
+func (m *Manager) readable(next *document.Document) error {
+	if m.config.CheckFormat == nil || next.Rotating(m.config.Domain).Deadline.IsZero() {
+		return nil
+	}
+	if err := m.config.CheckFormat(next); err != nil {
+		return fmt.Errorf("cannot set a deadline: %w; without one, `chancery rotate retire` removes the root", err)
+	}
+	return nil
 }
 
 // changer is one of the ways to change the document.
@@ -49,7 +61,7 @@ func (m *Manager) start(ctx context.Context, change changer, q stages.Request, a
 		}
 		return also(d)
 	}
-	if err := m.refusal(Asked{q.Kind, q.Reason, q.Migrate}); err != nil {
+	if err := m.refusal(Asked{Kind: q.Kind, Reason: q.Reason, Migrate: q.Migrate}); err != nil {
 		return err
 	}
 	tried := c.Authority.Document().Clone()
@@ -57,6 +69,9 @@ func (m *Manager) start(ctx context.Context, change changer, q stages.Request, a
 		return err
 	}
 	detail := fmt.Sprintf("rotate start: rotation %s of the %s, reason %s", q.ID, q.Kind, q.Reason)
+	if q.Deadline > 0 {
+		detail += ", deadline " + q.Deadline.String()
+	}
 	if r := c.Authority.Document().Rotating(c.Domain); r != nil {
 		detail += ", preempting rotation " + r.ID
 	}
@@ -92,10 +107,11 @@ func (m *Manager) refusal(q Asked) error {
 
 // Change is what an admin changes in a rotation that is under way.
 type Change struct {
-	What     string // "pause", "resume", "abort", "rollback", "override", "retire", or, of a migration, "issue"
-	Gate     string // of override
-	Because  string // of override and retire
-	Rotation string // its ID; empty: whichever is under way
+	What     string        // "pause", "resume", "abort", "rollback", "override", "retire", "deadline", or, of a migration, "issue"
+	Gate     string        // of override
+	Because  string        // of override and retire
+	Rotation string        // its ID; empty: whichever is under way
+	Deadline time.Duration // of deadline, counted from now
 	// Of issue: see stages.Issue.
 	Share      *int
 	Namespaces []string
@@ -125,10 +141,15 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 			return stages.Override(d, td, document.Override{Gate: c.Gate, Because: c.Because, Actor: actor}, now)
 		case "retire":
 			return stages.Retire(d, td, actor, c.Because, now)
+		case "deadline":
+			if err := stages.SetDeadline(d, td, actor, c.Deadline, now); err != nil {
+				return err
+			}
+			return m.readable(d)
 		case "issue":
 			return stages.Issue(d, td, actor, c.Share, c.Namespaces, now)
 		}
-		return fmt.Errorf("unknown change %.40q; use pause, resume, abort, rollback, retire, override or issue", c.What)
+		return fmt.Errorf("unknown change %.40q; use pause, resume, abort, rollback, retire, deadline, override or issue", c.What)
 	}
 	m.config.Authority.Follow(ctx) // so that the answer is about the newest document
 	doc := m.config.Authority.Document()
@@ -158,6 +179,8 @@ func (c Change) detail(was, is *document.Rotation) string {
 		return fmt.Sprintf("%s override: gate %s of rotation %s, because %q", command, c.Gate, c.Rotation, c.Because)
 	case "retire":
 		return fmt.Sprintf("rotate retire: root %s is removed in phase %s of rotation %s, because %q", was.FromRoot, was.Phase, c.Rotation, c.Because)
+	case "deadline":
+		return fmt.Sprintf("rotate deadline: rotation %s proceeds without lagging consumers in %s", c.Rotation, c.Deadline)
 	case "issue":
 		return fmt.Sprintf("%s issue: %s", command, stages.Told(is))
 	}

@@ -25,6 +25,8 @@ type Status struct {
 	Trouble  string       // why this server, if it drives, could not go on when it last tried
 	Version  uint64       // of the document
 	Domain   trust.Domain // the present one
+	// RemovedBy is the latest time at which a deadline removes the compromised root; zero if none will.
+	RemovedBy time.Time
 }
 
 // Status returns how rotations stand.
@@ -35,7 +37,8 @@ func (m *Manager) Status() Status {
 		out.Rotation, out.Past = state.Rotation, state.Past
 	}
 	if out.Rotation != nil {
-		out.Gates = stages.Gates(doc, m.config.Domain, m.known(out.Rotation, now), now)
+		e := m.known(out.Rotation, now)
+		out.Gates, out.RemovedBy = stages.Gates(doc, m.config.Domain, e, now), stages.RemovedBy(out.Rotation, e, now)
 		if out.Rotation.Migration != nil {
 			out.Former = m.former(doc, now)
 		}

@@ -19,6 +19,8 @@ type Request struct {
 	ID     string // drawn by the caller: 8 bytes in hex
 	// Migrate asks for a successor of another trust domain; Kind is KindRoot then, and Reason ReasonAsked. May be nil.
 	Migrate *Target
+	// Deadline is how long a rotation for a compromised key waits for lagging consumers; 0 for no limit.
+	Deadline time.Duration
 }
 
 // Bounds of what an admin says.
@@ -78,6 +80,9 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 	if q.Kind == document.KindRoot {
 		r.FromRoot = root.ID
 	}
+	if q.Deadline > 0 {
+		r.Deadline = now.Add(q.Deadline).UTC()
+	}
 	s.Rotation = r
 	d.DropPrepared(td) // it never signed
 	return nil
@@ -98,6 +103,10 @@ func (q Request) check() error {
 		return errors.New(
 			"a migration must be a root rotation requested by an admin; replace a compromised key in a separate " +
 				"rotation")
+	case q.Deadline != 0:
+		if err := CheckDeadline(q.Reason, q.Deadline); err != nil {
+			return err
+		}
 	}
 	return checkActor(q.Actor)
 }

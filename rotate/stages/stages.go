@@ -25,6 +25,8 @@ type Evidence struct {
 	Files []string
 	// Holders returns the roots of Linkerd proxies, or an error if they are not known. Nil if no proxies are served.
 	Holders func() ([]publish.Holder, error)
+	// ReissueTime is how long agents are given to replace all their SVIDs in an urgent rotation.
+	ReissueTime time.Duration
 }
 
 // Action is something to do beside the change of the document.
@@ -92,6 +94,9 @@ func Next(d *document.Document, td trust.Domain, e Evidence, now time.Time) (*do
 		for i := range gates {
 			gates[i].Passed = gates[i].Passed || Risk(v.r.Phase, gates[i].Name) != ""
 		}
+	}
+	if v.overdue(gates) {
+		events = append(events, v.skip(s, gates)...)
 	}
 	if passed(gates) {
 		events = append(events, v.step(next, s))

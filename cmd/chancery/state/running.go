@@ -34,7 +34,7 @@ const quiet = board.Beat + 30*time.Second
 func (r *restoring) readBoard(ctx context.Context) error {
 	b := board.Open(board.Config{
 		Store: r.store, Sealer: r.sealer, Domain: r.settings.Domain(), Replica: "state-import",
-		Format: document.MaxFormat,
+		Format: document.NewestFormat(),
 		Logger: slog.New(slog.DiscardHandler),
 	})
 	if err := b.Read(ctx); err != nil {

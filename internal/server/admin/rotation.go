@@ -112,7 +112,7 @@ func (d *Rotations) ChangeRotation(
 	}
 	c := staged.Change{
 		What: q.GetChange(), Gate: q.GetGate(), Because: q.GetBecause(), Rotation: q.GetRotation(),
-		Namespaces: q.GetNamespaces(),
+		Namespaces: q.GetNamespaces(), Deadline: q.GetDeadline().AsDuration(),
 	}
 	if q.Share != nil {
 		c.Share = new(int(min(q.GetShare(), stages.All+1))) // rejected later if too large
@@ -139,12 +139,18 @@ func parseRequest(q *chanceryv1.StartRotationRequest) (what staged.Asked, err er
 		return what, status.Errorf(codes.InvalidArgument, "unknown reason %.40q; use now, %s or none",
 			q.GetReason(), Compromised)
 	}
+	if q.GetDeadline() != nil {
+		what.Deadline = q.GetDeadline().AsDuration()
+		if err := stages.CheckDeadline(what.Reason, what.Deadline); err != nil {
+			return what, status.Error(codes.InvalidArgument, err.Error())
+		}
+	}
 	what.Migrate, err = target(q)
 	return what, err
 }
 
 // RotationChanges are the changes that ChangeRotation accepts.
-var RotationChanges = []string{"pause", "resume", "abort", "rollback", "override", "issue", "retire"}
+var RotationChanges = []string{"pause", "resume", "abort", "rollback", "override", "issue", "retire", "deadline"}
 
 // check verifies that the rotation and gate of a change exist. The manager checks again when it updates the document.
 func (d *Rotations) check(q *chanceryv1.ChangeRotationRequest) error {

@@ -60,8 +60,19 @@ func (d *Rotations) current(s *staged.Status, now time.Time) *chanceryv1.Rotatio
 		if most, ok := e.phase(s.Rotation.Phase); ok && s.Rotation.Phase != document.PhaseIssue {
 			out.PhaseEstimate = durationpb.New(most)
 		}
-		if at, ok := e.latest(); ok {
+		if at, ok := e.latest(""); ok {
 			out.Latest = timestamppb.New(at)
+		}
+		if s.Rotation.Reason == document.ReasonCompromised && s.Rotation.Phase != document.PhaseRetire {
+			if at, ok := e.latest(document.PhaseRetire); ok {
+				out.TrustedUntil = timestamppb.New(at)
+			}
+		}
+	}
+	if !s.RemovedBy.IsZero() {
+		out.Latest = earlier(out.Latest, s.RemovedBy.Add(stages.DeadlineGrace))
+		if s.Rotation.Phase != document.PhaseRetire {
+			out.TrustedUntil = earlier(out.TrustedUntil, s.RemovedBy)
 		}
 	}
 	return out
@@ -76,6 +87,9 @@ func describe(r *document.Rotation) *chanceryv1.Rotation {
 	}
 	if m := r.Migration; m != nil {
 		out.FromDomain, out.ToDomain, out.Share, out.Namespaces = m.From, m.To, uint32(max(0, m.Share)), m.Namespaces
+	}
+	if !r.Deadline.IsZero() {
+		out.Deadline = timestamppb.New(r.Deadline)
 	}
 	if r.Paused != nil {
 		out.Paused = timestamppb.New(*r.Paused)
@@ -108,9 +122,10 @@ func (e *estimate) index(p document.Phase) int {
 	return slices.IndexFunc(e.plan, func(x staged.PlannedPhase) bool { return x.Phase == p })
 }
 
-// latest returns the latest time at which the rotation finishes. That is unknown while it is paused, while pods have
-// yet to be restarted, or while a phase is overdue and no gate has a deadline.
-func (e *estimate) latest() (time.Time, bool) {
+// latest returns the latest time at which a later phase begins, or the rotation finishes if there is no such phase.
+// That is unknown while it is paused, while pods have yet to be restarted, or while a phase is overdue and no gate has
+// a deadline.
+func (e *estimate) latest(phase document.Phase) (time.Time, bool) {
 	r := e.status.Rotation
 	i := e.index(r.Phase)
 	if i < 0 || r.Paused != nil {
@@ -136,9 +151,20 @@ func (e *estimate) latest() (time.Time, bool) {
 		}
 	}
 	for _, p := range e.plan[i+1:] {
+		if p.Phase == phase {
+			break
+		}
 		end = end.Add(p.Most)
 	}
 	return end, true
+}
+
+// earlier returns the earlier of two bounds, of which the first may be nil.
+func earlier(a *timestamppb.Timestamp, b time.Time) *timestamppb.Timestamp {
+	if a != nil && a.AsTime().Before(b) {
+		return a
+	}
+	return timestamppb.New(b)
 }
 
 func later(a, b time.Time) time.Time {

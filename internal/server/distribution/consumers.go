@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"path/filepath"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -26,6 +27,9 @@ func (d *Distributor) consumers() evidence.Config {
 		Board: d.config.Board, Life: ca.DefaultTTL, MaxLife: ca.DefaultMaxTTL, Logger: d.config.Logger,
 		Served: !d.config.Authority.First(), Line: d.config.Authority.Domain(), File: d.config.ConsumersFile,
 		Sealer: d.config.Sealer,
+	}
+	if c.File != "" {
+		c.Journal = filepath.Join(filepath.Dir(c.File), "consumers.journal")
 	}
 	c.Kin = func() bool {
 		b, err := d.source.Bundle()
@@ -53,6 +57,7 @@ func (d *Distributor) acknowledge(ctx context.Context, doc *authority.Document) 
 	if state.Rotation != nil {
 		since = state.Rotation.Version
 	}
+	d.auditSkipped(state)
 	return d.ledger.Acknowledge(ctx, doc.Version, since, state.Goal())
 }
 
@@ -67,8 +72,11 @@ func (d *Distributor) reissue(leave []string) *chanceryv1.Reissue {
 	if len(ids) == 0 {
 		return nil
 	}
+	return &chanceryv1.Reissue{Issuers: ids, Within: durationpb.New(d.ReissueTime())}
+}
+
+// ReissueTime returns how long this server gives its agents to replace all their SVIDs.
+func (d *Distributor) ReissueTime() time.Duration {
 	n, rate := d.hub.SVIDs(), time.Duration(cmp.Or(d.config.ReissueRate, defaultReissueRate))
-	return &chanceryv1.Reissue{
-		Issuers: ids, Within: durationpb.New(max(time.Second, time.Duration(n)*time.Second/rate)),
-	}
+	return max(time.Second, time.Duration(n)*time.Second/rate)
 }

@@ -45,7 +45,7 @@ type Config struct {
 	Board         *board.Board  // replica status records
 	Log           *audit.Log
 	ReissueRate   int                      // SVIDs per second; 0 for the default
-	ConsumersFile string                   // keeps the consumers across a clean restart; optional
+	ConsumersFile string                   // keeps the consumers across restarts, with a journal beside it; optional
 	Clusters      []string                 // configured cluster names
 	Own           func() string            // serial of the server's own certificate, hex; empty if it has none
 	Leaf          func() *x509.Certificate // the server's own certificate; nil if it has none. May be nil
@@ -75,6 +75,7 @@ type Distributor struct {
 	source     *BundleSource
 	bundles    *answers.Bundles
 	sent       *sent
+	phase      *acknowledgedPhase
 	siblings   *siblings.Set
 	service    *siblings.Service
 }
@@ -101,6 +102,7 @@ const (
 // Open creates a Distributor. The document's revocations are enforced from this point.
 func Open(c Config) *Distributor {
 	d := &Distributor{config: c, badMarkLog: &rate.Sometimes{Interval: time.Minute}, sent: new(sent)}
+	d.phase = new(acknowledgedPhase)
 	d.source = NewBundleSource(BundlesConfig{
 		Domain: c.Domain, Authority: c.Authority, Sealer: c.Sealer, Log: c.Log, Logger: c.Logger,
 	})

@@ -20,7 +20,8 @@ import (
 const (
 	// maxIdentityBytes keeps a response within the limit of admin clients. It fits about 150,000 identities.
 	maxIdentityBytes = 32 << 20
-	maxLaggards      = 1000
+	defaultLaggards  = 1000
+	maxLaggards      = 100_000
 )
 
 // ListIdentities returns the SVIDs that connected agents report, and the last certificate of each direct client.
@@ -104,9 +105,10 @@ func apiOf(c *evidence.Client) string { return cmp.Or(c.API, "kubernetes") }
 
 // ListLagging returns the consumers that a rotation waits for.
 func (s *Service) ListLagging(
-	context.Context, *inspectionv1.ListLaggingRequest,
+	_ context.Context, q *inspectionv1.ListLaggingRequest,
 ) (*inspectionv1.ListLaggingResponse, error) {
-	all, omitted := s.config.Agents.Ledger().Laggards(time.Now(), maxLaggards)
+	limit := min(cmp.Or(q.GetLimit(), defaultLaggards), maxLaggards)
+	all, omitted := s.config.Agents.Ledger().Laggards(time.Now(), int(limit))
 	resp := &inspectionv1.ListLaggingResponse{Replica: s.config.Replica, Omitted: uint64(omitted)}
 	if len(all) == 0 {
 		return resp, nil
@@ -118,7 +120,8 @@ func (s *Service) ListLagging(
 		}
 		resp.Laggards = append(resp.Laggards, &inspectionv1.Laggard{
 			Consumer: l.Consumer, Pod: l.Pod, Name: l.Name, Why: text.Shorten(l.Why, maxDetail),
-			Until: timestamppb.New(l.Until), Connected: l.Connected,
+			Until: timestamppb.New(l.Until), Connected: l.Connected, Node: l.Node, Machine: l.Machine,
+			Process: l.Process,
 		})
 	}
 	slices.SortFunc(resp.Laggards, func(a, b *inspectionv1.Laggard) int {

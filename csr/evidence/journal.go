@@ -1,0 +1,269 @@
+package evidence
+
+import (
+	"bytes"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/ca/keys"
+)
+
+const (
+	journalContext = "chancery consumer journal, format 1\x00"
+	maxJournal     = 256 << 20
+	// journalSlack is how far a record reaches beyond its certificate's expiry. A node agent that renews many SVIDs
+	// then costs one write in that time.
+	journalSlack = 30 * time.Second
+	// compactAbove is how much the journal may grow beyond twice its compacted size.
+	compactAbove = 1 << 20
+	// repairEvery is how often a journal that could not be written is created again.
+	repairEvery = time.Minute
+)
+
+// journal is the write-ahead log of the consumers that were issued a certificate. Each line is a MAC in hex, a space,
+// and a JSON array of records. A nil journal records nothing.
+type journal struct {
+	file    string
+	sealer  *keys.Sealer
+	logger  *slog.Logger
+	entries func() []journalRecord // the current consumers, for compaction
+
+	mu       sync.Mutex // guards this group; taken last
+	pending  []journalRecord
+	sequence uint64 // of the last record
+	covered  coverage
+	unlisted uint64 // sequence of the record that last extended covered.Unlisted
+
+	synced atomic.Uint64 // sequence up to which records are on disk
+	stale  atomic.Bool   // the file lacks records, and could not be removed
+
+	writing         sync.Mutex // held while the file is written, and guards the rest; taken before a shard's lock
+	size, compacted int
+	failed          time.Time // when a write failed; zero while the file is complete
+}
+
+// coverage says for which processes a set of entries is complete.
+type coverage struct {
+	// Instances are as in status records. Entries are complete only if one of these wrote the replica's last record;
+	// otherwise another process has signed since.
+	Instances []uint64  `json:",omitempty"`
+	Unlisted  time.Time `json:",omitzero"` // when the last certificate expires whose holder has no entry
+}
+
+// journalRecord is a new coverage, the release of a consumer, or certificates of a consumer.
+type journalRecord struct {
+	Coverage *coverage `json:",omitempty"`
+
+	Consumer uint64 `json:",omitempty"`
+	Released bool   `json:",omitempty"`
+
+	Given    []savedLeaf `json:",omitempty"`
+	Name     string      `json:",omitempty"`
+	Pod      uint64      `json:",omitempty"`
+	Agent    bool        `json:",omitempty"`
+	Identity string      `json:",omitempty"`
+	Origin   Origin      `json:",omitzero"`
+	Client   *Client     `json:",omitempty"`
+}
+
+// add queues a record and returns its sequence number. The caller holds mu.
+func (j *journal) add(r journalRecord) uint64 {
+	j.pending = append(j.pending, r)
+	j.sequence++
+	return j.sequence
+}
+
+// addCertificate returns the sequence number that must be synced before a certificate is delivered. The caller holds the
+// entry's shard.
+func (j *journal) addCertificate(consumer uint64, e *entry, x Leaf) uint64 {
+	if j == nil {
+		return 0
+	}
+	if e.recorded.issuer != x.key() || int64(e.recorded.until) < x.NotAfter.Unix() {
+		e.recorded = leaf{issuer: x.key(), until: uint32(x.NotAfter.Add(journalSlack).Unix())}
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		e.sequence = j.add(e.journalRecord(consumer, []leaf{e.recorded}))
+	}
+	return e.sequence
+}
+
+// addUnlisted is addCertificate for a consumer that has no entry.
+func (j *journal) addUnlisted(notAfter time.Time) uint64 {
+	if j == nil {
+		return 0
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.covered.Unlisted.Before(notAfter) {
+		j.covered.Unlisted = notAfter.Add(journalSlack)
+		j.unlisted = j.add(journalRecord{Coverage: new(j.covered)})
+	}
+	return j.unlisted
+}
+
+// addRelease queues the release of a consumer. If a crash loses it, the consumer counts until its certificates expire.
+func (j *journal) addRelease(consumer uint64) {
+	if j == nil {
+		return
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.add(journalRecord{Consumer: consumer, Released: true})
+}
+
+// cover records for which processes the journal is complete.
+func (j *journal) cover(c coverage) {
+	if j == nil {
+		return
+	}
+	j.mu.Lock()
+	if c.Unlisted.Before(j.covered.Unlisted) {
+		c.Unlisted = j.covered.Unlisted
+	}
+	j.covered = c
+	j.unlisted = j.add(journalRecord{Coverage: &c})
+	sequence := j.unlisted
+	j.mu.Unlock()
+	j.sync(sequence)
+}
+
+// sync returns once the records up to a sequence number are on disk, in one write with those of concurrent callers. A
+// failure does not stop issuance: the journal is removed, so that the next process waits for unknown consumers. sync
+// returns false if that failed too.
+func (j *journal) sync(sequence uint64) bool {
+	if j == nil {
+		return true
+	}
+	if j.synced.Load() < sequence {
+		j.writing.Lock()
+		defer j.writing.Unlock()
+		if j.synced.Load() < sequence {
+			j.flush()
+		}
+	}
+	return !j.stale.Load()
+}
+
+// flush appends the pending records. The caller holds writing.
+func (j *journal) flush() {
+	j.mu.Lock()
+	records, sequence := j.pending, j.sequence
+	j.pending = nil
+	j.mu.Unlock()
+	if len(records) > 0 && j.failed.IsZero() {
+		j.check(j.append(records))
+	}
+	j.synced.Store(sequence)
+}
+
+func (j *journal) append(records []journalRecord) error {
+	line, err := j.encode(records)
+	if err != nil {
+		return err
+	}
+	f, err := durable.OpenFile(j.file, os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	j.size += len(line)
+	if _, err := f.Write(line); err != nil {
+		return err
+	}
+	return f.SyncData()
+}
+
+// maintain writes the records that no caller waits for, and compacts or repairs the file when that is due.
+func (j *journal) maintain() {
+	if j == nil {
+		return
+	}
+	j.writing.Lock()
+	defer j.writing.Unlock()
+	j.flush()
+	if j.failed.IsZero() && j.size > 2*j.compacted+compactAbove || !j.failed.IsZero() && time.Since(j.failed) >= repairEvery {
+		j.compact()
+	}
+}
+
+// compact replaces the file with the current consumers. Records that are added meanwhile stay pending, and applying them
+// again is harmless. The caller holds writing.
+func (j *journal) compact() {
+	records := j.entries()
+	j.mu.Lock()
+	records = append(records, journalRecord{Coverage: new(j.covered)})
+	j.mu.Unlock()
+	line, err := j.encode(records)
+	if err == nil {
+		err = durable.Replace(j.file, line, 0o600)
+	}
+	j.size, j.compacted = len(line), len(line)
+	j.check(err)
+}
+
+// check handles the result of a write. The caller holds writing.
+func (j *journal) check(err error) {
+	if err == nil {
+		j.failed = time.Time{}
+		j.stale.Store(false)
+		return
+	}
+	if j.failed.IsZero() {
+		j.logger.Warn("cannot write the consumer journal; after a crash, rotations wait until certificates expire",
+			"file", j.file, "reason", err.Error())
+	}
+	j.failed = time.Now()
+	err = durable.RemoveFile(j.file)
+	j.stale.Store(err != nil && !errors.Is(err, fs.ErrNotExist))
+}
+
+func (j *journal) encode(records []journalRecord) ([]byte, error) {
+	body, err := json.Marshal(records)
+	if err != nil {
+		return nil, err
+	}
+	return fmt.Appendf(nil, "%x %s\n", j.sealer.MAC(append([]byte(journalContext), body...)), body), nil
+}
+
+// read returns the records in the file. A crash can tear only the last line, whose certificates were not delivered.
+func (j *journal) read() (all []journalRecord, _ error) {
+	info, err := os.Stat(j.file)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case info.Size() > maxJournal:
+		return nil, fmt.Errorf("it is larger than %d bytes", maxJournal)
+	}
+	data, err := os.ReadFile(j.file)
+	if err != nil {
+		return nil, err
+	}
+	for n := 1; ; n++ {
+		line, rest, complete := bytes.Cut(data, []byte("\n"))
+		if !complete {
+			return all, nil
+		}
+		encoded, body, _ := bytes.Cut(line, []byte(" "))
+		mac, err := hex.AppendDecode(nil, encoded)
+		if err != nil || !j.sealer.CheckMAC(append([]byte(journalContext), body...), mac) {
+			return nil, fmt.Errorf("line %d is damaged, or was written with another sealing key", n)
+		}
+		var records []journalRecord
+		if err := json.Unmarshal(body, &records); err != nil {
+			return nil, fmt.Errorf("line %d: %w", n, err)
+		}
+		all, data = append(all, records...), rest
+	}
+}

@@ -1,0 +1,67 @@
+package evidence
+
+// Origin is where an agent runs, according to its credential. Any field may be empty.
+type Origin struct {
+	Cluster, Node string `json:",omitempty"`
+	PodName       string `json:",omitempty"` // NAMESPACE/NAME
+	// Machine and MachineUID are set for an enrolled machine.
+	Machine, MachineUID string `json:",omitempty"`
+	NodeAgent           bool   `json:",omitempty"` // it may serve the pods of its node
+}
+
+// node returns CLUSTER/NAME, or "" if the agent is not known to run on a Kubernetes node.
+func (o Origin) node() string {
+	if o.Node == "" || o.Machine != "" {
+		return ""
+	}
+	return o.Cluster + "/" + o.Node
+}
+
+// agentName names an agent for people. Node agents share one identity, and so may machines.
+func (o Origin) agentName(identity string) string {
+	name := "agent " + identity
+	switch {
+	case o.Machine != "":
+		return "machine " + o.Machine + " (" + identity + ")"
+	case o.NodeAgent && o.node() != "":
+		return "agent of node " + o.node()
+	case o.PodName != "":
+		name += " in pod " + o.PodName
+	}
+	if o.node() != "" {
+		name += " on " + o.node()
+	}
+	return name
+}
+
+// detailLimit returns how many of an agent's consumers are kept by name. Any pod may run a sidecar agent, so those get
+// little memory.
+func (o Origin) detailLimit() int {
+	switch {
+	case o.NodeAgent:
+		return maxDetails
+	case o.Machine != "":
+		return 100
+	}
+	return maxLagging
+}
+
+// WatchExclusions sets the function that reports whether an admin has excluded a consumer from the mesh: its machine is
+// no longer enrolled, or its identity is revoked. Such a consumer can never renew, so waiting for it would only delay
+// its failure. It counts only while it is connected and reports that it lags. The function must not block.
+func (l *Ledger) WatchExclusions(excluded func(identity string, o Origin) bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.excluded = excluded
+}
+
+// isExcluded requires mu and the entry's shard.
+func (l *Ledger) isExcluded(e *entry) bool {
+	switch c := e.holder; {
+	case l.excluded == nil:
+		return false
+	case c != nil:
+		return l.excluded(c.Identity, Origin{Machine: c.Machine, MachineUID: c.MachineUID})
+	}
+	return e.identity != "" && l.excluded(e.identity, e.origin)
+}

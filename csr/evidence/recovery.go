@@ -1,0 +1,116 @@
+package evidence
+
+import (
+	"slices"
+	"time"
+)
+
+// openJournal recovers the consumers from the journal, unless a snapshot had them, and starts a new journal.
+func (l *Ledger) openJournal() {
+	if l.config.Journal == "" {
+		return
+	}
+	j := &journal{file: l.config.Journal, sealer: l.config.Sealer, logger: l.config.Logger, entries: l.journalRecords}
+	if l.restored.Instances == nil {
+		records, err := j.read()
+		if err != nil {
+			j.logger.Warn("cannot read the consumer journal; rotations wait until earlier certificates expire",
+				"file", j.file, "reason", err.Error())
+		}
+		l.replay(records)
+	}
+	j.covered = l.restored
+	j.compact()
+	l.journal = j
+}
+
+// replay creates an entry for each consumer that may hold a valid certificate. What it has acknowledged is unknown, so
+// it lags until it reports or calls again, to any replica.
+func (l *Ledger) replay(records []journalRecord) {
+	start := l.start.UnixMilli()
+	for _, r := range records {
+		s := l.shard(r.Consumer)
+		if r.Coverage != nil {
+			l.restored = *r.Coverage
+		} else if r.Released {
+			delete(s.all, r.Consumer)
+		}
+		for _, x := range r.Given {
+			if int64(x.Until)*1000 <= start {
+				continue
+			}
+			e := s.all[r.Consumer]
+			if e == nil {
+				e = &entry{recovered: true}
+				s.all[r.Consumer] = e
+			}
+			e.name, e.pod, e.agent, e.identity, e.origin, e.holder = r.Name, r.Pod, r.Agent, r.Identity, r.Origin, r.Client
+			e.give(leaf{x.Issuer, x.Until, start})
+			if !e.agent {
+				e.answered, e.proof = start, start+(int64(x.Until)*1000-start)/4 // as in answer
+			}
+			if r.Client != nil && r.Client.Renews {
+				e.client = r.Client
+			}
+			l.ends(&l.issued, time.Unix(int64(x.Until), 0))
+		}
+	}
+	for i := range l.shards {
+		l.count.Add(int64(len(l.shards[i].all)))
+	}
+}
+
+// resume marks the recovered consumers that the previous process had seen reach the current goal, so that a crash does
+// not restart a phase. The caller holds mu.
+func (l *Ledger) resume() {
+	if !l.inherits() {
+		return
+	}
+	behind := map[uint64]bool{}
+	for _, b := range l.former.behind {
+		behind[b.Consumer] = true
+	}
+	l.each(func(consumer uint64, e *entry) {
+		if e.recovered && !behind[consumer] {
+			e.reached = l.since
+		}
+	})
+}
+
+// journalRecords returns a record for each consumer, with every certificate that it may hold.
+func (l *Ledger) journalRecords() (all []journalRecord) {
+	l.each(func(consumer uint64, e *entry) {
+		var held []leaf
+		for _, x := range e.said {
+			if held = append(held, x.held...); x.blind {
+				held = append(held, leaf{until: x.until(time.Now().UnixMilli())})
+			}
+		}
+		if held = slices.Concat(held, e.given); e.recorded.until > 0 {
+			held = append(held, e.recorded)
+		}
+		if len(held) > 0 {
+			all = append(all, e.journalRecord(consumer, held))
+		}
+	})
+	return all
+}
+
+func (e *entry) journalRecord(consumer uint64, given []leaf) journalRecord {
+	return journalRecord{
+		Consumer: consumer, Given: saveLeaves(given), Name: e.name, Pod: e.pod, Agent: e.agent, Identity: e.identity,
+		Origin: e.origin, Client: e.holder,
+	}
+}
+
+// each calls f for every consumer, with its shard locked.
+func (l *Ledger) each(f func(consumer uint64, e *entry)) {
+	for i := range l.shards {
+		s := &l.shards[i]
+		s.mu.Lock()
+		for consumer, e := range s.all {
+			f(consumer, e)
+		}
+		s.mu.Unlock()
+	}
+}

@@ -1,0 +1,117 @@
+package stages
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// DeadlineGrace is how long each phase still waits for replicas and connected agents after a deadline. Without it, one
+// absent consumer would make the rotation skip the re-issue for all healthy ones.
+const DeadlineGrace = 30 * time.Second
+
+// stepTime allows for the leader, which looks once a second, to store a step.
+const stepTime = 2 * time.Second
+
+// maxDeadline rejects deadlines that are probably typos.
+const maxDeadline = 7 * 24 * time.Hour
+
+// CheckDeadline validates the deadline of a rotation with the given reason.
+func CheckDeadline(reason document.Reason, d time.Duration) error {
+	switch {
+	case reason != document.ReasonCompromised:
+		return errors.New("only a rotation with --reason compromised can have a deadline")
+	case d < time.Second || d > maxDeadline:
+		return fmt.Errorf("the deadline is %s; it must be between 1 second and 7 days", d)
+	}
+	return nil
+}
+
+// SetDeadline sets or moves the deadline of a rotation for a compromised key.
+func SetDeadline(d *document.Document, td trust.Domain, actor string, in time.Duration, now time.Time) error {
+	_, r, err := change(d, td, actor)
+	if err != nil {
+		return err
+	}
+	if err := CheckDeadline(r.Reason, in); err != nil {
+		return err
+	}
+	r.Deadline = now.Add(in).UTC()
+	return nil
+}
+
+// RemovedBy returns the latest time at which a rotation's deadline removes the old root. In retire, it is the time from
+// which the last grace period counts. It is zero if the rotation has no deadline or is paused.
+func RemovedBy(r *document.Rotation, e Evidence, now time.Time) time.Time {
+	if r.Deadline.IsZero() || r.Paused != nil {
+		return time.Time{}
+	}
+	phases := []document.Phase{document.PhaseDistribute, document.PhaseActivate, document.PhaseReissue}
+	end := r.Since
+	if r.Phase == document.PhasePrepare {
+		end = now
+	} else if i := slices.Index(phases, r.Phase); i >= 0 {
+		phases = phases[i:]
+	} else {
+		return later(r.Deadline, end).Add(stepTime)
+	}
+	for _, p := range phases {
+		end = later(later(r.Deadline, now), end.Add(grace(p, e))).Add(stepTime)
+	}
+	return end
+}
+
+func grace(p document.Phase, e Evidence) time.Duration {
+	if p == document.PhaseReissue {
+		return DeadlineGrace + e.ReissueTime
+	}
+	return DeadlineGrace
+}
+
+// overdue reports whether the deadline ends the phase now. It never does without a usable successor.
+func (v *view) overdue(gates []Gate) bool {
+	if v.r.Deadline.IsZero() || v.now.Before(v.r.Deadline) ||
+		slices.ContainsFunc(gates, func(g Gate) bool { return g.Name == GateSuccessor }) {
+		return false
+	}
+	responding := !v.replicas().Passed || slices.ContainsFunc(v.behind(), func(b board.Behind) bool { return b.Here })
+	return !responding || !v.now.Before(v.r.Since.Add(grace(v.r.Phase, v.e)))
+}
+
+// skip passes the remaining gates, and records whom each was waiting for.
+func (v *view) skip(s *document.DomainState, gates []Gate) (events []Action) {
+	for i := range gates {
+		g := &gates[i]
+		if g.Passed {
+			continue
+		}
+		g.Passed = true
+		s.Rotation.Overrides = append(s.Rotation.Overrides, document.Override{
+			Gate: g.Name, Phase: v.r.Phase, Because: skipped(g), Actor: document.ActorDeadline, Time: v.stamp(),
+		})
+		events = append(events, v.event("the deadline has passed; gate %s of phase %s no longer waits for: %s",
+			g.Name, v.r.Phase, strings.Join(g.Waiting, "; ")))
+	}
+	return events
+}
+
+// skipped names as many of those that a gate waited for as fit into an override. The audit log has all of them.
+func skipped(g *Gate) string {
+	const more = "; and others, which the audit log names"
+	names := make([]string, len(g.Waiting))
+	for i, line := range g.Waiting {
+		names[i], _, _ = strings.Cut(line, ": ")
+	}
+	all := "proceeded without: " + strings.Join(names, "; ")
+	if len(all) > maxBecause {
+		return text.Shorten(all, maxBecause-len(more)-len("...")) + more
+	}
+	return all
+}

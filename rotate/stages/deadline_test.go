@@ -1,0 +1,121 @@
+package stages
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
+)
+
+// TestDeadline runs a rotation second by second past a consumer or replica that never catches up.
+func TestDeadline(t *testing.T) {
+	const deadline, reissue = 2 * time.Minute, 10 * time.Second
+	lagging := func(here bool) func(*board.Note) {
+		return func(n *board.Note) {
+			n.Evidence.Behind = []board.Behind{{Consumer: 1, Until: epoch.Add(time.Hour), Here: here}}
+			n.Evidence.Sample = []board.Laggard{{Consumer: 1, Name: "machine vm1", Why: "does not answer"}}
+		}
+	}
+	for name, c := range map[string]struct {
+		fault   func(*board.Note)
+		removed time.Duration // when the root leaves the bundle
+		named   string
+	}{
+		"healthy":            {func(*board.Note) {}, 0, ""},
+		"disconnected":       {lagging(false), deadline, "machine vm1"},
+		"connected":          {lagging(true), deadline + DeadlineGrace + reissue, "machine vm1"},
+		"unknown consumers":  {func(n *board.Note) { n.Evidence.Lost = epoch.Add(time.Hour) }, deadline, "lost track"},
+		"replica is stopped": {func(n *board.Note) { n.Acknowledged = 0 }, deadline + 2*DeadlineGrace + reissue, "replica "},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := new(world).first().doc
+			err := Start(d, td, Request{
+				Kind: document.KindRoot, Reason: document.ReasonCompromised, Actor: "admin", ID: "01", Deadline: deadline,
+			}, epoch)
+			if err != nil || d.Needs() != document.NewestFormat() {
+				t.Fatalf("format %d, %v", d.Needs(), err)
+			}
+			promised, removed := RemovedBy(domain(d).Rotation, Evidence{ReissueTime: reissue}, epoch), time.Duration(-1)
+			now := epoch
+			for domain(d).Rotation != nil && now.Before(at(10)) {
+				e := Evidence{LeafTTL: time.Hour, ReissueTime: reissue}
+				for _, name := range serverNames {
+					e.Notes = append(e.Notes,
+						board.Note{Replica: name, Acknowledged: d.Version, Evidence: board.Evidence{Goal: domain(d).Goal()}})
+				}
+				c.fault(&e.Notes[0])
+				phase := domain(d).Rotation.Phase
+				d.Version++
+				next, actions := Next(d, td, e, now)
+				if d = next; len(actions) > 0 && actions[0].Make != nil {
+					add(d, *actions[0].Make)
+				} else if r := domain(d).Rotation; r != nil && r.Phase == phase {
+					now = now.Add(time.Second)
+				}
+				if removed < 0 && domain(d).Get(document.KindRoot, "R1") == nil {
+					removed = now.Sub(epoch)
+				}
+			}
+			if removed < c.removed || removed > c.removed+stepTime || epoch.Add(removed).After(promised) {
+				t.Errorf("the root left after %s, want %s; status promised %s", removed, c.removed, promised.Sub(epoch))
+			}
+			if domain(d).Rotation != nil || now.After(promised.Add(DeadlineGrace)) || d.Needs() > document.MaxFormat {
+				t.Fatalf("after %s: format %d, %+v", now.Sub(epoch), d.Needs(), domain(d).Rotation)
+			}
+			past := domain(d).Past[0]
+			named := slices.ContainsFunc(past.Overrides, func(o document.Override) bool {
+				return o.Actor == document.ActorDeadline && strings.Contains(o.Because, c.named)
+			})
+			if past.Outcome != OutcomeDone || named != (c.named != "") {
+				t.Errorf("%s with overrides %+v", past.Outcome, past.Overrides)
+			}
+		})
+	}
+}
+
+func TestDeadlineNeedsASuccessorAndRespectsAPause(t *testing.T) {
+	s := new(world).first()
+	if err := s.begin("root compromised"); err != nil {
+		t.Fatal(err)
+	}
+	if err := SetDeadline(s.doc, td, "admin", time.Second, epoch); err != nil {
+		t.Fatal(err)
+	}
+	if next, _ := Next(s.doc, td, Evidence{}, at(60)); domain(next).Rotation.Phase != document.PhasePrepare {
+		t.Errorf("without a successor: %+v", domain(next).Rotation)
+	}
+	driveUntil(t, s.doc, document.PhaseDistribute, add)
+	if err := Pause(s.doc, td, "admin", epoch); err != nil {
+		t.Fatal(err)
+	}
+	next, _ := Next(s.doc, td, Evidence{}, at(60))
+	if r := domain(next).Rotation; r.Phase != document.PhaseDistribute || !RemovedBy(r, Evidence{}, at(60)).IsZero() {
+		t.Errorf("paused: %+v", r)
+	}
+}
+
+func TestInvalidDeadlines(t *testing.T) {
+	for start, d := range map[string]time.Duration{"root": time.Minute, "root compromised": -time.Minute} {
+		s := new(world).first()
+		if err := s.begin(start); err != nil {
+			t.Fatal(err)
+		}
+		if err := SetDeadline(s.doc, td, "admin", d, epoch); err == nil || !s.dom().Rotation.Deadline.IsZero() {
+			t.Errorf("%s accepted %s", start, d)
+		}
+	}
+}
+
+func TestSkippedNamesFitIntoAnOverride(t *testing.T) {
+	g := new(Gate)
+	for i := range maxWaiting {
+		g.Waiting = append(g.Waiting, fmt.Sprintf("machine %s%d: disconnected", strings.Repeat("é", 50), i))
+	}
+	if got := skipped(g); len(got) > maxBecause || !strings.Contains(got, "the audit log names") {
+		t.Errorf("%d bytes: %s", len(got), got)
+	}
+}

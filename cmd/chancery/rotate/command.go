@@ -70,7 +70,13 @@ func (c *Asker) Start(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) er
 	if err != nil {
 		return err
 	}
-	return printChanged(cmd.OutOrStdout(), c.format, c.server.Again(), "started", resp)
+	if err := printChanged(cmd.OutOrStdout(), c.format, c.server.Again(), "started", resp); err != nil {
+		return err
+	}
+	if r := resp.GetRotation(); q.GetDeadline() != nil && r != nil && r.GetDeadline() == nil {
+		return errDeadlineIgnored
+	}
+	return nil
 }
 
 // Command returns `chancery rotate`. Dev is the admin socket of `chancery dev`, which is asked if it answers and no server is named.
@@ -84,7 +90,8 @@ func Command(dev string) *cobra.Command {
 			"no connection is lost. docs/rotation.md explains each gate.",
 	}
 	ask := func() *Asker { return NewAsker("rotate", dev) }
-	cmd.AddCommand(planCommand(ask()), startCommand(ask()), statusCommand(ask()), OverrideCommand(ask()), retireCommand(ask()))
+	cmd.AddCommand(planCommand(ask()), startCommand(ask()), statusCommand(ask()), OverrideCommand(ask()),
+		deadlineCommand(ask()), retireCommand(ask()))
 	for _, c := range changes {
 		cmd.AddCommand(ChangeCommand(ask(), c.name, c.short, c.long))
 	}
@@ -94,7 +101,7 @@ func Command(dev string) *cobra.Command {
 // what are the flags that say what shall be rotated.
 type what struct {
 	root, issuer, now bool
-	reason            string
+	reason, deadline  string
 }
 
 func (w *what) add(cmd *cobra.Command) {
@@ -103,6 +110,8 @@ func (w *what) add(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&w.now, "now", false, "replace certificates at once instead of at their renewal; does not wait for readers of published ConfigMaps")
 	cmd.Flags().StringVar(&w.reason, "reason", "",
 		"compromised: the key may be stolen, so replace everything under it as fast as possible")
+	cmd.Flags().StringVar(&w.deadline, "deadline", "",
+		"with --reason compromised: proceed without lagging consumers after this long, such as 2m")
 }
 
 // request checks what was asked for.
@@ -119,13 +128,18 @@ func (w *what) request() (*chanceryv1.StartRotationRequest, error) {
 	if w.now && q.Reason == "" {
 		q.Reason = string(document.ReasonNow)
 	}
-	return q, nil
+	if w.deadline == "" {
+		return q, nil
+	}
+	var err error
+	q.Deadline, err = parseDeadline(document.Reason(q.Reason), w.deadline)
+	return q, err
 }
 
 func planCommand(c *Asker) *cobra.Command {
 	var w what
 	cmd := &cobra.Command{
-		Use:   "plan --root|--issuer [--now] [--reason compromised] -c FILE|--admin ADDRESS",
+		Use:   "plan --root|--issuer [--now] [--reason compromised [--deadline D]] -c FILE|--admin ADDRESS",
 		Short: "Show what a rotation would do, and how long it may take",
 		Args:  cli.NoArgs,
 		Long: "Prints the phases of a rotation, what each waits for, and how long it may take with the current " +
@@ -147,13 +161,13 @@ func planCommand(c *Asker) *cobra.Command {
 func startCommand(c *Asker) *cobra.Command {
 	var w what
 	cmd := &cobra.Command{
-		Use:   "start --root|--issuer [--now] [--reason compromised] -c FILE|--admin ADDRESS",
+		Use:   "start --root|--issuer [--now] [--reason compromised [--deadline D]] -c FILE|--admin ADDRESS",
 		Short: "Start a rotation", Args: cli.NoArgs,
 		Long: "Starts a rotation and returns. Run `chancery rotate plan` first, and `chancery rotate status -w` to " +
 			"watch.\n" +
 			"Only one runs at a time. With --reason compromised it preempts any other, taints the old key " +
 			"permanently, and\n" +
-			"replaces its certificates at once.",
+			"replaces its certificates at once. --deadline limits how long it waits for consumers that do not respond.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			q, err := w.request()
 			if err != nil {
@@ -207,30 +221,6 @@ func ChangeCommand(c *Asker, name, short, long string) *cobra.Command {
 	return cmd
 }
 
-// OverrideCommand returns the subcommand that lets a gate pass.
-func OverrideCommand(c *Asker) *cobra.Command {
-	var t target
-	cmd := &cobra.Command{
-		Use: "override GATE --because TEXT -c FILE|--admin ADDRESS", Short: "Pass a gate without its evidence",
-		Args: cli.OneArg,
-		Long: "Passes a gate of the current phase: replicas, restarts, consumers, readers, stragglers or issuers, as\n" +
-			"`chancery " + c.name +
-			" status` shows them. Lagging consumers may reject peers, or be rejected. It applies to this\n" +
-			"phase only, and is recorded with its reason in the audit log and the authority document.\n" +
-			"docs/rotation.md lists the risks.",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := serveradmin.CheckBecause(t.because); err != nil {
-				return fmt.Errorf("%s override: %w", c.name, err)
-			}
-			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: "override", Gate: args[0], Because: t.because, Rotation: t.rotation})
-		},
-	}
-	t.add(cmd)
-	cmd.Flags().StringVar(&t.because, "because", "", "the reason, for the audit log")
-	c.Add(cmd, "text or json")
-	return cmd
-}
-
 // isAbout refuses to change a rotation of the root or an issuer by a command for migrations. A migration is a rotation, too.
 func (c *Asker) isAbout(x *chanceryv1.Rotation) error {
 	if "chancery "+c.name == migrate && x != nil && x.GetToDomain() == "" {
@@ -266,11 +256,11 @@ func (c *Asker) Change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest) 
 
 func statusCommand(c *Asker) *cobra.Command {
 	return StatusCommand(c, "Show the current rotation and what it waits for",
-		"Prints the phase of the current rotation, what its gates wait for, and when it finishes at the "+
-			"latest. If none is in\n"+
-			"progress, prints the outcomes of the last ones.\n"+
+		"Prints the phase of the current rotation, every consumer that it waits for, and when it finishes at the "+
+			"latest. If none\n"+
+			"is in progress, prints the outcomes of the last ones.\n"+
 			"\n"+
-			"With -w it watches until the rotation finishes: as a table on a terminal, otherwise as one line "+
+			"With -w it watches until the rotation finishes: with progress bars on a terminal, otherwise as one line "+
 			"(with -o json, one\n"+
 			"object) per change. The exit code is then 0 if it is done or none was ever started, 2 if it was "+
 			"aborted or rolled\n"+
@@ -286,11 +276,11 @@ func StatusCommand(c *Asker, short, long string) *cobra.Command {
 			if watch {
 				return c.watch(cmd.Context(), cmd.OutOrStdout())
 			}
-			resp, err := c.status(cmd.Context())
+			s, err := c.fullStatus(cmd.Context())
 			if err != nil {
 				return err
 			}
-			return printStatus(cmd.OutOrStdout(), c.format, resp)
+			return printStatus(cmd.OutOrStdout(), c.format, s)
 		},
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "watch until the rotation finishes")

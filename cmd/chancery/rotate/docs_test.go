@@ -59,7 +59,8 @@ func TestD3GatesAreDocumented(t *testing.T) {
 // TestFieldsAreDocumented: docs/rotation.md knows every field of -o json.
 func TestFieldsAreDocumented(t *testing.T) {
 	_, section, _ := strings.Cut(page(t), "\n## JSON\n")
-	for _, v := range []any{statusJSON{}, rotationJSON{}, gateJSON{}, overrideJSON{}, planJSON{}, phaseJSON{}} {
+	for _, v := range []any{statusJSON{}, rotationJSON{}, gateJSON{}, overrideJSON{}, planJSON{}, phaseJSON{},
+		laggingJSON{}, laggardJSON{}} {
 		for f := range reflect.TypeOf(v).Fields() {
 			name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 			if !strings.Contains(section, "`"+name+"`") && !strings.Contains(section, "."+name+"`") {

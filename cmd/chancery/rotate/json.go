@@ -19,6 +19,7 @@ type statusJSON struct {
 	Rotation    *rotationJSON  `json:"rotation,omitempty"`
 	Past        []rotationJSON `json:"past"`
 	Former      []useJSON      `json:"former,omitempty"`
+	Lagging     *laggingJSON   `json:"lagging,omitempty"`
 }
 
 // useJSON is something that has to do with the trust domain which a migration leaves.
@@ -48,6 +49,8 @@ type rotationJSON struct {
 	Since         time.Time      `json:"phaseSince"`
 	PhaseEstimate *float64       `json:"phaseEstimateSeconds,omitempty"`
 	Latest        *time.Time     `json:"latestEnd,omitempty"`
+	Deadline      *time.Time     `json:"deadline,omitempty"`
+	TrustedUntil  *time.Time     `json:"trustedUntil,omitempty"`
 	Paused        *time.Time     `json:"paused,omitempty"`
 	PausedBy      string         `json:"pausedBy,omitempty"`
 	Back          bool           `json:"rolledBack"`
@@ -120,6 +123,7 @@ func rotationOf(x *chanceryv1.Rotation) rotationJSON {
 		ID: x.GetId(), Kind: x.GetKind(), Reason: x.GetReason(), Actor: x.GetActor(), FromRoot: x.GetFromRoot(), FromIssuer: x.GetFromIssuer(), ToRoot: x.GetToRoot(), ToIssuer: x.GetToIssuer(),
 		Started: x.GetStarted().AsTime(), Phase: x.GetPhase(), Since: x.GetSince().AsTime(), Latest: timeOf(x.GetLatest()), Paused: timeOf(x.GetPaused()), PausedBy: x.GetPausedBy(), Back: x.GetBack(),
 		Gates: []gateJSON{}, Overrides: []overrideJSON{}, Trouble: x.GetTrouble(), Ended: timeOf(x.GetEnded()), Outcome: x.GetOutcome(),
+		Deadline: timeOf(x.GetDeadline()), TrustedUntil: timeOf(x.GetTrustedUntil()),
 	}
 	if x.GetToDomain() != "" {
 		r.FromDomain, r.ToDomain, r.Share, r.Namespaces = x.GetFromDomain(), x.GetToDomain(), new(x.GetShare()), x.GetNamespaces()

@@ -54,6 +54,9 @@ func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationR
 	}
 	l.add("Total%s: %s, unless it is paused or a consumer lags for longer than a certificate's lifetime.",
 		aside, between(p.Least, p.Most))
+	if d := q.GetDeadline(); d != nil {
+		l.add("After %s it proceeds without lagging consumers, whatever the phases above would take.", checkup.Span(d.AsDuration()))
+	}
 	for _, n := range p.Notes {
 		l.add("Note: %s", n)
 	}
@@ -69,6 +72,9 @@ func startOf(q *chanceryv1.StartRotationRequest) string {
 			again += " --now"
 		} else if q.GetReason() != "" {
 			again += " --reason " + q.GetReason()
+		}
+		if q.GetDeadline() != nil {
+			again += " --deadline " + q.GetDeadline().AsDuration().String()
 		}
 		return again
 	}
@@ -133,8 +139,7 @@ func printChanged(out io.Writer, format, flags, did string, r *chanceryv1.Rotati
 	return l.print(out)
 }
 
-func printStatus(out io.Writer, format string, r *chanceryv1.RotationStatus) error {
-	s := statusOf(r)
+func printStatus(out io.Writer, format string, s statusJSON) error {
 	if format == "json" {
 		return process.WriteJSON(out, s)
 	}
@@ -145,6 +150,7 @@ func printStatus(out io.Writer, format string, r *chanceryv1.RotationStatus) err
 func past(s *statusJSON) (l lines) {
 	for i := range s.Past {
 		l.add("%s", pastLine(&s.Past[i]))
+		l = append(l, skipped(&s.Past[i])...)
 	}
 	return l
 }
@@ -260,7 +266,7 @@ func table(s *statusJSON) (l lines) {
 		}
 		l.add("  now   %s, for %s%s", shown(x, p), checkup.Span(max(0, s.Time.Sub(x.Since))), estimate)
 		for i := range x.Gates {
-			l = append(l, gateLines(s.Time, &x.Gates[i])...)
+			l = append(l, gateLines(s, &x.Gates[i])...)
 		}
 	}
 	l = append(l, former(s)...)
@@ -271,7 +277,7 @@ func table(s *statusJSON) (l lines) {
 		l.add("overridden: gate %s of %s, by %s at %s: %s", o.Gate, o.Phase, o.Actor, stamp(o.Time), o.Because)
 	}
 	l.add("%s", ends(s))
-	return l
+	return append(l, exposure(s)...)
 }
 
 // moved says who is given the new domain of a migration.
@@ -342,7 +348,7 @@ func bar(have, want uint64) string {
 	return "[" + strings.Repeat("#", full) + strings.Repeat("-", barWidth-full) + "]"
 }
 
-func gateLines(now time.Time, g *gateJSON) (l lines) {
+func gateLines(s *statusJSON, g *gateJSON) (l lines) {
 	count := strings.Repeat(" ", barWidth+2)
 	if g.Want > 0 {
 		count = fmt.Sprintf("%s %d of %d", bar(g.Have, g.Want), g.Have, g.Want)
@@ -354,50 +360,14 @@ func gateLines(now time.Time, g *gateJSON) (l lines) {
 	case g.Passed:
 		state = "passed"
 	case g.Until != nil:
-		state += fmt.Sprintf(", %s at most", checkup.Span(max(0, g.Until.Sub(now))))
+		state += fmt.Sprintf(", %s at most", checkup.Span(max(0, g.Until.Sub(s.Time))))
 	}
 	l.add("          %-10s  %s  %s", g.Name, count, state)
 	if g.Passed {
 		return l
 	}
-	for _, w := range g.Waiting {
+	for _, w := range waitsFor(s, g) {
 		l.add("            - %s", w)
 	}
 	return l
-}
-
-// short is the rotation in one line, for logs: what changes in it is worth a new line.
-func short(s *statusJSON) string {
-	x := s.Rotation
-	name := title(x)
-	words := []string{strings.ToLower(name[:1]) + name[1:], "phase " + shown(x, x.Phase)}
-	if x.Back {
-		words = append(words, "ROLLED BACK")
-	}
-	if x.Paused != nil {
-		words = append(words, "PAUSED by "+x.PausedBy)
-	}
-	for i := range x.Gates {
-		g := &x.Gates[i]
-		one := g.Name + " "
-		switch {
-		case g.Overridden:
-			one += "OVERRIDDEN"
-		case g.Passed:
-			one += "passed"
-		default:
-			one += "waits"
-		}
-		if g.Want > 0 {
-			one += fmt.Sprintf(" (%d of %d)", g.Have, g.Want)
-		}
-		if !g.Passed && len(g.Waiting) > 0 {
-			one += ": " + strings.Join(g.Waiting, "; ")
-		}
-		words = append(words, one)
-	}
-	if x.Trouble != "" {
-		words = append(words, "ERROR: "+x.Trouble)
-	}
-	return process.Printable(checkup.OneLine(strings.Join(words, ", ")))
 }

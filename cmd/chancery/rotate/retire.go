@@ -23,24 +23,24 @@ func retireCommand(c *Asker) *cobra.Command {
 		Long: "Removes the old root of a rotation started with --reason compromised, without waiting for any gate.\n" +
 			"It first prints who will break. With --dry-run it changes nothing.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			status, err := c.status(cmd.Context())
+			status, err := c.fullStatus(cmd.Context())
 			if err != nil {
 				return err
 			}
-			r := status.GetRotation()
-			if r.GetReason() != admin.Compromised || r.GetPhase() == string(document.PhaseRetire) {
+			r := status.Rotation
+			if r == nil || r.Reason != admin.Compromised || r.Phase == string(document.PhaseRetire) {
 				return errors.New("rotate retire: no compromised root is waiting to be removed; see `chancery rotate status`")
 			}
 			switch {
 			case dryRun && c.format == "json":
 				return printStatus(cmd.OutOrStdout(), c.format, status)
 			case dryRun:
-				return printImpact(cmd.OutOrStdout(), r)
+				return printImpact(cmd.OutOrStdout(), &status)
 			}
-			if err := errors.Join(printImpact(cmd.ErrOrStderr(), r), admin.CheckBecause(t.because)); err != nil {
+			if err := errors.Join(printImpact(cmd.ErrOrStderr(), &status), admin.CheckBecause(t.because)); err != nil {
 				return fmt.Errorf("rotate retire: %w", err)
 			}
-			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: "retire", Because: t.because, Rotation: cmp.Or(t.rotation, r.GetId())})
+			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: "retire", Because: t.because, Rotation: cmp.Or(t.rotation, r.ID)})
 		},
 	}
 	t.add(cmd)
@@ -51,18 +51,19 @@ func retireCommand(c *Asker) *cobra.Command {
 }
 
 // printImpact lists who breaks if the rotation's old root is removed now.
-func printImpact(out io.Writer, r *chanceryv1.Rotation) error {
+func printImpact(out io.Writer, s *statusJSON) error {
 	var l lines
-	l.add("Removing root %s now breaks these until they have the new root and a certificate under it:", r.GetFromRoot())
-	for _, g := range r.GetGates() {
-		for _, who := range g.GetWaiting() {
-			l.add("  %s: %s", g.GetName(), who)
+	r := s.Rotation
+	l.add("Removing root %s now breaks these until they have the new root and a certificate under it:", r.FromRoot)
+	for _, g := range r.Gates {
+		for _, who := range waitsFor(s, &g) {
+			l.add("  %s: %s", g.Name, who)
 		}
 	}
 	switch {
-	case r.GetPhase() != string(document.PhaseReissue):
+	case r.Phase != string(document.PhaseReissue):
 		l.add("  every other workload, for a few seconds, because certificates have not been replaced yet.")
-		l.add("To spare those, use `chancery rotate override GATE` until phase reissue, and retire then.")
+		l.add("To spare those, use `chancery rotate deadline 1s` instead.")
 	case len(l) == 1:
 		l.add("  no known consumer")
 	}

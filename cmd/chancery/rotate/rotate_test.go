@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -43,7 +44,7 @@ func full() *chanceryv1.RotationStatus {
 // TestEveryFieldIsSaid, and no text of others steers the terminal.
 func TestEveryFieldIsSaid(t *testing.T) {
 	var out bytes.Buffer
-	if err := printStatus(&out, "text", full()); err != nil {
+	if err := printStatus(&out, "text", statusOf(full())); err != nil {
 		t.Fatal(err)
 	}
 	want := `Rotation 1a2b3c4d5e6f7081 of the root, started by unix:alice, 1 min 0 s ago
@@ -68,7 +69,7 @@ Rotation 0000000000000002 of the issuer, started by policy: done at 2026-11-30T1
 		t.Errorf("got\n%s\nwant\n%s", out.String(), want)
 	}
 	out.Reset()
-	if err := printStatus(&out, "json", full()); err != nil {
+	if err := printStatus(&out, "json", statusOf(full())); err != nil {
 		t.Fatal(err)
 	}
 	var got statusJSON
@@ -108,7 +109,7 @@ func TestWhatElseIsSaid(t *testing.T) {
 		r := full()
 		c.change(r)
 		var out bytes.Buffer
-		if err := printStatus(&out, "text", r); err != nil {
+		if err := printStatus(&out, "text", statusOf(r)); err != nil {
 			t.Fatal(err)
 		}
 		for _, want := range c.want {
@@ -139,7 +140,7 @@ func moving() *chanceryv1.RotationStatus {
 func TestAMigrationIsSaid(t *testing.T) {
 	said := func(r *chanceryv1.RotationStatus) string {
 		var out bytes.Buffer
-		if err := printStatus(&out, "text", r); err != nil {
+		if err := printStatus(&out, "text", statusOf(r)); err != nil {
 			t.Fatal(err)
 		}
 		text, _, _ := strings.Cut(out.String(), "Rotation 0000000000000002")
@@ -293,7 +294,10 @@ func TestWatchEnds(t *testing.T) {
 					t.Errorf("no object: %s", line)
 				}
 			}
-			if format == "text" && (!strings.Contains(all[0], "consumers waits (2 of 5): ") || !strings.HasPrefix(all[1], "2026-11-30T12:00:00Z  rotation 1a2b3c4d5e6f7081 of the root, phase distribute, replicas passed (2 of 2), consumers waits (3 of 5)") ||
+			const line = "2026-11-30T12:00:00Z  rotation 1a2b3c4d5e6f7081 of the root, phase distribute: " +
+				"stragglers OVERRIDDEN; " +
+				"waits for consumers (%d of 5), readers; ERROR: the store; is away"
+			if format == "text" && (all[0] != fmt.Sprintf(line, 2) || all[1] != fmt.Sprintf(line, 3) ||
 				!strings.Contains(all[2], outcome+" at ")) {
 				t.Errorf("%s", out.String())
 			}

@@ -101,7 +101,7 @@ func (w *watcher) tell(s *statusJSON) error {
 	case w.format == "json":
 		return w.object(s)
 	case w.screen != nil:
-		return w.screen.draw(table(s))
+		return w.screen.draw(progress(s, w.screen))
 	}
 	return w.line(s.Time, short(s))
 }
@@ -116,6 +116,7 @@ func (w *watcher) end(s *statusJSON, x *rotationJSON) error {
 		l.add("No rotation is in progress.")
 	case x != nil:
 		l.add("%s", pastLine(x))
+		l = append(l, skipped(x)...)
 		l = append(l, afterwards(x)...)
 	}
 	if w.screen != nil {

@@ -1,0 +1,87 @@
+package rotate
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/stages"
+)
+
+var errDeadlineIgnored = errors.New("rotate start: the rotation has started WITHOUT a deadline, because this server's " +
+	"version has none; `chancery rotate retire` removes the root without waiting")
+
+func deadlineCommand(c *Asker) *cobra.Command {
+	var t target
+	cmd := &cobra.Command{
+		Use:   "deadline DURATION -c FILE|--admin ADDRESS",
+		Short: "Limit how long a compromised root waits for lagging consumers", Args: cli.OneArg,
+		Long: "Sets or moves the deadline of a rotation started with --reason compromised, counted from now.\n" +
+			"After it, the rotation proceeds without the consumers that still lag, and names them.",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			d, err := parseDeadline(document.ReasonCompromised, args[0])
+			if err != nil {
+				return fmt.Errorf("rotate deadline: %w", err)
+			}
+			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: "deadline", Deadline: d, Rotation: t.rotation})
+		},
+	}
+	t.add(cmd)
+	c.Add(cmd, "text or json")
+	return cmd
+}
+
+func parseDeadline(reason document.Reason, value string) (*durationpb.Duration, error) {
+	d, err := text.ParseDuration(value)
+	if err != nil {
+		return nil, fmt.Errorf("invalid deadline: %w", err)
+	}
+	return durationpb.New(d), stages.CheckDeadline(reason, d)
+}
+
+// exposure says how long a stolen root stays trusted, and how to shorten that.
+func exposure(s *statusJSON) (l lines) {
+	x := s.Rotation
+	in := func(t *time.Time) string { return checkup.Span(max(0, t.Sub(s.Time))) }
+	switch {
+	case x.Reason != string(document.ReasonCompromised):
+		return nil
+	case x.Phase == string(document.PhaseRetire):
+		l.add("The stolen root has left the bundle; only lagging consumers still trust it.")
+		return l
+	case x.Paused != nil:
+		l.add("THE STOLEN ROOT STAYS TRUSTED for as long as the rotation is paused, even past a deadline.")
+	case x.TrustedUntil != nil:
+		l.add("THE STOLEN ROOT STAYS TRUSTED for up to %s more, until %s.", in(x.TrustedUntil), stamp(*x.TrustedUntil))
+	default:
+		l.add("THE STOLEN ROOT STAYS TRUSTED until the gates pass, and no time limits that.")
+	}
+	switch {
+	case x.Deadline == nil:
+		l.add("To shorten that, `chancery rotate deadline 1m` proceeds without lagging consumers after a minute;")
+		l.add("`chancery rotate retire --dry-run` shows who breaks if the root is removed now.")
+	case x.Deadline.After(s.Time):
+		l.add("The rotation proceeds without lagging consumers in %s, at %s.", in(x.Deadline), stamp(*x.Deadline))
+	default:
+		l.add("The deadline passed at %s; only replicas and connected agents are waited for.", stamp(*x.Deadline))
+	}
+	return l
+}
+
+// skipped names those that a finished rotation's deadline proceeded without.
+func skipped(x *rotationJSON) (l lines) {
+	for _, o := range x.Overrides {
+		if o.Actor == document.ActorDeadline {
+			l.add("  After its deadline, gate %s of %s %s", o.Gate, o.Phase, o.Because)
+		}
+	}
+	return l
+}

@@ -1,0 +1,178 @@
+package rotate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/adminclient"
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/rotate/stages"
+)
+
+const (
+	maxLagging = 100_000
+	// laggingTimeout keeps an unreachable replica from delaying the answer of the others for long.
+	laggingTimeout = 10 * time.Second
+)
+
+// laggingJSON lists the consumers that the gate consumers waits for.
+type laggingJSON struct {
+	Consumers []laggardJSON `json:"consumers"`
+	// Unlisted counts the lagging agents, clients and consumers that no replica that answered has named.
+	Unlisted uint64   `json:"unlisted"`
+	Errors   []string `json:"errors,omitempty"` // of the replicas that did not answer
+}
+
+// laggardJSON is a client, an agent, or one consumer of an agent.
+type laggardJSON struct {
+	Name      string    `json:"name"`
+	Node      string    `json:"node,omitempty"`
+	Machine   string    `json:"machine,omitempty"`
+	Pod       string    `json:"pod,omitempty"`
+	Process   string    `json:"process,omitempty"`
+	Why       string    `json:"why"`
+	Connected bool      `json:"connected"`
+	Until     time.Time `json:"until"`
+}
+
+// String names the laggard by node and pod, or by machine.
+func (l laggardJSON) String() string {
+	var names []string
+	switch {
+	case l.Process == "":
+		names = append(names, l.Name)
+		if l.Pod != "" && !strings.Contains(l.Name, l.Pod) {
+			names = append(names, "pod "+l.Pod)
+		}
+	case l.Node != "" && l.Pod != "" && strings.HasPrefix(l.Process, "pod "+l.Pod):
+		names = append(names, "node "+l.Node, l.Process)
+	default:
+		names = append(names, l.Name, l.Process)
+	}
+	return strings.Join(names, ", ") + ": " + l.Why
+}
+
+// fullStatus returns the status with every lagging consumer. A status record has room for only a few names, so this asks
+// each replica that the address reaches.
+func (c *Asker) fullStatus(ctx context.Context) (statusJSON, error) {
+	resp, err := c.status(ctx)
+	if err != nil {
+		return statusJSON{}, err
+	}
+	s, gates := statusOf(resp), resp.GetRotation().GetGates()
+	i := slices.IndexFunc(gates, func(g *chanceryv1.Gate) bool { return g.GetName() == stages.GateConsumers })
+	if i < 0 || gates[i].GetPassed() {
+		return s, nil
+	}
+	address, err := c.server.Path(ctx)
+	if err != nil {
+		return s, err
+	}
+	answers, err := askLagging(ctx, address)
+	s.Lagging = mergeLagging(answers, gates[i].GetWant()-min(gates[i].GetHave(), gates[i].GetWant()))
+	if err != nil {
+		s.Lagging.Errors = strings.Split(err.Error(), "\n")
+	}
+	return s, nil
+}
+
+// askLagging returns the answers of the replicas that gave one, and an error for the others.
+func askLagging(ctx context.Context, address string) ([]*inspectionv1.ListLaggingResponse, error) {
+	dialing, cancel := context.WithTimeout(ctx, laggingTimeout)
+	defer cancel()
+	conns, dialErr := adminclient.DialAll(dialing, address)
+	ctx, cancel = context.WithTimeout(ctx, laggingTimeout)
+	defer cancel()
+	answers, errs := make([]*inspectionv1.ListLaggingResponse, len(conns)), make([]error, len(conns))
+	var wg sync.WaitGroup
+	for i, conn := range conns {
+		wg.Go(func() {
+			defer conn.Close()
+			answers[i], errs[i] = inspectionv1.NewInspectionClient(conn).ListLagging(ctx,
+				&inspectionv1.ListLaggingRequest{Limit: maxLagging})
+			if errs[i] != nil {
+				errs[i] = fmt.Errorf("%s: %w", conn.Name, adminclient.Explain(address, errs[i]))
+			}
+		})
+	}
+	wg.Wait()
+	return answers, errors.Join(append(errs, dialErr)...)
+}
+
+// mergeLagging joins the replicas' lists. behind is how many agents and clients the gate counts. An agent that several
+// replicas list is described by the one that it is connected to, or else by the one that heard from it last.
+func mergeLagging(answers []*inspectionv1.ListLaggingResponse, behind uint64) *laggingJSON {
+	out, best := &laggingJSON{Consumers: []laggardJSON{}}, map[uint64][]*inspectionv1.Laggard{}
+	for _, a := range answers {
+		out.Unlisted += a.GetOmitted()
+		listed := map[uint64][]*inspectionv1.Laggard{}
+		for _, l := range a.GetLaggards() {
+			listed[l.GetConsumer()] = append(listed[l.GetConsumer()], l)
+		}
+		for consumer, all := range listed {
+			if known := best[consumer]; known == nil || knowsMore(all[0], known[0]) {
+				best[consumer] = all
+			}
+		}
+	}
+	out.Unlisted = max(out.Unlisted, behind-min(behind, uint64(len(best))))
+	for _, all := range best {
+		for _, l := range all {
+			out.Consumers = append(out.Consumers, laggardJSON{
+				Name: l.GetName(), Node: l.GetNode(), Machine: l.GetMachine(), Pod: l.GetPod(), Process: l.GetProcess(),
+				Why: l.GetWhy(), Connected: l.GetConnected(), Until: l.GetUntil().AsTime(),
+			})
+		}
+	}
+	slices.SortFunc(out.Consumers, func(a, b laggardJSON) int {
+		return cmp.Or(cmp.Compare(a.Machine, b.Machine), cmp.Compare(a.Node, b.Node), cmp.Compare(a.Pod, b.Pod),
+			cmp.Compare(a.Name, b.Name), cmp.Compare(a.Process, b.Process))
+	})
+	return out
+}
+
+func knowsMore(a, b *inspectionv1.Laggard) bool {
+	switch {
+	case a.GetConnected() != b.GetConnected():
+		return a.GetConnected()
+	case (a.GetProcess() == "") != (b.GetProcess() == ""):
+		return a.GetProcess() != ""
+	}
+	return a.GetUntil().AsTime().After(b.GetUntil().AsTime())
+}
+
+// waitsFor returns one line for each thing that a gate waits for.
+func waitsFor(s *statusJSON, g *gateJSON) (all []string) {
+	lagging := s.Lagging
+	if lagging == nil || g.Name != stages.GateConsumers {
+		return g.Waiting
+	}
+	var sample []string // the consumers that the status records name
+	for _, line := range g.Waiting {
+		if strings.HasPrefix(line, "replica ") {
+			all = append(all, line)
+		} else if !slices.ContainsFunc(lagging.Consumers, func(l laggardJSON) bool { return strings.HasPrefix(line, l.Name+":") }) {
+			sample = append(sample, line)
+		}
+	}
+	for _, l := range lagging.Consumers {
+		all = append(all, l.String())
+	}
+	if lagging.Unlisted == 0 {
+		return all
+	}
+	all = append(all, sample...)
+	if len(lagging.Errors) == 0 {
+		return append(all, fmt.Sprintf("INCOMPLETE: %d of these are known only from the replicas' status records; "+
+			"for all details, give --admin the address of every replica", lagging.Unlisted))
+	}
+	return append(all, fmt.Sprintf("INCOMPLETE: %d of these are known only from the replicas' status records: %s",
+		lagging.Unlisted, strings.Join(lagging.Errors, "; ")))
+}

@@ -1,0 +1,88 @@
+package rotate
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+)
+
+// lagging is a status whose gate counts three agents. Two replicas list two of them.
+func lagging() *statusJSON {
+	const node, machine = "agent of node east/n2 at 192.0.2.2:1", "machine vm1 (spiffe://a/web) at 192.0.2.3:1"
+	pod := func(name, why string) *inspectionv1.Laggard {
+		return &inspectionv1.Laggard{
+			Consumer: 1, Name: node, Node: "east/n2", Pod: name, Process: "pod " + name + ", pid 7", Why: why, Connected: true,
+		}
+	}
+	s := statusOf(full())
+	s.Rotation.Gates[1].Waiting = []string{"replica c has not reported its consumers yet", node + ": summary", "client 3: silent"}
+	s.Lagging = mergeLagging([]*inspectionv1.ListLaggingResponse{
+		{Laggards: []*inspectionv1.Laggard{
+			{Consumer: 1, Name: node, Why: "moved to another replica", Until: at(time.Hour)},
+			{Consumer: 2, Name: machine, Machine: "vm1", Why: "disconnected"},
+		}},
+		nil, // did not answer
+		{Laggards: []*inspectionv1.Laggard{pod("demo/web", "rejected \x1b[2J"), pod("demo/dead", "not connected")}},
+	}, 3)
+	s.Lagging.Errors = []string{"c: timeout"}
+	return &s
+}
+
+func TestOverrideDryRunNamesWhoBreaks(t *testing.T) {
+	got, err := overrideImpact(lagging(), "", "consumers")
+	want := `If gate consumers of phase distribute is overridden, lagging consumers reject certificates of the new root or issuer. It waits for:
+  - replica c has not reported its consumers yet
+  - node east/n2, pod demo/dead, pid 7: not connected
+  - node east/n2, pod demo/web, pid 7: rejected ` + "\uFFFD" + `[2J
+  - machine vm1 (spiffe://a/web) at 192.0.2.3:1: disconnected
+  - client 3: silent
+  - INCOMPLETE: 1 of these are known only from the replicas' status records: c: timeout
+Nothing has been changed.`
+	if err != nil || strings.Join(got, "\n") != want {
+		t.Errorf("got %v\n%s", err, strings.Join(got, "\n"))
+	}
+	if all, _ := overrideImpact(lagging(), "", ""); !strings.Contains(strings.Join(all, "\n"), "If gate readers") {
+		t.Errorf("without a gate: %q", all)
+	}
+	for _, c := range [][3]string{{"", "typo", "it has replicas, consumers"}, {"ff", "consumers", "is not in progress"}} {
+		if _, err := overrideImpact(lagging(), c[0], c[1]); err == nil || !strings.Contains(err.Error(), c[2]) {
+			t.Errorf("%q: %v", c, err)
+		}
+	}
+}
+
+func TestStatusSaysHowLongAStolenRootIsTrusted(t *testing.T) {
+	for want, change := range map[string]func(*rotationJSON){
+		"for up to 59 min 0 s more":      func(x *rotationJSON) { x.TrustedUntil = new(now.Add(59 * time.Minute)) },
+		"`chancery rotate deadline 1m`":  func(*rotationJSON) {},
+		"lagging consumers in 2 min":     func(x *rotationJSON) { x.Deadline = new(now.Add(2 * time.Minute)) },
+		"The deadline passed":            func(x *rotationJSON) { x.Deadline = &now },
+		"as long as the rotation is pau": func(x *rotationJSON) { x.Paused = &now },
+		"has left the bundle":            func(x *rotationJSON) { x.Phase = "retire" },
+	} {
+		s := statusOf(full())
+		s.Rotation.Reason = "compromised"
+		change(s.Rotation)
+		if got := strings.Join(table(&s), "\n"); !strings.Contains(got, want) {
+			t.Errorf("no %q in\n%s", want, got)
+		}
+	}
+}
+
+func TestProgressKeepsThePhasesOnASmallTerminal(t *testing.T) {
+	s := statusOf(full())
+	for i := range 20 {
+		s.Rotation.Gates[1].Waiting = append(s.Rotation.Gates[1].Waiting, fmt.Sprint(strings.Repeat("long name ", 12), i))
+	}
+	got := progress(&s, &screen{size: func() (int, int) { return 80, 24 }}).fold(80)
+	if text := strings.Join(got, "\n"); len(got) >= 24 || !strings.Contains(text, "later retire") ||
+		!strings.Contains(text, "[########------------]") || !strings.Contains(text, "`chancery rotate status` lists all") {
+		t.Errorf("%d rows:\n%s", len(got), text)
+	}
+	if n := len(s.Rotation.Gates[1].Waiting); n != 21 {
+		t.Errorf("the status now has %d lines", n)
+	}
+}

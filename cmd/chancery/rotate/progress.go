@@ -1,0 +1,68 @@
+package rotate
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// maxShortError bounds an error in the line that short returns.
+const maxShortError = 120
+
+// progress returns the table for a terminal. It shortens the gates' lists until all phases and bars fit.
+func progress(s *statusJSON, screen *screen) lines {
+	width, height := screen.size()
+	fitted, x := *s, *s.Rotation
+	fitted.Rotation = &x
+	for most := 10; ; most-- {
+		x.Gates = slices.Clone(s.Rotation.Gates)
+		for i := range x.Gates {
+			if g := &x.Gates[i]; len(g.Waiting) > most {
+				g.Waiting = append(g.Waiting[:most:most], fmt.Sprintf("... `%s status` lists all", command(&x)))
+			}
+		}
+		if l := table(&fitted); most == 0 || len(l.fold(width)) < height {
+			return l
+		}
+	}
+}
+
+// short returns the phase and its waiting gates in one line. It changes only when they do.
+func short(s *statusJSON) string {
+	x := s.Rotation
+	var words []string
+	if x.Back {
+		words = append(words, "ROLLED BACK")
+	}
+	if x.Paused != nil {
+		words = append(words, "PAUSED by "+x.PausedBy)
+	}
+	var waiting []string
+	for _, g := range x.Gates {
+		switch {
+		case g.Overridden:
+			words = append(words, g.Name+" OVERRIDDEN")
+		case g.Passed:
+		case g.Want > 0:
+			waiting = append(waiting, fmt.Sprintf("%s (%d of %d)", g.Name, g.Have, g.Want))
+		default:
+			waiting = append(waiting, g.Name)
+		}
+	}
+	if len(waiting) > 0 {
+		words = append(words, "waits for "+strings.Join(waiting, ", "))
+	}
+	if x.Trouble != "" {
+		words = append(words, "ERROR: "+text.Shorten(x.Trouble, maxShortError))
+	}
+	name := title(x)
+	line := strings.ToLower(name[:1]) + name[1:] + ", phase " + shown(x, x.Phase)
+	if len(words) > 0 {
+		line += ": " + strings.Join(words, "; ")
+	}
+	return process.Printable(checkup.OneLine(line))
+}

@@ -93,7 +93,8 @@ type caller struct {
 }
 
 // authenticate identifies the caller. A token takes precedence, because it renews the attestation. If the token is
-// rejected and the call also presents a valid SVID, the SVID is used: a long-lived machine's token may have expired.
+// rejected or cannot be verified now, and the call also presents a valid SVID, the SVID is used: a long-lived machine's
+// token may have expired, or a TokenReview may be impossible.
 func (s *Service) authenticate(ctx context.Context) (caller, *Denial) {
 	cred, denial := readCredentials(ctx)
 	if denial != nil {
@@ -111,7 +112,7 @@ func (s *Service) authenticate(ctx context.Context) (caller, *Denial) {
 		if c, denial = s.byToken(ctx, cred); denial == nil {
 			return c, nil
 		}
-		if denial.Code != codes.Unauthenticated || len(cred.certs) == 0 {
+		if denial.Code != codes.Unauthenticated && denial.Reason != ReasonNotReady || len(cred.certs) == 0 {
 			return caller{remote: cred.remote}, denial
 		}
 	}
@@ -125,7 +126,7 @@ func (s *Service) authenticate(ctx context.Context) (caller, *Denial) {
 	if denial != nil && certDenial.Code == codes.Unauthenticated {
 		// of two permanent denials, the token's is more informative
 		denial = &Denial{
-			Code: denial.Code, Reason: denial.Reason,
+			Code: denial.Code, Reason: denial.Reason, RetryAfter: denial.RetryAfter,
 			Detail: denial.Detail + "; and the client certificate: " + certDenial.Error(),
 		}
 		return caller{remote: cred.remote}, denial

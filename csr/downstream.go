@@ -57,6 +57,10 @@ func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *
 		return nil, denied(codes.PermissionDenied, ReasonNoCredential,
 			"%s must authenticate with a token to request an issuer certificate", call.ID)
 	}
+	if call.TokenExpired { // an outage does not justify a CA certificate
+		return nil, denied(codes.Unauthenticated, ReasonTokenExpired,
+			"%s needs an unexpired token to request an issuer certificate", call.ID)
+	}
 	r := new(chanceryv1.SignIssuerRequest)
 	if err := call.Read(r); err != nil {
 		return nil, denied(codes.InvalidArgument, ReasonCSR, "cannot parse the request: %v", err)

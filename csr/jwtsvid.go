@@ -53,6 +53,9 @@ type JWTKeySource interface {
 // JWTService describes chancery.v1.JWTIssuance, for NewServer.
 func (s *Service) JWTService(keys JWTKeySource) *grpc.ServiceDesc {
 	handle := func(ctx context.Context, read func(proto.Message) error) (proto.Message, error) {
+		if err := s.redirect(ctx); err != nil {
+			return nil, err
+		}
 		start := time.Now()
 		call, c, d := s.begin(ctx)
 		defer call.Leave()

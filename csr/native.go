@@ -47,9 +47,14 @@ const retrySync = 30 * time.Second
 
 // sync serves one agent's stream, even if its identity is revoked. It reads nothing from an unauthenticated caller.
 func (s *Service) sync(g grpc.ServerStream) error {
+	if err := s.redirect(g.Context()); err != nil {
+		return err
+	}
 	start := time.Now()
 	c, d := s.authenticateApart(g.Context())
 	if d == nil {
+		g, release := s.untilCutOff(c, g)
+		defer release()
 		place := c.nodeKey() + " " + c.PodUID
 		if c.PodUID == "" {
 			host, _, _ := net.SplitHostPort(c.remote)
@@ -57,7 +62,7 @@ func (s *Service) sync(g grpc.ServerStream) error {
 		}
 		err := s.agents.Serve(agents.Caller{
 			ID: c.ID.String(), Remote: c.remote, Place: place, Pod: string(c.attestation.PodHash), Ends: c.Ends,
-			MaxAge: s.maxAge, Machine: s.machineOf(c),
+			MaxAge: s.streamAge(c), Machine: s.machineOf(c),
 			Origin: agents.Origin(c.origin(s.isNodeAgent(c))),
 			Node:   &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
 		}, s.untilEvicted(c, g))
@@ -83,6 +88,9 @@ func (s *Service) getBundle(g grpc.ServerStream) error {
 
 // issueBatch signs a batch. Only an invalid caller or batch size fails the whole call; each request has its own result.
 func (s *Service) issueBatch(ctx context.Context, read func(proto.Message) error) (proto.Message, error) {
+	if err := s.redirect(ctx); err != nil {
+		return nil, err
+	}
 	start := time.Now()
 	call, c, d := s.begin(ctx)
 	defer call.Leave()

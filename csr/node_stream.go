@@ -25,7 +25,8 @@ type nodeStreams struct {
 
 // NodeStream describes an additional API with one bidirectional stream, which only node agents may open. They
 // authenticate as for a certificate. The handler's context ends when the credential expires, the identity is revoked,
-// or the server stops; its cause is the error to return. Call NodeStream before NewServer, and pass the result to that.
+// the replica is cut off from the API server, or the server stops; its cause is the error to return. Call NodeStream
+// before NewServer, and pass the result to that.
 func (s *Service) NodeStream(
 	api, service, name string, handle func(context.Context, Caller, grpc.ServerStream) error,
 ) *grpc.ServiceDesc {
@@ -45,6 +46,7 @@ func (s *Service) NodeStream(
 		}
 		ctx, cancel := context.WithCancelCause(stream.Context())
 		defer cancel(nil)
+		defer s.onCutOff(c, cancel)()
 		go func() { cancel(s.watchCaller(ctx, c)) }()
 		return handle(ctx, c.Caller, stream)
 	}

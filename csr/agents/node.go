@@ -32,7 +32,7 @@ func (h *Hub) sendPods(ctx context.Context, s *stream) {
 		list, changed := s.node.Pods()
 		if !proto.Equal(list, last) {
 			last = list
-			if list.GetError() == "" {
+			if list.GetError() == "" || len(list.GetPods()) > 0 {
 				s.policies.SetPods(list.GetPods()) // before the agent can request their policies
 			}
 			h.mu.Lock()

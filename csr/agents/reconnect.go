@@ -32,6 +32,10 @@ type moved struct {
 	spread  time.Duration
 }
 
+// Move returns the error that closes a stream so that its agent reconnects, preferably to another server. The retry
+// hint is spread for closing all streams at once.
+func Move(message string) error { return &moved{message, stopSpread} }
+
 // Error implements error.
 func (m *moved) Error() string { return m.message }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto"
 	"crypto/x509"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -30,6 +31,8 @@ type PodRequest struct {
 	UID      string
 	Key      crypto.Signer
 	Replaces time.Time // expiry of the pod's current SVID; zero if it has none
+	// Current is the pod's SVID. It authenticates the renewal as a last resort if the agent's token cannot. Optional.
+	Current *trust.Identity
 }
 
 type batchQueue struct {
@@ -56,7 +59,17 @@ func (c *Client) IssuePod(ctx context.Context, r PodRequest) ([]*x509.Certificat
 		return nil, nil, err
 	}
 	req.PodUid = r.UID
-	return c.issueBatched(ctx, req, r.Replaces)
+	chain, bundle, err := c.issueBatched(ctx, req, r.Replaces)
+	if !mayRenewByCertificate(r.Current, err) {
+		return chain, bundle, err
+	}
+	chain, bundle, second := c.renewByCertificate(ctx, r)
+	if second != nil {
+		return nil, nil, fmt.Errorf("%w; renewing with the pod's SVID failed too: %v", err, second)
+	}
+	c.config.Logger.Warn("the agent's token is unusable; renewed a pod's SVID with its certificate",
+		"spiffe_id", r.ID.String(), "reason", err.Error())
+	return chain, bundle, nil
 }
 
 // issueBatched queues a request and waits for its result.

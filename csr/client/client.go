@@ -12,6 +12,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/rand"
@@ -31,7 +32,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -86,6 +86,7 @@ type Client struct {
 	mu          sync.Mutex               // guards all below
 	last        *trust.Bundle            // with the newest CRLs; nil before the first
 	fetched     time.Time                // when a bundle was last fetched from an unverified server
+	noneSynced  time.Time                // when a call last found only cut-off replicas
 	idle        *idleConnection          // nil for none
 	checkpoints logs                     // the latest seen
 	mark        *chanceryv1.DocumentMark // the highest seen
@@ -168,25 +169,25 @@ func (c *Client) valid() *trust.Identity {
 	return nil
 }
 
-// token returns the token to send. An expired token is not sent: with an SVID the call uses the certificate, and
-// without one a local error is clearer than the server's denial.
+// token returns the token to send. An expired token is sent too, because a server accepts it during an API server
+// outage. If the token is missing or rejected, the server uses the SVID.
 func (c *Client) token(ctx context.Context, haveSVID bool) (string, error) {
 	if c.config.Token == nil {
 		return "", nil
 	}
 	token, err := c.config.Token(ctx)
-	if err == nil {
-		if end, ok := TokenExpiry(token); ok && time.Now().After(end) {
-			err = fmt.Errorf("token expired at %s; check that it is being refreshed", text.Time(end))
-		}
+	if !haveSVID {
+		return token, err
 	}
-	if err != nil && haveSVID {
+	if err != nil {
+		token = ""
+	}
+	if why := cmp.Or(err, expiryError(token)); why != nil {
 		// The server will require a token eventually, so warn early.
-		c.config.Logger.Warn("no token available; authenticating by client certificate while the server allows it",
-			"spiffe_id", c.config.ID.String(), "reason", err.Error())
-		return "", nil
+		c.config.Logger.Warn("no valid token; authenticating by client certificate while the server allows it",
+			"spiffe_id", c.config.ID.String(), "reason", why.Error())
 	}
-	return token, err
+	return token, nil
 }
 
 func (c *Client) request(id trust.ID, key crypto.Signer) (*chanceryv1.CertificateRequest, error) {
@@ -205,17 +206,22 @@ func (c *Client) request(id trust.ID, key crypto.Signer) (*chanceryv1.Certificat
 func (c *Client) call(
 	ctx context.Context, conn *grpc.ClientConn, t attempt, requests ...*chanceryv1.CertificateRequest,
 ) (*chanceryv1.IssueResponse, error) {
+	return c.send(ctx, conn, t, &chanceryv1.IssueRequest{Requests: requests, Agent: c.config.Agent})
+}
+
+func (c *Client) send(
+	ctx context.Context, conn *grpc.ClientConn, t attempt, r *chanceryv1.IssueRequest,
+) (*chanceryv1.IssueResponse, error) {
 	ctx, cancel := t.answer(ctx)
 	defer cancel()
 	known := c.seen()
-	resp, err := chanceryv1.NewIssuanceClient(conn).Issue(ctx,
-		&chanceryv1.IssueRequest{Requests: requests, Agent: c.config.Agent})
+	resp, err := chanceryv1.NewIssuanceClient(conn).Issue(ctx, r)
 	if err != nil {
 		return nil, refusedBy(err)
 	}
 	c.seeCheckpoints(resp.GetCheckpoints(), known)
-	if n := len(resp.GetResults()); n != len(requests) {
-		return nil, fmt.Errorf("the server returned %d results; expected %d", n, len(requests))
+	if n := len(resp.GetResults()); n != len(r.GetRequests()) {
+		return nil, fmt.Errorf("the server returned %d results; expected %d", n, len(r.GetRequests()))
 	}
 	return resp, nil
 }

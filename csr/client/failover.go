@@ -63,13 +63,18 @@ func (c *Client) withCredentials(ctx context.Context) (context.Context, callCred
 	if who.token != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+who.token)
 	}
-	if c.config.Cluster != "" {
-		ctx = metadata.AppendToOutgoingContext(ctx, "clusterid", c.config.Cluster)
-	}
-	return ctx, who, nil
+	return c.withCluster(ctx), who, nil
 }
 
-// askAll is ask with credentials that were already read.
+func (c *Client) withCluster(ctx context.Context) context.Context {
+	if c.config.Cluster == "" {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, "clusterid", c.config.Cluster)
+}
+
+// askAll is ask with credentials that were already read. Replicas that are cut off from the API server go to the end of
+// the queue, and serve the call if no other does.
 func (c *Client) askAll(
 	ctx context.Context, own *trust.Identity, do func(context.Context, *grpc.ClientConn, attempt) error,
 ) error {
@@ -77,11 +82,26 @@ func (c *Client) askAll(
 	if len(all) == 0 {
 		return failed
 	}
-	for i, a := range all {
-		err := c.try(ctx, a, own, attempt{to: a, last: i == len(all)-1, left: len(all) - i, all: len(all)}, do)
+	servers, prefer := len(all), c.prefersSynced()
+	preferring := servers // the attempts that only a synced replica may serve
+	if servers == 1 {
+		preferring = balancerDraws
+	}
+	for i := 0; i < len(all); i++ {
+		a := all[i]
+		if i == preferring {
+			c.foundNoneSynced()
+		}
+		t := attempt{to: a, last: i == len(all)-1, left: len(all) - i, all: servers}
+		synced := prefer && i < preferring
+		err := c.try(withPreference(ctx, synced), a, own, t, do)
 		c.servers.Note(a, avoids(err))
 		if err == nil || !shouldFailOver(err) {
-			return err
+			return explainExpiry(ctx, err)
+		}
+		if synced && refusedFor(err, reasonCutOff) && ctx.Err() == nil {
+			all = append(all, a)
+			continue
 		}
 		failed = append(failed, Failure{Who: a.String(), Err: err})
 		if ctx.Err() != nil {

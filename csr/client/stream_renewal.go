@@ -41,7 +41,7 @@ func (c *Client) callOverStream(
 	}
 	within, cancel := context.WithTimeout(ctx, attempt{}.share(ctx, most, 2))
 	defer cancel()
-	err = do(within, s.Conn, attempt{last: true, left: 1, all: 1})
+	err = do(withPreference(within, c.prefersSynced()), s.Conn, attempt{last: true, left: 1, all: 1})
 	r, refused := errors.AsType[*Refused](err)
 	switch {
 	case err == nil:

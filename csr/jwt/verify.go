@@ -181,11 +181,17 @@ func (v *Verifier) Stats() Stats {
 // Verify returns the caller that a token identifies now, without ID, Method, Cluster and AttestedAt. Errors are of type
 // *csr.Denial, if Ask's are, and never quote the token.
 func (v *Verifier) Verify(ctx context.Context, token string, now time.Time) (csr.Caller, error) {
-	t, err := v.verdict(ctx, token, now)
+	return v.VerifySince(ctx, token, now, now)
+}
+
+// VerifySince is like Verify, but also accepts a token that was valid at since and has expired by now. The result's
+// Ends is then in the past.
+func (v *Verifier) VerifySince(ctx context.Context, token string, since, now time.Time) (csr.Caller, error) {
+	t, err := v.verdict(ctx, token, since, now)
 	if err != nil {
 		return csr.Caller{}, err
 	}
-	if err := v.checkTimes(t, now); err != nil {
+	if err := v.checkTimes(t, since, now); err != nil {
 		return csr.Caller{}, err
 	}
 	caller := t.caller
@@ -205,7 +211,7 @@ type verdict struct {
 }
 
 // verdict verifies a token, or finds that it did so a short while ago.
-func (v *Verifier) verdict(ctx context.Context, token string, now time.Time) (*verdict, error) {
+func (v *Verifier) verdict(ctx context.Context, token string, since, now time.Time) (*verdict, error) {
 	if len(token) > maxToken {
 		return nil, refuse(csr.ReasonTokenMalformed, "the token is %d bytes long; at most %d are allowed", len(token), maxToken)
 	}
@@ -214,7 +220,7 @@ func (v *Verifier) verdict(ctx context.Context, token string, now time.Time) (*v
 		if err != nil {
 			return nil, err
 		}
-		return v.asked(ctx, p, now)
+		return v.asked(ctx, p, since, now)
 	}
 	d := digest(sha256.Sum256([]byte(token)))
 	if v.scope != "" { // a TokenReview answers for one audience only
@@ -229,7 +235,7 @@ func (v *Verifier) verdict(ctx context.Context, token string, now time.Time) (*v
 	if err != nil {
 		return nil, err
 	}
-	t, err := v.verify(ctx, p, now)
+	t, err := v.verify(ctx, p, since, now)
 	if err != nil {
 		return nil, err
 	}
@@ -238,11 +244,11 @@ func (v *Verifier) verdict(ctx context.Context, token string, now time.Time) (*v
 }
 
 // verify checks a token's signature and claims with the issuer's keys, or where it may, by asking.
-func (v *Verifier) verify(ctx context.Context, p *parsedToken, now time.Time) (*verdict, error) {
+func (v *Verifier) verify(ctx context.Context, p *parsedToken, since, now time.Time) (*verdict, error) {
 	k, err := v.findKey(ctx, p)
 	if err != nil {
 		if v.ask != nil {
-			return v.asked(ctx, p, now)
+			return v.asked(ctx, p, since, now)
 		}
 		return nil, err
 	}
@@ -255,7 +261,7 @@ func (v *Verifier) verify(ctx context.Context, p *parsedToken, now time.Time) (*
 		return nil, err
 	}
 	if t.unlisted {
-		return v.asked(ctx, p, now)
+		return v.asked(ctx, p, since, now)
 	}
 	t.key = k
 	t.until = earlier(t.expires, now.Add(maxCached))
@@ -271,12 +277,12 @@ func (v *Verifier) findKey(ctx context.Context, p *parsedToken) (*key, error) {
 
 // asked asks the issuer about a token. What the token claims is only used to refuse it without asking: a token of
 // another cluster, for another audience or past its time is not sent anywhere. Who calls is what the answer says.
-func (v *Verifier) asked(ctx context.Context, p *parsedToken, now time.Time) (*verdict, error) {
+func (v *Verifier) asked(ctx context.Context, p *parsedToken, since, now time.Time) (*verdict, error) {
 	t, err := v.readClaims(p.payload)
 	if err != nil {
 		return nil, err
 	}
-	if err := v.checkTimes(t, now); err != nil {
+	if err := v.checkTimes(t, since, now); err != nil {
 		return nil, err
 	}
 	answer, err := v.ask(ctx, p.token)
@@ -289,19 +295,28 @@ func (v *Verifier) asked(ctx context.Context, p *parsedToken, now time.Time) (*v
 }
 
 // checkTimes checks audience and times, on every call.
-func (v *Verifier) checkTimes(t *verdict, now time.Time) error {
+func (v *Verifier) checkTimes(t *verdict, since, now time.Time) error {
 	if !slices.ContainsFunc(t.audiences, func(a string) bool { return slices.Contains(v.audiences, a) }) {
 		return refuse(csr.ReasonTokenAudience, "the token's audience is %.200q; expected one of %q",
 			t.audiences, v.audiences)
 	}
-	if !now.Before(t.expires) {
-		return refuse(csr.ReasonTokenExpired, "the token expired at %s", text.Time(t.expires))
+	if !now.Before(t.expires) && !t.validAt(since) {
+		return Expired(t.expires)
 	}
 	if now.Add(leeway).Before(t.notBefore) {
 		return refuse(csr.ReasonTokenExpired, "the token is not valid before %s; check for clock skew",
 			text.Time(t.notBefore))
 	}
 	return nil
+}
+
+func (t *verdict) validAt(at time.Time) bool {
+	return at.Before(t.expires) && !at.Add(leeway).Before(t.notBefore)
+}
+
+// Expired returns the denial of a token that expired at a time.
+func Expired(at time.Time) error {
+	return refuse(csr.ReasonTokenExpired, "the token expired at %s", text.Time(at))
 }
 
 func earlier(a, b time.Time) time.Time {

@@ -24,6 +24,7 @@ type accountName struct{ namespace, name string }
 // accountWatch indexes the UIDs of a cluster's ServiceAccounts.
 type accountWatch struct {
 	client *Client
+	pods   *podWatch
 	watch  *kube.Watch
 	gets   calls[string]
 
@@ -33,8 +34,10 @@ type accountWatch struct {
 	uids map[accountName]string
 }
 
-func newAccountWatch(client *Client, log *slog.Logger) *accountWatch {
-	w := &accountWatch{client: client, gets: newCalls[string](maxGets, podTimeout), uids: map[accountName]string{}}
+func newAccountWatch(client *Client, pods *podWatch, log *slog.Logger) *accountWatch {
+	w := &accountWatch{
+		client: client, pods: pods, gets: newCalls[string](maxGets, podTimeout), uids: map[accountName]string{},
+	}
 	w.watch = &kube.Watch{
 		Client: client.core, Scheme: client.scheme, Resource: "serviceaccounts", Logger: log,
 		Object: &corev1.ServiceAccount{}, List: func() runtime.Object { return &corev1.ServiceAccountList{} },
@@ -93,14 +96,17 @@ func (w *accountWatch) check(ctx context.Context, namespace, name, uid string) e
 var errAccountsForbidden = deny(codes.Unavailable, csr.ReasonPodUnknown,
 	"cannot look up the ServiceAccount: the server needs permission to get, list and watch serviceaccounts")
 
-// lookUp is check without the exception for missing permission. It asks the API server unless the index is current and
-// has the account.
+// lookUp is check without the exception for missing permission. It asks the API server unless the index has the account
+// and is current, or is the best there is during an outage.
 func (w *accountWatch) lookUp(ctx context.Context, namespace, name, uid string) error {
 	matches := func(have string) bool { return have != "" && (uid == "" || uid == have) }
 	w.mu.RLock()
 	have := w.uids[accountName{namespace, name}]
 	w.mu.RUnlock()
-	if lag, listed := w.watch.Lag(time.Now()); listed && lag < maxBroken && matches(have) {
+	now := time.Now()
+	lag, listed := w.watch.Lag(now)
+	known := listed && lag < w.pods.maxOutage && matches(have)
+	if _, outage := w.pods.outage(now); known && (lag < maxBroken || outage) {
 		return nil
 	}
 	have, err := w.gets.shared(ctx, namespace+"/"+name, func(ctx context.Context) (string, error) {
@@ -116,6 +122,8 @@ func (w *accountWatch) lookUp(ctx context.Context, namespace, name, uid string) 
 		return nil
 	case apierrors.IsForbidden(err):
 		return errAccountsForbidden
+	case err != nil && known: // the pod watch has yet to notice the outage
+		return nil
 	case err != nil:
 		return deny(codes.Unavailable, csr.ReasonPodUnknown, "cannot look up ServiceAccount %s/%s: %v", namespace, name, err)
 	}

@@ -15,9 +15,12 @@
 // and checks the pod on every call.
 //
 // A pod is live while it has the token's UID, node and service account, is Pending or Running, and is at most 60 s past
-// its deletion time, the same leeway that the API server gives. The watch counts as synced until it has been broken for
-// 60 s or silent for 3 minutes (the API server sends a bookmark every minute). After that, and for a pod not seen yet,
-// one bounded request fetches the pod; if it fails, the caller is told to retry. Other clusters are not affected.
+// its deletion time, the same leeway that the API server gives. For a pod that the watch has not seen, one bounded
+// request fetches the pod; if it fails, the caller is told to retry.
+//
+// While the watch is broken, its last state answers for the pods that it has, for up to [Config.MaxOutage]. Their
+// tokens then count if they were valid when the watch broke. After 60 s the cluster reports that it is cut off. Other
+// clusters are not affected.
 //
 // The package rejects tokens of pods that are deleted, on another node or unknown, and an API server whose certificate
 // is not verified. It only authenticates; package csr authorizes.

@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -29,7 +31,8 @@ const (
 	// those of a signer that publishes no keys, and about tokens of an issuer that is not configured. It never asks
 	// about a bad signature, audience or expiry.
 	Fallback
-	// Always asks the API server about each token on each call and uses no keys and no cache.
+	// Always asks the API server about each token on each call and uses no keys. It relies on an earlier answer only
+	// during an outage.
 	Always
 )
 
@@ -86,6 +89,9 @@ type Config struct {
 	// AllowUnboundTokens accepts tokens that are bound to no pod, though pods are watched. Such a token outlives
 	// whatever it was made for. Without Client they are accepted anyway.
 	AllowUnboundTokens bool
+	// MaxOutage is how long after the pod watch broke its pods are still served, even with tokens that have expired
+	// since. Zero means DefaultMaxOutage. It has no effect without Client.
+	MaxOutage time.Duration
 	// Logger is for what happens apart from calls. Nil: nothing is logged.
 	Logger *slog.Logger
 	// Metrics is where the metrics are registered, each with the label cluster. Nil: nowhere.
@@ -110,6 +116,10 @@ type Cluster struct {
 	reviews  calls[jwt.Answer]
 	gets     calls[*pod]
 	lists    calls[podList]
+
+	connected   period // ends when the replica is cut off
+	pastReviews pastReviews
+	reviewHung  atomic.Int64 // when a TokenReview last timed out during an outage, in Unix nanoseconds
 
 	metrics *metrics
 	log     *slog.Logger
@@ -180,8 +190,9 @@ func build(cfg Config) (*Cluster, error) {
 	if cfg.Client != nil {
 		c.pods = newPodWatch(cfg.Name, cfg.Client, c.log)
 		c.pods.keepLabels = len(c.agents) > 0
+		c.pods.maxOutage = cmp.Or(cfg.MaxOutage, DefaultMaxOutage)
 		if cfg.CheckAccounts {
-			c.accounts = newAccountWatch(cfg.Client, c.log)
+			c.accounts = newAccountWatch(cfg.Client, c.pods, c.log)
 			c.watches = append(c.watches, c.accounts.watch)
 		}
 	}
@@ -229,6 +240,8 @@ func (cfg *Config) check() error {
 		return errors.New("discovery cannot be combined with jwksFile or tokenReview always")
 	case cfg.Discovery && !strings.HasPrefix(cfg.Issuer, "https://"):
 		return fmt.Errorf("discovery needs an issuer that is an https URL, not %.200q", cfg.Issuer)
+	case cfg.MaxOutage != 0 && cfg.MaxOutage < MinMaxOutage:
+		return fmt.Errorf("maxOutage is %s; the minimum is %s", cfg.MaxOutage, MinMaxOutage)
 	case cfg.DiscoveryCAFile != "" && !cfg.Discovery:
 		return errors.New("discoveryCAFile needs discovery: true")
 	case cfg.JWKSFile == "" && cfg.Client == nil && !cfg.Discovery:
@@ -257,6 +270,7 @@ func (cfg *Config) check() error {
 func (c *Cluster) Run(ctx context.Context) error {
 	if c.pods != nil {
 		go c.pods.watch.Run(ctx)
+		go c.announceOutages(ctx)
 	}
 	for _, w := range c.watches {
 		go w.Run(ctx)
@@ -293,7 +307,7 @@ func (c *Cluster) AuthenticateLinkerd(ctx context.Context, token string) (csr.Ca
 
 func (c *Cluster) authenticate(ctx context.Context, tokens *jwt.Verifier, token string) (csr.Caller, error) {
 	now := time.Now()
-	caller, err := tokens.Verify(ctx, token, now)
+	caller, err := c.verify(ctx, tokens, token, now)
 	if err != nil {
 		return csr.Caller{}, err
 	}
@@ -302,6 +316,9 @@ func (c *Cluster) authenticate(ctx context.Context, tokens *jwt.Verifier, token 
 	}
 	if err := c.accounts.check(ctx, caller.Namespace, caller.ServiceAccount, caller.ServiceAccountUID); err != nil {
 		return csr.Caller{}, err
+	}
+	if caller.TokenExpired {
+		c.metrics.expired.Inc()
 	}
 	caller.AttestedAt = now
 	return caller, nil

@@ -14,6 +14,7 @@ type metrics struct {
 	outcomes *prometheus.CounterVec
 	ok       prometheus.Counter // outcomes of reason OK
 	reviews  *prometheus.HistogramVec
+	expired  prometheus.Counter
 }
 
 // newMetrics makes the metrics and registers them, each with the label cluster. reg may be nil.
@@ -28,6 +29,10 @@ func newMetrics(reg prometheus.Registerer, c *Cluster) (*metrics, error) {
 			Help:    "Time that the API server took for a TokenReview, by result: answer or error.",
 			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5},
 		}, []string{"result"}),
+		expired: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "chancery_kube_expired_tokens_accepted_total",
+			Help: "Expired tokens of known pods that were accepted during an API server outage.",
+		}),
 	}
 	m.ok = m.outcomes.WithLabelValues("OK")
 	if reg == nil {
@@ -46,7 +51,13 @@ func newMetrics(reg prometheus.Registerer, c *Cluster) (*metrics, error) {
 			}))
 	}
 	if c.pods != nil {
-		all = append(all,
+		all = append(all, m.expired,
+			gauge("chancery_kube_outage_seconds", "How long the pod watch has been broken, or 0.", func() float64 {
+				if lag, listed := c.pods.watch.Lag(time.Now()); listed && lag > maxNodeLag {
+					return lag.Seconds()
+				}
+				return 0
+			}),
 			gauge("chancery_kube_pods", "Pods in the watch cache.", func() float64 { return float64(c.pods.size()) }),
 			gauge("chancery_kube_pod_watch_synced", "1 if the pod watch is synced, else 0.", func() float64 {
 				if c.pods.missing(time.Now()) != "" {

@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -14,8 +15,8 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 )
 
-// maxNodeLag is how far the watch may be behind for its pods to be sent to node agents, which evict every pod that a
-// list lacks.
+// maxNodeLag is how long the watch may be broken before an outage begins. Node agents then no longer get a list as
+// complete, because they evict every pod that it lacks.
 const maxNodeLag = 5 * time.Second
 
 var _ csr.NodeCluster = (*Cluster)(nil)
@@ -82,7 +83,7 @@ func (c *Cluster) PodOnNode(ctx context.Context, caller csr.Caller, namespace, a
 	return err
 }
 
-// NodePods implements csr.NodeCluster.
+// NodePods implements csr.NodeCluster. During an outage it returns the last known pods along with an error.
 func (c *Cluster) NodePods(caller csr.Caller) (*chanceryv1.NodePods, <-chan struct{}) {
 	out := &chanceryv1.NodePods{Node: caller.Node}
 	if err := c.checkNodeAgent(caller, "the pods of its node"); err != nil {
@@ -92,13 +93,15 @@ func (c *Cluster) NodePods(caller csr.Caller) (*chanceryv1.NodePods, <-chan stru
 	w := c.pods
 	if lag, listed := w.watch.Lag(time.Now()); !listed || lag > maxNodeLag {
 		out.Error = "the server's pod watch is not synced"
-		return out, nil
+		if !listed || lag >= w.maxOutage {
+			return out, nil
+		}
 	}
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	n := w.byNode[caller.Node]
 	if n == nil || n.pods[w.hashOf(caller.PodUID)] == nil {
-		out.Error = "the agent's own pod is not among the pods of its node"
+		out.Error = cmp.Or(out.Error, "the agent's own pod is not among the pods of its node")
 		return out, nil
 	}
 	for _, p := range n.pods {

@@ -16,11 +16,11 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 const (
-	// maxBroken is how long the watch may be broken and still count as synced. A pod deleted meanwhile is thus believed
-	// in no longer than deletionLeeway allows anyway.
+	// maxBroken is how long the watch may be broken and still count as synced. After that the replica is cut off.
 	maxBroken = 60 * time.Second
 	// deletionLeeway is how long after its deletion time a pod still counts; the API server's own leeway for tokens.
 	deletionLeeway = 60 * time.Second
@@ -84,6 +84,7 @@ func (w *podWatch) hashOf(uid string) (h podHash) {
 // podWatch indexes the pods of a cluster, in about 400 bytes each plus labels.
 type podWatch struct {
 	cluster    string
+	maxOutage  time.Duration // see Config.MaxOutage
 	keepLabels bool
 	linkerd    *linkerdRoots // see Cluster.WatchLinkerd
 	watch      interface {   // a *kube.Watch
@@ -103,7 +104,7 @@ type podWatch struct {
 
 func newPodWatch(cluster string, client *Client, log *slog.Logger) *podWatch {
 	w := &podWatch{
-		cluster: cluster, byNode: map[string]*nodeIndex{},
+		cluster: cluster, maxOutage: DefaultMaxOutage, byNode: map[string]*nodeIndex{},
 		byName: map[podName]*pod{}, byHash: map[podHash]*pod{}, byPlace: map[place][]*pod{}, gone: map[podHash]struct{}{},
 	}
 	w.watch = &kube.Watch{
@@ -114,13 +115,15 @@ func newPodWatch(cluster string, client *Client, log *slog.Logger) *podWatch {
 	return w
 }
 
-// missing returns why the index cannot be relied on, or "".
+// missing returns why the watch is not synced, or "".
 func (w *podWatch) missing(now time.Time) string {
 	switch lag, listed := w.watch.Lag(now); {
 	case !listed:
 		return "not listed yet"
+	case lag >= w.maxOutage:
+		return "the watch has been broken for longer than maxOutage (" + w.maxOutage.String() + ")"
 	case lag >= maxBroken:
-		return "the watch is broken"
+		return "the watch is broken; known pods are served until " + text.Time(now.Add(w.maxOutage-lag))
 	}
 	return ""
 }
@@ -131,12 +134,12 @@ func (w *podWatch) size() int {
 	return len(w.byName)
 }
 
-// named returns the pod of a name and UID, or that it is gone. Neither: it was not seen, or the watch is not synced.
+// named returns the pod of a name and UID, or that it is gone. Neither: it was not seen, or the index is too old.
 func (w *podWatch) named(n podName, uid string, now time.Time) (p *pod, gone bool) {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	if p := w.byName[n]; p != nil && p.uid == uid {
-		return w.synced(p, now), false
+		return w.ifUsable(p, now), false
 	}
 	_, gone = w.gone[w.hashOf(uid)]
 	return nil, gone
@@ -147,15 +150,22 @@ func (w *podWatch) hashed(h podHash, now time.Time) (p *pod, gone bool) {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	if p := w.byHash[h]; p != nil {
-		return w.synced(p, now), false
+		return w.ifUsable(p, now), false
 	}
 	_, gone = w.gone[h]
 	return nil, gone
 }
 
-// synced returns p, or nil if the watch is not synced. mu is held.
-func (w *podWatch) synced(p *pod, now time.Time) *pod {
-	if w.missing(now) != "" {
+// has reports whether the index has a pod, however old the index is.
+func (w *podWatch) has(uid string) bool {
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	return w.byHash[w.hashOf(uid)] != nil
+}
+
+// ifUsable returns p, or nil if the index is too old. mu is held.
+func (w *podWatch) ifUsable(p *pod, now time.Time) *pod {
+	if !w.usable(now) {
 		return nil
 	}
 	return p
@@ -165,7 +175,7 @@ func (w *podWatch) synced(p *pod, now time.Time) *pod {
 func (w *podWatch) runs(at place, now time.Time) bool {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	return w.missing(now) == "" && slices.ContainsFunc(w.byPlace[at], func(p *pod) bool { return p.alive(now) })
+	return w.usable(now) && slices.ContainsFunc(w.byPlace[at], func(p *pod) bool { return p.alive(now) })
 }
 
 // GetObjectKind and DeepCopyObject let a pod pass through the watch in place of the full object.

@@ -22,25 +22,51 @@ const (
 	extraCredential = "authentication.kubernetes.io/credential-id"
 )
 
+// reviewPause is how long no TokenReview is sent after one timed out during an outage, so that callers do not all wait.
+const reviewPause = 30 * time.Second
+
+var errReviewHung = errors.New("the API server is unreachable, and a recent request timed out")
+
 // reviewer returns the jwt.Config.Ask function for some audiences.
 func (c *Cluster) reviewer(audiences []string) func(context.Context, string) (jwt.Answer, error) {
 	return func(ctx context.Context, token string) (jwt.Answer, error) { return c.review(ctx, token, audiences) }
 }
 
-// review asks the API server about a token. Calls with the same token share one answer, except with Always.
+// review asks the API server about a token. If there is no answer during an outage, the last one for the token stands.
 func (c *Cluster) review(ctx context.Context, token string, audiences []string) (jwt.Answer, error) {
+	start, scope := time.Now(), strings.Join(audiences, " ")
+	_, outage := c.pods.outage(start)
+	a, err := jwt.Answer{}, errReviewHung
+	if !outage || start.Sub(time.Unix(0, c.reviewHung.Load())) > reviewPause {
+		a, err = c.requestReview(ctx, token, audiences)
+	}
+	switch {
+	case err == nil:
+		if a.Caller.PodUID != "" {
+			c.pastReviews.put(scope, token, a, c.pods.has)
+		}
+		return a, nil
+	case isDenial(err):
+		c.pastReviews.forget(scope, token)
+		return jwt.Answer{}, err
+	case outage:
+		if time.Since(start) >= podTimeout {
+			c.reviewHung.Store(time.Now().UnixNano())
+		}
+		if a, ok := c.pastReviews.get(scope, token); ok {
+			return a, nil
+		}
+	}
+	return jwt.Answer{}, deny(codes.Unavailable, csr.ReasonNotReady, "requesting a TokenReview: %v", err)
+}
+
+// requestReview sends a TokenReview. Calls with the same token share one answer, except with Always.
+func (c *Cluster) requestReview(ctx context.Context, token string, audiences []string) (jwt.Answer, error) {
 	ask := func(ctx context.Context) (jwt.Answer, error) { return c.askReview(ctx, token, audiences) }
-	var a jwt.Answer
-	var err error
 	if c.mode == Always {
-		a, err = c.reviews.run(ctx, ask)
-	} else {
-		a, err = c.reviews.shared(ctx, strings.Join(audiences, " ")+" "+token, ask)
+		return c.reviews.run(ctx, ask)
 	}
-	if d := (*csr.Denial)(nil); err != nil && !errors.As(err, &d) {
-		return jwt.Answer{}, deny(codes.Unavailable, csr.ReasonNotReady, "requesting a TokenReview: %v", err)
-	}
-	return a, err
+	return c.reviews.shared(ctx, strings.Join(audiences, " ")+" "+token, ask)
 }
 
 func (c *Cluster) askReview(ctx context.Context, token string, audiences []string) (jwt.Answer, error) {

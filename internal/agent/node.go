@@ -35,6 +35,7 @@ type node struct {
 	latency   prometheus.Histogram
 	reconnect chan struct{}
 	pods      map[string]*pod // by UID; guarded by mu
+	listed    bool            // a synced server has listed the pods since the start; guarded by mu
 }
 
 func newNode(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Registerer) (_ *node, err error) {
@@ -98,19 +99,21 @@ func (n *node) cacheEntries() (entries []cacheEntry, changed <-chan struct{}) {
 	return entries, changed
 }
 
+func specOf(m *chanceryv1.NodePod) *podSpec {
+	return &podSpec{m.GetUid(), m.GetNamespace(), m.GetName(), m.GetServiceAccount(), m.GetLabels()}
+}
+
 // setPods starts fetching SVIDs for new pods and evicts those that are gone.
 func (n *node) setPods(ctx context.Context, list *chanceryv1.NodePods) {
 	defer n.changed.Notify()
-	n.mu.Lock()
 	if list.GetError() != "" {
-		n.listErr = fmt.Errorf("the server does not list the pods of this node: %.500s", list.GetError())
-		n.config.Logger.Warn("new pods get no identity", "reason", n.listErr.Error())
-		n.mu.Unlock()
+		n.setStalePods(ctx, list)
 		return
 	}
+	n.mu.Lock()
 	gone := maps.Clone(n.pods)
 	for _, m := range list.GetPods() {
-		spec := &podSpec{m.GetUid(), m.GetNamespace(), m.GetName(), m.GetServiceAccount(), m.GetLabels()}
+		spec := specOf(m)
 		if p := n.pods[spec.UID]; p != nil {
 			p.spec.Store(spec)
 			delete(gone, spec.UID)
@@ -119,7 +122,7 @@ func (n *node) setPods(ctx context.Context, list *chanceryv1.NodePods) {
 		}
 	}
 	maps.DeleteFunc(n.pods, func(uid string, _ *pod) bool { return gone[uid] != nil })
-	n.listErr = nil
+	n.listErr, n.listed = nil, true
 	n.mu.Unlock()
 	for _, p := range gone {
 		p.evict()
@@ -127,6 +130,23 @@ func (n *node) setPods(ctx context.Context, list *chanceryv1.NodePods) {
 		p.logger.Info("pod is gone; evicted its identity")
 	}
 	n.policies.podsListed()
+}
+
+// setStalePods handles a list with an error, which has the pods that a cut-off server last saw, if any. It may be older
+// than what the agent knows, so it evicts nothing, and only fills the gaps of a restarted agent's cache.
+func (n *node) setStalePods(ctx context.Context, list *chanceryv1.NodePods) {
+	n.mu.Lock()
+	n.listErr = fmt.Errorf("the server does not list the pods of this node: %.500s", list.GetError())
+	n.config.Logger.Warn("new pods get no identity", "reason", n.listErr.Error())
+	for _, m := range list.GetPods() {
+		if !n.listed && n.pods[m.GetUid()] == nil {
+			n.addPod(ctx, cacheEntry{Pod: specOf(m)})
+		}
+	}
+	n.mu.Unlock()
+	if len(list.GetPods()) > 0 {
+		n.policies.podsListed()
+	}
 }
 
 // podOf returns the pod of a caller. The error is an *sds.Refused, unless ctx was canceled.

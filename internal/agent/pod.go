@@ -52,7 +52,12 @@ func (n *node) addPod(ctx context.Context, e cacheEntry) {
 	p.poolMember = n.start(ctx, memberConfig{
 		kind: kindPod, name: name, id: id, podUID: p.uid, cached: e,
 		issue: func(ctx context.Context, key crypto.Signer, old time.Time) ([]*x509.Certificate, *trust.Bundle, error) {
-			return n.client.IssuePod(ctx, client.PodRequest{ID: id, UID: p.uid, Key: key, Replaces: old})
+			n.mu.Lock() // waits for addPod to set the member
+			member := p.poolMember
+			n.mu.Unlock()
+			return n.client.IssuePod(ctx, client.PodRequest{
+				ID: id, UID: p.uid, Key: key, Replaces: old, Current: member.identity(),
+			})
 		},
 		observe: func(err error) {
 			if err == nil && first {

@@ -131,13 +131,14 @@ func expired(err error) bool { return apierrors.IsResourceExpired(err) || apierr
 func (r *run) relay(ctx context.Context, inner watch.Interface, out chan<- watch.Event, listing bool) {
 	defer close(out)
 	defer inner.Stop()
+	received, rejected := false, false // a watch that begins with an error has not caught up with anything
 	defer r.update(func(w *Watch) {
-		if w.open {
+		if w.open && !rejected {
 			w.current = time.Now()
 		}
 		w.open, r.streaming = false, false
 	})
-	silence := time.NewTimer(maxSilence)
+	opened, silence := time.Now(), time.NewTimer(maxSilence)
 	defer silence.Stop()
 	var proven <-chan time.Time
 	if !listing {
@@ -154,6 +155,9 @@ func (r *run) relay(ctx context.Context, inner watch.Interface, out chan<- watch
 		case e, ok := <-inner.ResultChan():
 			if !ok {
 				return
+			}
+			if !received {
+				received, rejected = true, e.Type == watch.Error && time.Since(opened) < probation
 			}
 			if e.Type == watch.Error && !listing && ctx.Err() == nil {
 				if err := apierrors.FromObject(e.Object); !expired(err) {

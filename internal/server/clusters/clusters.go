@@ -16,10 +16,10 @@ import (
 )
 
 // Cluster tracks a cluster's readiness. One that has never been ready keeps the server unready, so that a bad rollout
-// stops. One that fails later affects only its own requests, which get Unavailable.
+// stops. One that fails later does not: all replicas may be cut off, and must then keep serving the pods they knew.
 type Cluster struct {
 	Name  string
-	Ready func() error // nil if its requests can be answered now
+	Ready func() error // nil if keys are loaded and pods are synced
 	Run   func(context.Context) error
 	// OnTerminated registers, before Run, a function to call for each terminated pod.
 	OnTerminated func(func(pod []byte, hostPath bool))
@@ -34,7 +34,7 @@ func (cs *Clusters) Open(
 	var all []*Cluster
 	byName := map[string]csr.ClusterConfig{}
 	for i, c := range cs.configs {
-		k, err := cs.open(c, cs.reviews[i], logger, reg)
+		k, err := cs.open(i, logger, reg)
 		if err != nil {
 			return nil, nil, fmt.Errorf("clusters[%d]: %w", i, err)
 		}
@@ -46,11 +46,11 @@ func (cs *Clusters) Open(
 	return all, byName, nil
 }
 
-func (cs *Clusters) open(c Config, mode kube.Mode, logger *slog.Logger,
-	reg prometheus.Registerer) (*kube.Cluster, error) {
+func (cs *Clusters) open(i int, logger *slog.Logger, reg prometheus.Registerer) (*kube.Cluster, error) {
+	c := cs.configs[i]
 	cfg := kube.Config{
-		Name: c.Name, Issuer: c.Issuer, Audiences: c.Audiences, JWKSFile: c.JWKSFile, TokenReview: mode,
-		NodeAgents:         c.NodeAgents,
+		Name: c.Name, Issuer: c.Issuer, Audiences: c.Audiences, JWKSFile: c.JWKSFile, TokenReview: cs.reviews[i],
+		NodeAgents: c.NodeAgents, MaxOutage: cs.outages[i],
 		AllowUnboundTokens: c.AllowUnboundTokens, Logger: logger, Metrics: reg,
 		Discovery: c.Discovery, DiscoveryCAFile: c.DiscoveryCAFile, CheckAccounts: true,
 		AdditionalIssuers: c.AdditionalIssuers, ForeignIssuers: cs.issuers(),
@@ -104,7 +104,7 @@ func (c *Cluster) Note(logger *slog.Logger) {
 	err := c.Ready()
 	switch lost := err != nil && c.seen.Load(); {
 	case lost && !c.lost:
-		logger.Warn("cluster unavailable; requests that depend on it fail with Unavailable until it recovers",
+		logger.Warn("cluster unavailable; only known pods are served, and agents prefer other replicas",
 			"cluster", c.Name, "reason", err.Error())
 		c.lost = true
 	case err == nil && c.lost:

@@ -47,6 +47,9 @@ type Config struct {
 	AllowUnboundTokens bool `json:"allowUnboundTokens,omitempty"`
 	// MaxRenewalAge is how long after its last token a workload may renew by certificate. Default 24h.
 	MaxRenewalAge string `json:"maxRenewalAge,omitempty"`
+	// MaxOutage is how long into an API server outage the pods that this server knew still get certificates, even with
+	// tokens that expired meanwhile. A pod deleted in that time may get them too. Default 24h, minimum 1m.
+	MaxOutage string `json:"maxOutage,omitempty"`
 }
 
 // Paths are the fields that name files.
@@ -57,6 +60,7 @@ type Clusters struct {
 	configs     []Config
 	reviews     []kube.Mode     // parallel to configs
 	renewalAges []time.Duration // likewise; 0 = the default
+	outages     []time.Duration // likewise
 }
 
 // Parse checks what concerns the config file alone; Open checks each cluster as a whole.
@@ -84,6 +88,14 @@ func Parse(configs []Config) (*Clusters, error) {
 		if err != nil {
 			return nil, err
 		}
+		outage, err := process.Duration(field+".maxOutage", c.MaxOutage)
+		if err != nil {
+			return nil, err
+		}
+		if c.MaxOutage != "" && outage < kube.MinMaxOutage {
+			return nil, fmt.Errorf("%s.maxOutage: %s is below the minimum, 1m", field, c.MaxOutage)
+		}
+		all.outages = append(all.outages, outage)
 		all.reviews, all.renewalAges = append(all.reviews, mode), append(all.renewalAges, age)
 	}
 	return all, nil

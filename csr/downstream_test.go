@@ -83,7 +83,7 @@ func issuersNewWorld(t *testing.T) *issuersWorld {
 	service := must(csr.NewService(csr.Config{
 		Revocations: w.revoked.Load,
 		Domain:      issuersTd, Issuer: func() (*ca.Issuer, error) { return w.issuer, nil }, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
-		Clusters: map[string]csr.ClusterConfig{"Kubernetes": {Cluster: cluster}},
+		Clusters: map[string]csr.ClusterConfig{"Kubernetes": {Cluster: outageTokens{cluster}}},
 		Log:      w.log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.DiscardHandler), Metrics: csr.NewMetrics(prometheus.NewRegistry()),
 	}))
 	own := w.identity(trust.SystemID(issuersTd, "server"), ca.ServerProfile())
@@ -153,6 +153,24 @@ func (w *issuersWorld) call(token string, own *trust.Identity, r *chanceryv1.Sig
 		chain = append(chain, must(x509.ParseCertificate(der)))
 	}
 	return chain, nil
+}
+
+// outageTokens treats a token with the prefix "expired." as one that was accepted only because of an outage.
+type outageTokens struct{ csr.Cluster }
+
+func (o outageTokens) Authenticate(ctx context.Context, token string) (csr.Caller, error) {
+	token, expired := strings.CutPrefix(token, "expired.")
+	c, err := o.Cluster.Authenticate(ctx, token)
+	c.TokenExpired = expired
+	return c, err
+}
+
+func TestD20NoIssuerForAnExpiredToken(t *testing.T) {
+	request := &chanceryv1.SignIssuerRequest{Csr: issuersNewCSR(must(ca.GenerateKey(ca.P256)))}
+	_, err := issuersNewWorld(t).call("expired."+issuersToken(east), nil, request)
+	if reasonOf(err) != csr.ReasonTokenExpired {
+		t.Errorf("got %v", err)
+	}
 }
 
 func issuersNewCSR(key crypto.Signer) []byte { return must(parent.Request(issuersTd, key)) }

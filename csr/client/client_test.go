@@ -300,7 +300,7 @@ func TestD16RenewalWithoutAGoodToken(t *testing.T) {
 			var log strings.Builder
 			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			wantIssued(t, client.New(cfg))
-			if warned := strings.Contains(log.String(), "no token available"); warned != (tc.name == "expired" || tc.name == "missing") {
+			if warned := strings.Contains(log.String(), "no valid token"); warned != (tc.name == "expired" || tc.name == "missing") {
 				t.Errorf("it logged %q", log.String())
 			}
 			if got := w.askers(); len(got) != 1 || !strings.HasPrefix(got[0], tc.want) {
@@ -310,7 +310,7 @@ func TestD16RenewalWithoutAGoodToken(t *testing.T) {
 	}
 }
 
-// An SVID that has ended is not shown: without a good token there is an error here, and nothing is sent.
+// An SVID that has ended is not shown: without a good token the call fails.
 func TestAnSVIDThatHasEndedIsNotShown(t *testing.T) {
 	w := newWorld(t)
 	own := *w.identity(web)

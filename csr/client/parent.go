@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -19,6 +20,12 @@ type Parent struct{ client *Client }
 // NewParent returns a parent.
 func NewParent(c Config) *Parent {
 	c.Current = nil // the parent requires a token
+	if source := c.Token; source != nil {
+		c.Token = func(ctx context.Context) (string, error) {
+			token, err := source(ctx)
+			return token, cmp.Or(err, expiryError(token)) // a parent never accepts an expired one
+		}
+	}
 	return &Parent{New(c)}
 }
 

@@ -50,6 +50,7 @@ func TestNewRefuses(t *testing.T) {
 		"always":            {func(c *Config) { c.TokenReview = Always }, "always needs kubeconfig"},
 		"always and a file": {func(c *Config) { c.TokenReview, c.Client = Always, client }, "remove one of them"},
 		"mode":              {func(c *Config) { c.TokenReview = 7 }, "tokenReview must be"},
+		"short outage":      {func(c *Config) { c.MaxOutage = time.Second }, "maxOutage is 1s"},
 		"node agent":        {func(c *Config) { c.NodeAgents = []string{"ztunnel"} }, `nodeAgents: "ztunnel"`},
 		"missing file":      {func(c *Config) { c.JWKSFile = "/nonexistent/jwks" }, "jwksFile: open /nonexistent/jwks"},
 		"private key":       {func(c *Config) { c.JWKSFile = jwttest.File(t, private) }, "private or symmetric key"},

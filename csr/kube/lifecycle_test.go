@@ -84,7 +84,7 @@ func TestLifecycleOnARealAPIServer(t *testing.T) {
 	check(errors.Join(err, api.WriteKubeconfig(limited, &clientcmdapi.AuthInfo{Token: token})))
 	client, err = NewClient(limited)
 	check(err)
-	check(newAccountWatch(client, c.log).check(ctx, "default", "web", "any"))
+	check(newAccountWatch(client, c.pods, c.log).check(ctx, "default", "web", "any"))
 
 	t.Run("VM", func(t *testing.T) { testVM(t, api) })
 }

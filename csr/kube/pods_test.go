@@ -231,7 +231,7 @@ func TestD18BrokenWatch(t *testing.T) {
 		w.gone(csr.ReasonPodGone)
 		w.auth(0, "", jwttest.SetKube("pod", jwttest.Object{"name": "web-0", "uid": "uid-1"}))
 		w.gets(before)
-	})
+	}, shortOutage)
 }
 
 func TestD18SilentWatch(t *testing.T) {
@@ -258,7 +258,7 @@ func TestD18SilentWatch(t *testing.T) {
 		w.s.with(func() { w.s.mute = false })
 		w.auth(0, "")
 		w.gets(1)
-	})
+	}, shortOutage)
 }
 
 func TestD18BeforeTheFirstList(t *testing.T) {
@@ -400,7 +400,7 @@ func TestD16Alive(t *testing.T) {
 		if w.s.count("list") != n {
 			w.Error("a pod that the watch saw go was asked for")
 		}
-	})
+	}, shortOutage)
 }
 
 func TestDeletedPodsAreForgottenInTime(t *testing.T) {
@@ -478,7 +478,7 @@ func TestDeletedPodBehindBalancerWithoutBackends(t *testing.T) {
 			}
 			b.empty.Store(false)
 			w.gone(csr.ReasonPodGone)
-		}, func(s *apiServer, c *Config) {
+		}, shortOutage, func(s *apiServer, c *Config) {
 			s.noStream, b.backend = !stream, inMemory{s}
 			var err error
 			if c.Client, err = newClient(&rest.Config{Host: "http://api.invalid", Transport: b}); err != nil {

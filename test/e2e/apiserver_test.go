@@ -63,7 +63,8 @@ func TestD18APIServerGone(t *testing.T) {
 	wantRefusal(t, conn, "pod not seen before", local(k.SignToken(t, k.Claims(late, audience))), codes.Unavailable, "POD_UNKNOWN")
 	wantRefusal(t, conn, "pod deleted before", local(deletedToken), codes.Unauthenticated, "POD_GONE")
 	wantRefusal(t, conn, "bad token", local(TamperToken(t, knownToken, "system:serviceaccount:kube-system:admin")), codes.Unauthenticated, "TOKEN_SIGNATURE")
-	wantRefusal(t, conn, "tokenReview always", Ask{Token: knownToken, Cluster: "always"}, codes.Unavailable, "NOT_READY")
+	wantRefusal(t, conn, "tokenReview always, token not reviewed before",
+		Ask{Token: k.SignToken(t, k.Claims(known, audience)), Cluster: "always"}, codes.Unavailable, "NOT_READY")
 
 	// A server that is started now knows nothing: it must not be taken for one that refuses.
 	blind := NewServer(t, serverYAML{Clusters: []clusterYAML{k.Cluster(kubeconfig)}})

@@ -15,7 +15,7 @@ import (
 // TestWhatTheConfigSaysOfTokens: the review of tokens is off unless it is asked for, and each cluster has its own.
 func TestWhatTheConfigSaysOfTokens(t *testing.T) {
 	all, err := Parse([]Config{
-		{Name: "a", TokenReview: "fallback", MaxRenewalAge: "2h"}, {Name: "b", TokenReview: "always"}, {Name: "c"},
+		{Name: "a", TokenReview: "fallback", MaxRenewalAge: "2h"}, {Name: "b", TokenReview: "always"}, {Name: "c", MaxOutage: "3d"},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -25,6 +25,15 @@ func TestWhatTheConfigSaysOfTokens(t *testing.T) {
 	}
 	if !slices.Equal(all.renewalAges, []time.Duration{2 * time.Hour, 0, 0}) { // csr takes its default for 0, 24h
 		t.Errorf("renewal ages: %v", all.renewalAges)
+	}
+	if !slices.Equal(all.outages, []time.Duration{0, 0, 72 * time.Hour}) {
+		t.Errorf("outages: %v", all.outages)
+	}
+	for _, bad := range []string{"0s", "59s", "-1h", "long"} {
+		_, err := Parse([]Config{{Name: "a", MaxOutage: bad}})
+		if err == nil || !strings.Contains(err.Error(), "clusters[0].maxOutage") {
+			t.Errorf("maxOutage %s: %v", bad, err)
+		}
 	}
 }
 

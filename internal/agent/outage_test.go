@@ -1,0 +1,142 @@
+package agent
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
+	"github.com/spiffe/go-spiffe/v2/svid/jwtsvid"
+	"github.com/spiffe/go-spiffe/v2/workloadapi"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// withExpiry signs a token again with another expiry, because the API server issues none for under ten minutes.
+func (s *nodeSite) withExpiry(token string, expires time.Time) string {
+	parsed := must(jwt.ParseSigned(token, []jose.SignatureAlgorithm{jose.RS256}))
+	var claims map[string]any
+	if err := parsed.UnsafeClaimsWithoutVerification(&claims); err != nil {
+		s.Fatal(err)
+	}
+	claims["exp"] = expires.Unix()
+	key := jose.JSONWebKey{Key: s.api.TokenKey, KeyID: parsed.Headers[0].KeyID}
+	signer := must(jose.NewSigner(jose.SigningKey{Algorithm: jose.RS256, Key: key}, nil))
+	return must(must(signer.Sign(must(json.Marshal(claims)))).CompactSerialize())
+}
+
+// TestAPIServerOutage keeps the state in the API server too, as the chart does.
+func TestAPIServerOutage(t *testing.T) {
+	if !process.Full() {
+		t.Skip("takes three minutes; set CHANCERY_FULL=1")
+	}
+	t.Parallel()
+	const lifetime = 30 * time.Second
+	api, binary := apiserver.Start(t, ""), must(parts.Binary(t.Context(), t.TempDir()))
+	site := func() *nodeSite { return &nodeSite{T: t, api: api, binary: binary, dir: t.TempDir()} }
+	node, sidecar := site(), site()
+	node.listen, node.metrics = process.FreeAddr(t), process.FreeAddr(t)
+	node.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, jwt: {},
+  state: {kubernetes: {namespace: default, kubeconfig: %[3]q}, sealingKey: state.key, replica: a},
+  auditLog: audit.jsonl, issuanceLog: log, profile: {defaultTTL: %[4]s, maxTTL: %[4]s},
+  clusters: [{name: k, issuer: %[5]q, audiences: [chancery], kubeconfig: %[3]q, nodeAgents: [default/agent]}]}`,
+		node.listen, node.metrics, api.AdminKubeconfig, lifetime, api.Issuer))
+	node.admin("authority", "init")
+	agent, web, db := node.pod("agent", "agent", "a"), node.pod("web", "web", "a"), node.pod("db", "db", "b")
+	node.startServer()
+	sidecar.listen = node.listen
+	sidecar.write("roots.pem", string(must(os.ReadFile(node.dir+"/roots.pem"))))
+	tokens := map[*nodeSite]string{
+		node: must(api.PodToken(t.Context(), agent)), sidecar: must(api.PodToken(t.Context(), db)),
+	}
+	served := map[*nodeSite]*corev1.Pod{node: web, sidecar: db}
+	modes := map[*nodeSite]string{node: "node: {stateDir: state}", sidecar: fmt.Sprintf("identity: %q", idOfPod(db))}
+	stops := map[*nodeSite]func(){}
+	for s, token := range tokens {
+		s.write("token", token)
+		stops[s] = s.startAgent(modes[s])
+		s.svid(served[s])
+	}
+	restart := func(caches ...string) {
+		for _, stop := range stops {
+			stop()
+		}
+		for _, path := range caches {
+			if err := os.Remove(path); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for s, mode := range modes {
+			stops[s] = s.startAgent(mode)
+		}
+	}
+	// renewed requires valid SVIDs throughout, until both agents have one that was issued after a time.
+	renewed := func(after time.Time) {
+		t.Helper()
+		process.Eventually(t, time.Until(after)+time.Minute, "both SVIDs are renewed", func() (err error) {
+			for s, p := range served {
+				if leaf := s.svid(p).Certificates[0]; time.Now().After(leaf.NotAfter) {
+					t.Fatalf("the SVID of %s expired at %s", p.Name, leaf.NotAfter)
+				} else if !leaf.NotAfter.After(after.Add(lifetime)) {
+					err = fmt.Errorf("the SVID of %s expires at %s", p.Name, leaf.NotAfter)
+				}
+			}
+			return err
+		})
+	}
+	metric := func(line string) error {
+		all, err := process.HTTPGet(http.DefaultClient, "http://"+node.metrics+"/metrics")
+		if err == nil && !strings.Contains(string(all), line+"\n") {
+			err = fmt.Errorf("no %s", line)
+		}
+		return err
+	}
+
+	t.Log("renewals go on after the tokens have expired and the replica is cut off")
+	api.APIServer().Kill()
+	began := time.Now()
+	for s, token := range tokens {
+		s.write("token", s.withExpiry(token, began.Add(15*time.Second)))
+	}
+	renewed(began.Add(70 * time.Second))
+	if err := metric(`chancery_server_cluster_ready{cluster="k"} 0`); err != nil {
+		t.Error(err)
+	}
+	node.server.WaitHTTP(t, time.Second, "http://"+node.metrics+"/readyz")
+
+	t.Log("restarted agents are served, with their caches and without")
+	restart()
+	renewed(time.Now())
+	restart(node.dir+"/state/agent.bundle.cache", sidecar.dir+"/s/a.sock.bundle.cache")
+	renewed(time.Now())
+	for s := range served {
+		addr := workloadapi.WithAddr("unix://" + s.dir + "/s/a.sock")
+		if _, err := workloadapi.FetchJWTSVID(t.Context(), jwtsvid.Params{Audience: "x"}, addr); err != nil {
+			t.Errorf("JWT-SVID of %s: %v", served[s].Name, err)
+		}
+	}
+
+	t.Log("renewals go on after the outage, before the kubelet has refreshed the tokens")
+	api.RestartAPIServer(t)
+	process.Eventually(t, time.Minute, "the watch is back", func() error {
+		return metric(`chancery_server_cluster_ready{cluster="k"} 1`)
+	})
+	renewed(time.Now())
+
+	t.Log("the node agent follows its pods again")
+	node.write("token", tokens[node])
+	node.svid(node.pod("new", "web", "a"))
+	if err := api.Client.CoreV1().Pods("default").Delete(t.Context(), web.Name, *metav1.NewDeleteOptions(0)); err != nil {
+		t.Fatal(err)
+	}
+	node.refused(web, reasonUnknownPod)
+}

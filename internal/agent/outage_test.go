@@ -34,6 +34,12 @@ func (s *nodeSite) withExpiry(token string, expires time.Time) string {
 	return must(must(signer.Sign(must(json.Marshal(claims)))).CompactSerialize())
 }
 
+func (s *nodeSite) signJWT(audience string) error {
+	addr := workloadapi.WithAddr("unix://" + s.dir + "/s/a.sock")
+	_, err := workloadapi.FetchJWTSVID(s.Context(), jwtsvid.Params{Audience: audience}, addr)
+	return err
+}
+
 // TestAPIServerOutage keeps the state in the API server too, as the chart does.
 func TestAPIServerOutage(t *testing.T) {
 	if !process.Full() {
@@ -65,6 +71,7 @@ func TestAPIServerOutage(t *testing.T) {
 		s.write("token", token)
 		stops[s] = s.startAgent(modes[s])
 		s.svid(served[s])
+		process.Eventually(t, time.Minute, "a JWT key is active", func() error { return s.signJWT("before") })
 	}
 	restart := func(caches ...string) {
 		for _, stop := range stops {
@@ -119,8 +126,7 @@ func TestAPIServerOutage(t *testing.T) {
 	restart(node.dir+"/state/agent.bundle.cache", sidecar.dir+"/s/a.sock.bundle.cache")
 	renewed(time.Now())
 	for s := range served {
-		addr := workloadapi.WithAddr("unix://" + s.dir + "/s/a.sock")
-		if _, err := workloadapi.FetchJWTSVID(t.Context(), jwtsvid.Params{Audience: "x"}, addr); err != nil {
+		if err := s.signJWT("during"); err != nil {
 			t.Errorf("JWT-SVID of %s: %v", served[s].Name, err)
 		}
 	}
@@ -135,7 +141,8 @@ func TestAPIServerOutage(t *testing.T) {
 	t.Log("the node agent follows its pods again")
 	node.write("token", tokens[node])
 	node.svid(node.pod("new", "web", "a"))
-	if err := api.Client.CoreV1().Pods("default").Delete(t.Context(), web.Name, *metav1.NewDeleteOptions(0)); err != nil {
+	pods := api.Client.CoreV1().Pods("default")
+	if err := pods.Delete(t.Context(), web.Name, *metav1.NewDeleteOptions(0)); err != nil {
 		t.Fatal(err)
 	}
 	node.refused(web, reasonUnknownPod)

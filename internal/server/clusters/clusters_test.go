@@ -15,7 +15,8 @@ import (
 // TestWhatTheConfigSaysOfTokens: the review of tokens is off unless it is asked for, and each cluster has its own.
 func TestWhatTheConfigSaysOfTokens(t *testing.T) {
 	all, err := Parse([]Config{
-		{Name: "a", TokenReview: "fallback", MaxRenewalAge: "2h"}, {Name: "b", TokenReview: "always"}, {Name: "c", MaxOutage: "3d"},
+		{Name: "a", TokenReview: "fallback", MaxRenewalAge: "2h"}, {Name: "b", TokenReview: "always"},
+		{Name: "c", MaxOutage: "3d"},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -2,12 +2,16 @@ package sds
 
 import (
 	"slices"
+	"time"
 
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // workloadService is the SPIFFE Workload API. Each message on a stream is the full state, sent only when it
@@ -25,7 +29,7 @@ var errWithdrawn = status.Error(codes.PermissionDenied,
 	"no identity issued: all of the caller's identities were withdrawn")
 
 // FetchX509SVID streams the caller's SVIDs. A caller that has no SVID yet waits. One that loses its last SVID gets
-// PermissionDenied (Workload API, section 4.1).
+// PermissionDenied (Workload API, section 4.1). A new call gets Unavailable while all its SVIDs have expired.
 func (s *workloadService) FetchX509SVID(
 	_ *workload.X509SVIDRequest, stream workload.SpiffeWorkloadAPI_FetchX509SVIDServer,
 ) error {
@@ -37,6 +41,11 @@ func (s *workloadService) FetchX509Bundles(
 	_ *workload.X509BundlesRequest, stream workload.SpiffeWorkloadAPI_FetchX509BundlesServer,
 ) error {
 	return deliver(s.Server, stream, APIX509Bundles, BundlesVersion, BundlesResponse)
+}
+
+func allExpired(v *View) bool {
+	valid := func(id *trust.Identity) bool { return time.Now().Before(id.NotAfter()) }
+	return len(v.Identities) > 0 && !slices.ContainsFunc(v.Identities, valid)
 }
 
 // deliver sends the result of render whenever the view's version changes. The version is empty while there is nothing
@@ -66,6 +75,10 @@ func deliver[T any](
 		case now == "" && sent != "":
 			return errWithdrawn
 		case now == sent:
+		case api == APIX509SVID && sent == "" && allExpired(seen):
+			// An open stream is kept instead, because its caller still needs new roots and CRLs to verify peers.
+			return status.Errorf(codes.Unavailable, "the SVID expired at %s, and the agent has not been able to renew it",
+				text.Time(seen.Identities[0].NotAfter()))
 		case api == APIX509SVID && !s.recordSVIDs(sub, seen): // the caller keeps its current SVID
 			kept = true
 		default:

@@ -42,7 +42,9 @@ func Command(usual ...string) *cobra.Command {
 	fetch := &cobra.Command{
 		Use: "fetch [-- RELOAD-COMMAND...]", Short: "Print the caller's SVIDs and bundles once",
 		Args: reloadArgs, PreRunE: f.check,
-		RunE: func(cmd *cobra.Command, _ []string) error { return f.fetch(cmd.Context(), cmd.OutOrStdout()) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return f.fetch(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr())
+		},
 	}
 	watch := &cobra.Command{
 		Use:   "watch [-- RELOAD-COMMAND...]",
@@ -158,6 +160,8 @@ func explain(addr string, err error) error {
 		return fmt.Errorf(
 			"%s is not an agent socket: it does not serve the SPIFFE Workload API; see `socket` in the agent's "+
 				"config (%s)", addr, message)
+	case status.Code(err) == codes.Unavailable && strings.Contains(message, "SVID expired"):
+		return fmt.Errorf("the agent on %s has no valid SVID: %s; see its log", addr, process.Printable(message))
 	case status.Code(err) == codes.Unavailable:
 		return fmt.Errorf("no agent is listening on %s; check the path and that the agent is running (%s)",
 			addr, message)

@@ -36,13 +36,13 @@ func (w watcher) OnX509ContextWatchError(err error) {
 func warn(stderr io.Writer, err error) { fmt.Fprintf(stderr, "chancery: %v\n", err) }
 
 // fetch handles one response. It watches until that is done, because an acknowledgment needs the open stream.
-func (f *flags) fetch(ctx context.Context, out io.Writer) error {
+func (f *flags) fetch(ctx context.Context, out, stderr io.Writer) error {
 	client, addr, err := f.connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	s := &sink{flags: f, out: out}
+	s := &sink{flags: f, out: out, stderr: stderr}
 	defer s.close()
 	// Once this process has an SVID, rotations wait for it, so a directory in use is refused first. A missing one is
 	// created only when there is something to write.
@@ -78,7 +78,7 @@ func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
 		return err
 	}
 	defer client.Close()
-	s := &sink{flags: f, out: out, watching: true}
+	s := &sink{flags: f, out: out, stderr: stderr, watching: true}
 	if err := s.open(); err != nil {
 		return err
 	}
@@ -130,12 +130,15 @@ func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
 // sink writes and prints responses.
 type sink struct {
 	*flags
-	out      io.Writer
-	watching bool
+	out, stderr io.Writer
+	watching    bool
 
 	writer        *svidfiles.Writer // nil without --write
 	ready, warned bool
+	expiry        *time.Timer // see warnAtExpiry
 }
+
+func (s *sink) warn(err error) { warn(s.stderr, err) }
 
 func (s *sink) open() (err error) {
 	if s.write != "" && s.writer == nil {
@@ -145,6 +148,9 @@ func (s *sink) open() (err error) {
 }
 
 func (s *sink) close() {
+	if s.expiry != nil {
+		s.expiry.Stop()
+	}
 	if s.writer != nil {
 		s.writer.Close()
 	}
@@ -156,8 +162,14 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 	shown := false
 	use := func() error {
 		r, err := all.choose(s.id, s.hint)
+		if err == nil {
+			r, err = r.unexpired(s.warn)
+		}
 		if err != nil {
 			return err
+		}
+		if s.watching {
+			s.warnAtExpiry(r.DefaultSVID())
 		}
 		if err := s.store(r); err != nil {
 			return err

@@ -100,6 +100,9 @@ func (f *flags) fetchJWT(ctx context.Context, out io.Writer, audiences []string)
 	var selected []jwtJSON
 	for _, s := range svids {
 		if (!strings.HasPrefix(f.id, "/") || s.ID.Path() == f.id) && (f.hint == "" || s.Hint == f.hint) {
+			if !time.Now().Before(s.Expiry) { // go-spiffe allows a minute
+				return expiredError("JWT-SVID", s.ID, s.Expiry)
+			}
 			selected = append(selected, jwtJSON{s.ID.String(), s.Hint, s.Marshal(), s.Expiry.UTC(), s.Claims})
 		}
 	}

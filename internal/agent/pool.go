@@ -6,12 +6,13 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
@@ -44,6 +45,7 @@ type poolMember struct {
 	ctx        context.Context // canceled on eviction and on shutdown
 	evict      func()
 	views      *views
+	failure    atomic.Pointer[error] // see recordResult
 }
 
 const kindPod = "pod"
@@ -91,6 +93,7 @@ func (p *pool) start(ctx context.Context, c memberConfig) *poolMember {
 		Observe: func(err error) {
 			p.config.Observe(err)
 			m.observe(err)
+			m.recordResult(err)
 			if c.observe(err); err == nil {
 				p.changed.Notify()
 			}
@@ -227,16 +230,38 @@ func (p *pool) keepers() (all []*Keeper) {
 	return all
 }
 
-// readyFor requires a list of members from a server, so that a rollout stops at an agent that serves only from its
-// cache. One valid SVID is enough: a revoked workload must not make the agent unready.
+// readyFor reports whether the agent can serve its workloads, including new ones. It requires a list of members from a
+// server, so that a rollout stops at an agent that serves only from its cache. A workload that the server denies, such
+// as a revoked one, does not make the agent unready, and neither does an outage while all SVIDs are valid.
 func (p *pool) readyFor(kind string) error {
 	p.mu.Lock()
 	err := p.listErr
 	p.mu.Unlock()
-	if err == nil && !slices.ContainsFunc(p.keepers(), func(k *Keeper) bool { return ready(k) == nil }) {
+	if err != nil {
+		return err
+	}
+	anyValid := false
+	for _, m := range p.members() {
+		failure := m.failure.Load()
+		if ready(m.Keeper) == nil {
+			anyValid = true
+		} else if failure != nil {
+			return fmt.Errorf("%s has no valid SVID: %w", m, *failure)
+		}
+	}
+	if !anyValid {
 		return errors.New("no " + kind + " has a valid SVID")
 	}
-	return err
+	return nil
+}
+
+// recordResult remembers a failed request for an SVID, unless the server denied this workload in particular.
+func (m *poolMember) recordResult(err error) {
+	if r, refused := errors.AsType[*client.Refused](err); err == nil || refused && r.Code == codes.PermissionDenied {
+		m.failure.Store(nil)
+	} else {
+		m.failure.Store(&err)
+	}
 }
 
 func (p *pool) checkpoints() string { return strings.Join(p.client.Checkpoints(), "\n") }

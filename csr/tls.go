@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -24,7 +25,23 @@ const closeDelay = time.Second
 
 // credentials returns the TLS of the main listener.
 func (s *Service) credentials(own func() *trust.Identity) credentials.TransportCredentials {
-	return observed{credentials.NewTLS(s.tlsConfig(own)), s.ledger.Failed, "replace its copy of the roots, CA_ROOT_CA"}
+	failed := s.ledger.Failed
+	if o, ok := s.observer.(HandshakeObserver); ok {
+		failed = func(remote, reason string) {
+			s.ledger.Failed(remote, reason)
+			if strings.Contains(reason, "certificate") { // crypto/tls exposes a received alert only as text
+				o.CertificateRejected(remote)
+			}
+		}
+	}
+	return observed{credentials.NewTLS(s.tlsConfig(own)), failed, "replace its copy of the roots, CA_ROOT_CA"}
+}
+
+// HandshakeObserver is an optional interface of an Observer.
+type HandshakeObserver interface {
+	// CertificateRejected is called when a client aborts a handshake because of the server's certificate. It is called
+	// concurrently and must not block.
+	CertificateRejected(remote string)
 }
 
 // tlsConfig presents the server's certificate. During a root rotation, clients get the certificate under the old root,

@@ -221,6 +221,10 @@ var Catalogue = []Entry{
 			"the issuer is due for renewal.",
 		"Start it. If it is lost, run `chancery replica forget NAME`. Its issuance log is needed to revoke " +
 			"what it issued (docs/recovery.md)."},
+	{"replica.unreachable", warns,
+		"A server of the admin address did not answer. It may be down, restarting or cut off, and agents use the " +
+			"others.",
+		"Check its process or pod, its log and its network. If it is lost, run `chancery replica forget NAME`."},
 	{"replica.behind", warns,
 		"The replica lacks the newest authority document. Its agents may miss revocations, and the next " +
 			"issuer waits for it.",
@@ -299,6 +303,23 @@ var Catalogue = []Entry{
 		"Check the clock (`timedatectl`, NTP)."},
 
 	// An agent.
+	{"node.no-agent", both,
+		"New pods on the node get no identity, and running ones cannot renew. Critical if its agent pod is " +
+			"connected to no replica; a warning if it has no agent pod.",
+		"Check that the node is up, and read the agent's log. Without an agent pod, check the DaemonSet's events, " +
+			"nodeSelector and tolerations."},
+	{"agent.failing", both,
+		"A connected agent cannot get or renew an SVID. Critical if a workload has no valid one, or a new " +
+			"workload would get none.",
+		"Fix the stated cause. `chancery why` examines one pod or machine."},
+	{"agent.rejects-ca", warns,
+		"An agent or another client does not trust this CA, so it gets no new certificates, roots or CRLs. It may " +
+			"have pinned another CA, or have stale roots.",
+		"Read its log. If the CA was replaced by mistake, restore it (docs/recovery.md). Otherwise update the " +
+			"agent's serverRoots, delete its `bundle` file and restart it."},
+	{"agent.disconnected", warns,
+		"The sidecar agent of a running pod is connected to no replica, so it may be unable to renew.",
+		"Read the agent's log, and check the pod's network."},
 	{"agent.down", criticals, "No agent responds on the socket, so proxies get no identity.",
 		"Start it; other findings may show why it exited."},
 	{"agent.no-identity", criticals, "The agent is running but has no identity.",

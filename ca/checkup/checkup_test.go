@@ -301,7 +301,7 @@ func TestCatalogue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	made := idsInCode(t, ".", "../../cmd/chancery/doctor", "../../cmd/chancery/status")
+	made := idsInCode(t, ".", "../../cmd/chancery/doctor", "../../cmd/chancery/status", "../../internal/adminstatus")
 	seen := map[string]bool{}
 	for _, e := range Catalogue {
 		for s := range made[e.ID] {

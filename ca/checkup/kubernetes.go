@@ -28,6 +28,9 @@ func (s *State) judgeKubernetes() (all []Finding) {
 	case !s.young():
 		all = append(all, Found("naming.failing", Critical, "secure naming of trust domain "+s.TrustDomain,
 			"has no data for any service: %s", e))
+	case !onlyWaiting(e):
+		all = append(all, Found("naming.failing", Warning, "secure naming of trust domain "+s.TrustDomain,
+			"has no data for any service yet: %s", e))
 	}
 	return all
 }

@@ -34,6 +34,8 @@ func (s *State) judgePolicies() (all []Finding) {
 		all = append(all, Found("policy.failing", Warning, subject, "are stale: %s", p.Error))
 	case p.Unread && !s.young():
 		all = append(all, Found("policy.failing", Critical, subject, "are not sent to agents: %s", p.Error))
+	case p.Unread && !onlyWaiting(p.Error):
+		all = append(all, Found("policy.failing", Warning, subject, "are not sent to agents yet: %s", p.Error))
 	}
 	if p.Rejected > 0 {
 		all = append(all, Found("policy.rejected", Critical, subject,

@@ -345,13 +345,21 @@ func TestLogsOfSeveralReplicasFromALaptop(t *testing.T) {
 		strings.Count(o.stdout, ": clean") != 1 {
 		t.Errorf("--key did not select one log: %+v", o)
 	}
-	if o := viewer.run("doctor"); !strings.Contains(o.stderr, "The hosts of these replicas were not checked: ca-") {
+	if o := viewer.run("doctor"); strings.Count(o.stderr, "The checks ran on") != 2 ||
+		strings.Contains(o.stderr, "not checked") {
 		t.Errorf("doctor: %+v", o)
 	}
+	one := " --admin tls://" + first.adminAddress()
+	if o := viewer.run("doctor" + one); !strings.Contains(o.stderr, "The hosts of these replicas were not checked: ca-2") {
+		t.Errorf("doctor of one replica: %+v", o)
+	}
+	viewer.expect("status", 0, `^replicas +2 of 2 answered, 2 ready(?s:.*)^agents +1 connected, \d with the latest roots and CRLs$`)
+	viewer.expect("status"+one, 0, `\ANo findings so far(?s:.*)^unknown +the health and the agents of replica ca-2`)
 
 	const unasked = `INCOMPLETE: .*replica ca-2 was not asked`
 	viewer.expect("log search "+serial+" --admin tls://"+first.adminAddress(), 2, unasked)
 	stopping.stop()
+	viewer.expect("status", 2, `^warning +replica.unreachable +replica ca-2 did not answer`)
 	for _, line := range []string{"search " + serial, "prove " + serial, "verify", "events", "audit --against agents"} {
 		viewer.expect("log "+line, 2, unasked)
 	}

@@ -21,9 +21,10 @@ const statusTimeout = pageTimeout / 2
 
 // replica is a server that reported its status for the current page.
 type replica struct {
-	Name  string
-	State *checkup.State
-	conn  *adminclient.Conn
+	Name   string
+	State  *checkup.State
+	answer *adminstatus.Answer
+	conn   *adminclient.Conn
 }
 
 // problem is a finding and the replicas that report it.
@@ -39,6 +40,8 @@ type fleet struct {
 	Problems []problem  // the worst first
 	// Unasked are the live replicas that did not answer.
 	Unasked []string
+	// Unknown is what was not checked, or has not settled.
+	Unknown []string
 	// Gaps say which of this page's calls failed.
 	Gaps []string
 
@@ -70,13 +73,13 @@ func (s *servers) ask(ctx context.Context) (f *fleet, fresh bool) {
 	if err != nil {
 		f.failures = append(f.failures, err)
 	}
-	states, errs := each(conns, func(c *adminclient.Conn) (*checkup.State, error) { return stateOf(ctx, c) })
+	answers, errs := each(conns, func(c *adminclient.Conn) (*adminstatus.Answer, error) { return answerOf(ctx, c) })
 	for i, c := range conns {
 		if errs[i] != nil {
 			f.failures = append(f.failures, adminclient.Explain(s.address, errs[i]))
 			continue
 		}
-		f.add(c, states[i])
+		f.add(c, answers[i])
 	}
 	if state := f.State(); state != nil && state.Store != nil {
 		for _, r := range state.Store.Replicas {
@@ -88,7 +91,7 @@ func (s *servers) ask(ctx context.Context) (f *fleet, fresh bool) {
 	return f, fresh
 }
 
-func stateOf(ctx context.Context, c *adminclient.Conn) (*checkup.State, error) {
+func answerOf(ctx context.Context, c *adminclient.Conn) (*adminstatus.Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	resp, err := chanceryv1.NewAdminClient(c).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
@@ -99,11 +102,17 @@ func stateOf(ctx context.Context, c *adminclient.Conn) (*checkup.State, error) {
 	if err == nil {
 		state.JWT, err = adminstatus.AskJWT(ctx, c)
 	}
-	return state, err
+	if err != nil {
+		return nil, err
+	}
+	a := &adminstatus.Answer{State: state}
+	a.Agents, a.AgentsErr = adminstatus.AskAgents(ctx, c)
+	return a, nil
 }
 
-func (f *fleet) add(c *adminclient.Conn, state *checkup.State) {
-	r, at := &replica{Name: c.Name, State: state, conn: c}, len(f.Replicas)
+func (f *fleet) add(c *adminclient.Conn, a *adminstatus.Answer) {
+	state := a.State
+	r, at := &replica{Name: c.Name, State: state, answer: a, conn: c}, len(f.Replicas)
 	if store := state.Store; store != nil {
 		if r.Name = store.Replica; store.Driver == store.Replica {
 			at = 0
@@ -125,7 +134,9 @@ func (f *fleet) judge() {
 	}
 	var findings []checkup.Finding
 	reporters := map[checkup.Finding][]string{}
+	var answers []*adminstatus.Answer
 	for _, r := range f.Replicas {
+		answers = append(answers, r.answer)
 		for _, one := range checkup.Judge(r.State) {
 			if reporters[one] == nil {
 				findings = append(findings, one)
@@ -133,9 +144,8 @@ func (f *fleet) judge() {
 			reporters[one] = append(reporters[one], r.Name)
 		}
 	}
-	for _, err := range f.failures {
-		findings = append(findings, checkup.Unchecked("a replica", err))
-	}
+	in := adminstatus.Assess(answers, f.failures)
+	findings, f.Unknown = append(findings, in.Findings...), in.Unknown
 	checkup.Sort(findings)
 	for _, one := range findings {
 		p := problem{Finding: one}

@@ -35,7 +35,8 @@ func init() {
 		for name := range strings.SplitSeq(strings.TrimPrefix(address, "replicas://"), ",") {
 			all = append(all, adminclient.Target{Name: name, Dial: func(context.Context) (*adminclient.Conn, error) {
 				if name == "gone" {
-					return nil, errors.New("gone refused the connection")
+					return nil, errors.New("gone refused the connection",
+						"the health of the agents of replica a: its version does not report them")
 				}
 				return adminclient.NewConn(name, name, grpc.WithTransportCredentials(insecure.NewCredentials()))
 			}})

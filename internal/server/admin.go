@@ -4,6 +4,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/internal/api/accessv1"
+	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
@@ -25,6 +26,7 @@ func (s *Server) service() admin.Service {
 			&jwtv1.JWTKeys_ServiceDesc:                 s.jwt.Admin(),
 			&registrationsv1.Registrations_ServiceDesc: s.registrations,
 			&inspectionv1.Inspection_ServiceDesc:       s.inspection,
+			&fleetv1.Fleet_ServiceDesc:                 s.fleet,
 		},
 	})
 }

@@ -32,6 +32,7 @@ import (
 	"github.com/chancery-project/chancery/internal/server/clusters"
 	"github.com/chancery-project/chancery/internal/server/distribution"
 	"github.com/chancery-project/chancery/internal/server/federating"
+	"github.com/chancery-project/chancery/internal/server/fleet"
 	"github.com/chancery-project/chancery/internal/server/inspection"
 	"github.com/chancery-project/chancery/internal/server/jwtkeys"
 	"github.com/chancery-project/chancery/internal/server/logs"
@@ -94,6 +95,7 @@ type Server struct {
 	outgoingCert  outgoingCertificate
 	registrations *registrations.Registry
 	inspection    *inspection.Service
+	fleet         *fleet.Service
 }
 
 // Open assembles a server. It reports missing dependencies before anything listens, and config errors before it touches
@@ -141,7 +143,7 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		Bundles: s.distributor.Bundles(), Tainted: s.distributor.Tainted,
 		MaxConnectionAge: settings.connections.MaxAge, DrainDelay: settings.connections.DrainDelay,
 		Outgoing: s.outgoing, MinTLSVersion: settings.minTLS, Registrations: s.openRegistrations(), Machines: s.machines,
-		Observer: s.openInspection(byName),
+		Observer: s.openObservers(byName),
 	})
 	if err != nil {
 		return nil, err
@@ -474,6 +476,7 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 	g.Go(func() error { return s.federation.Run(ctx) })
 	g.Go(func() error { return s.machines.Run(ctx) })
 	g.Go(func() error { return s.jwt.Run(ctx) })
+	g.Go(func() error { return s.fleet.Run(ctx) })
 	g.Go(func() error {
 		return s.store.Watch(ctx, func() {
 			s.authority.Wake()

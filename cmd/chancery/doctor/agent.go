@@ -91,6 +91,9 @@ func examineAgent(ctx context.Context, s *agent.Settings, offline bool) *status.
 	e.facts.Server = strings.Join(s.Addresses(), ",")
 	r := status.NewReport(e.findings)
 	r.Agent, r.Checked = e.facts, e.checked
+	if offline {
+		r.AddUnknown("the running agent and its SVIDs, because of --offline")
+	}
 	return r
 }
 

@@ -35,8 +35,8 @@ func Command() *cobra.Command {
 			"machine, as the same\n" +
 			"user or root; anything that it lacks permission to check is also a finding.\n" +
 			"\n" +
-			"With --admin, one running server checks its own config and host. No other config can be checked that " +
-			"way.\n" +
+			"With --admin, each replica that the address reaches checks its own config and host. For a server, the\n" +
+			"checks of `chancery status` are included.\n" +
 			"\n" + status.ExitCodes,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {

@@ -5,11 +5,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
+	"github.com/chancery-project/chancery/internal/adminclient"
 	"github.com/chancery-project/chancery/internal/adminstatus"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/process"
@@ -26,47 +29,53 @@ func Inside(ctx context.Context, in server.Examination) ([]byte, error) {
 	return json.Marshal((&exam{settings: in.Settings, config: in.Config, now: time.Now(), state: state}).run(ctx))
 }
 
-// askDiagnosis has a running server check itself, and says on notes what was and was not checked.
+// diagnoseTimeout bounds the checks of one server.
+const diagnoseTimeout = time.Minute
+
+// askDiagnosis has every replica of an address check itself, and says on notes where the checks ran.
 func askDiagnosis(ctx context.Context, address string, notes io.Writer) (*status.Report, error) {
-	if _, err := status.Ask(ctx, address); err != nil {
-		f, ok := status.FindingOf(err, address)
-		if !ok {
-			return nil, fmt.Errorf("doctor: %w", err)
+	var mu sync.Mutex
+	var places, checked []string
+	diagnose := func(ctx context.Context, conn *adminclient.Conn, _ *checkup.State) ([]checkup.Finding, error) {
+		ctx, cancel := context.WithTimeout(ctx, diagnoseTimeout)
+		defer cancel()
+		d, err := operatorv1.NewOperatorClient(conn).Diagnose(ctx, new(operatorv1.DiagnoseRequest))
+		if err != nil {
+			return nil, adminclient.Explain(address, err)
 		}
+		var own status.Report
+		if err := json.Unmarshal(d.GetReport(), &own); err != nil {
+			return nil, fmt.Errorf("server response: %w", err)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		checked, places = own.Checked, append(places, fmt.Sprintf(
+			"The checks ran on the server (replica %s), for its own config %s.", d.GetReplica(), d.GetConfigFile()))
+		return own.Findings, nil
+	}
+	r, err := status.Survey(ctx, address, diagnose)
+	if f, ok := status.FindingOf(err, address); ok {
 		fmt.Fprintln(notes, "Only a running server can check itself; run `chancery doctor -c FILE` on its host.")
-		r := status.NewReport([]checkup.Finding{f})
+		r = status.NewReport([]checkup.Finding{f})
 		r.Checked = []string{"server"}
 		return r, nil
-	}
-	var d *operatorv1.Diagnosis
-	ask := func(ctx context.Context, c operatorv1.OperatorClient) (err error) {
-		d, err = c.Diagnose(ctx, new(operatorv1.DiagnoseRequest))
-		return err
-	}
-	if err := (server.Target{Address: address}).Operator(ctx, ask); err != nil {
+	} else if err != nil {
 		return nil, fmt.Errorf("doctor: %w", err)
 	}
-	r := new(status.Report)
-	if err := json.Unmarshal(d.GetReport(), r); err != nil {
-		return nil, fmt.Errorf("doctor: server response: %w", err)
+	r.Checked = append(checked, checkedInstallation)
+	slices.Sort(places)
+	for _, place := range slices.Compact(places) {
+		fmt.Fprintln(notes, process.Printable(place))
 	}
-	note := fmt.Sprintf("The checks ran on the server (replica %s), for its own config %s.", d.GetReplica(),
-		d.GetConfigFile())
-	if others := otherReplicas(r.CA); len(others) > 0 {
-		note += " The hosts of these replicas were not checked: " + strings.Join(others, ", ") + "."
-	}
-	fmt.Fprintln(notes, process.Printable(note))
-	return r, nil
-}
-
-func otherReplicas(s *checkup.State) (names []string) {
-	if s == nil || s.Store == nil {
-		return nil
-	}
-	for _, r := range s.Store.Replicas {
-		if !r.Own && r.DeclaredDead == nil {
-			names = append(names, r.Name)
+	var others []string
+	for _, replica := range r.Installation.Replicas {
+		if !replica.Answered {
+			others = append(others, replica.Name)
 		}
 	}
-	return names
+	if len(others) > 0 {
+		fmt.Fprintf(notes, "The hosts of these replicas were not checked: %s.\n",
+			process.Printable(strings.Join(others, ", ")))
+	}
+	return r, nil
 }

@@ -15,11 +15,15 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
+	"github.com/chancery-project/chancery/internal/adminclient"
 	"github.com/chancery-project/chancery/internal/pki"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/trust"
 )
+
+// checkedInstallation names the checks of status.Survey.
+const checkedInstallation = "replicas, nodes and agents"
 
 // exam is one look at a server.
 type exam struct {
@@ -29,6 +33,7 @@ type exam struct {
 	now      time.Time
 
 	state    *checkup.State // nil if nothing is known
+	survey   *status.Report // of the installation, without the findings of state; nil unless the server answered
 	findings []checkup.Finding
 	checked  []string
 }
@@ -66,6 +71,12 @@ func (e *exam) run(ctx context.Context) *status.Report {
 	}
 	r := status.NewReport(e.findings)
 	r.CA, r.Checked = e.state, e.checked
+	if e.survey != nil {
+		r.Installation, r.Checked = e.survey.Installation, append(r.Checked, checkedInstallation)
+		r.AddUnknown(e.survey.Unknown...)
+	} else if e.offline {
+		r.AddUnknown("the running server, other replicas and agents, because of --offline")
+	}
 	return r
 }
 
@@ -83,9 +94,10 @@ func (e *exam) askServer(ctx context.Context) {
 		return
 	}
 	socket := e.settings.AdminSocket()
-	state, err := status.Ask(ctx, socket)
+	judgedLater := func(context.Context, *adminclient.Conn, *checkup.State) ([]checkup.Finding, error) { return nil, nil }
+	survey, err := status.Survey(ctx, socket, judgedLater)
 	if err == nil {
-		e.state = state
+		e.state, e.survey, e.findings = survey.CA, survey, append(e.findings, survey.Findings...)
 	} else if f, ok := status.FindingOf(err, socket); ok {
 		e.findings = append(e.findings, f)
 	} else {

@@ -1,6 +1,6 @@
 // Package status implements `chancery status`, and the report that it shares with `chancery doctor`.
 //
-// It uses only the server's response. The findings come from ca/checkup.
+// It uses only the servers' responses. The findings come from ca/checkup and internal/adminstatus.
 package status
 
 import (
@@ -19,7 +19,7 @@ import (
 )
 
 // ExitCodes describes the exit codes in the help of status and doctor.
-const ExitCodes = "Exit codes: 0 healthy, 2 warnings, 3 critical findings, 1 the command failed (for example, an " +
+const ExitCodes = "Exit codes: 0 no findings, 2 warnings, 3 critical findings, 1 the command failed (for example, an " +
 	"invalid flag or\n" +
 	"config). docs/operations.md lists all findings."
 
@@ -28,11 +28,10 @@ func Command() *cobra.Command {
 	var server admin.Flags
 	var format string
 	cmd := &cobra.Command{
-		Use: "status -c FILE|--admin ADDRESS", Short: "Show the health of a running server", Args: cli.NoArgs,
-		Long: "Queries the server and prints any problems, then a summary of its " +
-			"certificates, keys,\n" +
-			"requests, logs and clusters. Run it as root or as the server's user. `chancery doctor` also checks\n" +
-			"files and the host.\n" +
+		Use: "status -c FILE|--admin ADDRESS", Short: "Show the health of the servers and their agents", Args: cli.NoArgs,
+		Long: "Queries every replica that the address reaches, and prints the problems of servers, nodes and agents,\n" +
+			"what is still unknown, and a summary of the certificates, keys, requests, logs and clusters. An admin\n" +
+			"socket reaches one replica, as root or the server's user. `chancery doctor` also checks files and hosts.\n" +
 			"\n" + ExitCodes,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			socket, err := server.Path(cmd.Context())
@@ -48,14 +47,10 @@ func Command() *cobra.Command {
 }
 
 func run(ctx context.Context, socket, format string, out io.Writer) error {
-	state, err := Ask(ctx, socket)
-	var r *Report
-	if err == nil {
-		r = NewReport(checkup.Judge(state))
-		r.CA = state
-	} else if f, ok := FindingOf(err, socket); ok {
+	r, err := Survey(ctx, socket, nil)
+	if f, ok := FindingOf(err, socket); ok {
 		r = NewReport([]checkup.Finding{f})
-	} else {
+	} else if err != nil {
 		return fmt.Errorf("status: %w", err)
 	}
 	if format == "json" {

@@ -10,20 +10,25 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/adminstatus"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
 // summary prints labeled rows with aligned values. Every row has its label, so that the output can be filtered.
-type summary struct{ out io.Writer }
+type summary struct {
+	out io.Writer
+	all *adminstatus.Installation // nil if only one server's state is known
+}
 
 func (w summary) row(label, format string, args ...any) {
 	fmt.Fprintf(w.out, "%-16s %s\n", label, process.Printable(checkup.OneLine(fmt.Sprintf(format, args...))))
 }
 
 // Print prints the state of a server as an aligned summary.
-func Print(out io.Writer, s *checkup.State) {
-	w := summary{out}
+func Print(out io.Writer, s *checkup.State) { summary{out: out}.print(s) }
+
+func (w summary) print(s *checkup.State) {
 	switch {
 	case !s.Running:
 		w.row("server", "not queried; this is the stored state")
@@ -32,6 +37,7 @@ func Print(out io.Writer, s *checkup.State) {
 	default:
 		w.row("server", "NOT READY, started %s", ago(s.Time, s.Started))
 	}
+	w.replicas(s)
 	w.row("trust domain", "%s", s.TrustDomain)
 	if r := s.Rotation; r != nil {
 		w.rotation(s.Time, r)
@@ -48,6 +54,7 @@ func Print(out io.Writer, s *checkup.State) {
 	if c := s.CRLs; c != nil {
 		w.crls(s.Time, c)
 	}
+	w.agents(s)
 	w.federation(s)
 	w.clusters(s)
 	if s.Document != nil {
@@ -149,7 +156,6 @@ func (w summary) crls(now time.Time, c *checkup.CRLs) {
 	}
 	w.row("revocations", "%d, covering %d certificates", c.Revocations, c.Certificates)
 	w.row("CRLs", "%s%s", next, orError(c.Error))
-	w.row("agents", "%d connected, %d with the latest roots and CRLs", c.Agents, c.Acknowledged)
 }
 
 // federation summarizes the federated trust domains; `chancery trust list` has the details.
@@ -215,7 +221,7 @@ func (w summary) store(now time.Time, st *checkup.Store) {
 		return
 	}
 	for i := range st.Replicas {
-		w.row("replica", "%s", describeReplica(now, &st.Replicas[i]))
+		w.row("replica", "%s", describeReplica(now, &st.Replicas[i])+w.answerOf(&st.Replicas[i]))
 	}
 }
 

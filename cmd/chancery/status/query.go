@@ -27,35 +27,48 @@ var (
 	ErrSilent = errors.New("the server did not respond")
 )
 
-// Ask queries the health of a running server at its admin address.
+// Ask queries the health of one running server at an admin address. Survey covers all replicas.
 func Ask(ctx context.Context, address string) (*checkup.State, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	remote := adminclient.IsRemote(address)
-	failed := func(err error) error {
-		return fmt.Errorf("querying the server %s: %w", adminclient.Describe(address), err)
-	}
-	if !remote {
-		if err := adminsocket.Probe(ctx, address); err != nil {
-			return nil, failed(err)
-		}
+	if err := probe(ctx, address); err != nil {
+		return nil, err
 	}
 	conn, err := adminclient.Dial(ctx, address)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
+	return askState(ctx, address, conn)
+}
+
+func queryError(address string, err error) error {
+	return fmt.Errorf("querying the server %s: %w", adminclient.Describe(address), err)
+}
+
+// probe checks that something listens on an admin socket. It accepts any remote address.
+func probe(ctx context.Context, address string) error {
+	if adminclient.IsRemote(address) {
+		return nil
+	}
+	if err := adminsocket.Probe(ctx, address); err != nil {
+		return queryError(address, err)
+	}
+	return nil
+}
+
+func askState(ctx context.Context, address string, conn *adminclient.Conn) (*checkup.State, error) {
 	resp, err := chanceryv1.NewAdminClient(conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
 	switch {
 	case status.Code(err) == codes.DeadlineExceeded:
 		err = fmt.Errorf("%w within %s", ErrSilent, askTimeout)
-	case err != nil && remote:
+	case err != nil && adminclient.IsRemote(address):
 		return nil, adminclient.Explain(address, err)
 	case status.Code(err) == codes.Unimplemented:
 		err = errors.New("the server is too old to report its status; restart it with this version")
 	}
 	if err != nil {
-		return nil, failed(err)
+		return nil, queryError(address, err)
 	}
 	s, err := adminstatus.StateOf(resp)
 	if err == nil {

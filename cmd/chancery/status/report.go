@@ -3,9 +3,11 @@ package status
 import (
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/adminstatus"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -13,9 +15,14 @@ import (
 type Report struct {
 	Severity checkup.Severity  `json:"severity"` // the worst of the findings
 	Findings []checkup.Finding `json:"findings"`
-	Checked  []string          `json:"checked,omitempty"` // the checks that doctor ran
-	CA       *checkup.State    `json:"ca,omitempty"`      // absent if unknown
-	Agent    any               `json:"agent,omitempty"`   // set by doctor for an agent
+	// Complete is true if everything was checked. Unknown lists what was not, or has not settled, and is no finding.
+	Complete bool           `json:"complete"`
+	Unknown  []string       `json:"unknown"`
+	Checked  []string       `json:"checked,omitempty"` // the checks that doctor ran
+	CA       *checkup.State `json:"ca,omitempty"`      // absent if unknown
+	Agent    any            `json:"agent,omitempty"`   // set by doctor for an agent
+
+	Installation *adminstatus.Installation `json:"installation,omitempty"` // absent if no server answered
 }
 
 // NewReport sorts the findings, the worst first.
@@ -24,7 +31,16 @@ func NewReport(findings []checkup.Finding) *Report {
 		findings = []checkup.Finding{}
 	}
 	checkup.Sort(findings)
-	return &Report{Severity: checkup.Worst(findings), Findings: findings}
+	unchecked := slices.ContainsFunc(findings, func(f checkup.Finding) bool {
+		return slices.Contains([]string{"unchecked", "server.down", "server.silent", "replica.unreachable"}, f.ID)
+	})
+	return &Report{Severity: checkup.Worst(findings), Findings: findings, Complete: !unchecked, Unknown: []string{}}
+}
+
+// AddUnknown records what was not checked. It does not change the severity.
+func (r *Report) AddUnknown(what ...string) {
+	r.Unknown = append(r.Unknown, what...)
+	r.Complete = r.Complete && len(what) == 0
 }
 
 // Err returns an error with the exit code of the worst finding, or nil if the severity is OK.
@@ -36,15 +52,22 @@ func (r *Report) Err(command string) error {
 		checkup.CountOf(r.Findings, checkup.Critical), checkup.CountOf(r.Findings, checkup.Warning))}
 }
 
-// PrintSummary prints the findings, worst first, and then the state of the server if it is known.
+// PrintSummary prints the findings, worst first, what is unknown, and then the state of the server if it is known.
 func (r *Report) PrintSummary(out io.Writer) {
-	if len(r.Findings) == 0 {
+	switch {
+	case len(r.Findings) > 0:
+	case len(r.Unknown) > 0:
+		fmt.Fprintln(out, "No findings so far, but not everything could be checked.")
+	default:
 		fmt.Fprintln(out, "No problems found.")
 	}
 	r.PrintFindings(out)
+	for _, what := range r.Unknown {
+		fmt.Fprintf(out, "%-8s  %s\n", "unknown", process.Printable(what))
+	}
 	if r.CA != nil {
 		fmt.Fprintln(out)
-		Print(out, r.CA)
+		summary{out, r.Installation}.print(r.CA)
 	}
 }
 

@@ -31,6 +31,8 @@ var roles = map[string]Role{
 	"Admin/ListPolicies":    Viewer,
 	"Admin/ExportPolicies":  Viewer,
 
+	"Fleet/SurveyAgents": Viewer,
+
 	"Inspection/ListIdentities":  Viewer,
 	"Inspection/ListRefusals":    Viewer,
 	"Inspection/ListLagging":     Viewer,

@@ -1,0 +1,65 @@
+package status
+
+import (
+	"fmt"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+)
+
+// replicas says how many replicas answered, and whose state the other rows show.
+func (w summary) replicas(s *checkup.State) {
+	if w.all == nil || len(w.all.Replicas) < 2 || s.Store == nil {
+		return
+	}
+	answered, ready := 0, 0
+	for _, r := range w.all.Replicas {
+		if r.Answered {
+			answered++
+			if r.NotReady == "" {
+				ready++
+			}
+		}
+	}
+	w.row("replicas", "%d of %d answered, %d ready; keys, requests, logs and disks below are those of %s",
+		answered, len(w.all.Replicas), ready, s.Store.Replica)
+}
+
+// answerOf returns what a replica's own answer adds to its status record.
+func (w summary) answerOf(r *checkup.Replica) (more string) {
+	if w.all == nil || r.DeclaredDead != nil {
+		return ""
+	}
+	for _, x := range w.all.Replicas {
+		switch {
+		case x.Name != r.Name:
+		case !x.Answered:
+			return ", health unknown"
+		case x.NotReady != "":
+			return ", NOT READY"
+		case x.Agents != nil:
+			return fmt.Sprintf(", ready, %d agents", *x.Agents)
+		}
+	}
+	return ""
+}
+
+func (w summary) agents(s *checkup.State) {
+	if w.all == nil {
+		if c := s.CRLs; c != nil {
+			w.row("agents", "%d connected, %d with the latest roots and CRLs", c.Agents, c.Acknowledged)
+		}
+		return
+	}
+	a, note := w.all.Agents, ""
+	if a.Failing > 0 {
+		note = fmt.Sprintf(", %d FAILING", a.Failing)
+	}
+	partial := ""
+	if !a.Complete {
+		partial = "; not all replicas reported theirs"
+	}
+	w.row("agents", "%d connected, %d with the latest roots and CRLs%s%s", a.Connected, a.UpToDate, note, partial)
+	if a.Nodes > 0 {
+		w.row("nodes", "%d with pods, %d with a connected agent%s", a.Nodes, a.NodesConnected, partial)
+	}
+}

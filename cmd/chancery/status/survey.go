@@ -1,0 +1,90 @@
+package status
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/adminclient"
+	"github.com/chancery-project/chancery/internal/adminstatus"
+)
+
+// Examiner returns the findings of one replica, whose state is known. It is called concurrently.
+type Examiner func(context.Context, *adminclient.Conn, *checkup.State) ([]checkup.Finding, error)
+
+// Survey asks every replica that an admin address reaches, and reports on the whole installation. It fails as Ask does
+// if none answers. examine may be nil, and then checkup.Judge is used.
+func Survey(ctx context.Context, address string, examine Examiner) (*Report, error) {
+	conns, failures := dialAll(ctx, address)
+	type reply struct {
+		answer   adminstatus.Answer
+		findings []checkup.Finding
+		err      error
+	}
+	replies := make([]reply, len(conns))
+	var wg sync.WaitGroup
+	for i, conn := range conns {
+		wg.Go(func() {
+			defer conn.Close()
+			r, a := &replies[i], &replies[i].answer
+			limited, cancel := context.WithTimeout(ctx, askTimeout)
+			defer cancel()
+			if a.State, r.err = askState(limited, address, conn); r.err != nil {
+				return
+			}
+			a.Agents, a.AgentsErr = adminstatus.AskAgents(limited, conn)
+			if examine == nil {
+				r.findings = checkup.Judge(a.State)
+			} else {
+				r.findings, r.err = examine(ctx, conn, a.State)
+			}
+		})
+	}
+	wg.Wait()
+	var answers []*adminstatus.Answer
+	var names []string
+	var findings [][]checkup.Finding
+	var refusal error
+	for i := range replies {
+		if r := &replies[i]; r.err != nil {
+			refusal, failures = cmp.Or(refusal, r.err), append(failures, fmt.Errorf("%s: %w", conns[i].Name, r.err))
+		} else if name := r.answer.Name(); !slices.Contains(names, name) { // two addresses may reach one replica
+			answers, names, findings = append(answers, &r.answer), append(names, name), append(findings, r.findings)
+		}
+	}
+	if len(answers) == 0 {
+		return nil, cmp.Or(refusal, errors.Join(failures...))
+	}
+	in := adminstatus.Assess(answers, failures)
+	r := NewReport(append(in.Findings, adminstatus.MergeFindings(names, findings)...))
+	r.CA, r.Installation = answers[0].State, in
+	r.AddUnknown(in.Unknown...)
+	return r, nil
+}
+
+// dialAll connects to the servers of an address, and returns the distinct errors of the others.
+func dialAll(ctx context.Context, address string) (conns []*adminclient.Conn, failures []error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	if err := probe(ctx, address); err != nil {
+		return nil, []error{err}
+	}
+	conns, err := adminclient.DialAll(ctx, address)
+	joined, ok := err.(interface{ Unwrap() []error })
+	if err == nil {
+		return conns, nil
+	} else if !ok || len(conns) > 0 {
+		return conns, []error{err}
+	}
+	seen := map[string]bool{} // a fault of the client's credentials is the same for every server
+	for _, err := range joined.Unwrap() {
+		if cause := cmp.Or(errors.Unwrap(err), err).Error(); !seen[cause] || errors.Is(err, adminclient.ErrUnreachable) {
+			seen[cause], failures = true, append(failures, err)
+		}
+	}
+	return conns, failures
+}

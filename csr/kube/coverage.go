@@ -1,0 +1,59 @@
+package kube
+
+import (
+	"strings"
+	"time"
+)
+
+// NodeWithPods is a node that has live pods.
+type NodeWithPods struct {
+	Name     string
+	AgentPod string // NAMESPACE/NAME of a live node agent pod on it; empty if there is none
+}
+
+// ztunnel is the conventional name of a ztunnel's service account and app label. A ztunnel is listed in nodeAgents, but
+// opens no Sync stream.
+const ztunnel = "ztunnel"
+
+// NodesNeedingAgents returns the nodes that have live pods, if the cluster is configured with a node agent other than
+// ztunnel. synced is false if the watch is too stale to tell.
+func (c *Cluster) NodesNeedingAgents() (nodes []NodeWithPods, synced bool) {
+	accounts := map[[2]string]bool{}
+	for agent := range c.agents {
+		if namespace, account, _ := strings.Cut(agent, "/"); account != ztunnel {
+			accounts[[2]string{namespace, account}] = true
+		}
+	}
+	w, now := c.pods, time.Now()
+	if w == nil || len(accounts) == 0 {
+		return nil, true
+	}
+	if lag, listed := w.watch.Lag(now); !listed || lag > maxNodeLag {
+		return nil, false
+	}
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	for name, index := range w.byNode {
+		node, live := NodeWithPods{Name: name}, false
+		for _, p := range index.pods {
+			if p.account == "" || !p.alive(now) { // static pods get no identity
+				continue
+			}
+			live = true
+			switch account := [2]string{p.namespace, p.account}; {
+			case !accounts[account]:
+			case p.labels["app"] == ztunnel:
+				delete(accounts, account)
+			default:
+				node.AgentPod = max(node.AgentPod, p.namespace+"/"+p.name) // the same one at each call
+			}
+		}
+		if live && name != "" {
+			nodes = append(nodes, node)
+		}
+	}
+	if len(accounts) == 0 {
+		return nil, true
+	}
+	return nodes, true
+}

@@ -1,0 +1,125 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"os"
+	"os/exec"
+	"regexp"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// reports waits until the output of a command matches all patterns, and it exits with a code.
+func (s *nodeSite) reports(command string, code int, patterns ...string) {
+	s.Helper()
+	process.Eventually(s, 2*time.Minute, fmt.Sprintf("%s reports %q", command, patterns), func() error {
+		cmd := exec.Command(s.binary, command, "-c", s.dir+"/server.yaml")
+		out, _ := cmd.CombinedOutput()
+		matches := cmd.ProcessState.ExitCode() == code
+		for _, p := range patterns {
+			matches = matches && regexp.MustCompile("(?m)"+p).Match(out)
+		}
+		if !matches {
+			return fmt.Errorf("exit code %d:\n%s", cmd.ProcessState.ExitCode(), out)
+		}
+		return nil
+	})
+}
+
+// probed waits until a probe has a status and a body that matches a pattern.
+func (s *nodeSite) probed(url string, status int, pattern string) {
+	s.Helper()
+	process.Eventually(s, time.Minute, fmt.Sprintf("%s is %d %q", url, status, pattern), func() error {
+		resp, err := http.Get(url)
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		if body, _ := io.ReadAll(resp.Body); resp.StatusCode != status || !regexp.MustCompile(pattern).Match(body) {
+			return fmt.Errorf("%s: %s", resp.Status, body)
+		}
+		return nil
+	})
+}
+
+func TestStatusAndReadinessOfNodes(t *testing.T) {
+	s := &nodeSite{
+		T: t, api: apiserver.Start(t, ""), dir: t.TempDir(), listen: process.FreeAddr(t), metrics: process.FreeAddr(t),
+	}
+	s.binary = must(parts.Binary(t.Context(), t.TempDir()))
+	newCA := func(dir string) (roots string) {
+		s.write(dir+"/.keep", "")
+		s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q,
+  state: {sqlite: %s/state.db}, auditLog: %[3]s/audit.jsonl,
+  clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q, nodeAgents: [default/agent]}]}`,
+			s.listen, s.metrics, dir, s.api.Issuer, s.api.AdminKubeconfig))
+		s.admin("authority", "init")
+		s.startServer()
+		return string(must(os.ReadFile(s.dir + "/" + dir + "/roots.pem")))
+	}
+	s.write("roots.pem", newCA("first"))
+	token := must(s.api.PodToken(t.Context(), s.pod("agent", "agent", "a")))
+	s.write("token", token)
+	s.pod("web", "web", "a")
+	s.reports("status", 0, `\ANo findings so far`, `^unknown .*may be starting: node a$`)
+
+	metrics := process.FreeAddr(t)
+	readyz, healthz := "http://"+metrics+"/readyz", "http://"+metrics+"/healthz"
+	settings := must(parseConfig(fmt.Appendf(nil, `{server: %q, serverRoots: roots.pem, trustDomain: cluster.local,
+  tokenFile: token, socket: s/a.sock, metrics: %q, node: {stateDir: state}}`, s.listen, metrics), s.dir+"/agent.yaml"))
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() {
+		if err := Serve(ctx, settings, slog.New(slog.NewTextHandler(t.Output(), nil))); err != nil {
+			t.Error(err)
+		}
+	})
+	s.probed(readyz, http.StatusOK, "")
+	s.reports("status", 0, `\ANo problems found`, `^agents +1 connected, 1 with`, `^nodes +1 with pods, 1 with a`)
+
+	t.Log("a connected agent cannot get a new pod an SVID, while the old ones are valid")
+	s.write("token", token[:len(token)-8]+"AAAAAAAA")
+	s.pod("new", "web", "a")
+	s.probed(readyz, http.StatusServiceUnavailable, "pod default/new has no valid SVID")
+	s.reports("status", 3, `^critical +agent.failing .*node a: pod default/new has no SVID: .*refused`, `1 FAILING`)
+	s.write("token", token)
+	s.probed(readyz, http.StatusOK, "")
+	s.reports("status", 0, `\ANo problems found`)
+
+	t.Log("a node has no agent")
+	s.pod("alone", "web", "b")
+	s.reports("status", 0, `\ANo findings so far`, `^unknown .*: node b$`, `^nodes +2 with pods, 1 with a`)
+	if os.Getenv("CHANCERY_FULL") != "" {
+		s.reports("status", 2, `^warning +node.no-agent +1 node with pods but no agent pod: node b$`)
+	}
+
+	t.Log("an outage of the server leaves the agent ready")
+	s.server.Kill()
+	s.probed(readyz, http.StatusOK, "")
+
+	t.Log("the agent rejects the certificate of another CA")
+	roots := newCA("second")
+	for _, command := range []string{"status", "doctor"} {
+		s.reports(command, 3, `^critical +node.no-agent .*node a \(agent pod default/agent\)`,
+			`^warning +agent.rejects-ca +1 host rejected the server's certificate: 127.0.0.1`)
+	}
+	s.probed(healthz, http.StatusOK, "")
+
+	t.Log("with that CA's roots it connects, but it has pinned the first CA")
+	s.write("roots.pem", roots)
+	s.pod("later", "web", "a")
+	s.reports("status", 3, `^critical +agent.failing `, `^warning +agent.rejects-ca +1 agent rejected the roots`)
+	s.probed(readyz, http.StatusServiceUnavailable, "")
+	s.probed(healthz, http.StatusOK, "")
+}

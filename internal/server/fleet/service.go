@@ -1,0 +1,199 @@
+// Package fleet serves chancery.v1.Fleet: the health of one replica's agents, and the agents that it expects but does
+// not see. It only collects facts. Package adminstatus joins those of all replicas and judges them.
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/csr/kube"
+	"github.com/chancery-project/chancery/internal/api/fleetv1"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// sampleInterval is the precision of the times for which agents have been absent or have rejected an update.
+const sampleInterval = 5 * time.Second
+
+// Cluster is the part of a *kube.Cluster that describes nodes and pods.
+type Cluster interface {
+	NodesNeedingAgents() (nodes []kube.NodeWithPods, synced bool)
+	Running(hash []byte, namespace, account string) (running, known bool)
+}
+
+// Config connects a Service to the server's components.
+type Config struct {
+	Agents      func() []agents.Agent
+	Clusters    map[string]csr.ClusterConfig
+	Revocations func() *revocation.Set
+	Domain      func() trust.Domain
+	DefaultTTL  time.Duration
+}
+
+// Service implements fleetv1.FleetServer. It is safe for concurrent use.
+type Service struct {
+	fleetv1.UnimplementedFleetServer
+	config     Config
+	clusters   map[string]Cluster
+	handshakes handshakeTable
+
+	mu        sync.Mutex           // guards the rest, which is indexed by an agent's key
+	nodes     map[string]*expected // nodes with pods
+	sidecars  map[string]*expected // running pods whose agent has been connected
+	rejecting map[string]time.Time // since when an agent has rejected updates
+}
+
+// expected is an agent that should be connected to some replica.
+type expected struct {
+	name     string
+	since    time.Time // when it was last connected, or first expected
+	agentPod string    // of a node
+
+	cluster, pod, id string // of a sidecar
+}
+
+// New returns a service that has observed nothing yet.
+func New(c Config) *Service {
+	s := &Service{config: c, clusters: map[string]Cluster{}, sidecars: map[string]*expected{}}
+	for name, one := range c.Clusters {
+		if cluster, ok := one.Cluster.(Cluster); ok {
+			s.clusters[name] = cluster
+		}
+	}
+	return s
+}
+
+// Run samples the agents until ctx is canceled, so that a survey can tell a reconnecting agent from a missing one.
+func (s *Service) Run(ctx context.Context) error {
+	ticker := time.NewTicker(sampleInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-ticker.C:
+			s.sample(s.config.Agents())
+		}
+	}
+}
+
+// SurveyAgents implements fleetv1.FleetServer.
+func (s *Service) SurveyAgents(
+	ctx context.Context, _ *fleetv1.SurveyAgentsRequest,
+) (*fleetv1.SurveyAgentsResponse, error) {
+	connected := s.config.Agents()
+	out := &fleetv1.SurveyAgentsResponse{UnsyncedClusters: s.sample(connected), Rejecting: s.handshakes.list()}
+	s.mu.Lock()
+	for _, a := range connected {
+		key, name := s.identify(a)
+		one := &fleetv1.SurveyedAgent{
+			Key: key, Name: name, Host: hostOf(a.Remote), Pending: a.Pending, Rejection: a.Rejected,
+		}
+		if since, ok := s.rejecting[key]; ok {
+			one.RejectingFor = durationpb.New(time.Since(since))
+		}
+		out.Agents = append(out.Agents, one)
+	}
+	for _, table := range []map[string]*expected{s.nodes, s.sidecars} {
+		for key, e := range table {
+			out.Expected = append(out.Expected, &fleetv1.ExpectedAgent{
+				Key: key, Name: e.name, Node: e.pod == "", AgentPod: e.agentPod,
+				AbsentFor: durationpb.New(time.Since(e.since)),
+			})
+		}
+	}
+	s.mu.Unlock()
+	s.checkRenewals(ctx, connected, out.Agents)
+	return out, nil
+}
+
+// sample updates the tables, and returns the clusters whose nodes are unknown.
+func (s *Service) sample(connected []agents.Agent) (unsynced []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now, nodes, rejecting := time.Now(), map[string]*expected{}, map[string]time.Time{}
+	for cluster, c := range s.clusters {
+		list, synced := c.NodesNeedingAgents()
+		if !synced {
+			unsynced = append(unsynced, cluster)
+		}
+		for _, n := range list {
+			key, name := s.identifyNode(cluster, n.Name)
+			e := &expected{name: name, since: now, agentPod: n.AgentPod}
+			if old := s.nodes[key]; old != nil && old.agentPod == e.agentPod { // a new agent pod gets time to start
+				e.since = old.since
+			}
+			nodes[key] = e
+		}
+	}
+	for _, a := range connected {
+		key, name := s.identify(a)
+		if a.Rejected != "" {
+			rejecting[key] = cmp.Or(s.rejecting[key], now)
+		}
+		if e := nodes[key]; e != nil {
+			e.since = now
+		} else if !a.NodeMode && a.Pod != "" {
+			s.sidecars[key] = &expected{name: name, since: now, cluster: a.Origin.Cluster, pod: a.Pod, id: a.ID}
+		}
+	}
+	for key, e := range s.sidecars {
+		if id, err := trust.ParseID(e.id); err != nil || !s.needsSVID(e.cluster, []byte(e.pod), id) {
+			delete(s.sidecars, key)
+		}
+	}
+	s.nodes, s.rejecting = nodes, rejecting
+	return unsynced
+}
+
+// needsSVID reports whether a pod is known to run, and its identity is not revoked.
+func (s *Service) needsSVID(cluster string, pod []byte, id trust.ID) bool {
+	namespace, account, ok := id.Workload()
+	if !ok || s.clusters[cluster] == nil {
+		return false
+	}
+	running, _ := s.clusters[cluster].Running(pod, namespace, account)
+	return running && !s.config.Revocations().Identity(id.String())
+}
+
+// identify returns an agent's key and its name for people.
+func (s *Service) identify(a agents.Agent) (key, name string) {
+	switch o := a.Origin; {
+	case a.IsMachine():
+		return "machine " + o.Node, "machine " + o.Node
+	case a.NodeMode && o.Node != "":
+		return s.identifyNode(o.Cluster, o.Node)
+	case a.Pod != "" && o.PodName != "":
+		return "pod " + hex.EncodeToString([]byte(a.Pod)), "pod " + o.PodName + s.ofCluster(o.Cluster)
+	case a.Pod != "": // it authenticated with its SVID, which does not name the pod
+		return "pod " + hex.EncodeToString([]byte(a.Pod)), a.ID + " at " + hostOf(a.Remote)
+	}
+	return a.ID + " " + a.Remote, a.ID + " at " + hostOf(a.Remote)
+}
+
+func (s *Service) identifyNode(cluster, node string) (key, name string) {
+	return strings.Join([]string{"node", cluster, node}, " "), "node " + node + s.ofCluster(cluster)
+}
+
+func (s *Service) ofCluster(name string) string {
+	if len(s.config.Clusters) < 2 {
+		return ""
+	}
+	return " of cluster " + name
+}
+
+func hostOf(remote string) string {
+	if host, _, err := net.SplitHostPort(remote); err == nil {
+		return host
+	}
+	return remote
+}

@@ -100,7 +100,8 @@ func TestStatusAndReadinessOfNodes(t *testing.T) {
 	t.Log("a node has no agent")
 	s.pod("alone", "web", "b")
 	s.reports("status", 0, `\ANo findings so far`, `^unknown .*: node b$`, `^nodes +2 with pods, 1 with a`)
-	if os.Getenv("CHANCERY_FULL") != "" {
+	full := os.Getenv("CHANCERY_FULL") != "" // the steps that wait for a grace period or a backoff
+	if full {
 		s.reports("status", 2, `^warning +node.no-agent +1 node with pods but no agent pod: node b$`)
 	}
 
@@ -115,6 +116,9 @@ func TestStatusAndReadinessOfNodes(t *testing.T) {
 			`^warning +agent.rejects-ca +1 host rejected the server's certificate: 127.0.0.1`)
 	}
 	s.probed(healthz, http.StatusOK, "")
+	if !full {
+		return
+	}
 
 	t.Log("with that CA's roots it connects, but it has pinned the first CA")
 	s.write("roots.pem", roots)

@@ -35,8 +35,7 @@ func init() {
 		for name := range strings.SplitSeq(strings.TrimPrefix(address, "replicas://"), ",") {
 			all = append(all, adminclient.Target{Name: name, Dial: func(context.Context) (*adminclient.Conn, error) {
 				if name == "gone" {
-					return nil, errors.New("gone refused the connection",
-						"the health of the agents of replica a: its version does not report them")
+					return nil, errors.New("gone refused the connection")
 				}
 				return adminclient.NewConn(name, name, grpc.WithTransportCredentials(insecure.NewCredentials()))
 			}})
@@ -135,7 +134,8 @@ func TestReplicasAreMerged(t *testing.T) {
 	b := &fakeReplica{name: "b",
 		identities: []*inspectionv1.IdentityInUse{inUse("x/moved", 3, time.Hour), inUse("x/two", 4, time.Hour)}}
 	get := browse(t, a.serve(t), "gone", b.serve(t))
-	get("", "its key is missing", "<br>on a</div>", "missing: c.", "gone refused the connection")
+	get("", "its key is missing", "<br>on a</div>", "missing: c.", "gone refused the connection",
+		"the health of the agents of replica a: its version does not report them")
 	if body := get("identities", "1–3 of 3", "ab03"); strings.Contains(body, "ab01") {
 		t.Error("a certificate that was renewed at another replica is still listed")
 	}

@@ -19,9 +19,8 @@ import (
 )
 
 // ExitCodes describes the exit codes in the help of status and doctor.
-const ExitCodes = "Exit codes: 0 no findings, 2 warnings, 3 critical findings, 1 the command failed (for example, an " +
-	"invalid flag or\n" +
-	"config). docs/operations.md lists all findings."
+const ExitCodes = "Exit codes: 0 no findings, 2 warnings, 3 critical findings, 1 the command failed (for example, an\n" +
+	"invalid flag or config). docs/operations.md lists all findings."
 
 // Command returns `chancery status`.
 func Command() *cobra.Command {

@@ -77,7 +77,8 @@ func deliver[T any](
 		case now == sent:
 		case api == APIX509SVID && sent == "" && allExpired(seen):
 			// An open stream is kept instead, because its caller still needs new roots and CRLs to verify peers.
-			return status.Errorf(codes.Unavailable, "the SVID expired at %s, and the agent has not been able to renew it",
+			return status.Errorf(codes.Unavailable,
+				"the SVID expired at %s, and the agent has not been able to renew it",
 				text.Time(seen.Identities[0].NotAfter()))
 		case api == APIX509SVID && !s.recordSVIDs(sub, seen): // the caller keeps its current SVID
 			kept = true

@@ -43,7 +43,7 @@ func TestNoFailureIsSilent(t *testing.T) {
 		{"federation retried", func(s *State) {
 			s.Federation = []Federated{{TrustDomain: "b", Since: &s.Time, LastSuccess: &s.Time, Error: "refused"}}
 		}, "", "refused"},
-		{"federation unfetched", func(s *State) { s.Federation = []Federated{{TrustDomain: "b"}} }, "", "not been fetched"},
+		{"no bundle", func(s *State) { s.Federation = []Federated{{TrustDomain: "b"}} }, "", "not been fetched"},
 	} {
 		s := caWith(t, RenewedByServer)
 		c.change(s)

@@ -350,10 +350,11 @@ func TestLogsOfSeveralReplicasFromALaptop(t *testing.T) {
 		t.Errorf("doctor: %+v", o)
 	}
 	one := " --admin tls://" + first.adminAddress()
-	if o := viewer.run("doctor" + one); !strings.Contains(o.stderr, "The hosts of these replicas were not checked: ca-2") {
+	if o := viewer.run("doctor" + one); !strings.Contains(o.stderr, "replicas were not checked: ca-2") {
 		t.Errorf("doctor of one replica: %+v", o)
 	}
-	viewer.expect("status", 0, `^replicas +2 of 2 answered, 2 ready(?s:.*)^agents +1 connected, \d with the latest roots and CRLs$`)
+	viewer.expect("status", 0,
+		`^replicas +2 of 2 answered, 2 ready(?s:.*)^agents +1 connected, \d with the latest roots and CRLs$`)
 	viewer.expect("status"+one, 0, `\ANo findings so far(?s:.*)^unknown +the health and the agents of replica ca-2`)
 
 	const unasked = `INCOMPLETE: .*replica ca-2 was not asked`

@@ -41,7 +41,9 @@ func TestAssess(t *testing.T) {
 	leave := func(w *world) { w.b.Agents.Agents = nil }
 	justLeft := func(w *world) { leave(w); w.b.Agents.Expected[0].AbsentFor = durationpb.New(time.Second) }
 	reject := func(w *world, count uint64, ago time.Duration) {
-		w.a.Agents.Rejecting = []*fleetv1.RejectingClient{{Host: "10.0.0.1", Count: count, SinceLast: durationpb.New(ago)}}
+		w.a.Agents.Rejecting = []*fleetv1.RejectingClient{
+			{Host: "10.0.0.1", Count: count, SinceLast: durationpb.New(ago)},
+		}
 	}
 	each := func(w *world, change func(*fleetv1.ExpectedAgent)) {
 		change(w.a.Agents.Expected[0])
@@ -70,8 +72,9 @@ func TestAssess(t *testing.T) {
 		{"one handshake rejected", func(w *world) { reject(w, 1, 0) }, 1, "", ""},
 		{"recovered from rejecting", func(w *world) { reject(w, 9, 20*time.Second) }, 1, "", ""},
 		{"update deferred", func(w *world) { w.agent.Rejection = "unfit" }, 1, "", "unfit"},
-		{"update rejected", func(w *world) { w.agent.Rejection, w.agent.RejectingFor = "x", durationpb.New(time.Minute) },
-			1, "warning agent.rejects-ca", ""},
+		{"update rejected", func(w *world) {
+			w.agent.Rejection, w.agent.RejectingFor = "x", durationpb.New(time.Minute)
+		}, 1, "warning agent.rejects-ca", ""},
 		{"renewal overdue", func(w *world) { w.agent.Failure = "x" }, 1, "warning agent.failing", ""},
 		{"SVID expired", func(w *world) { w.agent.Failure, w.agent.WithoutSvid = "x", true },
 			1, "critical agent.failing", ""},

@@ -94,7 +94,9 @@ func (e *exam) askServer(ctx context.Context) {
 		return
 	}
 	socket := e.settings.AdminSocket()
-	judgedLater := func(context.Context, *adminclient.Conn, *checkup.State) ([]checkup.Finding, error) { return nil, nil }
+	judgedLater := func(context.Context, *adminclient.Conn, *checkup.State) ([]checkup.Finding, error) {
+		return nil, nil
+	}
 	survey, err := status.Survey(ctx, socket, judgedLater)
 	if err == nil {
 		e.state, e.survey, e.findings = survey.CA, survey, append(e.findings, survey.Findings...)

@@ -19,18 +19,20 @@ import (
 )
 
 // ExitCodes describes the exit codes in the help of status and doctor.
-const ExitCodes = "Exit codes: 0 no findings, 2 warnings, 3 critical findings, 1 the command failed (for example, an\n" +
-	"invalid flag or config). docs/operations.md lists all findings."
+const ExitCodes = "Exit codes: 0 no findings, 2 warnings, 3 critical findings, 1 the command failed (for example,\n" +
+	"an invalid flag or config). docs/operations.md lists all findings."
 
 // Command returns `chancery status`.
 func Command() *cobra.Command {
 	var server admin.Flags
 	var format string
 	cmd := &cobra.Command{
-		Use: "status -c FILE|--admin ADDRESS", Short: "Show the health of the servers and their agents", Args: cli.NoArgs,
-		Long: "Queries every replica that the address reaches, and prints the problems of servers, nodes and agents,\n" +
-			"what is still unknown, and a summary of the certificates, keys, requests, logs and clusters. An admin\n" +
-			"socket reaches one replica, as root or the server's user. `chancery doctor` also checks files and hosts.\n" +
+		Use: "status -c FILE|--admin ADDRESS", Short: "Show the health of the servers and their agents",
+		Args: cli.NoArgs,
+		Long: "Queries every replica that the address reaches, and prints the problems of servers, nodes and\n" +
+			"agents, what is still unknown, and a summary of the certificates, keys, requests, logs and clusters.\n" +
+			"An admin socket reaches one replica, as root or the server's user. `chancery doctor` also checks\n" +
+			"files and hosts.\n" +
 			"\n" + ExitCodes,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			socket, err := server.Path(cmd.Context())

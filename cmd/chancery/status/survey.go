@@ -82,7 +82,8 @@ func dialAll(ctx context.Context, address string) (conns []*adminclient.Conn, fa
 	}
 	seen := map[string]bool{} // a fault of the client's credentials is the same for every server
 	for _, err := range joined.Unwrap() {
-		if cause := cmp.Or(errors.Unwrap(err), err).Error(); !seen[cause] || errors.Is(err, adminclient.ErrUnreachable) {
+		cause := cmp.Or(errors.Unwrap(err), err).Error()
+		if !seen[cause] || errors.Is(err, adminclient.ErrUnreachable) {
 			seen[cause], failures = true, append(failures, err)
 		}
 	}

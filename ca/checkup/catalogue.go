@@ -89,8 +89,8 @@ var Catalogue = []Entry{
 			"its first 30 s.",
 		"Check the address, the kubeconfig's permissions and the key file."},
 	{"cluster.lost", both,
-		"Requests for this cluster get Unavailable; issued certificates stay valid. Critical if no cluster is " +
-			"ready.",
+		"This server issues only to the pods that it knew, until maxOutage, and agents prefer other replicas. " +
+			"Critical if no cluster is ready.",
 		"Check that the API server is up and reachable."},
 	{"signing.failing", both,
 		"Kubernetes certificate requests have waited over a minute: new pods do not start, and running ones " +

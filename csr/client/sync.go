@@ -103,6 +103,9 @@ type SyncConfig struct {
 	Registrations func(*chanceryv1.MachineRegistrations)
 	// Refused is called when a server refuses or closes the stream with a reason. Optional.
 	Refused func(*Refused)
+	// Trust receives the error when a server's certificate or its roots and CRLs fail verification, and nil when an
+	// update passes it. Optional.
+	Trust func(error)
 	// Reconnect closes the stream when it receives a value, so that another server is tried. Optional.
 	Reconnect <-chan struct{}
 	// Report answers a server's query about a workload; see chanceryv1.AgentQuery. It must not block. Optional.
@@ -135,6 +138,9 @@ func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 		began := time.Now()
 		err := c.syncOnce(ctx, s)
 		s.reportRefusal(err)
+		if u, is := errors.AsType[*Untrusted](err); is && s.Trust != nil {
+			s.Trust(u)
+		}
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -445,6 +451,9 @@ func (w *syncStream) take(u *chanceryv1.SyncUpdate) {
 	w.requestReissue()
 	metrics, logger := w.Client.config.Metrics, w.Client.config.Logger
 	bundle, err := w.readUpdate(u, time.Now())
+	if _, behind := errors.AsType[*trust.Older](err); !behind && w.config.Trust != nil {
+		w.config.Trust(err)
+	}
 	if err == nil {
 		err = w.config.Apply(bundle)
 	}

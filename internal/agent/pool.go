@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/x509"
@@ -33,9 +34,10 @@ type pool struct {
 	workers sync.WaitGroup // the goroutines of all members
 	changed notify.Signal  // a member or an SVID changed
 
-	mu      sync.Mutex    // guards the rest, and the embedding mode's members
-	bundle  *trust.Bundle // the latest from Sync or the cache
-	listErr error         // why the members may be out of date
+	mu       sync.Mutex    // guards the rest, and the embedding mode's members
+	bundle   *trust.Bundle // the latest from Sync or the cache
+	listErr  error         // why the members may be out of date
+	trustErr error         // why the agent rejects the CA
 }
 
 // poolMember is one identity of a pool.
@@ -132,7 +134,7 @@ func (p *pool) restore(add func(cacheEntry)) {
 func (p *pool) follow(ctx context.Context, g *errgroup.Group, s client.SyncConfig) {
 	s.Apply, s.Applied, s.Reissue, s.Connected = p.apply, p.cache.setUpdate, p.reissue, p.reconnected
 	s.Served, s.Consumers, s.NotEnforcing, s.Names = p.served, p.evidence, p.notices, p.names
-	s.Report = p.config.report
+	s.Report, s.Trust = p.config.report, p.setTrust
 	g.Go(func() error { return p.cache.run(ctx) })
 	g.Go(func() error { return p.config.Table.Run(ctx) })
 	g.Go(func() error { return p.config.Client.Naming.Run(ctx) })
@@ -150,6 +152,15 @@ func (p *pool) apply(b *trust.Bundle) (first error) {
 		}
 	}
 	return first
+}
+
+func (p *pool) setTrust(err error) {
+	if err != nil {
+		err = fmt.Errorf("the agent rejects the CA: %w", err)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.trustErr = err
 }
 
 func (p *pool) latestBundle() *trust.Bundle {
@@ -235,7 +246,7 @@ func (p *pool) keepers() (all []*Keeper) {
 // as a revoked one, does not make the agent unready, and neither does an outage while all SVIDs are valid.
 func (p *pool) readyFor(kind string) error {
 	p.mu.Lock()
-	err := p.listErr
+	err := cmp.Or(p.trustErr, p.listErr)
 	p.mu.Unlock()
 	if err != nil {
 		return err

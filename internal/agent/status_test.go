@@ -115,6 +115,7 @@ func TestStatusAndReadinessOfNodes(t *testing.T) {
 		s.reports(command, 3, `^critical +node.no-agent .*node a \(agent pod default/agent\)`,
 			`^warning +agent.rejects-ca +1 host rejected the server's certificate: 127.0.0.1`)
 	}
+	s.probed(readyz, http.StatusServiceUnavailable, "the agent rejects the CA")
 	s.probed(healthz, http.StatusOK, "")
 	if !full {
 		return
@@ -124,6 +125,6 @@ func TestStatusAndReadinessOfNodes(t *testing.T) {
 	s.write("roots.pem", roots)
 	s.pod("later", "web", "a")
 	s.reports("status", 3, `^critical +agent.failing `, `^warning +agent.rejects-ca +1 agent rejected the roots`)
-	s.probed(readyz, http.StatusServiceUnavailable, "")
+	s.probed(readyz, http.StatusServiceUnavailable, "the agent rejects the CA")
 	s.probed(healthz, http.StatusOK, "")
 }

@@ -48,7 +48,8 @@ var Catalogue = []Entry{
 	{"authority.tainted", criticals,
 		"The key is compromised. Forged certificates are accepted until its root is removed from every " +
 			"bundle. Its certificates renew only by token.",
-		"See `chancery rotate status`. If no rotation is in progress, run `chancery rotate start --root " +
+		"See `chancery rotate status`; `chancery rotate deadline 1m` limits the wait for lagging consumers. If no " +
+			"rotation is in progress, run `chancery rotate start --root " +
 			"--reason compromised`."},
 	{"certificate.ended", both,
 		"The certificate has expired, so nothing under it verifies. Only a warning if the server renews it at " +

@@ -20,6 +20,7 @@ type Rotation struct {
 	Since         time.Time  `json:"phaseSince"`
 	PhaseEstimate *float64   `json:"phaseEstimateSeconds,omitempty"` // at most; absent where it is not known
 	Latest        *time.Time `json:"latestEnd,omitempty"`
+	TrustedUntil  *time.Time `json:"trustedUntil,omitempty"` // when a compromised root leaves the bundle at the latest
 	Paused        *time.Time `json:"paused,omitempty"`
 	PausedBy      string     `json:"pausedBy,omitempty"`
 	Back          bool       `json:"rolledBack"`
@@ -101,6 +102,15 @@ func (s *State) judgeRotation() (all []Finding) {
 		all = append(all, Found("rotation.overridden", Warning, subject, "passed gate %s of phase %s without its evidence, by %s at %s: %s", o.Gate, o.Phase, o.Actor, stamp(o.Time), o.Because))
 	}
 	return all
+}
+
+// exposure continues a finding about a tainted authority with how long its root stays trusted, if that is known. r may
+// be nil.
+func (r *Rotation) exposure(now time.Time) string {
+	if r == nil || r.TrustedUntil == nil {
+		return ""
+	}
+	return "; the root stays trusted for up to " + Span(max(0, r.TrustedUntil.Sub(now))) + " more"
 }
 
 // Name says what is under way.

@@ -16,7 +16,8 @@ func (s *State) judgeTaint(c *Certificate) []Finding {
 	case c.InUse:
 		does = "and still signs"
 	}
-	return []Finding{Found("authority.tainted", Critical, c.Name(), "has been tainted since %s, %s", stamp(*c.Tainted), does)}
+	return []Finding{Found("authority.tainted", Critical, c.Name(), "has been tainted since %s, %s%s",
+		stamp(*c.Tainted), does, s.Rotation.exposure(s.Time))}
 }
 
 // judgeBundleKey looks at the key that signs bundles.

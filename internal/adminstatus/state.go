@@ -117,7 +117,7 @@ func rotationOf(r *chanceryv1.Rotation) *checkup.Rotation {
 	out := &checkup.Rotation{
 		ID: r.GetId(), Kind: r.GetKind(), Reason: r.GetReason(), FromDomain: r.GetFromDomain(),
 		ToDomain: r.GetToDomain(), Started: r.GetStarted().AsTime(), Phase: r.GetPhase(), Since: r.GetSince().AsTime(),
-		Latest: timeOf(r.GetLatest()),
+		Latest: timeOf(r.GetLatest()), TrustedUntil: timeOf(r.GetTrustedUntil()),
 		Paused: timeOf(r.GetPaused()), PausedBy: r.GetPausedBy(), Back: r.GetBack(), Trouble: r.GetTrouble(),
 		Gates: []checkup.Gate{}, Overrides: []checkup.Override{},
 	}

@@ -73,6 +73,9 @@ func TestCompromiseDeadline(t *testing.T) {
 			if flags == nil {
 				away.awaitOutput(t, "rotate status", "- machine away", "STAYS TRUSTED for up to", "rotate deadline")
 				away.awaitOutput(t, "rotate override --dry-run", "- machine away", "Nothing has been changed")
+				if out, _, _ := Run(t, "", "status", "-c", s.Config); !strings.Contains(out, "stays trusted for up to") {
+					t.Errorf("status printed:\n%s", out)
+				}
 				away.admin(t, "rotate", "deadline", "1s")
 			}
 			away.awaitOutput(t, "rotate status", ": done at", "proceeded without: machine away")

@@ -219,7 +219,8 @@ func (i *Issuer) redeem(t *Token) ([]byte, error) {
 	der, err := i.sign(t.message)
 	if err != nil {
 		result.Event, result.Reason, result.Detail = audit.Failed, "SIGNING_FAILED", err.Error()
-		return nil, errors.Join(fmt.Errorf("signing %s: %w", what, err), i.log.Note(result))
+		// ErrNotReady sends the caller to another replica, which may still reach the key.
+		return nil, errors.Join(fmt.Errorf("%w: signing %s: %w", ErrNotReady, what, err), i.log.Note(result))
 	}
 	sum := sha256.Sum256(der)
 	result.CertHash = hex.EncodeToString(sum[:])

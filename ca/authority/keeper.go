@@ -491,6 +491,7 @@ func (a *Keeper) createSuccessor(
 	}
 	cert, key, err := a.held.NewIssuer(ctx, doc, "", c.IssuerTTL)
 	if err != nil {
+		a.deleteUnusedKeys(ctx, key) // or each retry would leave one behind while the root key fails
 		return fmt.Errorf("creating the next issuer: %w", err)
 	}
 	tried := false

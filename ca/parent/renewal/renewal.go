@@ -41,7 +41,8 @@ const (
 	checkEvery = 10 * time.Second
 	// lookEvery is how often a follower checks whether it has become the leader.
 	lookEvery = time.Second
-	// spread is the half width of the window in which renewals fall, as a part of the lifetime.
+	// spread is the width of the window in which renewals fall, as a part of the lifetime. The window closes at half of
+	// the lifetime, so that the parent may always be down for the other half.
 	spread = 0.1
 	// maxAhead is the tolerated clock skew of a parent: an issuer whose NotBefore is further ahead is rejected.
 	maxAhead = time.Minute
@@ -69,7 +70,7 @@ type Config struct {
 	Metrics prometheus.Registerer
 }
 
-// Renewer renews an issuer at half of the lifetime that remained when it was received, plus or minus a tenth.
+// Renewer renews an issuer after 40% to 50% of the lifetime that remained when it was received.
 type Renewer struct {
 	config   Config
 	up       *prometheus.GaugeVec
@@ -168,7 +169,7 @@ func (r *Renewer) due(now time.Time) time.Time {
 		return now
 	}
 	life := r.end.Sub(newest.Created) // from receipt, not from the backdated NotBefore
-	return newest.Created.Add(time.Duration(float64(life) * (0.5 + spread*(2*r.draw-1))))
+	return newest.Created.Add(time.Duration(float64(life) * (0.5 - spread*r.draw)))
 }
 
 // newest returns the issuer that came last; nil if there is none. One that was plugged in from files before there was a parent

@@ -83,7 +83,7 @@ func run(t *testing.T, c *caller) (r *renewal.Renewer, stop func()) {
 	}
 }
 
-// The first issuer is asked for at once, each next one at half of the life that was left, give or take a tenth.
+// The first issuer is asked for at once, each next one while at least half of the lifetime is left.
 func TestD20RenewsAtHalfOfLife(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime}
@@ -95,7 +95,7 @@ func TestD20RenewsAtHalfOfLife(t *testing.T) {
 			t.Fatalf("asked %d times in five lifetimes", len(at))
 		}
 		for i, next := range at[1:] {
-			if d := next.Sub(at[i]); d < parenttest.Lifetime*39/100 || d > parenttest.Lifetime*61/100 {
+			if d := next.Sub(at[i]); d < parenttest.Lifetime*39/100 || d > parenttest.Lifetime/2 {
 				t.Errorf("renewal %d came %s after the one before", i+1, d)
 			}
 		}

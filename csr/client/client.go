@@ -64,6 +64,9 @@ type Config struct {
 	RootsAt  string                                    // names the source of Roots in messages
 	Resolver *net.Resolver                             // resolves Servers; nil = net.DefaultResolver
 
+	// Dial connects to a server's IP address and port, unless a proxy is used. nil = TCP.
+	Dial func(ctx context.Context, address string) (net.Conn, error)
+
 	behind time.Duration // how long Sync stays with a stale server; 0 = behindTime
 }
 
@@ -103,7 +106,10 @@ func New(c Config) *Client {
 	if c.Anchor == nil {
 		c.Anchor, _ = OpenAnchor(AnchorConfig{Domain: c.Domain, Logger: c.Logger}) // cannot fail without a file
 	}
-	return &Client{config: c, servers: Servers{Names: c.Servers, Resolver: c.Resolver}, last: c.Anchor.Bundle()}
+	return &Client{
+		config: c, last: c.Anchor.Bundle(),
+		servers: Servers{Names: c.Servers, Resolver: c.Resolver, known: addressBook{logger: c.Logger}},
+	}
 }
 
 // Refused is the server's refusal of a request.

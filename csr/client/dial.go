@@ -52,7 +52,12 @@ func (c *Client) dial(a Address, own *trust.Identity, untrusted *atomic.Pointer[
 func (c *Client) open(a Address, config *tls.Config) (*grpc.ClientConn, error) {
 	target, options := "passthrough:///"+a.Addr, []grpc.DialOption{grpc.WithNoProxy(), grpc.WithAuthority(a.Name),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
-			return (&net.Dialer{Timeout: connectTime}).DialContext(ctx, "tcp", addr) // an address may drop all packets
+			ctx, cancel := context.WithTimeout(ctx, connectTime) // an address may drop all packets
+			defer cancel()
+			if c.config.Dial != nil {
+				return c.config.Dial(ctx, addr)
+			}
+			return new(net.Dialer).DialContext(ctx, "tcp", addr)
 		}),
 	}
 	if ViaProxy(a.Name) {

@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	mrand "math/rand/v2"
 	"net"
@@ -16,9 +15,6 @@ import (
 )
 
 const (
-	// lookupTime limits the lookup of all names. After the first address, lookupMore limits the wait for the others.
-	lookupTime = 3 * time.Second
-	lookupMore = 500 * time.Millisecond
 	// avoidTime is how long a server is tried last after it failed, was busy or closed the stream.
 	avoidTime = 15 * time.Second
 
@@ -47,10 +43,12 @@ func ViaProxy(name string) bool {
 	return err != nil || proxy != nil
 }
 
-// Servers resolves and orders the servers for each call. It caches no lookup, and never excludes a server permanently.
+// Servers resolves and orders the servers for each call. It never excludes a server permanently.
 type Servers struct {
 	Names    []string
 	Resolver *net.Resolver // nil = net.DefaultResolver
+
+	known addressBook
 
 	mu    sync.Mutex // guards avoid
 	avoid map[string]time.Time
@@ -79,47 +77,10 @@ func lookup(ctx context.Context, r *net.Resolver, name string) ([]Address, error
 }
 
 // Find returns the addresses of all names in the order to try them: random, so that a fleet spreads over the current
-// servers, with avoided ones last. It also returns the failed lookups.
+// servers, with avoided ones last. It also returns the failed lookups, for which it uses the last known addresses.
 func (s *Servers) Find(ctx context.Context) ([]Address, Failures) {
-	type found struct {
-		name string
-		all  []Address
-		err  error
-	}
-	ctx, cancel := context.WithTimeout(ctx, lookupTime)
-	defer cancel()
-	results := make(chan found, len(s.Names))
-	resolver := cmp.Or(s.Resolver, net.DefaultResolver)
-	for _, name := range s.Names {
-		go func() {
-			all, err := lookup(ctx, resolver, name)
-			results <- found{name, all, err}
-		}()
-	}
-	var out []Address
-	var failed Failures
-	more := time.NewTimer(lookupTime)
-	defer more.Stop()
-	pending := slices.Clone(s.Names)
-	for range s.Names {
-		select {
-		case r := <-results:
-			pending = slices.DeleteFunc(pending, func(name string) bool { return name == r.name })
-			if r.err != nil {
-				failed = append(failed, Failure{r.name, r.err})
-				continue
-			}
-			if out = append(out, r.all...); len(out) == len(r.all) {
-				more.Reset(lookupMore)
-			}
-		case <-more.C:
-			for _, name := range pending {
-				failed = append(failed, Failure{name, errors.New("DNS lookup timed out")})
-			}
-			return s.order(out), failed
-		}
-	}
-	return s.order(out), failed
+	all, failed := s.known.resolve(ctx, cmp.Or(s.Resolver, net.DefaultResolver), s.Names)
+	return s.order(all), failed
 }
 
 // order shuffles the addresses, puts avoided ones last, and drops duplicates and any beyond maxTries.

@@ -70,6 +70,7 @@ type KeySettings struct {
 	kind   ca.KeyType
 	token  *pkcs11.URI
 	cloud  *kms.URI
+	opened KeyStore // set by tests, in place of the configured store
 }
 
 // KeyStore is a key store that this process opened.
@@ -129,6 +130,8 @@ func (p *KeySettings) Local() bool { return p.config.Dir != "" }
 // Open opens the key store. It returns nil if keys are sealed in the state.
 func (p *KeySettings) Open(ctx context.Context, sealer *keys.Sealer, logger *slog.Logger) (store KeyStore, err error) {
 	switch {
+	case p.opened != nil:
+		store = p.opened
 	case p.config.Secrets != nil:
 		store, err = kube.Open(kube.Config{
 			Namespace: p.config.Secrets.Namespace, Kubeconfig: p.config.Secrets.Kubeconfig, Sealer: sealer,

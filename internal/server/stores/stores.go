@@ -17,15 +17,21 @@ import (
 )
 
 // Settings is a validated Config.
-type Settings struct{ config Config }
+type Settings struct {
+	config Config
+	opened store.Store // see Using
+}
 
 // Parse checks a config without opening anything. Its defaults should be set, its paths absolute.
 func Parse(c Config) (*Settings, error) {
 	if err := c.check(); err != nil {
 		return nil, err
 	}
-	return &Settings{c}, nil
+	return &Settings{config: c}, nil
 }
+
+// Using returns settings whose Open and Create return st. Tests use it to make a whole server's store fail.
+func Using(p *Settings, st store.Store) *Settings { return &Settings{config: p.config, opened: st} }
 
 // Shared reports whether several servers may work on the store.
 func (p *Settings) Shared() bool { return p.config.shared() }
@@ -87,6 +93,8 @@ func (p *Settings) open(ctx context.Context, logger *slog.Logger, create bool) (
 		return nil, err
 	}
 	switch c := p.config; {
+	case p.opened != nil:
+		return p.opened, nil
 	case c.Postgres != nil:
 		open := postgres.Open
 		if create {

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -58,7 +59,7 @@ type Board struct {
 	config    Config
 	started   time.Time
 	wake      chan struct{} // wakes Run
-	calls     sync.Mutex    // held over reads and writes, so that none is overtaken by a later one
+	calls     notify.Mutex  // held over reads and writes, so that none is overtaken by a later one
 	announced atomic.Int64  // see Announced
 
 	mu      sync.Mutex        // guards all below

@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -55,9 +56,9 @@ type Manager struct {
 	looked chan struct{} // closed after the first Refresh
 	once   sync.Once     // of looked
 
-	mu         sync.Mutex // guards all below; held while CRLs are made
-	version    uint64     // of the last loaded document; 0 before the first
-	raw        []byte     // its revocations
+	mu         notify.Mutex // guards all below; held while CRLs are made
+	version    uint64       // of the last loaded document; 0 before the first
+	raw        []byte       // its revocations
 	predicates *Predicates
 	found      map[string]Certificate // in this replica's log, by serial
 	resolved   bool                   // the log was read for these predicates,

@@ -270,7 +270,8 @@ func (d *faultyDNS) answer(conn net.Conn) {
 	if q := m.Questions[0]; q.Type == dnsmessage.TypeA {
 		for _, a := range *d.addresses.Load() {
 			m.Answers = append(m.Answers, dnsmessage.Resource{
-				Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class}, Body: &dnsmessage.AResource{A: a.As4()},
+				Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class},
+				Body:   &dnsmessage.AResource{A: a.As4()},
 			})
 		}
 	}

@@ -36,8 +36,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// outageMesh is one or two whole servers and an agent, on the fake clock of synctest. They talk gRPC and TLS over a network in
-// memory, and the agent finds the servers through DNS.
+// outageMesh is one or two whole servers and an agent, on the fake clock of synctest. They talk gRPC and TLS over a
+// network in memory, and the agent finds the servers through DNS.
 type outageMesh struct {
 	t       *testing.T
 	dir     string

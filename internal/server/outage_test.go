@@ -138,8 +138,13 @@ func TestOutageOfTheStoreDuringARootRotation(t *testing.T) {
 	eachFault(t, func(t *testing.T, f fault) {
 		m := newOutageMesh(t, 2, "", nil)
 		m.start()
+		m.check(m.issues()) // this client never gets the new root, so the rotation waits for it
+		time.Sleep(10 * time.Second)
 		m.check(m.servers[0].rotation.Start(t.Context(), "admin", rotationOf(document.KindRoot)))
 		time.Sleep(10 * time.Second)
+		if phase := m.phase(); phase != string(document.PhaseDistribute) {
+			t.Fatalf("the rotation is in phase %q", phase)
+		}
 		m.store.set(f)
 		began := time.Now()
 		m.throughout(began.Add(29*time.Minute), m.ready, m.agentWorks, m.issues)

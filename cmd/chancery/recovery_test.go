@@ -70,7 +70,7 @@ func TestRecovery(t *testing.T) {
 	}
 	all := allBlocks(t)
 	for name := range all {
-		if recoveries[name] == nil {
+		if recoveries[name] == nil && name != "kubernetes" { // test/cluster runs those
 			t.Errorf("the blocks %q of the docs have no test", name)
 		}
 	}

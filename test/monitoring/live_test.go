@@ -88,6 +88,9 @@ func (w *world) beRefused() {
 // checkQueries checks the rules and the dashboard against what Prometheus has scraped.
 func (w *world) checkQueries() {
 	for _, r := range rulesOf(w.T, w.objects).all() {
+		if strings.Contains(r.Expr, "kube_cronjob_") { // of kube-state-metrics, which does not run here
+			continue
+		}
 		if err := w.exists(r.Expr, r.Annotations["summary"]); err != nil {
 			w.Errorf("%s: %v", r.Alert, err)
 		}

@@ -82,7 +82,7 @@ func (w *world) kubectl(args ...string) string {
 // applyRBAC returns a kubeconfig of the servers' service account.
 func (w *world) applyRBAC() string {
 	var objects []string
-	for _, name := range []string{"ca", "chancery-state", "chancery-agents"} {
+	for _, name := range []string{"ca", "chancery-state", "chancery-backups", "chancery-agents"} {
 		objects = append(objects, "{apiVersion: v1, kind: Namespace, metadata: {name: "+name+"}}")
 	}
 	for _, o := range w.objects {

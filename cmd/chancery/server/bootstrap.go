@@ -2,9 +2,11 @@ package server
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/server/bootstrap"
 	"github.com/chancery-project/chancery/trust"
@@ -13,23 +15,47 @@ import (
 // BootstrapCommand returns `chancery bootstrap`.
 func BootstrapCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "bootstrap", Short: "Set up the CA in a cluster (run by the Helm chart)", Args: cli.Group, RunE: cli.Help,
+		Use: "bootstrap", Short: "Set up and back up the CA in a cluster (run by the Helm chart)",
+		Args: cli.Group, RunE: cli.Help,
 	}
 	var c bootstrap.Config
-	var domain, file, root string
+	var domain, file, root, key string
+	var keep int
+	parse := func(*cobra.Command, []string) (err error) {
+		if c.Domain, err = trust.ParseDomain(domain); err != nil {
+			return fmt.Errorf("--trust-domain: %w", err)
+		}
+		c.State.InCluster = true
+		return nil
+	}
 	prepare := &cobra.Command{
-		Use: "prepare", Short: "Verify the existing CA, or create the sealing key and an empty state", Args: cli.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			if c.Domain, err = trust.ParseDomain(domain); err != nil {
-				return fmt.Errorf("--trust-domain: %w", err)
-			}
-			c.State.InCluster = true
+		Use: "prepare", Short: "Verify or restore the CA, or create the sealing key and an empty state",
+		Args: cli.NoArgs, PreRunE: parse,
+		RunE: func(cmd *cobra.Command, _ []string) error {
 			return bootstrap.Prepare(cmd.Context(), c, cmd.OutOrStdout())
 		},
 	}
-	prepare.Flags().StringVar(&domain, "trust-domain", "", "trust domain of the CA")
 	prepare.Flags().StringVar(&c.Namespace, "namespace", "chancery", "namespace of the servers")
-	prepare.Flags().StringVar(&c.State.Namespace, "state-namespace", "chancery-state", "namespace of the state")
+	prepare.Flags().StringVar(&c.RestoreFrom, "restore-from", "",
+		"Secret in that namespace with a backup to restore; no CA is created")
+	backup := &cobra.Command{
+		Use: "backup", Short: "Store a verified export in a Secret, and delete the oldest ones",
+		Args: cli.NoArgs, PreRunE: parse,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			sealer, err := keys.LoadSealer(key)
+			if err != nil {
+				return err
+			}
+			return bootstrap.Backup(cmd.Context(), c, sealer, keep, time.Now(), cmd.OutOrStdout())
+		},
+	}
+	backup.Flags().StringVar(&key, "sealing-key", "/etc/chancery/sealing/state.key", "file with the sealing key")
+	backup.Flags().IntVar(&keep, "keep", 48, "number of backups to keep")
+	for _, sub := range []*cobra.Command{prepare, backup} {
+		sub.Flags().StringVar(&domain, "trust-domain", "", "trust domain of the CA")
+		sub.Flags().StringVar(&c.State.Namespace, "state-namespace", "chancery-state", "namespace of the state")
+		sub.Flags().StringVar(&c.BackupNamespace, "backup-namespace", "chancery-backups", "namespace of the backups")
+	}
 	init := &cobra.Command{
 		Use: "init -c FILE", Short: "Create the CA in a prepared state, or wait until it exists", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -42,6 +68,6 @@ func BootstrapCommand() *cobra.Command {
 	}
 	init.Flags().StringVarP(&file, "config", "c", "", "config file of the server (YAML)")
 	init.Flags().StringVar(&root, "root", "", "PEM certificate of an external root, whose key is not stored here")
-	cmd.AddCommand(prepare, init)
+	cmd.AddCommand(prepare, init, backup)
 	return cmd
 }

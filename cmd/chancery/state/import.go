@@ -13,7 +13,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 	"unicode"
 
@@ -21,12 +20,14 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/internal/server/exportfile"
 )
 
 // options holds the flags of `state import`.
@@ -36,6 +37,7 @@ type options struct {
 	stopped     []string
 	dryRun      bool
 	format      string
+	stdin       io.Reader
 }
 
 func importCommand() *cobra.Command {
@@ -50,6 +52,7 @@ func importCommand() *cobra.Command {
 			"so that no\n" +
 			"server or agent treats them as a rollback. The name in --as is recorded in the audit log and in the " +
 			"document.\n" +
+			"IN may be compressed with gzip; - reads standard input.\n" +
 			"\n" +
 			"Unless the store is empty, stop all servers that use it first. Changes made since the export, " +
 			"including\n" +
@@ -61,6 +64,7 @@ func importCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			ask.stdin = cmd.InOrStdin()
 			if err := restore(cmd.Context(), s, args[0], ask, cmd.OutOrStdout()); err != nil {
 				return fmt.Errorf("state import: %w", err)
 			}
@@ -89,7 +93,7 @@ func (a *options) check(td string) error {
 		return errors.New("--as NAME is required; it is recorded in the audit log and in the authority document")
 	case len(a.as) > maxAs || strings.ContainsFunc(a.as, odd):
 		return fmt.Errorf("--as must be printable and at most %d bytes long", maxAs)
-	case a.confirm != td && !a.dryRun:
+	case a.confirm != td && (!a.dryRun || a.confirm != ""):
 		return fmt.Errorf(
 			"this replaces the authority document of trust domain %s: confirm it with --confirm %[1]s, or preview "+
 				"it with --dry-run", td)
@@ -104,11 +108,22 @@ type restoring struct {
 	export   *document.Export
 	from     *document.Document // of the export
 	sealer   *keys.Sealer
-	store    store.Store        // nil in a dry run
+	store    store.Store        // nil in a dry run, unless it is shared
 	holder   string             // of the lease
 	data     []byte             // the stored document; nil if the store is empty
 	version  uint64             // of data
 	present  *document.Document // of data
+	dirs     []string           // that the import creates
+	blockers []string           // why a dry run's import would be refused
+}
+
+// refuse returns err, except in a dry run, which only reports it: that also checks exports beside a running server.
+func (r *restoring) refuse(err error) error {
+	if err != nil && r.ask.dryRun {
+		r.blockers = append(r.blockers, err.Error())
+		return nil
+	}
+	return err
 }
 
 // restore restores an export.
@@ -117,7 +132,14 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 		return err
 	}
 	r := &restoring{settings: s, ask: ask}
-	if err := r.read(path); err != nil {
+	if err := r.read(ctx, path); err != nil {
+		return err
+	}
+	_, err := r.marked() // before anything is created
+	if err != nil {
+		return err
+	}
+	if r.dirs, err = r.planFiles(); r.refuse(err) != nil {
 		return err
 	}
 	defer r.close()
@@ -138,6 +160,10 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 	if r.present != nil {
 		kept = document.KeepExport(next, r.present)
 	}
+	data, err := next.Encode(r.sealer)
+	if err != nil {
+		return err
+	}
 	report := r.report(ctx, next, kept)
 	text := out
 	if ask.format == "json" {
@@ -147,7 +173,7 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 	if ask.dryRun {
 		fmt.Fprintln(text, "Nothing was changed (--dry-run).")
 	} else {
-		if err := r.write(ctx, next, actor); err != nil {
+		if err := r.write(ctx, next, data, actor); err != nil {
 			return err
 		}
 		fmt.Fprintf(text, "Restored as version %d, by %s. Start the servers.\n", next.Version, process.Printable(actor))
@@ -162,25 +188,18 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 }
 
 // read reads the export.
-func (r *restoring) read(path string) (err error) {
+func (r *restoring) read(ctx context.Context, path string) (err error) {
 	if r.sealer, err = keys.LoadSealer(r.settings.State.SealingKey); err != nil {
 		return fmt.Errorf("%w; restoring an export requires the sealing key that it was created with", err)
 	}
-	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // do not block on a FIFO
+	data, err := readInput(ctx, path, r.ask.stdin)
 	if err != nil {
 		return fmt.Errorf("reading the export: %w", err)
 	}
-	defer f.Close()
-	if info, err := f.Stat(); err != nil {
-		return fmt.Errorf("reading the export: %w", err)
-	} else if !info.Mode().IsRegular() {
-		return fmt.Errorf("reading the export: %s is not a regular file", path)
+	if path == "-" {
+		path = "on standard input"
 	}
-	data, err := io.ReadAll(io.LimitReader(f, document.MaxExportSize+1))
-	if err != nil {
-		return fmt.Errorf("reading the export: %w", err)
-	}
-	if r.export, r.from, err = document.OpenExport(data, r.sealer); err != nil {
+	if r.export, r.from, err = exportfile.Open(data, r.sealer); err != nil {
 		return fmt.Errorf("export %s: %w", path, err)
 	}
 	if err := r.export.CheckDomain(r.from, r.settings.Domain()); err != nil {
@@ -208,17 +227,24 @@ func (r *restoring) openStore(ctx context.Context) (err error) {
 	case r.present.Of(r.settings.Domain()) == nil:
 		return fmt.Errorf("%s contains the authorities of another trust domain: %s", place, place.Another())
 	}
-	return r.checkStopped(ctx)
+	return r.refuse(r.checkStopped(ctx))
 }
 
 // load reads the stored document. A dry run takes no lock, so it works beside a running server.
 func (r *restoring) load(ctx context.Context) (data []byte, version uint64, err error) {
 	place, quiet := r.settings.Place(), slog.New(slog.DiscardHandler)
-	if r.ask.dryRun {
+	if r.ask.dryRun && !place.Shared() {
 		return place.Read(ctx)
 	}
+	if !r.ask.dryRun {
+		for _, dir := range r.dirs {
+			if err := durable.MakeDirs(dir); err != nil {
+				return nil, 0, err
+			}
+		}
+	}
 	st, err := place.Open(ctx, quiet)
-	if errors.Is(err, store.ErrMissing) {
+	if errors.Is(err, store.ErrMissing) && !r.ask.dryRun {
 		st, err = place.Create(ctx, quiet)
 	}
 	if errors.Is(err, store.ErrLocked) {
@@ -240,13 +266,13 @@ const leaseTime = 30 * time.Second
 // server would keep using the replaced document for a few seconds.
 func (r *restoring) checkStopped(ctx context.Context) error {
 	place := r.settings.Place()
-	if r.ask.dryRun || !place.Shared() { // SQLite has a lock
+	if !place.Shared() && !r.ask.dryRun { // the import holds SQLite's lock
 		return nil
 	}
-	if err := r.askServer(ctx); err != nil {
+	if err := r.askServer(ctx); err != nil || !place.Shared() {
 		return err
 	}
-	if err := r.readBoard(ctx); err != nil {
+	if err := r.readBoard(ctx); err != nil || r.ask.dryRun {
 		return err
 	}
 	b := make([]byte, 6)
@@ -292,11 +318,7 @@ func (r *restoring) seen() (uint64, error) {
 }
 
 // write stores the document.
-func (r *restoring) write(ctx context.Context, next *document.Document, actor string) error {
-	data, err := next.Encode(r.sealer)
-	if err != nil {
-		return err
-	}
+func (r *restoring) write(ctx context.Context, next *document.Document, data []byte, actor string) error {
 	log, err := r.settings.OpenAuditLog()
 	if err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"maps"
 	"slices"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -28,6 +30,8 @@ type importReport struct {
 	Kept            []string   `json:"kept"`
 	Lost            []string   `json:"lost"`
 	Warnings        []string   `json:"warnings"`
+	Creates         []string   `json:"creates"`  // directories
+	Blockers        []string   `json:"blockers"` // why the import of a dry run would be refused
 }
 
 // keyCheck is the result of looking up a key in the key store.
@@ -41,6 +45,7 @@ func (r *restoring) report(ctx context.Context, next *document.Document, kept []
 		DryRun: r.ask.dryRun, TrustDomains: r.export.TrustDomains, Exported: r.export.Time,
 		ExportVersion: r.export.Version, Version: next.Version, Keys: r.checkKeys(ctx),
 		Kept: append([]string{}, kept...), Lost: []string{}, Warnings: []string{},
+		Creates: append([]string{}, r.dirs...), Blockers: append([]string{}, r.blockers...),
 	}
 	if r.present == nil {
 		report.Warnings = []string{
@@ -55,7 +60,23 @@ func (r *restoring) report(ctx context.Context, next *document.Document, kept []
 	} else {
 		report.ReplacedVersion, report.Lost = r.version, append(report.Lost, lost(r.present, r.from)...)
 	}
+	if n := len(r.from.JoinTokens) - len(next.JoinTokens); n > 0 {
+		report.Warnings = append(report.Warnings, fmt.Sprintf("Unused join tokens (%d) are dropped.", n))
+	}
+	if name := r.settings.Place().Replica(); r.lacksLog(next.Own(name, "")) {
+		report.Warnings = append(report.Warnings, fmt.Sprintf("The issuance log %s is missing. Before starting this "+
+			"server, restore it or run `chancery replica forget %s`.", r.settings.IssuanceLog, name))
+	}
 	return report
+}
+
+// lacksLog reports whether this server's entry lists an issuance log that it no longer has.
+func (r *restoring) lacksLog(own *document.LogState) bool {
+	if own == nil || own.Key == "" || r.settings.IssuanceLog == "" {
+		return false
+	}
+	_, err := issuelog.PublicKey(r.settings.IssuanceLog)
+	return errors.Is(err, fs.ErrNotExist)
 }
 
 func (r *restoring) printReport(out io.Writer, report *importReport) {
@@ -88,6 +109,9 @@ func (r *restoring) printReport(out io.Writer, report *importReport) {
 	} else {
 		say("%s has version %d, which is replaced by version %d.", r.settings.Place(), r.version, report.Version)
 	}
+	for _, dir := range report.Creates {
+		say("  new directory: %s", dir)
+	}
 	for _, what := range report.Kept {
 		say("  kept: %s", what)
 	}
@@ -96,6 +120,9 @@ func (r *restoring) printReport(out io.Writer, report *importReport) {
 	}
 	for _, warning := range report.Warnings {
 		say("%s", warning)
+	}
+	for _, why := range report.Blockers {
+		say("The export is valid, but the import would be refused: %s", why)
 	}
 }
 

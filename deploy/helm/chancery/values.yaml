@@ -11,6 +11,20 @@ clusterDomain: cluster.local
 # Holds only the CA's state, apart from the sealing key. It is created once and never deleted.
 stateNamespace: chancery-state
 
+# Scheduled backups of the state, as Secrets (docs/recovery.md). They do not include the sealing key.
+backup:
+  enabled: true
+  # Cron syntax, in UTC. The alert ChanceryBackupStale expects at least one backup a day.
+  schedule: "17 * * * *"
+  # How many to keep.
+  keep: 48
+  # Holds only the backups. Uninstalling keeps it.
+  namespace: chancery-backups
+  createNamespace: true
+# A Secret in the release's namespace with a backup to restore (docs/recovery.md). With it, no CA is ever created. The
+# Secret is restored once, and never over a newer state, so the value can stay set.
+restoreFrom: ""
+
 # The server's entry in `clusters` (docs/config.md).
 cluster:
   name: Kubernetes

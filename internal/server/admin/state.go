@@ -35,9 +35,14 @@ func (e Exporter) Export(ctx context.Context) ([]byte, error) {
 	waiting, cancel := context.WithTimeout(ctx, exportTimeout)
 	defer cancel()
 	source := document.ExportFromStore
+	before := e.Authority.Document().Version
 	data, version, err := e.Store.Load(waiting)
 	if err == nil {
 		err = e.Authority.CheckStored(ctx, data, version)
+		// The server may have adopted a later version since the read.
+		if err != nil && version >= before && e.Authority.Document().Follows(version, document.Hash(data)) {
+			err = nil
+		}
 	}
 	if err != nil {
 		e.Logger.Warn("exporting the state from memory: the store did not return the latest document",

@@ -1,9 +1,9 @@
-// Package bootstrap creates a CA in a Kubernetes cluster exactly once, for the Helm chart.
+// Package bootstrap creates, backs up and restores a CA in a Kubernetes cluster, for the Helm chart.
 //
-// Prepare runs before each install and upgrade. It either verifies the existing CA or, in a cluster with no trace of
-// one, creates the sealing key and an empty state with a marker. Init runs before each server starts, and creates the
-// root only in a state that has the marker. Both can be interrupted and repeated, and neither deletes or replaces
-// anything.
+// Prepare runs before each install and upgrade. It verifies the existing CA, restores one from a backup or, in a
+// cluster with no trace of one, creates the sealing key and an empty state with a marker. Init runs before each server
+// starts, and creates the root only in a state that has the marker. Both can be interrupted and repeated, and neither
+// replaces a state with an older one. Backup runs on a schedule.
 package bootstrap
 
 import (
@@ -18,6 +18,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -43,9 +44,12 @@ type Config struct {
 	Domain    trust.Domain
 	Namespace string // of the servers and the sealing key
 	State     statestore.Config
+
+	BackupNamespace string
+	RestoreFrom     string // Secret in Namespace with a backup; if set, no CA is ever created
 }
 
-// Prepare verifies the existing CA, or prepares for a new one.
+// Prepare verifies the existing CA, restores one, or prepares for a new one.
 func Prepare(ctx context.Context, c Config, out io.Writer) error {
 	k, err := connect(c.State)
 	if err != nil {
@@ -62,6 +66,9 @@ func Prepare(ctx context.Context, c Config, out io.Writer) error {
 		if sealer, err = keys.ParseSealer(string(key.Data[keyField]), origin); err != nil {
 			return err
 		}
+	}
+	if c.RestoreFrom != "" {
+		return k.restore(ctx, c, sealer, out)
 	}
 	hasCA, marked, err := k.state(ctx)
 	switch {
@@ -107,13 +114,19 @@ func verify(ctx context.Context, c Config, sealer *keys.Sealer, out io.Writer) e
 	if err != nil {
 		return fmt.Errorf("cannot open the existing CA: %w", err)
 	}
-	if _, ok := doc.Line(c.Domain); !ok {
-		return fmt.Errorf("the existing CA is for trust domain %s, not %s; correct trustDomain, or use "+
-			"`chancery trust migrate`",
-			strings.Join(slices.Sorted(maps.Keys(doc.Domains)), ", "), c.Domain)
+	if err := checkDomain(doc, c.Domain, "the existing CA"); err != nil {
+		return err
 	}
 	fmt.Fprintf(out, "Keeping the existing CA of %s.\n", c.Domain)
 	return nil
+}
+
+func checkDomain(doc *document.Document, td trust.Domain, what string) error {
+	if _, ok := doc.Line(td); ok {
+		return nil
+	}
+	return fmt.Errorf("%s is for trust domain %s, not %s; correct trustDomain, or use `chancery trust migrate`",
+		what, strings.Join(slices.Sorted(maps.Keys(doc.Domains)), ", "), td)
 }
 
 // checkNoEarlierCA looks for what a CA leaves behind when its state is deleted.
@@ -122,14 +135,19 @@ func (k *cluster) checkNoEarlierCA(ctx context.Context, c Config) error {
 		{"persistentvolumeclaims", c.Namespace, "data-" + firstServer},
 		{"configmaps", c.Namespace, rootsMap},
 		{"configmaps", metav1.NamespaceDefault, rootsMap},
+		{"secrets", c.Namespace, restoreSecret},
+		{"secrets", c.BackupNamespace, latestBackup},
 	} {
 		found, err := k.get(ctx, o.resource, o.namespace, o.name, nil)
+		if o.resource == "secrets" && apierrors.IsForbidden(err) { // a chart without backups
+			continue
+		}
 		if err != nil {
 			return err
 		}
 		if found {
-			return fmt.Errorf("namespace %s holds no CA, but %s %s/%s shows that there was one; restore the state "+
-				"(docs/recovery.md) or remove the rest of the old CA (docs/install.md)",
+			return fmt.Errorf("namespace %s holds no CA, but %s %s/%s shows that there was one; restore it with the "+
+				"value restoreFrom (docs/recovery.md) or remove the rest of the old CA (docs/install.md)",
 				c.State.Namespace, o.resource, o.namespace, o.name)
 		}
 	}
@@ -151,9 +169,9 @@ func Init(ctx context.Context, s *server.Settings, roots []*x509.Certificate, ou
 		case err != nil:
 			return err
 		case hasCA && marked:
-			return k.setMarker(ctx, "null")
+			return k.setMarker(ctx, nil)
 		case hasCA:
-			return nil
+			return auditRestore(ctx, s)
 		case !marked:
 			return fmt.Errorf("namespace %s holds no CA; restore the state (docs/recovery.md)", k.config.Namespace)
 		case s.State.Replica == firstServer:

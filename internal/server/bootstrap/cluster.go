@@ -3,6 +3,7 @@ package bootstrap
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"time"
@@ -30,7 +31,7 @@ func connect(c statestore.Config) (*cluster, error) {
 		return nil, err
 	}
 	scheme := runtime.NewScheme()
-	scheme.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Secret{}, &corev1.Namespace{})
+	scheme.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Secret{}, &corev1.SecretList{}, &corev1.Namespace{})
 	metav1.AddToGroupVersion(scheme, corev1.SchemeGroupVersion)
 	core, err := kube.Group(cfg, &http.Client{
 		Transport: client.Transport, Timeout: 30 * time.Second,
@@ -70,9 +71,7 @@ func (k *cluster) state(ctx context.Context) (hasCA, marked bool, err error) {
 // createState creates the namespace and the empty objects of the state. They belong to no Helm release, so neither an
 // uninstall nor a rollback deletes them.
 func (k *cluster) createState(ctx context.Context) error {
-	if err := k.create(ctx, "namespaces", "", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
-		Name: k.config.Namespace, Labels: map[string]string{"pod-security.kubernetes.io/enforce": "restricted"},
-	}}); err != nil {
+	if err := k.createNamespace(ctx); err != nil {
 		return err
 	}
 	st, err := statestore.Create(ctx, k.config, nil)
@@ -80,12 +79,28 @@ func (k *cluster) createState(ctx context.Context) error {
 		return err
 	}
 	st.Close()
-	return k.setMarker(ctx, `"true"`)
+	return k.setMarker(ctx, "true")
 }
 
-// setMarker sets the marker to a JSON value; null removes it.
-func (k *cluster) setMarker(ctx context.Context, value string) error {
-	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%s}}}`, marker, value)
-	return k.core.Patch(types.MergePatchType).Namespace(k.config.Namespace).Resource("secrets").Name(k.config.Name).
-		Body(patch).Do(ctx).Error()
+func (k *cluster) createNamespace(ctx context.Context) error {
+	return k.create(ctx, "namespaces", "", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
+		Name: k.config.Namespace, Labels: map[string]string{"pod-security.kubernetes.io/enforce": "restricted"},
+	}})
+}
+
+func (k *cluster) setMarker(ctx context.Context, value any) error {
+	return k.annotate(ctx, k.config.Namespace, k.config.Name, map[string]any{marker: value})
+}
+
+// annotate sets annotations of a Secret; nil removes one.
+func (k *cluster) annotate(ctx context.Context, namespace, name string, annotations map[string]any) error {
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"annotations": annotations}})
+	if err == nil {
+		err = k.core.Patch(types.MergePatchType).Namespace(namespace).Resource("secrets").Name(name).Body(patch).
+			Do(ctx).Error()
+	}
+	if err != nil {
+		return fmt.Errorf("annotating Secret %s/%s: %w", namespace, name, err)
+	}
+	return nil
 }

@@ -372,3 +372,29 @@ groups:
       summary: >-
         The clock of server {{ $labels.instance }} differs from the API server's by {{ $value | humanizeDuration }}.
       runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chanceryapiserverclockskew
+# These need kube-state-metrics. A CronJob that has never succeeded has no time of its last success.
+- name: chancery-backups
+  rules:
+  - alert: ChanceryBackupFailing
+    expr: |-
+      max by (namespace) (kube_cronjob_status_last_schedule_time{cronjob="chancery-backup"})
+      > (
+        max by (namespace) (kube_cronjob_status_last_successful_time{cronjob="chancery-backup"})
+        or max by (namespace) (kube_cronjob_created{cronjob="chancery-backup"})
+      )
+    for: 30m
+    labels: {severity: warning}
+    annotations:
+      summary: The last scheduled backup of the CA did not succeed.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerybackupfailing
+  - alert: ChanceryBackupStale
+    expr: |-
+      time() - (
+        max by (namespace) (kube_cronjob_status_last_successful_time{cronjob="chancery-backup"})
+        or max by (namespace) (kube_cronjob_created{cronjob="chancery-backup"})
+      ) > 26 * 3600
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: The CA has not been backed up for more than 26 hours.
+      runbook_url: https://github.com/chancery-project/chancery/blob/main/docs/alerts.md#chancerybackupstale

@@ -45,6 +45,14 @@ tolerations: {{ toJson .tolerations }}
 {{- if dig "enabled" true (.Values.admin | default dict) }}true{{ end }}
 {{- end }}
 
+{{- define "chancery.backup" -}}
+{{- if dig "enabled" true (.Values.backup | default dict) }}true{{ end }}
+{{- end }}
+
+{{- define "chancery.backupNamespace" -}}
+{{- dig "namespace" "chancery-backups" (.Values.backup | default dict) }}
+{{- end }}
+
 {{- define "chancery.meshConfig" -}}
 clusters: [{name: {{ .Values.cluster.name | quote }}}]
 clusterDomain: {{ .Values.clusterDomain | quote }}

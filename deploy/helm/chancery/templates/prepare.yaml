@@ -1,5 +1,6 @@
 {{- $hook := dict "helm.sh/hook" "pre-install,pre-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
-# Stops an install or upgrade that would replace the CA or could not open it. These permissions are removed afterwards.
+# Restores a backup, and stops an install or upgrade that would replace the CA or could not open it. These permissions
+# are removed afterwards.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -17,6 +18,7 @@ rules:
 - {apiGroups: [""], resources: [namespaces, secrets], verbs: [create]}
 - {apiGroups: [""], resources: [secrets], resourceNames: [chancery-sealing-key, chancery-state-notes], verbs: [get]}
 - {apiGroups: [""], resources: [secrets], resourceNames: [chancery-state], verbs: [get, patch]}
+- {apiGroups: [""], resources: [secrets], resourceNames: [chancery-restore, chancery-backup-latest], verbs: [get]}
 - {apiGroups: [""], resources: [configmaps], resourceNames: [chancery-roots], verbs: [get]}
 - {apiGroups: [""], resources: [persistentvolumeclaims], resourceNames: [data-chancery-0], verbs: [get]}
 - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
@@ -32,6 +34,29 @@ subjects:
 - kind: ServiceAccount
   name: chancery-prepare
   namespace: {{ .Release.Namespace | quote }}
+{{- with .Values.restoreFrom }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: chancery-prepare
+  namespace: {{ $.Release.Namespace | quote }}
+  annotations: {{ toJson $hook }}
+rules:
+- {apiGroups: [""], resources: [secrets], resourceNames: [{{ quote . }}], verbs: [get, patch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: chancery-prepare
+  namespace: {{ $.Release.Namespace | quote }}
+  annotations: {{ toJson $hook }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: chancery-prepare}
+subjects:
+- kind: ServiceAccount
+  name: chancery-prepare
+  namespace: {{ $.Release.Namespace | quote }}
+{{- end }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -57,6 +82,12 @@ spec:
         - --trust-domain={{ .Values.trustDomain }}
         - --namespace={{ .Release.Namespace }}
         - --state-namespace={{ .Values.stateNamespace }}
+        {{- if ne (include "chancery.backupNamespace" .) "chancery-backups" }}
+        - --backup-namespace={{ include "chancery.backupNamespace" . }}
+        {{- end }}
+        {{- with .Values.restoreFrom }}
+        - --restore-from={{ . }}
+        {{- end }}
         resources: {{ toJson .Values.server.resources }}
         securityContext:
           {{- include "chancery.unprivileged" . | nindent 10 }}

@@ -1,0 +1,96 @@
+{{- if include "chancery.backup" . }}
+{{- $backup := .Values.backup | default dict }}
+{{- $namespace := include "chancery.backupNamespace" . }}
+{{- if has $namespace (list .Release.Namespace .Values.stateNamespace .Values.agent.namespace) }}
+{{- fail "backup.namespace must differ from the release's namespace, stateNamespace and agent.namespace" }}
+{{- end }}
+{{- if dig "createNamespace" true $backup }}
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: {{ quote $namespace }}
+  labels: {pod-security.kubernetes.io/enforce: restricted}
+  annotations: {helm.sh/resource-policy: keep}
+---
+{{- end }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: chancery-backup
+  namespace: {{ .Release.Namespace | quote }}
+automountServiceAccountToken: false
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: chancery-backup-read
+  namespace: {{ .Values.stateNamespace | quote }}
+rules:
+- {apiGroups: [""], resources: [secrets], resourceNames: [chancery-state, chancery-state-notes], verbs: [get]}
+- {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [chancery-state], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: chancery-backup-write
+  namespace: {{ quote $namespace }}
+rules:
+- {apiGroups: [""], resources: [secrets], verbs: [get, list, create, delete]}
+- {apiGroups: [""], resources: [secrets], resourceNames: [chancery-backup-latest], verbs: [update]}
+{{- range $role, $in := dict "read" .Values.stateNamespace "write" $namespace }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: chancery-backup-{{ $role }}
+  namespace: {{ quote $in }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: chancery-backup-{{ $role }}}
+subjects:
+- kind: ServiceAccount
+  name: chancery-backup
+  namespace: {{ $.Release.Namespace | quote }}
+{{- end }}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: chancery-backup
+  namespace: {{ .Release.Namespace | quote }}
+spec:
+  schedule: {{ dig "schedule" "17 * * * *" $backup | quote }}
+  timeZone: Etc/UTC
+  concurrencyPolicy: Forbid
+  successfulJobsHistoryLimit: 1
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      activeDeadlineSeconds: 900 # a pod that cannot start must not block later backups
+      template:
+        metadata:
+          labels: {app.kubernetes.io/name: chancery-backup}
+        spec:
+          restartPolicy: Never
+          serviceAccountName: chancery-backup
+          automountServiceAccountToken: true
+          imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+          {{- include "chancery.scheduling" .Values.server | nindent 10 }}
+          securityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532}
+          containers:
+          - name: backup
+            {{- include "chancery.image" . | nindent 12 }}
+            args:
+            - bootstrap
+            - backup
+            - --trust-domain={{ .Values.trustDomain }}
+            - --state-namespace={{ .Values.stateNamespace }}
+            - --backup-namespace={{ $namespace }}
+            - --keep={{ dig "keep" 48 $backup }}
+            resources: {{ toJson .Values.server.resources }}
+            securityContext:
+              {{- include "chancery.unprivileged" . | nindent 14 }}
+            volumeMounts:
+            - {name: sealing-key, mountPath: /etc/chancery/sealing, readOnly: true}
+          volumes:
+          - name: sealing-key
+            secret: {secretName: chancery-sealing-key, defaultMode: 0400}
+{{- end }}

@@ -1,0 +1,141 @@
+package bootstrap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	"github.com/chancery-project/chancery/internal/server/exportfile"
+)
+
+// A backup is a Secret with one compressed export. The names of dated backups sort by time.
+const (
+	backupPrefix = "chancery-backup-"
+	latestBackup = backupPrefix + "latest"
+	backupField  = "backup.json.gz"
+	backupLabel  = "chancery.dev/backup" // "dated" or "latest"
+)
+
+// Backup stores an export of the state in c.BackupNamespace and reads it back. Only then does it replace the latest
+// backup, and delete the dated ones beyond keep.
+func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now time.Time, out io.Writer) error {
+	if keep < 1 {
+		return fmt.Errorf("the number of backups to keep is %d; it must be at least 1", keep)
+	}
+	k, err := connect(c.State)
+	if err != nil {
+		return err
+	}
+	latest := new(corev1.Secret) // read before the state, which is then at least as new
+	hasLatest, err := k.get(ctx, "secrets", c.BackupNamespace, latestBackup, latest)
+	if err != nil {
+		return err
+	}
+	packed, err := exportState(ctx, c, sealer, now)
+	if err != nil {
+		return err
+	}
+	_, doc, err := exportfile.Open(packed, sealer)
+	if err != nil {
+		return fmt.Errorf("the backup would not be restorable: %w", err)
+	}
+	if err := checkDomain(doc, c.Domain, "the existing CA"); err != nil {
+		return err
+	}
+	// The latest backup does not open if it is damaged, or after a rotation of the sealing key.
+	if _, last, err := exportfile.Open(latest.Data[backupField], sealer); err == nil &&
+		(!sameCA(doc, last) || doc.Version < last.Version) {
+		return fmt.Errorf("the state (version %d) was rolled back or replaced since the latest backup (version %d); "+
+			"restore that backup (docs/recovery.md), or delete Secret %s/%s to accept this state",
+			doc.Version, last.Version, c.BackupNamespace, latestBackup)
+	}
+
+	name := backupPrefix + now.UTC().Format("20060102-150405")
+	if err := k.create(ctx, "secrets", c.BackupNamespace, backupSecret(name, "dated", packed)); err != nil {
+		return err
+	}
+	stored := new(corev1.Secret)
+	if _, err := k.get(ctx, "secrets", c.BackupNamespace, name, stored); err != nil {
+		return err
+	}
+	export, _, err := exportfile.Open(stored.Data[backupField], sealer)
+	if err != nil {
+		return fmt.Errorf("verifying Secret %s/%s: %w", c.BackupNamespace, name, err)
+	}
+	next := backupSecret(latestBackup, "latest", stored.Data[backupField])
+	if hasLatest {
+		latest.Data = next.Data
+		err = k.core.Put().Namespace(c.BackupNamespace).Resource("secrets").Name(latestBackup).Body(latest).
+			Do(ctx).Error()
+	} else {
+		err = k.create(ctx, "secrets", c.BackupNamespace, next)
+	}
+	if err != nil {
+		return fmt.Errorf("writing Secret %s/%s: %w", c.BackupNamespace, latestBackup, err)
+	}
+	fmt.Fprintf(out, "Backed up version %d to Secret %s/%s, and verified it.\n",
+		export.Version, c.BackupNamespace, name)
+	for _, ref := range export.KeyRefs {
+		fmt.Fprintf(out, "Not included, and needed to restore: key %q\n", ref)
+	}
+	return k.prune(ctx, c.BackupNamespace, name, keep)
+}
+
+// exportState returns a compressed export of the stored document.
+func exportState(ctx context.Context, c Config, sealer *keys.Sealer, now time.Time) ([]byte, error) {
+	st, err := statestore.Open(ctx, c.State, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer st.Close()
+	data, version, err := st.Load(ctx)
+	if err != nil {
+		return nil, err
+	}
+	export, _, err := document.MakeExport(data, version, sealer, "chancery-backup", document.ExportFromStore, now)
+	if err != nil {
+		return nil, fmt.Errorf("cannot open the existing CA: %w", err)
+	}
+	packed, err := exportfile.Compress(export)
+	if err == nil && len(packed) > corev1.MaxSecretSize {
+		err = errors.New("the backup exceeds the 1 MiB limit of a Secret; use `kubectl chancery state export`")
+	}
+	return packed, err
+}
+
+func backupSecret(name, kind string, packed []byte) *corev1.Secret {
+	return &corev1.Secret{
+		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{backupLabel: kind}},
+		Data:       map[string][]byte{backupField: packed},
+		Immutable:  new(kind == "dated"),
+	}
+}
+
+// prune deletes the oldest dated backups. It always keeps the one just written, even if the clock went back.
+func (k *cluster) prune(ctx context.Context, namespace, written string, keep int) error {
+	list := new(corev1.SecretList)
+	if err := k.core.Get().Namespace(namespace).Resource("secrets").Param("labelSelector", backupLabel+"=dated").
+		Do(ctx).Into(list); err != nil {
+		return fmt.Errorf("listing the backups in namespace %s: %w", namespace, err)
+	}
+	others := slices.DeleteFunc(list.Items, func(s corev1.Secret) bool { return s.Name == written })
+	slices.SortFunc(others, func(a, b corev1.Secret) int { return strings.Compare(b.Name, a.Name) })
+	for _, s := range others[min(keep-1, len(others)):] {
+		err := k.core.Delete().Namespace(namespace).Resource("secrets").Name(s.Name).Do(ctx).Error()
+		if err != nil && !apierrors.IsNotFound(err) {
+			return fmt.Errorf("deleting backup %s/%s: %w", namespace, s.Name, err)
+		}
+	}
+	return nil
+}

@@ -31,6 +31,7 @@ func TestImportReadsStandardInput(t *testing.T) {
 	s, exported := made(t)
 	plain := must(os.ReadFile(exported))
 	packed := must(exportfile.Compress(plain))
+	wide := must(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().Bytes(plain))
 	version := stateVersion(t, s.Place().Read)
 	for name, c := range map[string]struct {
 		in   io.Reader
@@ -39,7 +40,7 @@ func TestImportReadsStandardInput(t *testing.T) {
 		"plain":     {bytes.NewReader(plain), ""},
 		"gzip":      {bytes.NewReader(packed), ""},
 		"BOM, CRLF": {strings.NewReader("\ufeff" + strings.ReplaceAll(string(plain), "\n", "\r\n")), ""},
-		"UTF-16":    {bytes.NewReader(must(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().Bytes(plain))), ""},
+		"UTF-16":    {bytes.NewReader(wide), ""},
 		"empty":     {strings.NewReader(""), "it is empty"},
 		"truncated": {bytes.NewReader(packed[:len(packed)-4]), "it is damaged"},
 		"base64":    {strings.NewReader(base64.StdEncoding.EncodeToString(packed)), "base64 -d"},

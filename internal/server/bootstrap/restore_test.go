@@ -262,7 +262,8 @@ func TestBackupAndRestore(t *testing.T) {
 	other := r.as("chancery-prepare")
 	other.Domain, other.RestoreFrom = must(trust.ParseDomain("other.test")), restoreSecret
 	r.fails(Prepare(t.Context(), other, io.Discard), "the backup is for trust domain cluster.local")
-	if left := must(api.Client.CoreV1().Secrets("new-state").List(t.Context(), metav1.ListOptions{})); len(left.Items) > 0 {
+	left := must(api.Client.CoreV1().Secrets("new-state").List(t.Context(), metav1.ListOptions{}))
+	if len(left.Items) > 0 {
 		t.Fatalf("a refused restore created %s", left.Items[0].Name)
 	}
 	r.fails(Init(t.Context(), r.settings(firstServer), nil, io.Discard), "holds no CA")

@@ -119,7 +119,9 @@ func OpenExport(data []byte, s *keys.Sealer) (*Export, *Document, error) {
 		Format     int
 		SealingKey string
 	}
-	if err := json.Unmarshal(raw, &head); err != nil || head.Kind != exportKind {
+	if err := json.Unmarshal(raw, &head); head.Kind == exportKind && err != nil {
+		return nil, nil, fmt.Errorf("it was modified: %w", err)
+	} else if head.Kind != exportKind {
 		return nil, nil, fmt.Errorf("not a state export: its kind is %.60q, not %q", head.Kind, exportKind)
 	}
 	if !s.CheckMAC(exportMACInput(raw), f.MAC) {

@@ -31,6 +31,8 @@ cluster:
   # The issuer of service-account tokens. Empty: that of the server's own token.
   issuer: ""
   tokenReview: never
+  # How long into an API server outage known pods still get certificates (docs/outages.md). Empty: 24h.
+  maxOutage: ""
   # Other node agents as NAMESPACE/SERVICEACCOUNT, besides ours and the ztunnel of istio.enabled.
   nodeAgents: []
 

@@ -122,6 +122,9 @@ clusters:
   audiences: [istio-ca, chancery]
   inCluster: true
   tokenReview: {{ .Values.cluster.tokenReview }}
+  {{- with .Values.cluster.maxOutage }}
+  maxOutage: {{ quote . }}
+  {{- end }}
   nodeAgents: {{ toJson $agents }}
 publishing:
   configMaps: {name: chancery-roots}

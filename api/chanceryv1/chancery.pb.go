@@ -812,7 +812,8 @@ type NodePods struct {
 	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	// Sorted by UID.
 	Pods []*NodePod `protobuf:"bytes,2,rep,name=pods,proto3" json:"pods,omitempty"`
-	// Why the server cannot list the pods. If set, pods is empty and the agent keeps its last list.
+	// Why the server cannot list the pods. If set, the agent evicts nothing, and pods is empty or, during an API server
+	// outage, the server's last known list.
 	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

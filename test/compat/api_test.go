@@ -17,9 +17,11 @@ func apidiff(t *testing.T, dir string, args ...string) (string, error) {
 }
 
 func TestGoAPI(t *testing.T) {
-	if out, err := apidiff(t, process.Root(t), filepath.Join(process.Tool(t, "released"), "api")); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
+	eachRelease(t, "", func(t *testing.T, r release) {
+		if out, err := apidiff(t, process.Root(t), filepath.Join(r.dir, "api")); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
+	})
 }
 
 func TestAPIDiffFollowsMovedTypes(t *testing.T) {

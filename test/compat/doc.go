@@ -1,3 +1,6 @@
-// Package compat checks this tree against the last release: its Go API, and the files that its binary writes.
-// test/tools/install.sh names the release and builds it.
+// Package compat checks this tree against each release: its Go API, commands, config keys, metrics, RPCs and chart,
+// the files that its binary stores, and its agents, servers and commands in a mixed installation.
+//
+// releases.txt lists the releases, oldest first, each with its commit and the name of its tool in
+// test/tools/install.sh. Adding a line there adds a release to every test.
 package compat

@@ -1,201 +1,204 @@
 package compat
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
+	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	secretv3 "github.com/envoyproxy/go-control-plane/envoy/service/secret/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
-	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func write(t *testing.T, path, text string) {
-	t.Helper()
-	check(t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)))
-}
-
-// site is a server and an agent in one directory, run by one version of the binary.
-type site struct {
+// upgrade is one test of stored files: old writes them, calls handOver, and now continues from there.
+type upgrade struct {
 	*testing.T
-	dir, binary string
+	release
+	old, now site
 }
 
-func (s site) try(args string) (string, error) {
-	cmd := exec.Command(s.binary, strings.Fields(args)...)
-	cmd.Dir = s.dir
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		err = fmt.Errorf("%s: %w\n%s", args, err, out)
+// TestStored has each release write everything that it stores, and the current binary use the content.
+func TestStored(t *testing.T) {
+	const format3, format4 = "rotate start --root", "trust migrate start --to next.test"
+	cases := []struct {
+		name, since string
+		run         func(upgrade)
+	}{
+		{"sqlite3", "", func(u upgrade) { u.authority(sqlite, format3, 3) }},
+		{"sqlite4", "", func(u upgrade) { u.authority(sqlite, format4, 4) }},
+		{"postgres", "", func(u upgrade) { u.authority("replica: a, "+postgresStore(u.T), format4, 4) }},
+		{"kubernetes", "", func(u upgrade) { u.authority("replica: a, "+kubernetesStore(u.T), format3, 3) }},
+		{"key files", "", upgrade.keyFiles},
+		{"dev", "", upgrade.dev},
+		{"policies", "", upgrade.policies},
+		{"sealing keys", machinesRelease, upgrade.sealingKeys},
+		{"machines", machinesRelease, upgrade.machines},
+		{"node", machinesRelease, upgrade.node},
+		{"credentials", machinesRelease, upgrade.credentials},
+		{"retention", machinesRelease, upgrade.retention},
+		{"mesh", machinesRelease, upgrade.mesh},
+		{"siblings", machinesRelease, upgrade.siblings},
 	}
-	return string(out), err
-}
-
-func (s site) run(args string) string {
-	s.Helper()
-	out, err := s.try(args)
-	check(s.T, err)
-	return out
-}
-
-// await repeats a command until it succeeds and prints the text.
-func (s site) await(args, text string) {
-	s.Helper()
-	process.Eventually(s, time.Minute, args+" prints "+text, func() error {
-		out, err := s.try(args)
-		if err == nil && !strings.Contains(out, text) {
-			return errors.New(out)
+	eachRelease(t, "", func(t *testing.T, r release) {
+		for _, tc := range cases {
+			if r.since(tc.since) {
+				t.Run(tc.name, func(t *testing.T) {
+					t.Parallel()
+					old, now := newSite(t, r)
+					tc.run(upgrade{t, r, old, now})
+				})
+			}
 		}
-		return err
 	})
 }
 
-func (s site) start(role, url string) *process.Process {
-	p := process.Start(s, process.Config{Name: role, Path: s.binary, Dir: s.dir, Args: []string{role, "-c", role + ".yaml"}})
-	p.WaitHTTP(s, time.Minute, "http://"+url)
-	return p
-}
+// commonFiles are written in most cases, and checked by upgrade.authority. The last line has no content to check.
+var commonFiles = strings.Fields(`
+	state.db* state.key state.mark roots.pem consumers.sealed audit.jsonl
+	log/checkpoint log/log.key log/log.pub log/journal.? log/tile/*/*.p/*
+	agent.sock.consumers agent.sock.bundle agent.sock.bundle.federation
+	*.lock */*.lock disk.reserve audit.jsonl.bounded`)
 
-func (s site) read(name string) string {
-	s.Helper()
-	data, err := os.ReadFile(filepath.Join(s.dir, name))
-	check(s.T, err)
-	return string(data)
-}
-
-// field returns the first string with this key in a JSON text.
-func (s site) field(text, key string) string {
-	s.Helper()
-	m := regexp.MustCompile(`"` + key + `": ?"([^"]+)"`).FindStringSubmatch(text)
-	if m == nil {
-		s.Fatalf("no %s in %s", key, text)
+// handOver fails if the release left a file that no check covers. The patterns name the files that the rest of the
+// case checks, so each must match one.
+func (u upgrade) handOver(patterns ...string) {
+	u.Helper()
+	var files []string
+	check(u.T, fs.WalkDir(os.DirFS(u.old.dir), ".", func(name string, d fs.DirEntry, err error) error {
+		if err == nil && !d.IsDir() && !u.old.inputs[name] {
+			files = append(files, name)
+		}
+		return err
+	}))
+	matches := func(pattern, name string) bool {
+		ok, err := filepath.Match(pattern, name)
+		check(u.T, err)
+		return ok
 	}
-	return m[1]
-}
-
-func TestStored(t *testing.T) {
-	released := filepath.Join(process.Tool(t, "released"), "chancery")
-	current, err := parts.Binary(t.Context(), t.TempDir())
-	check(t, err)
-	sqlite := func(*testing.T) string { return "sqlite: state.db" }
-	const format3, format4 = "rotate start --root", "trust migrate start --to next.test"
-	for name, c := range map[string]struct {
-		store    func(*testing.T) string
-		rotation string
-	}{
-		"sqlite3": {sqlite, format3},
-		"sqlite4": {sqlite, format4},
-		"postgres": {func(t *testing.T) string {
-			db := pgtest.New(t)
-			return fmt.Sprintf("replica: a, postgres: {url: %q}", db.URL(db.Database(t), pgtest.Admin))
-		}, format4},
-		"kubernetes": {func(t *testing.T) string {
-			return fmt.Sprintf("replica: a, kubernetes: {namespace: kube-system, kubeconfig: %q}", apiserver.Start(t, "").AdminKubeconfig)
-		}, format3},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			dir := t.TempDir()
-			upgrade(t, site{t, dir, released}, site{t, dir, current}, c.store(t), c.rotation)
-		})
+	for _, name := range files {
+		if !slices.ContainsFunc(slices.Concat(patterns, commonFiles), func(p string) bool { return matches(p, name) }) {
+			u.Errorf("the release stores %s, which no check covers", name)
+		}
+	}
+	for _, p := range patterns {
+		if !slices.ContainsFunc(files, func(name string) bool { return matches(p, name) }) {
+			u.Errorf("the release did not write %s", p)
+		}
 	}
 }
 
-// upgrade has the released binary write everything it stores, and the current one continue from there.
-func upgrade(t *testing.T, old, now site, store, rotation string) {
-	const (
-		c      = " -c server.yaml"
-		roots  = "authority show -o pem"
-		barred = "spiffe://" + parts.TrustDomain + "/ns/a/sa/barred"
-		fetch  = "svid fetch -o json --socket agent.sock"
-	)
-	tokens, err := parts.NewTokens(old.dir + "/jwks.json")
-	check(t, err)
-	workload, err := tokens.Workload(0, 1)
-	check(t, err)
-	listen, serverHTTP, agentHTTP := process.FreeAddr(t), process.FreeAddr(t), process.FreeAddr(t)
-	config := func(store string) string {
-		return fmt.Sprintf(`{trustDomain: %s, listen: %q, metrics: %q, auditLog: audit.jsonl, issuanceLog: log,
-  state: {%s, sealingKey: %[5]s/state.key}, policy: {files: [%[5]s/policy.yaml]}, rotation: {readers: 1h},
-  naming: {rules: [{service: a/web, identities: []}]},
-  clusters: [{name: k, issuer: %q, audiences: [%s], jwksFile: %[5]s/jwks.json}]}`,
-			parts.TrustDomain, listen, serverHTTP, store, old.dir, parts.TokenIssuer, parts.TokenAudience)
+// export has the release write the file "export", whose document must have this format.
+func (u upgrade) export(format int) {
+	u.Helper()
+	u.old.run("state export -o export" + c)
+	var export struct {
+		Format   int
+		Document []byte
 	}
-	write(t, old.dir+"/server.yaml", config(store))
-	write(t, old.dir+"/r/server.yaml", config("sqlite: state.db"))
-	write(t, old.dir+"/token", workload.Token)
-	write(t, old.dir+"/policy.yaml", "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: closed, namespace: bench-0}\nspec: {}")
-	write(t, old.dir+"/agent.yaml", fmt.Sprintf(`{server: %q, serverRoots: roots.pem, tokenFile: token, socket: agent.sock,
-  identity: %q, metrics: %q, labels: {}}`, listen, workload.ID, agentHTTP))
+	var stored struct{ Document struct{ Format int } }
+	check(u.T, json.Unmarshal([]byte(u.old.read("export")), &export))
+	check(u.T, json.Unmarshal(export.Document, &stored))
+	if export.Format != 1 || stored.Document.Format != format {
+		u.Fatalf("got export format %d and document format %d, want 1 and %d", export.Format, stored.Document.Format, format)
+	}
+}
+
+// restore imports the export into a new store, and returns the flag that selects its server.
+func (u upgrade) restore(keys string) string {
+	u.Helper()
+	u.now.configureServer("r/server", sqlite, keys)
+	u.now.run("state import export -c r/server.yaml --as test --confirm " + parts.TrustDomain)
+	return " -c r/server.yaml"
+}
+
+// authority covers the document in the middle of a rotation, its export, the replica's record, both logs and the
+// files of a sidecar agent.
+func (u upgrade) authority(store, rotation string, format int) {
+	const barred = "spiffe://" + parts.TrustDomain + "/ns/a/sa/barred"
+	old, now := u.old, u.now
+	keys := fmt.Sprintf(`policy: {files: [%s]}, rotation: {readers: 1h},
+  naming: {rules: [{service: a/web, identities: [%q]}]}`, old.path("policy.yaml"), workloadID)
+	old.configureServer("server", store, keys)
+	old.configureSidecar("agent", "labels: {}")
+	old.write("policy.yaml", closedPolicy)
 
 	old.run("authority init" + c)
-	server, agent := old.start("server", serverHTTP+"/readyz"), old.start("agent", agentHTTP+"/readyz")
+	server, agent := old.startServer(), old.start("agent", "agent", "/readyz")
 	serial := old.field(old.run(fetch), "serial")
-	requestService(t, old.dir)
-	old.await("log search "+serial+c, workload.ID)
+	old.awaitService()
+	old.awaitFile("agent.sock.bundle.naming", workloadID)
+	old.awaitFile("policy-objects.json", "closed")
+	old.await("log search "+serial+c, workloadID)
 	old.run("revoke " + serial + c)
 	old.run("revoke " + barred + c)
-	old.await(rotation+c, "")
-	old.await("rotate status -o json"+c, `"distribute"`)
-	wantRotation, wantRoots := old.field(old.run("rotate status -o json"+c), "id"), old.run(roots+c)
-	old.run("state export -o export" + c)
-	check(t, agent.Stop(t, time.Minute))
-	check(t, server.Stop(t, time.Minute))
-	write(t, old.dir+"/checkpoint", old.read("log/checkpoint"))
-	wantAgent := old.field(old.read("agent.sock.consumers"), "agent")
-	old.read("agent.sock.bundle.federation")
+	old.await(rotation + c)
+	wantRotation := old.field(old.await("rotate status -o json"+c, `"distribute"`), "id")
+	wantRoots := old.run(showRoots + c)
+	u.export(format)
+	old.stop(agent, server)
+	old.write("checkpoint", old.read("log/checkpoint"))
+	wantAgent, wantAudit := old.field(old.read("agent.sock.consumers"), "agent"), old.read("audit.jsonl")
+	u.handOver("export", "policy-objects.json", "agent.sock.consumers", "agent.sock.bundle", "agent.sock.bundle.federation",
+		"agent.sock.bundle.naming", "agent.sock.bundle.policies")
 
 	// The agent starts without a server and without serverRoots, so it depends on its own files.
-	write(t, old.dir+"/agent.yaml", strings.Replace(old.read("agent.yaml"), "roots.pem", "missing.pem", 1))
-	agent = now.start("agent", agentHTTP+"/healthz")
-	policies, err := process.HTTPGet(http.DefaultClient, "http://"+agentHTTP+"/policies")
-	if !strings.Contains(string(policies), "closed") || strings.Contains(agent.Log(), "ERROR") {
-		t.Errorf("the agent did not load its files: %v\n%s", err, policies)
+	now.replace("agent.yaml", "roots.pem", "missing.pem")
+	agent = now.start("agent", "agent", "/healthz")
+	now.awaitHTTP("agent", "/policies", "closed")
+	if strings.Contains(agent.Log(), "ERROR") {
+		u.Error("the agent did not load its files")
 	}
-	server = now.start("server", serverHTTP+"/readyz")
+	server = now.startServer()
 	now.await(fetch, strings.TrimLeft(serial, "0")) // on a CRL
-	if got := now.field(now.read("agent.sock.consumers"), "agent"); got != wantAgent {
-		t.Errorf("the consumer table's ID changed from %s to %s", wantAgent, got)
-	}
-	now.await(roots+c, wantRoots)
+	now.equal("the consumer table's ID", now.field(now.read("agent.sock.consumers"), "agent"), wantAgent)
+	now.await(showRoots+c, wantRoots)
 	now.await("revoke list"+c, barred)
 	now.await("rotate status -o json"+c, wantRotation)
 	now.run("log prove " + serial + c)
-	check(t, server.Stop(t, time.Minute))
+	now.await("log events --event admin"+c, barred)
+	now.contains("the audit log", now.read("audit.jsonl"), wantAudit)
+	now.stop(agent, server)
 	now.run("log verify log --checkpoint checkpoint --key log/log.pub")
-	now.run("state import export -c r/server.yaml --as test --confirm " + parts.TrustDomain)
-	now.await(roots+" -c r/server.yaml", wantRoots)
+	now.await(showRoots+u.restore(keys), wantRoots)
 }
 
-// requestService makes the agent write its secure naming file.
-func requestService(t *testing.T, dir string) {
-	conn, err := grpc.NewClient("unix:"+dir+"/agent.sock", grpc.WithTransportCredentials(insecure.NewCredentials()))
-	check(t, err)
+// awaitService waits until the agent serves the identities of the service a/web.
+func (s site) awaitService() {
+	conn, err := grpc.NewClient("unix:"+s.path("agent.sock"), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	check(s.T, err)
 	defer conn.Close()
-	process.Eventually(t, time.Minute, "the agent knows the service", func() error {
+	process.Eventually(s, timeout, "the agent knows the service", func() error {
 		request := &discoveryv3.DiscoveryRequest{ResourceNames: []string{"service:a/web"}}
-		_, fetchErr := secretv3.NewSecretDiscoveryServiceClient(conn).FetchSecrets(t.Context(), request)
-		_, statErr := os.Stat(dir + "/agent.sock.bundle.naming")
+		_, fetchErr := secretv3.NewSecretDiscoveryServiceClient(conn).FetchSecrets(s.Context(), request)
+		_, statErr := os.Stat(s.path("agent.sock.bundle.naming"))
 		return errors.Join(fetchErr, statErr)
 	})
+}
+
+// dev covers the directory of `chancery dev`.
+func (u upgrade) dev() {
+	run := func(s site) (roots string) {
+		p := s.launch("dev", fmt.Sprintf("dev --dir %s --listen %s --metrics %s", s.dir, s.listen, process.FreeAddr(u)))
+		s.await(fetch, "spiffe://")
+		roots = s.run(showRoots + c)
+		s.stop(p)
+		return roots
+	}
+	for name := range u.old.inputs {
+		check(u.T, os.Remove(u.old.path(name)))
+	}
+	clear(u.old.inputs)
+	want := run(u.old)
+	u.handOver("server.yaml", "agent.yaml")
+	u.now.equal("the roots", run(u.now), want)
 }

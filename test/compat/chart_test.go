@@ -1,0 +1,102 @@
+package compat
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+
+	"github.com/chancery-project/chancery/test/process"
+)
+
+const chart = "deploy/helm/chancery"
+
+// TestChart renders the current chart as `helm upgrade --reuse-values` does: the released values.yaml takes the place
+// of its own, so that every newer value is missing. test/cluster upgrades a running installation.
+func TestChart(t *testing.T) {
+	eachRelease(t, machinesRelease, func(t *testing.T, r release) {
+		released, reused := filepath.Join(r.dir, "chart"), t.TempDir()
+		values, err := os.ReadFile(filepath.Join(released, "values.yaml"))
+		check(t, err)
+		checkKept(t, valuePaths(t, string(values)), valuePaths(t, readCurrent(t, chart+"/values.yaml")))
+		check(t, os.CopyFS(reused, os.DirFS(filepath.Join(process.Root(t), chart))))
+		write(t, filepath.Join(reused, "values.yaml"), string(values))
+		for _, set := range []string{
+			"",
+			"server.replicas=1,agent.enabled=false,admin.enabled=false,networkPolicy.enabled=false,policy.enabled=false",
+			"jwt.enabled=true,mesh.enabled=true,mesh.installCRDs=true,linkerd.enabled=true,linkerd.installCRDs=true," +
+				"kuma.installCRDs=true,istio.enabled=true,monitoring.enabled=true,policy.webhook=true," +
+				"server.externalService.type=NodePort",
+		} {
+			before, after := render(t, released, set), render(t, reused, set)
+			checkKept(t, slices.Sorted(maps.Keys(before)), slices.Sorted(maps.Keys(after)))
+			for name, want := range before {
+				if got, ok := after[name]; ok && !reflect.DeepEqual(got, want) {
+					t.Errorf("%s: an immutable field changed from %v to %v", name, want, got)
+				}
+			}
+		}
+	})
+}
+
+// valuePaths returns the path of every key in a values file.
+func valuePaths(t *testing.T, text string) (paths []string) {
+	var values map[string]any
+	check(t, yaml.Unmarshal([]byte(text), &values))
+	var walk func(string, map[string]any)
+	walk = func(prefix string, values map[string]any) {
+		for key, value := range values {
+			paths = append(paths, prefix+key)
+			if group, ok := value.(map[string]any); ok {
+				walk(prefix+key+".", group)
+			}
+		}
+	}
+	walk("", values)
+	return paths
+}
+
+// immutable lists the fields of a spec that the API server does not let an upgrade change.
+var immutable = map[string][]string{
+	"StatefulSet": {"selector", "serviceName", "podManagementPolicy", "volumeClaimTemplates"},
+	"DaemonSet":   {"selector"},
+	"Service":     {"clusterIP"},
+	"CSIDriver":   {"attachRequired", "volumeLifecycleModes"},
+}
+
+// render returns the immutable fields of each object of a chart.
+func render(t *testing.T, dir, set string) map[string][]any {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := exec.CommandContext(t.Context(), filepath.Join(process.Tool(t, "kubernetes"), "bin/helm"),
+		"template", "chancery", dir, "--is-upgrade", "--namespace", "chancery", "--set", "image=images.test/chancery:1,"+set,
+		"--api-versions", "monitoring.coreos.com/v1/ServiceMonitor,monitoring.coreos.com/v1/PrometheusRule")
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("rendering %s with %q: %v\n%s", dir, set, err, &stderr)
+	}
+	objects := map[string][]any{}
+	for text := range strings.SplitSeq(string(out), "\n---\n") {
+		var o struct {
+			Kind     string
+			Metadata struct{ Namespace, Name string }
+			Spec     map[string]any
+			RoleRef  any
+		}
+		check(t, yaml.Unmarshal([]byte(text), &o))
+		fields := []any{o.RoleRef}
+		for _, key := range immutable[o.Kind] {
+			fields = append(fields, o.Spec[key])
+		}
+		objects[fmt.Sprintf("%s %s/%s", o.Kind, o.Metadata.Namespace, o.Metadata.Name)] = fields
+	}
+	return objects
+}

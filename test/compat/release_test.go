@@ -1,0 +1,84 @@
+package compat
+
+import (
+	"context"
+	_ "embed"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+//go:embed releases.txt
+var releases string
+
+// machinesRelease added machines, JWT-SVIDs, the node agent, log retention, the chart and the generated references.
+const machinesRelease = "01e23d2c"
+
+// release is an installed release.
+type release struct {
+	commit, dir string
+}
+
+func (r release) binary() string { return filepath.Join(r.dir, "chancery") }
+
+// since reports whether r is the release with this commit or a later one. Every release is since "".
+func (r release) since(commit string) bool {
+	return strings.Index(releases, r.commit) >= strings.Index(releases, commit)
+}
+
+// git runs a command in the repository and returns its output.
+func git(t *testing.T, args ...string) string {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := exec.CommandContext(t.Context(), "git", args...)
+	cmd.Dir, cmd.Stderr = process.Root(t), &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("git %v: %v\n%s", args, err, &stderr)
+	}
+	return string(out)
+}
+
+// eachRelease runs a parallel subtest for each release since a commit.
+func eachRelease(t *testing.T, since string, test func(*testing.T, release)) {
+	t.Parallel()
+	for line := range strings.Lines(releases) {
+		commit, tool, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if (release{commit: commit}).since(since) {
+			t.Run(commit, func(t *testing.T) {
+				t.Parallel()
+				test(t, release{commit, process.Tool(t, tool)})
+			})
+		}
+	}
+}
+
+var (
+	buildDir string
+	build    = sync.OnceValues(func() (string, error) { return parts.Binary(context.Background(), buildDir) })
+)
+
+// currentBinary returns the binary of this tree.
+func currentBinary(t *testing.T) string {
+	t.Helper()
+	path, err := build()
+	check(t, err)
+	return path
+}
+
+func TestMain(m *testing.M) {
+	var err error
+	if buildDir, err = os.MkdirTemp("", "compat"); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	defer os.RemoveAll(buildDir)
+	m.Run()
+}

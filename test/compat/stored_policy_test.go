@@ -1,0 +1,91 @@
+package compat
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+)
+
+const closedPolicy = `apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: closed, namespace: default}
+spec: {}
+`
+
+// policies covers the last valid version of each policy, and the cached keys of a token issuer.
+func (u upgrade) policies() {
+	old, now := u.old, u.now
+	jwks := old.read("jwks.json")
+	var down atomic.Bool
+	issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if down.Load() {
+			http.Error(w, "down", http.StatusServiceUnavailable)
+			return
+		}
+		io.WriteString(w, jwks)
+	}))
+	defer issuer.Close()
+	old.write("policy.yaml", fmt.Sprintf(`apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: paths, namespace: default}
+spec: {action: ALLOW, rules: [{to: [{operation: {paths: [/released]}}]}]}
+---
+apiVersion: security.istio.io/v1
+kind: RequestAuthentication
+metadata: {name: tokens, namespace: default}
+spec: {jwtRules: [{issuer: issuer.test, jwksUri: %q}]}
+`, issuer.URL))
+	old.configureServer("server", sqlite,
+		"policy: {files: [policy.yaml], jwks: {allowHTTP: true, allowNetworks: [127.0.0.1/32]}}")
+	old.run("authority init" + c)
+	server, keyID := old.startServer(), old.field(jwks, "kid")
+	old.awaitFile("policy-objects.json", "/released")
+	old.awaitFile("policy-keys.json")
+	old.stop(server)
+	u.handOver("policy-objects.json", "policy-keys.json")
+
+	// The agent is new, so all that it gets comes from the server's files.
+	down.Store(true)
+	now.replace("policy.yaml", "action: ALLOW, rules: [{to: [{operation: {paths: [/released]}}]}]", "action: INVALID")
+	now.configureSidecar("agent", "labels: {}")
+	server = now.startServer()
+	agent := now.start("agent", "agent", "/readyz")
+	now.awaitFile("agent.sock.bundle.policies", "/released", keyID)
+	now.stop(agent, server)
+}
+
+// mesh covers the last valid version of a DestinationRule.
+func (u upgrade) mesh() {
+	old, now := u.old, u.now
+	old.write("mesh.yaml", `apiVersion: v1
+kind: Service
+metadata: {name: db, namespace: default}
+spec: {clusterIP: 240.0.0.1, ports: [{name: http, port: 80}]}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: web-1, namespace: default}
+spec: {serviceAccountName: web, containers: [{name: app, image: app}]}
+status: {phase: Running, podIP: 192.0.2.1}
+---
+apiVersion: networking.istio.io/v1
+kind: DestinationRule
+metadata: {name: released, namespace: default}
+spec: {host: db.default.svc.cluster.local, trafficPolicy: {tls: {mode: ISTIO_MUTUAL}}}
+`)
+	old.configureServer("server", sqlite, "mesh: {files: [mesh.yaml]}")
+	old.run("authority init" + c)
+	const route = "mesh route --from default/web-1 --to default/db:80" + c
+	server := old.startServer()
+	old.await(route, "ISTIO_MUTUAL")
+	old.awaitFile("mesh-objects.json", "released")
+	old.stop(server)
+	u.handOver("mesh-objects.json")
+
+	now.replace("mesh.yaml", "ISTIO_MUTUAL", "INVALID")
+	server = now.startServer()
+	now.await(route, "ISTIO_MUTUAL")
+	now.stop(server)
+}

@@ -59,8 +59,8 @@ func testCommands(r release, old, now, server site) {
 	for _, report := range reports {
 		// Both are repeated, because some keys depend on the moment.
 		now.eventually(report+" prints the released keys", func() (string, error) {
-			want, oldErr := old.try(report + " -o json" + c)
-			got, nowErr := now.try(report + " -o json" + c)
+			want, oldErr := old.report(report + " -o json" + c)
+			got, nowErr := now.report(report + " -o json" + c)
 			return "", errors.Join(oldErr, nowErr, missing(want, "{"), missing(got, jsonKey.FindAllString(want, -1)...))
 		})
 	}

@@ -165,6 +165,15 @@ func (s site) try(args string) (string, error) {
 	return string(out), err
 }
 
+// report is try for a command that exits with 2 if it has findings.
+func (s site) report(args string) (string, error) {
+	out, err := s.try(args)
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 2 {
+		err = nil
+	}
+	return out, err
+}
+
 func (s site) run(args string) string {
 	s.Helper()
 	out, err := s.try(args)

@@ -64,12 +64,6 @@ kind: Service
 metadata: {name: db, namespace: default}
 spec: {clusterIP: 240.0.0.1, ports: [{name: http, port: 80}]}
 ---
-apiVersion: v1
-kind: Pod
-metadata: {name: web-1, namespace: default}
-spec: {serviceAccountName: web, containers: [{name: app, image: app}]}
-status: {phase: Running, podIP: 192.0.2.1}
----
 apiVersion: networking.istio.io/v1
 kind: DestinationRule
 metadata: {name: released, namespace: default}
@@ -77,15 +71,14 @@ spec: {host: db.default.svc.cluster.local, trafficPolicy: {tls: {mode: ISTIO_MUT
 `)
 	old.configureServer("server", sqlite, "mesh: {files: [mesh.yaml]}")
 	old.run("authority init" + c)
-	const route = "mesh route --from default/web-1 --to default/db:80" + c
 	server := old.startServer()
-	old.await(route, "ISTIO_MUTUAL")
-	old.awaitFile("mesh-objects.json", "released")
+	old.awaitFile("mesh-objects.json", "ISTIO_MUTUAL")
 	old.stop(server)
 	u.handOver("mesh-objects.json")
 
 	now.replace("mesh.yaml", "ISTIO_MUTUAL", "INVALID")
 	server = now.startServer()
-	now.await(route, "ISTIO_MUTUAL")
+	now.eventually("the rule stays in effect", func() (string, error) { return now.report("mesh status -o json" + c) },
+		`"released"`, `"lastGood": true`)
 	now.stop(server)
 }

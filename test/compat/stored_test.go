@@ -62,10 +62,11 @@ func TestStored(t *testing.T) {
 	})
 }
 
-// commonFiles are written in most cases, and checked by upgrade.authority. The last line has no content to check.
+// commonFiles are written in most cases, and checked by upgrade.authority and upgrade.retention. The last
+// line has no content to check.
 var commonFiles = strings.Fields(`
 	state.db* state.key state.mark roots.pem consumers.sealed audit.jsonl
-	log/checkpoint log/log.key log/log.pub log/journal.? log/tile/*/*.p/*
+	log/checkpoint log/checkpoints/* log/log.key log/log.pub log/journal.? log/tile/*/*.p/*
 	agent.sock.consumers agent.sock.bundle agent.sock.bundle.federation
 	*.lock */*.lock disk.reserve audit.jsonl.bounded`)
 
@@ -101,16 +102,17 @@ func (u upgrade) handOver(patterns ...string) {
 func (u upgrade) export(format int) {
 	u.Helper()
 	u.old.run("state export -o export" + c)
-	var export struct {
-		Format   int
-		Document []byte
+	var file struct {
+		Export struct {
+			Format   int
+			Document []byte
+		}
 	}
 	var stored struct{ Document struct{ Format int } }
-	check(u.T, json.Unmarshal([]byte(u.old.read("export")), &export))
-	check(u.T, json.Unmarshal(export.Document, &stored))
-	if export.Format != 1 || stored.Document.Format != format {
-		u.Fatalf("got export format %d and document format %d, want 1 and %d", export.Format, stored.Document.Format, format)
-	}
+	check(u.T, json.Unmarshal([]byte(u.old.read("export")), &file))
+	check(u.T, json.Unmarshal(file.Export.Document, &stored))
+	u.old.equal("the formats of the export and its document",
+		fmt.Sprint(file.Export.Format, stored.Document.Format), fmt.Sprint(1, format))
 }
 
 // restore imports the export into a new store, and returns the flag that selects its server.
@@ -199,6 +201,14 @@ func (u upgrade) dev() {
 	}
 	clear(u.old.inputs)
 	want := run(u.old)
-	u.handOver("server.yaml", "agent.yaml")
+	table := fmt.Sprint("agent.sock.consumers.", os.Getuid())
+	wantKey, wantAgent := u.old.read("tokens.key"), u.old.field(u.old.read(table), "agent")
+	written := []string{"server.yaml", "tokens.key", "jwks.json", "token", table, "agent.sock.bundle.*"}
+	if u.since(machinesRelease) {
+		written = append(written, "agent.sock.jwt.*")
+	}
+	u.handOver(written...)
 	u.now.equal("the roots", run(u.now), want)
+	u.now.equal("the token issuer's key", u.now.read("tokens.key"), wantKey)
+	u.now.equal("the consumer table's ID", u.now.field(u.now.read(table), "agent"), wantAgent)
 }

@@ -33,55 +33,52 @@ func readCurrent(t *testing.T, name string) string {
 	return string(data)
 }
 
-var (
-	commandList = regexp.MustCompile(`(?s)\n[^\n]*:\n((?:  [^\n]*\n)+)`)
-	commandLine = regexp.MustCompile(`(?m)^  ([a-z][a-z-]*) `)
-	flagLine    = regexp.MustCompile(`(?m)^ +(-\w, )?(--[\w-]+)( \w+)?  `)
-)
+// references returns a page of the docs in the release and in this tree. These pages are generated, and other tests keep
+// them equal to the code. The first release had none, and machinesRelease has all of its names.
+func references(t *testing.T, r release, page string) (released, current string) {
+	return git(t, "show", r.commit+":docs/"+page), readCurrent(t, "docs/"+page)
+}
 
-// TestFlags finds each released command and flag in the released help, and has the current binary accept it. Hidden and
-// deprecated ones count as kept.
 func TestFlags(t *testing.T) {
-	eachRelease(t, "", func(t *testing.T, r release) {
-		old, now := newSite(t, r)
-		flags := 0
-		var walk func(command string)
-		walk = func(command string) {
-			help, current := old.run(command+" --help"), now.run(command+" --help")
-			now.contains("the help of "+command, current, "Usage:\n  chancery"+command)
-			for _, m := range flagLine.FindAllStringSubmatch(help, -1) {
-				flags++
-				if !strings.Contains(current, m[1]+m[2]+m[3]+" ") && !accepts(now, command, m[1], m[2], m[3] != "") {
-					t.Errorf("chancery%s: %s%s%s was removed or changed", command, m[1], m[2], m[3])
-				}
-			}
-			_, lists, _ := strings.Cut(help, "Usage:")
-			for _, list := range commandList.FindAllStringSubmatch(lists, -1) {
-				for _, m := range commandLine.FindAllStringSubmatch(list[1], -1) {
-					if m[1] != "chancery" && m[1] != "help" && m[1] != "completion" && strings.Contains(lists, "[command]") {
-						walk(command + " " + m[1])
-					}
-				}
-			}
-		}
-		walk("")
-		if flags < 100 {
-			t.Errorf("found only %d flags in the released help", flags)
-		}
+	eachRelease(t, machinesRelease, func(t *testing.T, r release) {
+		released, current := references(t, r, "cli.md")
+		documented := commandLines(current)
+		_, now := newSite(t, r)
+		checkKept(t, commandLines(released), slices.DeleteFunc(commandLines(released), func(line string) bool {
+			return !slices.Contains(documented, line) && !accepts(now, line)
+		}))
 	})
 }
 
-// accepts reports whether a command parses a flag in its long and its short form.
-func accepts(s site, command, short, long string, takesValue bool) bool {
-	for _, flag := range strings.Fields(strings.TrimSuffix(short, ", ") + " " + long) {
-		if takesValue {
-			flag += " 0"
+// accepts reports whether the binary still has a command or flag that the reference omits, as it does deprecated ones.
+func accepts(s site, line string) bool {
+	command, _, _ := strings.Cut(line, " -")
+	help, err := s.try(line + " --help")
+	return err == nil && strings.Contains(help, "chancery "+command)
+}
+
+var (
+	usageLine = regexp.MustCompile("^`chancery((?: [a-z][a-z-]*)+)[ `]")
+	flagName  = regexp.MustCompile("[ `\\[|](--?[a-z][a-z-]*)")
+)
+
+// commandLines returns each command of the reference alone, and with each of its flags.
+func commandLines(reference string) (lines []string) {
+	_, reference, _ = strings.Cut(reference, "\n## ")
+	command := ""
+	for line := range strings.Lines(reference) {
+		if m := usageLine.FindStringSubmatch(line); m != nil {
+			command = m[1][1:]
+			lines = append(lines, command)
+		} else if !strings.HasPrefix(line, "- `") {
+			continue
 		}
-		if _, err := s.try(command + " " + flag + " --help"); err != nil {
-			return false
+		names, _, _ := strings.Cut(line, "`:")
+		for _, m := range flagName.FindAllStringSubmatch(names, -1) {
+			lines = append(lines, command+" "+m[1]+"=0") // a valid value of every type
 		}
 	}
-	return true
+	return lines
 }
 
 // referenceRows returns the first cells of each table row in a generated reference, after the name of its section.
@@ -97,29 +94,17 @@ func referenceRows(reference string, cells int) (rows []string) {
 	return rows
 }
 
-// TestConfigKeys compares the names and types in the references, which other tests keep equal to the code.
 func TestConfigKeys(t *testing.T) {
-	eachRelease(t, "", func(t *testing.T, r release) {
-		released, current := git(t, "show", r.commit+":docs/config.md"), readCurrent(t, "docs/config.md")
-		if r.since(machinesRelease) {
-			checkKept(t, referenceRows(released, 2), referenceRows(current, 2))
-			return
-		}
-		// The earlier reference has no full paths, so only the last part of each key is compared.
-		key := regexp.MustCompile("(?m)^\\| `(?:[^`]*\\.)?(\\w+)` \\|")
-		checkKept(t, submatches(key, released), submatches(key, current))
+	eachRelease(t, machinesRelease, func(t *testing.T, r release) {
+		released, current := references(t, r, "config.md")
+		checkKept(t, referenceRows(released, 2), referenceRows(current, 2))
 	})
 }
 
 func TestMetrics(t *testing.T) {
-	eachRelease(t, "", func(t *testing.T, r release) {
-		current := readCurrent(t, "docs/metrics.md")
-		if r.since(machinesRelease) {
-			checkKept(t, metrics(git(t, "show", r.commit+":docs/metrics.md")), metrics(current))
-			return
-		}
-		name := regexp.MustCompile("(?m)^\\| `(chancery_\\w+)")
-		checkKept(t, submatches(name, git(t, "grep", "-h", "chancery_", r.commit, "--", "docs")), submatches(name, current))
+	eachRelease(t, machinesRelease, func(t *testing.T, r release) {
+		released, current := references(t, r, "metrics.md")
+		checkKept(t, metrics(released), metrics(current))
 	})
 }
 
@@ -131,13 +116,6 @@ func metrics(reference string) (all []string) {
 		for label := range strings.FieldsSeq(strings.ReplaceAll(labels, ",", " ")) {
 			all = append(all, metric+label)
 		}
-	}
-	return all
-}
-
-func submatches(re *regexp.Regexp, text string) (all []string) {
-	for _, m := range re.FindAllStringSubmatch(text, -1) {
-		all = append(all, m[1])
 	}
 	return all
 }

@@ -10,7 +10,7 @@ import (
 // TestCommands runs the commands of one version against the other version's server. The current ones must print every
 // JSON key that the released ones do.
 func TestCommands(t *testing.T) {
-	eachRelease(t, "", func(t *testing.T, r release) {
+	eachRelease(t, sinceForSlowTests(), func(t *testing.T, r release) {
 		for _, name := range []string{"released server", "current server"} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()

@@ -23,17 +23,16 @@ const shortLived = "profile: {defaultTTL: 10s, maxTTL: 10s}"
 
 // TestMixed runs released and current processes together, through issuance, renewal and a root rotation.
 func TestMixed(t *testing.T) {
-	eachRelease(t, "", func(t *testing.T, r release) {
+	eachRelease(t, sinceForSlowTests(), func(t *testing.T, r release) {
+		var wg sync.WaitGroup // the cases mostly wait, so they share one slot of -parallel
+		defer wg.Wait()
 		for name, run := range map[string]func(old, now site){
 			"released agents": func(old, now site) { testAgents(r, now, old) },
 			"released server": func(old, now site) { testAgents(r, old, now) },
 			"released leader": func(old, now site) { testReplicas(old, now) },
 			"current leader":  func(old, now site) { testReplicas(now, old) },
 		} {
-			t.Run(name, func(t *testing.T) {
-				t.Parallel()
-				run(newSite(t, r))
-			})
+			wg.Go(func() { t.Run(name, func(t *testing.T) { run(newSite(t, r)) }) })
 		}
 	})
 }
@@ -80,7 +79,7 @@ func (s site) checkNode(formerRoots string, root *x509.Certificate) {
 }
 
 // testReplicas is the middle of a rolling upgrade: two versions share a store, each with an agent of the other. The
-// leader's gates and CRLs depend on the follower's status record.
+// leader's gates depend on the follower's status record.
 func testReplicas(leader, follower site) {
 	store := postgresStore(leader.T)
 	follower.listen = process.FreeAddr(follower)
@@ -97,8 +96,8 @@ func testReplicas(leader, follower site) {
 	workloads := []*workload{leader.watch("agent.sock"), leader.watch("agent-b.sock")}
 	follower.rotateRoot(" -c b/server.yaml", workloads)
 
-	// Only the follower's log has this identity's certificates, so they reach the leader's CRL by its record.
-	serial := leader.field(leader.run("svid fetch -o json --socket agent-b.sock"), "serial")
+	// The leader revokes a certificate that only the follower's log has.
+	serial := leader.field(leader.await("svid fetch -o json --socket agent-b.sock"), "serial")
 	leader.await("revoke " + serial + c)
 	follower.await("revoke list -c b/server.yaml", strings.TrimLeft(serial, "0"))
 }
@@ -111,7 +110,8 @@ func (s site) rotateRoot(server string, workloads []*workload) *x509.Certificate
 	}
 	before := s.run(showRoots + server)
 	s.await("rotate start --root" + server)
-	status := s.await("rotate status -o json"+server, `"outcome"`)
+	s.Log(s.run("rotate status -w" + server))
+	status := s.run("rotate status -o json" + server)
 	var finished struct {
 		Past []struct {
 			Outcome   string

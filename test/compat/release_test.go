@@ -46,6 +46,15 @@ func git(t *testing.T, args ...string) string {
 	return string(out)
 }
 
+// sinceForSlowTests returns the first release that slow tests cover: the newest, except in a full run.
+func sinceForSlowTests() string {
+	if process.Full() {
+		return ""
+	}
+	fields := strings.Fields(releases)
+	return fields[len(fields)-2]
+}
+
 // eachRelease runs a parallel subtest for each release since a commit.
 func eachRelease(t *testing.T, since string, test func(*testing.T, release)) {
 	t.Parallel()

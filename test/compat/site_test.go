@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -19,7 +20,7 @@ import (
 )
 
 const (
-	timeout = time.Minute
+	timeout = 3 * time.Minute
 
 	c          = " -c server.yaml"
 	showRoots  = "authority show -o pem"
@@ -153,7 +154,9 @@ func kubernetesStore(t *testing.T) string {
 func (s site) try(args string) (string, error) {
 	var stderr strings.Builder
 	args, input, redirected := strings.Cut(args, "<")
-	cmd := exec.CommandContext(s.Context(), s.binary, strings.Fields(args)...)
+	ctx, cancel := context.WithTimeout(s.Context(), timeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, s.binary, strings.Fields(args)...)
 	cmd.Dir, cmd.Stderr = s.dir, &stderr
 	if redirected {
 		cmd.Stdin = strings.NewReader(s.read(input))

@@ -70,6 +70,7 @@ func (u upgrade) machines() {
 	now.stop(agent, server)
 
 	restored := u.restore("jwt: {}")
+	now.run("replica forget server" + restored) // its issuance log stayed behind
 	server = now.start("server", "r/server", "/readyz")
 	now.await("machine list"+restored, "/machine/vm")
 	now.await("registration list"+restored, "/billing")

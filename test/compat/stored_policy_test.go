@@ -78,7 +78,9 @@ spec: {host: db.default.svc.cluster.local, trafficPolicy: {tls: {mode: ISTIO_MUT
 
 	now.replace("mesh.yaml", "ISTIO_MUTUAL", "INVALID")
 	server = now.startServer()
-	now.eventually("the rule stays in effect", func() (string, error) { return now.report("mesh status -o json" + c) },
-		`"released"`, `"lastGood": true`)
+	now.eventually("the rule stays in effect", func() (string, error) {
+		out, _ := now.try("mesh status -o json" + c) // exits with 1 for the invalid rule
+		return out, nil
+	}, `"released"`, `"lastGood": true`)
 	now.stop(server)
 }

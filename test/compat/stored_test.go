@@ -62,10 +62,10 @@ func TestStored(t *testing.T) {
 	})
 }
 
-// commonFiles are written in most cases, and checked by upgrade.authority and upgrade.retention. The last
-// line has no content to check.
+// commonFiles are written in many cases, and checked by upgrade.authority, credentials, policies or retention. Those in
+// the last line have no content.
 var commonFiles = strings.Fields(`
-	state.db* state.key state.mark roots.pem consumers.sealed audit.jsonl
+	state.db* state.key state.mark roots.pem consumers.sealed policy-keys.json audit.jsonl
 	log/checkpoint log/checkpoints/* log/log.key log/log.pub log/journal.? log/tile/*/*.p/*
 	agent.sock.consumers agent.sock.bundle agent.sock.bundle.federation
 	*.lock */*.lock disk.reserve audit.jsonl.bounded`)

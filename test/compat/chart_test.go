@@ -30,7 +30,8 @@ func TestChart(t *testing.T) {
 		write(t, filepath.Join(reused, "values.yaml"), string(values))
 		for _, set := range []string{
 			"",
-			"server.replicas=1,agent.enabled=false,admin.enabled=false,networkPolicy.enabled=false,policy.enabled=false",
+			"server.replicas=1,agent.enabled=false,admin.enabled=false," +
+				"networkPolicy.enabled=false,policy.enabled=false",
 			"jwt.enabled=true,mesh.enabled=true,mesh.installCRDs=true,linkerd.enabled=true,linkerd.installCRDs=true," +
 				"kuma.installCRDs=true,istio.enabled=true,monitoring.enabled=true,policy.webhook=true," +
 				"server.externalService.type=NodePort",
@@ -76,7 +77,8 @@ func render(t *testing.T, dir, set string) map[string][]any {
 	t.Helper()
 	var stderr strings.Builder
 	cmd := exec.CommandContext(t.Context(), filepath.Join(process.Tool(t, "kubernetes"), "bin/helm"),
-		"template", "chancery", dir, "--is-upgrade", "--namespace", "chancery", "--set", "image=images.test/chancery:1,"+set,
+		"template", "chancery", dir, "--is-upgrade", "--namespace", "chancery",
+		"--set", "image=images.test/chancery:1,"+set,
 		"--api-versions", "monitoring.coreos.com/v1/ServiceMonitor,monitoring.coreos.com/v1/PrometheusRule")
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()

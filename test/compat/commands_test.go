@@ -28,7 +28,8 @@ func TestCommands(t *testing.T) {
 var jsonKey = regexp.MustCompile(`"(\w+)":`)
 
 func testCommands(r release, old, now, server site) {
-	keys := "policy: {files: [policy.yaml]}, naming: {rules: [{service: a/web, identities: []}]}, rotation: {readers: 1h}"
+	keys := `policy: {files: [policy.yaml]}, naming: {rules: [{service: a/web, identities: []}]},
+  rotation: {readers: 1h}`
 	reports := []string{
 		"status", "doctor", "authority show", "replica list", "revoke list", "rotate plan --root", "rotate status",
 		"trust list", "naming list", "naming show a/web", "policy status", "log search " + workloadID,

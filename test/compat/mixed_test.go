@@ -184,7 +184,7 @@ func (w *workload) await(what string, done func() bool) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if !done() {
-			return errors.Join(fmt.Errorf("it has served %d SVIDs, and has %d roots", len(w.serials), len(w.roots)), w.err)
+			return errors.Join(fmt.Errorf("%d SVIDs so far, %d roots", len(w.serials), len(w.roots)), w.err)
 		}
 		return nil
 	})

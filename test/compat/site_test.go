@@ -111,8 +111,8 @@ func (s site) configureServer(name, store, more string) {
 // configureSidecar writes the config of an agent for workloadID, with the socket NAME.sock.
 func (s site) configureSidecar(name, more string) {
 	s.Helper()
-	s.configure(name, fmt.Sprintf("server: %q, serverRoots: roots.pem, tokenFile: token, socket: %s.sock, identity: %q, %s",
-		s.listen, name, workloadID, more))
+	s.configure(name, fmt.Sprintf(`server: %q, serverRoots: roots.pem, tokenFile: token, socket: %s.sock,
+  identity: %q, %s`, s.listen, name, workloadID, more))
 }
 
 // configureNode writes the config of a node agent, and returns the keys that its server needs. The node has one
@@ -134,8 +134,8 @@ func (s site) configureNode(name string) (serverKeys string) {
 	check(s.T, os.MkdirAll(s.path("run"), 0o700))
 	s.configure(name, fmt.Sprintf(`server: %q, serverRoots: roots.pem, trustDomain: %s, tokenFile: node.token,
   socket: run/agent.sock, node: {stateDir: node}, cache: {keyFile: cache.key}`, s.listen, parts.TrustDomain))
-	return fmt.Sprintf("clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q, nodeAgents: [default/agent]}]",
-		api.Issuer, api.AdminKubeconfig)
+	return fmt.Sprintf(`clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q,
+  nodeAgents: [default/agent]}]`, api.Issuer, api.AdminKubeconfig)
 }
 
 // nodeSVID starts the sample of a node agent's metrics for the SVID of the pod db.
@@ -262,7 +262,9 @@ func (s site) field(text, key string) string {
 }
 
 func (s site) launch(name, args string) *process.Process {
-	return process.Start(s, process.Config{Name: filepath.Base(name), Path: s.binary, Dir: s.dir, Args: strings.Fields(args)})
+	return process.Start(s, process.Config{
+		Name: filepath.Base(name), Path: s.binary, Dir: s.dir, Args: strings.Fields(args),
+	})
 }
 
 // start runs a server or an agent with NAME.yaml until the probe, /readyz or /healthz, succeeds.

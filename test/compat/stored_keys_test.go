@@ -58,13 +58,15 @@ func (u upgrade) siblings() {
 	old, now := u.old, u.now
 	end := time.Now().AddDate(1, 0, 0).UTC().Format(time.RFC3339)
 	validity := "key: {generate: p256}, notAfter: " + end
-	old.write("ceremony.yaml", fmt.Sprintf(`{trustDomain: cluster.local, auditLog: ceremony.jsonl, output: made, steps: [
+	old.write("ceremony.yaml", fmt.Sprintf(`{trustDomain: cluster.local, auditLog: ceremony.jsonl, output: made,
+  steps: [
   {name: root, kind: root, %[1]s},
   {name: own, kind: issuer, by: root, %[1]s},
   {name: other, kind: issuer, by: root, %[1]s},
   {name: other-crl, kind: crl, by: other, number: 4711, nextUpdate: %[2]s}]}`, validity, end))
 	old.run("authority ceremony -c ceremony.yaml --sign")
-	for to, from := range map[string]string{"ca-cert": "own", "ca-key": "own-key", "cert-chain": "own", "root-cert": "root"} {
+	cacerts := map[string]string{"ca-cert": "own", "ca-key": "own-key", "cert-chain": "own", "root-cert": "root"}
+	for to, from := range cacerts {
 		old.write("issuer/"+to+".pem", old.read("made/"+from+".pem"))
 	}
 	old.configureServer("server", sqlite,

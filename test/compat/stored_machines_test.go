@@ -48,9 +48,9 @@ func (u upgrade) machines() {
 		u.Fatal("a machine enrolled without a server")
 	}
 	wantAgent := old.field(old.read("vm/agent.consumers"), "agent")
-	u.handOver("export", "vm/machine.json", "vm/machine-roots.pem", "vm/machine-bundle.json", "vm/machine-bundle.json.jwt",
-		"vm/machine-bundle.json.federation", "vm/agent.cache", "vm/cache.key", "vm/agent.consumers",
-		"later/machine-key.pending")
+	u.handOver("export", "later/machine-key.pending", "vm/machine.json", "vm/machine-roots.pem",
+		"vm/machine-bundle.json", "vm/machine-bundle.json.jwt", "vm/machine-bundle.json.federation",
+		"vm/agent.cache", "vm/cache.key", "vm/agent.consumers")
 
 	// Without a server, the SVID comes from the cache and the token's key from the JWT bundle file.
 	agent = now.start("agent", "machine", "/healthz")
@@ -108,7 +108,8 @@ func (u upgrade) credentials() {
 	old, now := u.old, u.now
 	address := process.FreeAddr(u)
 	remote := " --admin tls://" + address + " --admin-credentials "
-	old.configureServer("server", sqlite, fmt.Sprintf("admins: [%q], viewers: [%q], adminListen: %q", alice, workloadID, address))
+	old.configureServer("server", sqlite,
+		fmt.Sprintf("admins: [%q], viewers: [%q], adminListen: %q", alice, workloadID, address))
 	old.configureSidecar("agent", "")
 	old.write("password", "released\n")
 	old.run("authority init" + c)

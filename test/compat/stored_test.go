@@ -150,8 +150,8 @@ func (u upgrade) authority(store, rotation string, format int) {
 	old.stop(agent, server)
 	old.write("checkpoint", old.read("log/checkpoint"))
 	wantAgent, wantAudit := old.field(old.read("agent.sock.consumers"), "agent"), old.read("audit.jsonl")
-	u.handOver("export", "policy-objects.json", "agent.sock.consumers", "agent.sock.bundle", "agent.sock.bundle.federation",
-		"agent.sock.bundle.naming", "agent.sock.bundle.policies")
+	u.handOver("export", "policy-objects.json", "agent.sock.consumers", "agent.sock.bundle",
+		"agent.sock.bundle.federation", "agent.sock.bundle.naming", "agent.sock.bundle.policies")
 
 	// The agent starts without a server and without serverRoots, so it depends on its own files.
 	now.replace("agent.yaml", "roots.pem", "missing.pem")

@@ -33,8 +33,8 @@ func readCurrent(t *testing.T, name string) string {
 	return string(data)
 }
 
-// references returns a page of the docs in the release and in this tree. These pages are generated, and other tests keep
-// them equal to the code. The first release had none, and machinesRelease has all of its names.
+// references returns a page of the docs in the release and in this tree. These pages are generated, and other tests
+// keep them equal to the code. The first release had none, and machinesRelease has all of its names.
 func references(t *testing.T, r release, page string) (released, current string) {
 	return git(t, "show", r.commit+":docs/"+page), readCurrent(t, "docs/"+page)
 }
@@ -129,7 +129,8 @@ func TestProtos(t *testing.T) {
 				released = append(released, declarations(git(t, "show", r.commit+":"+name))...)
 			}
 		}
-		for name := range strings.FieldsSeq(git(t, "ls-files", "--cached", "--others", "--exclude-standard", "*.proto")) {
+		files := git(t, "ls-files", "--cached", "--others", "--exclude-standard", "*.proto")
+		for name := range strings.FieldsSeq(files) {
 			current = append(current, declarations(readCurrent(t, name))...)
 		}
 		checkKept(t, released, current)

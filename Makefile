@@ -6,7 +6,7 @@ GO ?= go
 export GOFLAGS := $(sort $(shell $(GO) env GOFLAGS) -trimpath)
 export CHANCERY_TOOLS ?= $(if $(filter 0,$(shell id -u)),/var/cache,$(HOME)/.cache)/chancery-tools
 
-.PHONY: run build image check lint test test-cluster test-full soak tools bench generate fuzz
+.PHONY: run build image check lint test test-cluster test-nodes test-full soak tools bench generate fuzz
 
 run: build ## start everything embedded; ARGS="--svid-ttl 20s" shows rotation
 	./bin/chancery dev $(ARGS)
@@ -48,8 +48,12 @@ test-cluster: ## the image and the chart on a real Kubernetes node; needs root
 	bash test/tools/install.sh etcd envoy kubernetes node
 	bash test/run.sh cluster
 
+test-nodes: ## outages, a reboot and a restore on three nodes; needs root
+	bash test/tools/install.sh etcd envoy kubernetes node
+	bash test/run.sh nodes
+
 test-full: lint ## before a release, and after changes to rotation, state or parsers
-	CHANCERY_FULL=1 bash test/run.sh tools build packages keystores e2e rings cluster portable race fuzz
+	CHANCERY_FULL=1 bash test/run.sh tools build packages keystores e2e rings cluster race nodes+portable+fuzz
 
 soak: tools ## rotations under kill -9 with ever new seeds, for RING_SOAK (2h); RING_SEED=N repeats one
 	RING_SOAK=$${RING_SOAK:-2h} $(GO) test -v -count=1 -timeout 0 -run '^TestRingSoak$$' ./test/e2e

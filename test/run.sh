@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # run.sh STEP...: runs checks, and prints the time of each and the errors. The Makefile sets the environment.
 # CHANCERY_FULL=1 selects the long form of each step. A failed step is never retried, and does not stop the others.
+# A+B+C runs B and then C at low priority beside A, which should be a step that mostly waits.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 root=$PWD full=${CHANCERY_FULL:-}
@@ -9,8 +10,10 @@ fleet=TestD19AFleetComesBack # needs the processors to itself
 rings='^Test(Ring|RingLeaves|D4PausedReplica|AgentOffDuringRotation|NACKBlocksRotation|D17Migration|UrgentRotations|IstiodCutOver)$'
 clouds=awskms,gcpkms,azurekms
 
-failures=$(mktemp) # the first error of each failed test, printed last
-trap 'rm -f "$failures"' EXIT
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+failures=$scratch/failures # the first error of each failed test, printed last
+touch "$failures"
 
 gotest() {
 	local verbose=false
@@ -108,7 +111,9 @@ step_rings() {
 	gotest -v -parallel 4 -run "$selected" ./test/e2e
 }
 
-step_cluster() { gotest -v ./test/cluster; }
+step_cluster() { gotest -v -skip '^TestThreeNodes$' ./test/cluster; }
+
+step_nodes() { CHANCERY_FULL=1 gotest -v -timeout 45m -run '^TestThreeNodes$' ./test/cluster; }
 
 step_race() {
 	gotest -race -short ./...
@@ -122,17 +127,28 @@ step_fuzz() {
 	bash test/fuzz.sh 30s 'FuzzCSR|FuzzToken|FuzzParseID|FuzzProfile|ca/files FuzzRead|FuzzPEM|FuzzParseCertificates' 5s
 }
 
-failed=0 summary=
-for step in "$@"; do
-	printf '\n== %s\n' "$step"
-	started=$SECONDS result=ok
-	(set -e; "step_$step") # not in a condition, which would turn -e off
+run_step() {
+	printf '\n== %s\n' "$1"
+	local started=$SECONDS result=ok status
+	(set -e; "step_$1") # not in a condition, which would turn -e off
 	status=$?
-	((status == 0)) || failed=1 result=FAILED
-	printf -v line '== %-16s %4d s  %s' "$step" $((SECONDS - started)) $result
-	echo "$line"
-	summary+=$line$'\n'
+	((status == 0)) || result=FAILED
+	printf '== %-16s %4d s  %s\n' "$1" $((SECONDS - started)) $result | tee -a "$scratch/results"
+}
+
+run_beside() {
+	renice -n 10 -p $BASHPID >/dev/null
+	for step; do run_step "$step"; done
+}
+
+for group; do
+	IFS=+ read -ra steps <<<"$group"
+	# A pipeline runs both in the foreground, where Ctrl-C reaches them.
+	{ run_beside "${steps[@]:1}" &>"$scratch/beside"; } | run_step "${steps[0]}"
+	cat "$scratch/beside"
 done
-printf '\n%s== %-16s %4d s\n' "$summary" total $SECONDS
+echo
+cat "$scratch/results"
+printf '== %-16s %4d s\n' total $SECONDS
 cat "$failures"
-((failed == 0))
+! grep -q FAILED "$scratch/results"

@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"strings"
+	"time"
 )
 
 const (
@@ -40,6 +41,9 @@ func testInjection(n *node) {
 		jq -r '.downstream_peer_uri_san + " " + .downstream_local_uri_san'`, clientID+" "+webID)
 	n.Log(n.sh("grep -c '^ok$' /results/requests"), "requests succeeded")
 	if lost := n.sh("grep -v '^ok$' /results/requests | head -20 || true"); lost != "" {
+		if at, err := time.Parse(time.RFC3339, strings.Fields(lost)[0]); err == nil {
+			n.failedAt.CompareAndSwap(nil, &at)
+		}
 		n.Errorf("requests were lost:\n%s", lost)
 	}
 

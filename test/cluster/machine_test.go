@@ -22,8 +22,8 @@ const (
 )
 
 // joinMachine starts an agent that shares only its network with the node, and registers the test's own process with
-// it. The result makes a request to the pod web over mTLS.
-func joinMachine(n *node) (request func()) {
+// it. It returns the agent, and a function that makes a request to the pod web over mTLS.
+func joinMachine(n *node) (agent *process.Process, request func()) {
 	const id = "spiffe://cluster.local/billing"
 	self, err := os.Executable()
 	n.check(err)
@@ -31,9 +31,10 @@ func joinMachine(n *node) (request func()) {
 	token := n.sh("admin join-token create --name vm1 --server " + nodePort + " 2>/dev/null")
 	binary, dir := filepath.Join(n.images, n.sh("cd /images; ls chancery-*/chancery")), n.TempDir()
 	socket := filepath.Join(dir, "agent.sock")
-	process.Start(n, process.Config{Name: "machine", Path: "nsenter", Args: []string{
+	agent = process.Start(n, process.Config{Name: "machine", Path: "nsenter", Args: []string{
 		"-t", strconv.Itoa(n.pid), "-n", binary, "agent", "--join", token, "--state-dir", dir, "--socket", socket,
-	}}).WaitLog(n, timeout, "agent is serving")
+	}})
+	agent.WaitLog(n, timeout, "agent is serving")
 
 	ctx, cancel := context.WithTimeout(n.Context(), timeout)
 	defer cancel()
@@ -47,13 +48,13 @@ func joinMachine(n *node) (request func()) {
 		Timeout:   timeout,
 	}
 	url := fmt.Sprintf("https://%s:8443", n.sh("kubectl -n demo get pod web -o jsonpath={.status.podIP}"))
-	return func() {
+	return agent, func() {
 		n.Helper()
 		resp, err := client.Get(url)
 		n.check(err)
 		defer resp.Body.Close()
 		if got := resp.Header.Get("x-client"); resp.StatusCode != http.StatusOK || got != id {
-			n.Fatalf("the pod answered %s to %q, want 200 to %s", resp.Status, got, id)
+			n.Fatalf("GET %s: %s, headers %v; want 200 for the client %s", url, resp.Status, resp.Header, id)
 		}
 	}
 }

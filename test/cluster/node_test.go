@@ -28,67 +28,24 @@ var nodeEnv = []string{
 	"PATH=/opt/kubernetes/bin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
 }
 
-func TestCluster(t *testing.T) {
-	var tools string
-	for _, name := range []string{"node", "kubernetes", "etcd", "envoy"} {
-		tools = filepath.Dir(process.Tool(t, name))
-	}
-	if os.Getuid() != 0 && os.Getenv("CI") != "true" {
-		t.Skip("the test node needs root")
-	}
-	images := t.TempDir()
-	build := exec.Command("bash", "test/cluster/testdata/images.sh", tools, images)
-	build.Dir = process.Root(t)
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("building images: %v\n%s", err, out)
-	}
-	for name, test := range map[string]func(*node){
-		"traffic": testTraffic, "lifecycle": testLifecycle, "injection": testInjection,
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			test(startNode(t, tools, images))
-		})
-	}
-}
-
-// node is a running one-node cluster.
+// node is a node of a running cluster, as seen by one test.
 type node struct {
 	*testing.T
-	pid     int    // of its init process
-	images  string // the directory that the node sees as /images
-	started time.Time
+	*cluster
+	*host
 }
 
-func startNode(t *testing.T, tools, images string) *node {
-	n := &node{T: t, images: images, started: time.Now()}
-	mounts, err := exec.Command("findmnt", "-nf", "-t", "cgroup2", "-o", "TARGET").Output()
-	n.check(err)
-	cgroup, err := os.MkdirTemp(strings.TrimSpace(string(mounts)), "chancery-node-")
-	n.check(err)
-	t.Cleanup(func() {
-		process.Eventually(t, timeout, "the node's cgroups are removed", func() error {
-			return exec.Command("find", cgroup, "-depth", "-type", "d", "-delete").Run()
-		})
+// on returns the node with this number. Node 1 has the control plane, and is the one that tests start with.
+func (n *node) on(number int) *node { return &node{n.T, n.cluster, n.hosts[number-1]} }
+
+// run runs a subtest on the same cluster.
+func (n *node) run(name string, test func(*node)) {
+	n.Run(name, func(t *testing.T) {
+		sub := &node{t, n.cluster, n.host}
+		t.Cleanup(sub.reportFailure)
+		sub.step(name)
+		test(sub)
 	})
-	p := process.Start(t, process.Config{Name: "node", Path: "bash", Env: nodeEnv, Args: []string{
-		"-c", `echo $$ >"$0/cgroup.procs" && exec unshare --net --mount --pid --uts --ipc --cgroup --kill-child "$@"`,
-		cgroup, "bash", "testdata/enter.sh", tools, t.TempDir(), images, process.Root(t),
-	}})
-	p.WaitLog(t, timeout, "the node is ready")
-	child, err := exec.Command("pgrep", "-P", strconv.Itoa(p.PID())).Output()
-	n.check(err)
-	n.pid, err = strconv.Atoi(strings.TrimSpace(string(child)))
-	n.check(err)
-	t.Cleanup(func() {
-		if t.Failed() {
-			out, _ := n.try(`kubectl get pods -A; kubectl events -A --types=Warning | tail -15
-				tail -n 12 /var/log/node/dns.log /var/log/pods/*/*/*.log | cut -c-450`)
-			t.Log(out)
-		}
-	})
-	addAdmins(n)
-	return n
 }
 
 func (n *node) check(err error) {
@@ -100,6 +57,7 @@ func (n *node) check(err error) {
 
 func (n *node) step(name string) {
 	n.Helper()
+	n.stepStarted = time.Now()
 	n.Logf("%3.0f s: %s", time.Since(n.started).Seconds(), name)
 }
 

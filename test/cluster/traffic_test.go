@@ -1,15 +1,7 @@
 package cluster
 
 import (
-	"context"
-	"fmt"
-	"io"
-	"net/http"
-	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -23,21 +15,18 @@ const (
 	webID    = "spiffe://cluster.local/ns/demo/sa/web"
 )
 
+// agentPID expands to the process ID of a node's agent.
+const agentPID = "$(pgrep -f '^/chancery agent ')"
+
 func testTraffic(n *node) {
 	n.step("install")
 	n.sh(n.documented(guide, "Install the chart") + fast + exposed)
-	n.sh(`kubectl apply -f test/cluster/testdata/crd.yaml
-		sed 's|image: envoyproxy/.*|image: images.test/envoy:1|' deploy/examples/envoy.yaml | kubectl apply -f -
-		kubectl -n demo wait --for=condition=Ready --timeout=3m pods --all`)
-	l := &load{
-		client: &http.Client{Transport: &http.Transport{DialContext: n.dial}, Timeout: 30 * time.Second},
-		url:    "http://" + n.sh("kubectl -n demo get pod client -o jsonpath={.status.podIP}") + ":8080",
-	}
-	process.Eventually(n, timeout, "the first request succeeds", l.request)
+	n.sh("kubectl apply -f test/cluster/testdata/crd.yaml")
+	l := deployExample(n)
 	stop := l.start(n)
 
 	n.step("a machine joins")
-	fromMachine := joinMachine(n)
+	_, fromMachine := joinMachine(n)
 	fromMachine()
 
 	n.step("leaf renewal")
@@ -47,28 +36,17 @@ func testTraffic(n *node) {
 	testInspection(n)
 
 	n.step("kill -9 of the agent")
-	n.sh(`id=$(kubectl -n chancery-agents get pods -o jsonpath='{..containerStatuses[?(@.name=="agent")].containerID}')
-		ctr -n k8s.io tasks kill -s KILL "${id#containerd://}"`)
+	n.sh("kill -9 " + agentPID)
 	n.await(`kubectl -n chancery-agents get pods -o json |
 		jq -c '.items[].status.containerStatuses[] | [.name, .restartCount, .ready]'`, `["agent",1,true]`)
 
 	n.step("root rotation")
-	before := n.sh(showRoots)
-	n.sh("admin rotate start --root; admin rotate status -w")
-	after := n.sh(showRoots)
-	if strings.Contains(after, before) {
-		n.Fatal("the old root is still trusted")
-	}
+	rotateRoot(n, "")
 	testRoles(n)
 
 	n.step("helm upgrade")
-	const pods = "kubectl get pods -A -l 'app.kubernetes.io/name in (chancery,chancery-agent)' -o jsonpath={.items[*].metadata.uid}"
-	old := strings.Fields(n.sh(pods))
-	n.sh("ctr -n k8s.io images tag $IMAGE images.test/chancery:2; IMAGE=images.test/chancery:2\n" + n.documented(guide, "Upgrade"))
-	now := n.sh(pods)
-	if len(old) != 3 || slices.ContainsFunc(old, func(uid string) bool { return strings.Contains(now, uid) }) || n.sh(showRoots) != after {
-		n.Fatalf("the upgrade must replace the pods %v and keep the roots; pods are %s", old, now)
-	}
+	n.sh("ctr -n k8s.io images tag $IMAGE images.test/chancery:2")
+	upgrade(n, "IMAGE=images.test/chancery:2\n"+n.documented(guide, "Upgrade"))
 	l.awaitRenewal(n)
 	stop()
 	fromMachine()
@@ -77,6 +55,16 @@ func testTraffic(n *node) {
 	testIsolation(n, l)
 	n.step("policies")
 	testPolicies(n, l)
+}
+
+// rotateRoot rotates the root and waits for the end of the rotation.
+func rotateRoot(n *node, flags string) {
+	n.Helper()
+	before := n.sh(showRoots)
+	n.sh("admin rotate start --root" + flags + "; admin rotate status -w")
+	if strings.Contains(n.sh(showRoots), before) {
+		n.Fatal("the old root is still trusted")
+	}
 }
 
 // testIsolation runs a third pod, whose Envoy requests the SVIDs of the other two.
@@ -100,7 +88,8 @@ func testIsolation(n *node, l *load) {
 	rule := " PREROUTING -p tcp --dport 8443 -d $(kubectl -n demo get service web -o jsonpath={.spec.clusterIP}) -j DNAT --to " + ip
 	n.await("busybox wget -qO- http://"+ip+":9901/ready", "LIVE") // or the 503 is for a refused connection
 	n.sh("iptables -t nat -I" + rule)
-	l.awaitError(n, "503")
+	l.awaitError(n, "status 503")
+	l.awaitError(n, "CERTIFICATE_VERIFY_FAILED") // the description of a lost request has its cause
 	n.await(`nsenter -n -t "$(pgrep -f '^envoy .*client.yaml')" busybox wget -qO- http://127.0.0.1:9901/stats |
 		grep 'cluster.web.ssl.fail_verify_san: [1-9]'`, "fail_verify_san")
 	n.sh("iptables -t nat -D" + rule)
@@ -116,69 +105,7 @@ func testPolicies(n *node, l *load) {
 	n.await("admin policy status", "closed")
 	n.check(l.request())
 	n.sh("kubectl -n demo label pod web closed=yes")
-	l.awaitError(n, "403")
+	l.awaitError(n, "status 403")
 	n.sh("kubectl -n demo label pod web closed-")
 	process.Eventually(n, timeout, "requests are allowed again", l.request)
-}
-
-// load sends requests through the client's Envoy, which makes a full TLS handshake for each and does not retry.
-type load struct {
-	client *http.Client
-	url    string
-	expiry atomic.Pointer[[2]string] // of the client and the server, in the last request
-}
-
-func (l *load) request() error {
-	resp, err := l.client.Post(l.url, "", nil) // net/http retries only idempotent requests
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if h := resp.Header; err != nil || resp.StatusCode != http.StatusOK || h.Get("x-client") != clientID || h.Get("x-server") != webID {
-		return fmt.Errorf("%s, %v, %q, %v", resp.Status, h, body, err)
-	}
-	l.expiry.Store(&[2]string{resp.Header.Get("x-client-expires"), resp.Header.Get("x-server-expires")})
-	return nil
-}
-
-// start sends requests until stop is called. Each lost one fails the test.
-func (l *load) start(n *node) (stop func()) {
-	ctx, cancel := context.WithCancel(n.Context())
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		sent, lost := 0, 0
-		for tick := time.Tick(50 * time.Millisecond); ctx.Err() == nil; <-tick {
-			sent++
-			if err := l.request(); err != nil {
-				if lost++; lost <= 3 {
-					n.Errorf("lost request %d: %v", sent, err)
-				}
-			}
-		}
-		n.Logf("%d requests, %d lost", sent, lost)
-	})
-	n.Cleanup(wg.Wait)
-	return func() { cancel(); wg.Wait() }
-}
-
-func (l *load) awaitRenewal(n *node) {
-	n.Helper()
-	before := l.expiry.Load()
-	process.Eventually(n, timeout, "both proxies present new certificates", func() error {
-		if now := l.expiry.Load(); now[0] == before[0] || now[1] == before[1] {
-			return fmt.Errorf("expiry %q, before %q", *now, *before)
-		}
-		return nil
-	})
-}
-
-func (l *load) awaitError(n *node, status string) {
-	n.Helper()
-	process.Eventually(n, timeout, "requests fail with "+status, func() error {
-		if err := l.request(); err == nil || !strings.HasPrefix(err.Error(), status) {
-			return fmt.Errorf("got %v", err)
-		}
-		return nil
-	})
 }

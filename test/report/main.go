@@ -1,4 +1,5 @@
-// Report prints the output of "go test -json" as text, and appends the first error of each failed test to a file.
+// Report prints the output of "go test -json" as text, and appends the first error of each failed test to a file,
+// with the lines that the test passed to process.LogSummary.
 // A failed test prints the logs of its processes after the error, so test/run.sh ends with that file.
 //
 // Usage:
@@ -16,10 +17,15 @@ import (
 	"os"
 	"slices"
 	"strings"
+
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // The summary of one failure is limited to this many lines and characters per line.
 const summaryLines, summaryWidth = 8, 300
+
+// At most this many lines from process.LogSummary follow it.
+const contextLines = 60
 
 func main() {
 	verbose := flag.Bool("v", false, "print the output of all tests, not only of those that fail")
@@ -81,7 +87,12 @@ func report(in io.Reader, out, summary io.Writer, verbose bool) error {
 // summarize prints the first error or panic of each test in the output of a failed package.
 func summarize(w io.Writer, pkg string, output []event) {
 	fmt.Fprintf(w, "FAIL\t%s\n", pkg)
-	seen := map[string]bool{}
+	seen, context := map[string]bool{}, map[string][]string{}
+	for _, e := range output {
+		if line, ok := strings.CutPrefix(strings.TrimSpace(e.Output), process.SummaryPrefix); ok {
+			context[e.Test] = append(context[e.Test], "    "+line)
+		}
+	}
 	for i, e := range output {
 		crash := strings.HasPrefix(e.Output, "panic: ") || strings.HasPrefix(e.Output, "fatal error: ")
 		script := strings.HasPrefix(strings.TrimSpace(e.Output), "FAIL: ") // testscript logs its error
@@ -103,7 +114,7 @@ func summarize(w io.Writer, pkg string, output []event) {
 		if len(lines) > summaryLines { // the cause is usually at one of the ends
 			lines = slices.Concat(lines[:summaryLines/2], []string{"        ..."}, lines[len(lines)-summaryLines/2:])
 		}
-		for _, line := range lines {
+		for _, line := range slices.Concat(lines, context[e.Test][:min(len(context[e.Test]), contextLines)]) {
 			fmt.Fprintf(w, "%.*s\n", summaryWidth, line)
 		}
 	}

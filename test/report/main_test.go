@@ -21,6 +21,7 @@ func TestReport(t *testing.T) {
 		for text, want := range map[string]struct{ out, summary bool }{
 			"testdata/passes":         {true, false},
 			"log of a passing test":   {verbose, false},
+			"context of a pass":       {verbose, false},
 			"testdata/fails":          {true, true},
 			"--- FAIL: TestFails/sub": {true, true},
 			"first line":              {true, true},
@@ -28,6 +29,8 @@ func TestReport(t *testing.T) {
 			"a.txtar:1: no match":     {true, true},
 			"second error":            {true, false},
 			"log of a process":        {true, false},
+			"cause on another node":   {true, true},
+			"beyond the limit":        {true, false},
 			"panic: in a goroutine":   {true, true},
 			"panics_test.go":          {true, false},
 		} {
@@ -38,7 +41,7 @@ func TestReport(t *testing.T) {
 				t.Errorf("verbose %t: the summary contains %q: %t, want %t", verbose, text, got, want.summary)
 			}
 		}
-		if limit := summaryLines * summaryWidth; summary.Len() > limit {
+		if limit := summaryLines*summaryWidth + contextLines*len("    filler\n"); summary.Len() > limit {
 			t.Errorf("the summary has %d bytes, want at most %d", summary.Len(), limit)
 		}
 	}

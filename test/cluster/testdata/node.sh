@@ -1,37 +1,40 @@
 #!/usr/bin/env bash
-# PID 1 of the node: starts containerd, the control plane, DNS and the kubelet.
+# node.sh NUMBER: PID 1 of a node. Starts containerd, kube-proxy and the kubelet, and on node 1 the control plane.
+# Node I has the address 10.200.0.I and the pods 10.244.I.0/24.
 set -euo pipefail
 [[ $$ == 1 ]] || { echo "run this through enter.sh" >&2; exit 1; }
-K=/etc/kubernetes P=/etc/kubernetes/pki address=10.200.0.1
-mkdir -p /var/log/node /etc/containerd /etc/cni/net.d
+number=$1 name=n$1 address=10.200.0.$1 control=10.200.0.1
+K=/etc/kubernetes own=/var/lib/node here=/src/test/cluster/testdata
+mkdir -p /var/log/node /etc/containerd /etc/cni/net.d /run/sys $own
 cd /var/log/node
 
-hostname n1
-ip link set lo up
-ip link add eth0 type bridge
-ip addr add $address/24 dev eth0
-ip link set eth0 up
-ip route add 10.96.0.0/16 dev eth0
-printf '127.0.0.1 localhost\n%s n1\n' $address >/etc/hosts
+hostname "$name"
+printf '127.0.0.1 localhost\n%s %s\n' "$address" "$name" >/etc/hosts
 echo nameserver 127.0.0.1 >/etc/resolv.conf
-echo 0123456789abcdef0123456789abcdef >/etc/machine-id
+printf '%032x\n' "$number" >/etc/machine-id
+ip link set lo up
+# The first node's interface is the switch. The test plugs the other nodes into it.
+((number > 1)) || ip link add eth0 type bridge
+echo "the node has started"
+until ip link show eth0 &>/dev/null; do sleep 0.2; done
+# A fixed hardware address keeps the neighbors' ARP entries valid across reboots.
+ip link set eth0 address "02:00:00:00:00:0$number" up
+ip addr add "$address/24" dev eth0
+ip route add 10.96.0.0/16 dev eth0
+for i in {1..9}; do ((i == number)) || ip route add "10.244.$i.0/24" via "10.200.0.$i"; done
+echo 1 >/proc/sys/net/ipv4/ip_forward
 
-# The kubelet requires a kernel log and three global settings. It gets plain files instead.
+# The kubelet requires a kernel log and three global settings, and detects a reboot by the boot ID. It gets plain files.
 mkfifo /dev/kmsg
 exec 9<>/dev/kmsg
-for setting in vm/overcommit_memory=1 kernel/panic=10 kernel/panic_on_oops=1; do
-	file=$(mktemp -p /run)
-	echo "${setting#*=}" >"$file"
-	mount --bind "$file" "/proc/sys/${setting%=*}"
+for setting in vm/overcommit_memory=1 kernel/panic=10 kernel/panic_on_oops=1 \
+	"kernel/random/boot_id=$(</proc/sys/kernel/random/uuid)"; do
+	path=${setting%=*}
+	echo "${setting#*=}" >"/run/sys/${path##*/}"
+	mount --bind "/run/sys/${path##*/}" "/proc/sys/$path"
 done
 
-# The cgroup tree may have no controllers, so resource limits are dropped.
-cat >/usr/local/bin/runc-nolimits <<'X'
-#!/bin/sh
-p=; for a; do [ "$p" = --bundle ] && jq '.linux.resources |= {devices} | del(.process.oomScoreAdj, .process.rlimits)' "$a/config.json" > "$a/c" && mv "$a/c" "$a/config.json"; p=$a; done
-exec /usr/sbin/runc "$@"
-X
-chmod +x /usr/local/bin/runc-nolimits
+install $here/runc.sh /usr/local/bin/runc-node
 cat >/etc/containerd/config.toml <<'X'
 version = 2
 [plugins."io.containerd.grpc.v1.cri"]
@@ -44,46 +47,31 @@ version = 2
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
   runtime_type = "io.containerd.runc.v2"
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
-  BinaryName = "/usr/local/bin/runc-nolimits"
+  BinaryName = "/usr/local/bin/runc-node"
 X
-cat >/etc/cni/net.d/10.conflist <<'X'
-{"cniVersion": "0.4.0", "name": "pods", "plugins": [
-  {"type": "ptp", "ipam": {"type": "host-local", "subnet": "10.244.0.0/24", "routes": [{"dst": "0.0.0.0/0"}]}}]}
+cat >/etc/cni/net.d/10.conflist <<X
+{"cniVersion": "0.4.0", "name": "pods", "plugins": [{"type": "ptp",
+  "ipam": {"type": "host-local", "subnet": "10.244.$number.0/24", "routes": [{"dst": "0.0.0.0/0"}]}}]}
 X
-containerd &>containerd.log &
+containerd &>>containerd.log &
 
-for phase in certs kubeconfig; do
-	kubeadm init phase $phase all --apiserver-advertise-address $address --kubernetes-version "$(kubeadm version -o short)"
-done &>kubeadm.log
-etcd --data-dir /run/etcd &>etcd.log &
-kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $address --allow-privileged \
-	--service-cluster-ip-range 10.96.0.0/16 --authorization-mode Node,RBAC --enable-admission-plugins NodeRestriction \
-	--client-ca-file $P/ca.crt --tls-cert-file $P/apiserver.crt --tls-private-key-file $P/apiserver.key \
-	--service-account-issuer https://kubernetes.default.svc.cluster.local \
-	--service-account-key-file $P/sa.pub --service-account-signing-key-file $P/sa.key \
-	--kubelet-client-certificate $P/apiserver-kubelet-client.crt --kubelet-client-key $P/apiserver-kubelet-client.key &>api.log &
-for image in /images/*.tar; do ctr -n k8s.io images import "$image"; done
-until kubectl get --raw /readyz &>/dev/null; do sleep 1; done
+if ((number == 1)); then bash $here/control-plane.sh $control & fi
+if [[ ! -e $own/kubelet.conf ]]; then # the first boot
+	until [[ -S /run/containerd/containerd.sock ]]; do sleep 0.2; done
+	for image in /images/*.tar; do ctr -n k8s.io images import "$image"; done
+	((number > 1)) || wait $!
+	until [[ -e $K/ready ]]; do sleep 0.5; done
+	kubeadm init phase kubeconfig kubelet --kubeconfig-dir $own --node-name "$name" \
+		--apiserver-advertise-address $control --kubernetes-version "$(kubeadm version -o short)" &>>kubeadm.log
+fi
 
-kube-controller-manager --kubeconfig $K/super-admin.conf --leader-elect=false --secure-port 0 \
-	--root-ca-file $P/ca.crt --service-account-private-key-file $P/sa.key &>controllers.log &
-kube-scheduler --kubeconfig $K/scheduler.conf --leader-elect=false --secure-port 0 &>scheduler.log &
-kube-proxy --kubeconfig $K/super-admin.conf --cluster-cidr 10.244.0.0/24 \
-	--conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0 &>proxy.log &
-cat >$K/Corefile <<X
-cluster.local:53 {
-  bind $address
-  kubernetes {
-    kubeconfig $K/super-admin.conf
-  }
-}
-X
-coredns -conf $K/Corefile &>dns.log &
-cat >$K/kubelet.yaml <<X
+kube-proxy --kubeconfig $K/super-admin.conf --cluster-cidr 10.244.0.0/16 \
+	--conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0 &>>proxy.log &
+cat >$own/kubelet.yaml <<X
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 featureGates: {KubeletInUserNamespace: true}
-authentication: {x509: {clientCAFile: $P/ca.crt}}
+authentication: {x509: {clientCAFile: $K/pki/ca.crt}}
 authorization: {mode: AlwaysAllow}
 enforceNodeAllocatable: []
 failSwapOn: false
@@ -91,24 +79,11 @@ localStorageCapacityIsolation: false
 evictionHard: {nodefs.available: "0%", imagefs.available: "0%"}
 imageGCHighThresholdPercent: 100
 clusterDomain: cluster.local
-clusterDNS: [$address]
+clusterDNS: [$control]
 X
-kubelet --config $K/kubelet.yaml --kubeconfig $K/kubelet.conf --node-ip $address &>kubelet.log &
+kubelet --config $own/kubelet.yaml --kubeconfig $own/kubelet.conf --node-ip "$address" &>>kubelet.log &
 
-for i in {1..8}; do
-	mkdir -p "/var/lib/volumes/$i"
-	cat <<X
----
-apiVersion: v1
-kind: PersistentVolume
-metadata: {name: local-$i}
-spec:
-  capacity: {storage: 100Gi}
-  accessModes: [ReadWriteOnce]
-  local: {path: /var/lib/volumes/$i}
-  nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/os, operator: Exists}]}]}}
-X
-done | kubectl create -f -
-until kubectl wait --for=condition=Ready node/n1 && kubectl get serviceaccount default; do sleep 1; done
+until kubectl wait --for="jsonpath={.status.nodeInfo.bootID}=$(</run/sys/boot_id)" "node/$name" &&
+	kubectl wait --for=condition=Ready "node/$name" && kubectl get serviceaccount default; do sleep 1; done
 echo "the node is ready"
 wait

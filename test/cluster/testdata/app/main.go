@@ -64,8 +64,8 @@ func call(ctx context.Context, url, file string) {
 	for i, tick := 0, time.Tick(50*time.Millisecond); ctx.Err() == nil; i++ {
 		client := http.Client{Transport: transports[i%2], Timeout: 30 * time.Second}
 		if err := post(&client, url); err != nil {
-			now := time.Now().Format(time.StampMilli)
-			fmt.Fprintf(out, "lost %s %s, request %d: %v\n", now, os.Getenv("HOSTNAME"), i, err)
+			now := time.Now().UTC().Format(time.RFC3339Nano)
+			fmt.Fprintf(out, "%s %s lost request %d: %v\n", now, os.Getenv("HOSTNAME"), i, err)
 		} else {
 			fmt.Fprintln(out, "ok")
 		}
@@ -80,7 +80,7 @@ func post(client *http.Client, url string) error {
 	}
 	defer resp.Body.Close()
 	if body, err := io.ReadAll(resp.Body); err != nil || string(body) != "hello" {
-		return fmt.Errorf("%s, %q, %v", resp.Status, body, err)
+		return fmt.Errorf("POST %s: %s, body %q, headers %v, %v", url, resp.Status, body, resp.Header, err)
 	}
 	return nil
 }

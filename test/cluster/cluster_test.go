@@ -1,0 +1,44 @@
+package cluster
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// TestCluster runs each scenario on a one-node cluster of its own.
+func TestCluster(t *testing.T) {
+	images := buildImages(t)
+	scenarios := map[string]func(*node){"traffic": testTraffic, "lifecycle": testLifecycle, "injection": testInjection}
+	if process.Full() {
+		scenarios["upgrade"] = testUpgrade
+	}
+	for name, test := range scenarios {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(startCluster(t, images, 1))
+		})
+	}
+}
+
+// buildImages returns a directory with the image archives that each node imports.
+func buildImages(t *testing.T) string {
+	for _, name := range []string{"node", "kubernetes", "etcd", "envoy"} {
+		process.Tool(t, name)
+	}
+	if os.Getuid() != 0 && os.Getenv("CI") != "true" {
+		t.Skip("the test nodes need root")
+	}
+	images := t.TempDir()
+	build := exec.Command("bash", "test/cluster/testdata/images.sh", toolsDir(t), images)
+	build.Dir = process.Root(t)
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("building images: %v\n%s", err, out)
+	}
+	return images
+}
+
+func toolsDir(t testing.TB) string { return filepath.Dir(process.Tool(t, "node")) }

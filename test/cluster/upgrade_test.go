@@ -1,0 +1,68 @@
+package cluster
+
+import (
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// testUpgrade upgrades the last release's chart and image to the current ones, under traffic.
+func testUpgrade(n *node) {
+	n.step("install the release")
+	build := exec.Command("bash", "-euc", `install -D "$1/chancery" "$2/image/chancery"
+		cp -rL "$1/chart" "$2/chart"
+		go -C deploy/image run . -name images.test/chancery:released "$3=$2/image"`,
+		"bash", process.Tool(n, "released-01e23d2c"), filepath.Join(n.images, "released"), runtime.GOARCH)
+	build.Dir = process.Root(n)
+	if out, err := build.CombinedOutput(); err != nil {
+		n.Fatalf("building the released image: %v\n%s", err, out)
+	}
+	n.sh(`ctr -n k8s.io images import /images/released/image.tar
+		helm install chancery /images/released/chart -n chancery --create-namespace --wait \
+			--set image=images.test/chancery:released` + fast + exposed)
+	l := deployExample(n)
+	stop := l.start(n)
+	_, fromMachine := joinMachine(n)
+	fromMachine()
+
+	// The current templates get the release's defaults, and so none for values that are new.
+	n.step("upgrade with --reuse-values")
+	documented := n.documented(guide, "Upgrade")
+	reusing := strings.Replace(documented, "--reset-then-reuse-values", "--reuse-values", 1)
+	if reusing == documented {
+		n.Fatalf("the guide no longer uses --reset-then-reuse-values: %s", documented)
+	}
+	n.sh(documented + " --dry-run=server")
+	upgrade(n, reusing)
+	l.awaitRenewal(n)
+	fromMachine()
+
+	n.step("upgrade as the guide says")
+	n.sh("ctr -n k8s.io images tag $IMAGE images.test/chancery:2")
+	upgrade(n, "IMAGE=images.test/chancery:2\n"+documented)
+
+	n.step("rotate the release's root")
+	rotateRoot(n, " --now")
+	stop()
+	fromMachine()
+}
+
+// upgrade runs a command that must replace all servers and agents, and keep the roots.
+func upgrade(n *node, command string) {
+	n.Helper()
+	const pods = "kubectl get pods -A -l 'app.kubernetes.io/name in (chancery,chancery-agent)'" +
+		" -o jsonpath={.items[*].metadata.uid}"
+	roots, old := n.sh(showRoots), strings.Fields(n.sh(pods))
+	n.sh(command)
+	now := n.sh(pods)
+	if len(old) != 3 || slices.ContainsFunc(old, func(uid string) bool { return strings.Contains(now, uid) }) {
+		n.Fatalf("the upgrade must replace two servers and an agent; pods were %v and are %s", old, now)
+	}
+	if got := n.sh(showRoots); got != roots {
+		n.Fatalf("the upgrade changed the roots from\n%s\nto\n%s", roots, got)
+	}
+}

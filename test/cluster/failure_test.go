@@ -31,8 +31,9 @@ var (
 // reportFailure prints the pod logs of all nodes around the first lost request of a failed test, or else those of its
 // last step. The most relevant lines are repeated at the end of the test run.
 func (n *node) reportFailure() {
+	destroyed := n.on(1).console == nil
 	// A parent test fails with its subtests, which have reported.
-	if !n.Failed() || n.T == n.owner && n.reported {
+	if !n.Failed() || destroyed || n.T == n.owner && n.reported {
 		return
 	}
 	n.reported = true
@@ -44,11 +45,9 @@ func (n *node) reportFailure() {
 	for _, h := range n.hosts {
 		lines = append(lines, podLogs(h.name(), n.disk(h)+"/log/kept", from, at.Add(5*time.Second))...)
 	}
-	if first := n.on(1); first.console != nil {
-		out, _ := first.try(`set +e; kubectl --request-timeout 10s get pods -A -o wide
-			kubectl --request-timeout 10s events -A --types=Warning | tail -15; tail -n 5 /var/log/node/*.log | cut -c-300`)
-		n.Log(out)
-	}
+	out, _ := n.on(1).try(`set +e; kubectl --request-timeout 10s get pods -A -o wide
+		kubectl --request-timeout 10s events -A --types=Warning | tail -15; tail -n 5 /var/log/node/*.log | cut -c-300`)
+	n.Log(out)
 	n.Logf("pod logs:\n%s", excerpt(lines, at, 25, 400))
 	process.LogSummary(n, "pod logs around "+at.UTC().Format(clock)+":\n"+excerpt(lines, at, 5, 30))
 }

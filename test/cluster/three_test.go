@@ -30,8 +30,9 @@ func TestThreeNodes(t *testing.T) {
 	})
 	t.Run("short", func(t *testing.T) {
 		n := startCluster(t, images, 3)
-		l := installAsInREADME(n, fmt.Sprintf(" --set server.config.profile.defaultTTL=%[1]v,server.config.profile.maxTTL=%[1]v"+
-			",server.config.publishing.kubeletSync=1s,server.config.publishing.reread=1s", shortTTL))
+		l := installAsInREADME(n, " --set server.config.profile.defaultTTL="+shortTTL.String()+
+			",server.config.profile.maxTTL="+shortTTL.String()+
+			",server.config.publishing.kubeletSync=1s,server.config.publishing.reread=1s")
 		withoutLoss := func(name string, test func(*node, *load)) {
 			n.run(name, func(n *node) {
 				l.awaitSuccess(n)

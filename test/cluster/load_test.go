@@ -13,14 +13,14 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// reasonHeader has the client proxy's response flags, response code details and TLS error.
+// reasonHeader has the client proxy's response flags and response code details, which include TLS errors.
 const reasonHeader = "x-envoy-reason"
 
 // deployExample starts the README's two Envoys, and waits for the first successful request. The client runs on the
 // first node, and web on the second if there is one.
 func deployExample(n *node) *load {
 	n.Helper()
-	const reason = "%RESPONSE_FLAGS% %RESPONSE_CODE_DETAILS% %UPSTREAM_TRANSPORT_FAILURE_REASON%"
+	const reason = "%RESPONSE_FLAGS% %RESPONSE_CODE_DETAILS%"
 	n.sh(`sed -e 's|image: envoyproxy/.*|image: images.test/envoy:1|' \
 			-e '/key: x-server,/{p;s/{.*/{key: ` + reasonHeader + `, value: "` + reason + `"}/}' \
 			-e '/serviceAccountName: client/a\  nodeName: n1' \

@@ -89,7 +89,7 @@ func testIsolation(n *node, l *load) {
 	n.await("busybox wget -qO- http://"+ip+":9901/ready", "LIVE") // or the 503 is for a refused connection
 	n.sh("iptables -t nat -I" + rule)
 	l.awaitError(n, "status 503")
-	l.awaitError(n, "CERTIFICATE_VERIFY_FAILED") // the description of a lost request has its cause
+	l.awaitError(n, "TLS_error") // the description of a lost request has its cause
 	n.await(`nsenter -n -t "$(pgrep -f '^envoy .*client.yaml')" busybox wget -qO- http://127.0.0.1:9901/stats |
 		grep 'cluster.web.ssl.fail_verify_san: [1-9]'`, "fail_verify_san")
 	n.sh("iptables -t nat -D" + rule)

@@ -116,7 +116,7 @@ func testCompromise(n *node, l *load) {
 	n.sh("admin rotate status -w") // ends when every proxy has acknowledged that bundle
 	n.Logf("the stolen root left the bundle after %v; all consumers had confirmed that after %v",
 		removed.Round(time.Second), time.Since(started).Round(time.Second))
-	if got := n.sh(`admin rotate status -o json | jq -c '.past[0] | [.outcome, .overrides]'`); got != `["done",null]` {
+	if got := n.sh(`admin rotate status -o json | jq -c '.past[0] | [.outcome, .overrides]'`); got != `["done",[]]` {
 		n.Errorf("the rotation's outcome and overrides are %s", got)
 	}
 }

@@ -45,7 +45,7 @@ func TestLatestEnd(t *testing.T) {
 		{"a phase that is not planned", document.PhaseRetire, time.Minute, nil, 0},
 	} {
 		e := estimate{plan, &staged.Status{Rotation: &document.Rotation{Phase: c.phase, Since: now.Add(-c.since)}, Gates: c.gates}, now}
-		at, ok := e.latest()
+		at, ok := e.latest("")
 		if c.name == "an end that is over" { // it passes with the next look
 			if !ok || !at.Equal(now) {
 				t.Errorf("%s: %s, %t", c.name, at, ok)
@@ -56,7 +56,7 @@ func TestLatestEnd(t *testing.T) {
 			t.Errorf("%s: %s, %t; want %s", c.name, at.Sub(now), ok, c.want)
 		}
 		e.status.Rotation.Paused = &now
-		if _, ok := e.latest(); ok {
+		if _, ok := e.latest(""); ok {
 			t.Errorf("%s: it ends though it is paused", c.name)
 		}
 	}

@@ -122,6 +122,7 @@ var remoteChanges = []remoteCase{
 	{"rotate start --root", 0, ""},
 	{"rotate pause", 0, `PAUSED by .*/admin/alice`},
 	{"trust migrate start --to new.example", 1, `in progress`},
+	{"rotate deadline 1m", 1, `only a rotation with --reason compromised`},
 	{"rotate retire --because test", 1, ""},
 	{"rotate abort", 0, `abort`},
 }

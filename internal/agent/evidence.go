@@ -31,7 +31,9 @@ var repeatSpread = backoff.Backoff{Initial: 10 * time.Second, Max: 10 * time.Min
 // take effect with it. If none arrives within unfitTime, roots signed by the pinned bundle key are enforced anyway:
 // peers that have them already reject this SVID, and a possibly compromised root must not stay trusted.
 func (k *Keeper) apply(b *trust.Bundle) error {
-	k.table.SetCRLs(b.CRLs())
+	if k.table != nil {
+		k.table.SetCRLs(b.CRLs())
+	}
 	err := k.Adopt(b)
 	_, unfit := errors.AsType[*rotate.Unfit](err)
 	id, _ := k.Current()

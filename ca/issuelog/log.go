@@ -539,7 +539,7 @@ func (l *Log) closeFiles() error {
 		}
 	}
 	if l.lock != nil {
-		errs = append(errs, l.lock.Close())
+		errs = append(errs, sys.Unlock(l.lock.File))
 	}
 	return errors.Join(errs...)
 }

@@ -58,14 +58,14 @@ func openSQLite(ctx context.Context, path, mode string) (*SQLite, error) {
 	}
 	abs, err := filepath.Abs(path)
 	if err != nil {
-		lock.Close()
+		sys.Unlock(lock)
 		return nil, fmt.Errorf("opening state %s: %w", path, err)
 	}
 	dsn := (&url.URL{Scheme: "file", Path: abs}).String() + "?mode=" + mode +
 		"&_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)"
 	db, err := sql.Open("sqlite", dsn)
 	if err != nil {
-		lock.Close()
+		sys.Unlock(lock)
 		return nil, fmt.Errorf("opening state %s: %w", path, err)
 	}
 	db.SetMaxOpenConns(1)
@@ -173,7 +173,7 @@ func (s *SQLite) change(ctx context.Context, doing, statement string, args ...an
 func (s *SQLite) Close() (err error) {
 	s.closing.Do(func() {
 		close(s.closed)
-		err = errors.Join(s.db.Close(), s.lock.Close())
+		err = errors.Join(s.db.Close(), sys.Unlock(s.lock))
 	})
 	return err
 }

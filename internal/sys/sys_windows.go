@@ -14,6 +14,9 @@ const (
 // TryLock is not supported.
 func TryLock(*os.File) error { return ErrNeedsLinux }
 
+// Unlock closes the file.
+func Unlock(f *os.File) error { return f.Close() }
+
 // IDOf reports false.
 func IDOf(fs.FileInfo) (FileID, bool) { return FileID{}, false }
 

@@ -26,6 +26,13 @@ func TryLock(f *os.File) error {
 	return err
 }
 
+// Unlock releases the lock of TryLock and closes the file. Closing alone does not release it while a child process that
+// was just forked still has the descriptor.
+func Unlock(f *os.File) error {
+	_ = unix.Flock(int(f.Fd()), unix.LOCK_UN) // if the file is closed already, Close reports that
+	return f.Close()
+}
+
 // IDOf reports false if the system does not identify files in this way.
 func IDOf(info fs.FileInfo) (FileID, bool) {
 	st, ok := info.Sys().(*syscall.Stat_t)

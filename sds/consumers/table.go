@@ -18,6 +18,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
@@ -126,7 +127,7 @@ type batch struct {
 func (t *Table) ID() []byte { return bytes.Clone(t.id[:]) }
 
 // Close releases the file's lock.
-func (t *Table) Close() error { return t.lock.Close() }
+func (t *Table) Close() error { return sys.Unlock(t.lock) }
 
 // Join registers a stream that a process has opened. Call Leave when it closes.
 func (t *Table) Join(p Process, api string) *Stream {

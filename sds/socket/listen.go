@@ -49,7 +49,7 @@ func ListenWithLock(path, lockFile string) (net.Listener, error) {
 	}
 	ln, err := bind(path)
 	if err != nil {
-		lock.Close()
+		sys.Unlock(lock)
 		return nil, err
 	}
 	return &listener{ln, lock}, nil
@@ -64,7 +64,7 @@ type listener struct {
 // Close removes the socket and then releases the lock. The lock file stays: removing it could give two processes a lock
 // each.
 func (l *listener) Close() error {
-	return errors.Join(l.UnixListener.Close(), ignoreClosed(l.lock.Close()))
+	return errors.Join(l.UnixListener.Close(), ignoreClosed(sys.Unlock(l.lock)))
 }
 
 // ignoreClosed makes a second Close of the lock no error, besides the listener's own.

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
@@ -114,6 +116,24 @@ func TestD3EveryAnswerCounts(t *testing.T) {
 	say(&chanceryv1.ConsumersState{Agent: agent[1:]})
 	if _, err := s.Recv(); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "consumers: agent ID is 15 bytes") {
 		t.Errorf("a short ID in a stream: %v", err)
+	}
+}
+
+// TestRevokedIdentityHoldsNoRotation, unless it is restored.
+func TestRevokedIdentityHoldsNoRotation(t *testing.T) {
+	l, b, in := knows(t)
+	var revoked atomic.Pointer[revocation.Set]
+	w := newWorld(t, withPods, in, func(_ *world, c *csr.Config) { c.Revocations = revoked.Load })
+	must(w.istio(bearer(token(claims{uid: "uid-web"})), ask("")))
+	for version, c := range []struct {
+		ids    []string
+		behind int
+	}{{[]string{dbURI}, 1}, {[]string{webURI}, 0}, {nil, 1}} {
+		revoked.Store(revocation.NewSet(c.ids, nil, true))
+		err := l.Acknowledge(t.Context(), uint64(version+1), 1, document.Goal{Generation: 2})
+		if got := b.Mine().Evidence.Behind; err != nil || len(got) != c.behind {
+			t.Errorf("with %q revoked, %d are behind: %v", c.ids, len(got), err)
+		}
 	}
 }
 

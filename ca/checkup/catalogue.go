@@ -214,7 +214,8 @@ var Catalogue = []Entry{
 	// The store, and other servers on it.
 	{"store.down", both,
 		"The store is unavailable. Issuance continues until the issuer expires, or for up to an hour during a root " +
-			"rotation, but revocations, issuer renewals and imports fail. Critical after 5 minutes, or when the issuer is due for renewal.",
+			"rotation, but revocations, issuer renewals and imports fail. Critical after 5 minutes, " +
+			"or when the issuer is due for renewal.",
 		"See `state.unreachable`. If the store is lost, `chancery state export` still works on a running " +
 			"server (docs/recovery.md)."},
 	{"replica.gone", both,

@@ -13,8 +13,8 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 )
 
-// TestEveryEndOfEveryConsumer checks the table in docs/rotation.md for the consumers that a server tracks itself, with and
-// without a crash of the server. Package consumers has the same test for the processes behind an agent.
+// TestEveryEndOfEveryConsumer checks the table in docs/rotation.md for the consumers that a server tracks itself, with
+// and without a crash of the server. Package consumers has the same test for the processes behind an agent.
 func TestEveryEndOfEveryConsumer(t *testing.T) {
 	podHash := bytes.Repeat([]byte{7}, 16)
 	agent := func(pod []byte, o evidence.Origin) func(*replica) {
@@ -45,8 +45,10 @@ func TestEveryEndOfEveryConsumer(t *testing.T) {
 		{"machine's agent", agent(nil, evidence.Origin{Machine: "vm1", MachineUID: "1"}), false, []string{evicted}},
 		{"Istio agent", client(evidence.Client{Pod: podHash, Renews: true}), false, []string{exited, revoked}},
 		{"ztunnel", client(evidence.Client{Pod: podHash, Renews: true, Exact: true}), true, []string{exited, revoked}},
-		{"Linkerd proxy", client(evidence.Client{Pod: podHash, Renews: true, FixedRoots: true}), false, []string{exited, revoked}},
-		{"client on a machine", client(evidence.Client{Renews: true, Machine: "vm1", MachineUID: "1"}), false, []string{evicted}},
+		{"Linkerd proxy", client(evidence.Client{Pod: podHash, Renews: true, FixedRoots: true}), false,
+			[]string{exited, revoked}},
+		{"client on a machine", client(evidence.Client{Renews: true, Machine: "vm1", MachineUID: "1"}), false,
+			[]string{evicted}},
 		{"client outside a pod", client(evidence.Client{Renews: true}), false, []string{revoked}},
 		{"Kubernetes certificate request", client(evidence.Client{}), false, []string{revoked}},
 		{"admin credential", client(evidence.Client{Pod: []byte("hash of its key")}), false, []string{revoked}},
@@ -111,7 +113,8 @@ func TestEveryLaggingConsumerIsNamed(t *testing.T) {
 		}
 		for pod, issuer := range map[string]string{"demo/live": i1, "demo/renewed": i2} {
 			m.Details = append(m.Details, &chanceryv1.ReportedConsumer{
-				Name: "pod " + pod + ", pid 8", Pod: pod, Generation: 2, Issuers: [][]byte{unhex(issuer)}, Connected: true,
+				Name: "pod " + pod + ", pid 8", Pod: pod, Generation: 2, Issuers: [][]byte{unhex(issuer)},
+				Connected: true,
 			})
 		}
 		s := r.open(1)

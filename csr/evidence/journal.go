@@ -191,7 +191,8 @@ func (j *journal) maintain() {
 	j.writing.Lock()
 	defer j.writing.Unlock()
 	j.flush()
-	if j.failed.IsZero() && j.size > 2*j.compacted+compactAbove || !j.failed.IsZero() && time.Since(j.failed) >= repairEvery {
+	if j.failed.IsZero() && j.size > 2*j.compacted+compactAbove ||
+		!j.failed.IsZero() && time.Since(j.failed) >= repairEvery {
 		j.compact()
 	}
 }

@@ -39,7 +39,7 @@ func TestJournalSurvivesACrash(t *testing.T) {
 			w.start("a", w.journaled(dir)).kill()
 		}, true},
 		"a torn write":              {edit(func(b []byte) []byte { return append(b, "00ff [{\"Cons\x00\x00"...) }), true},
-		"a damaged line":            {edit(func(b []byte) []byte { return bytes.Replace(b, []byte("foo"), []byte("bar"), 1) }), false},
+		"a damaged line":            {edit(bytes.ToUpper), false},
 		"an empty file":             {edit(func([]byte) []byte { return nil }), false},
 		"a version with no journal": {func(w *town, _ string) { w.start("a").kill() }, false},
 		"such a version, and a crash": {func(w *town, dir string) {
@@ -67,7 +67,8 @@ func TestJournalSurvivesACrash(t *testing.T) {
 				if !c.complete {
 					return
 				}
-				if e := r.expect("recovered", 2, 0); !named(e, nameOf(1), "") || !named(e, nameOf(2), "since its restart") {
+				e := r.expect("recovered", 2, 0)
+				if !named(e, nameOf(1), "") || !named(e, nameOf(2), "since its restart") {
 					t.Errorf("%+v", e.Sample)
 				}
 				r.say(r.open(2), state(2, 2, i1))

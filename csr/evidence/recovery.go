@@ -44,7 +44,8 @@ func (l *Ledger) replay(records []journalRecord) {
 				e = &entry{recovered: true}
 				s.all[r.Consumer] = e
 			}
-			e.name, e.pod, e.agent, e.identity, e.origin, e.holder = r.Name, r.Pod, r.Agent, r.Identity, r.Origin, r.Client
+			e.name, e.pod, e.holder = r.Name, r.Pod, r.Client
+			e.agent, e.identity, e.origin = r.Agent, r.Identity, r.Origin
 			e.give(leaf{x.Issuer, x.Until, start})
 			if !e.agent {
 				e.answered, e.proof = start, start+(int64(x.Until)*1000-start)/4 // as in answer

@@ -213,7 +213,9 @@ func (l *Ledger) inherit(n *board.Note) {
 		return
 	}
 	e := &n.Evidence
-	l.former = former{goal: e.Goal, acknowledged: n.Acknowledged, behind: e.Behind, lost: e.Lost, ahead: e.Ahead, unlisted: e.Ahead}
+	l.former = former{
+		goal: e.Goal, acknowledged: n.Acknowledged, behind: e.Behind, lost: e.Lost, ahead: e.Ahead, unlisted: e.Ahead,
+	}
 	switch {
 	case slices.Contains(l.restored.Instances, n.Instance): // no other process has run since
 		l.former.unlisted = l.restored.Unlisted
@@ -347,7 +349,8 @@ func (l *Ledger) close() {
 			e.Ahead = l.former.ahead
 		}
 		if err := l.save(now); err != nil {
-			l.config.Logger.Warn("cannot save the consumers; after the restart, rotations wait until their certificates expire", "reason", err.Error())
+			l.config.Logger.Warn("cannot save the consumers; after the restart, rotations may wait for longer",
+				"reason", err.Error())
 		}
 	}
 	l.config.Board.Vouch(func(was *board.Evidence) { *was = e })

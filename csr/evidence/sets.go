@@ -192,7 +192,8 @@ func (l *Ledger) sets(now time.Time) (out sets) {
 				}
 			}
 			pins.add(e, v.last)
-			if _, is := judged[consumer]; is && (v.behind || v.excluded || e.heardSince(l.start)) { // else nothing is known of it that the former process did not know
+			// Otherwise nothing is known of it that the previous process did not know.
+			if _, is := judged[consumer]; is && (v.behind || v.excluded || e.heardSince(l.start)) {
 				judged[consumer] = true
 			}
 		}

@@ -92,8 +92,8 @@ func (e *entry) saved(now time.Time) savedEntry {
 			x.details, x.omitted = nil, x.omitted+len(x.details)
 		}
 		s.Said = append(s.Said, savedStatement{
-			Began: x.began, At: x.at, Blind: x.blind, Kin: x.kin, Life: x.life, Ends: x.ends, Low: x.low, Held: saveLeaves(x.held),
-			Details: x.details, Omitted: x.omitted,
+			Began: x.began, At: x.at, Blind: x.blind, Kin: x.kin, Life: x.life, Ends: x.ends, Low: x.low,
+			Held: saveLeaves(x.held), Details: x.details, Omitted: x.omitted,
 		})
 	}
 	return s
@@ -103,12 +103,13 @@ func (s *savedEntry) load() *entry {
 	e := &entry{
 		name: s.Name, agent: s.Agent, twice: s.Twice, pod: s.Pod, low: s.Low, last: s.Last, serial: s.Serial, before: s.Before,
 		answered: s.Answered, proof: s.Proof, sure: s.Sure, keep: s.Keep, given: loadLeaves(s.Given), client: s.Client,
-		holder: cmp.Or(s.Holder, s.Client), latest: s.Latest, identity: s.Identity, origin: s.Origin, recovered: s.Recovered,
+		holder: cmp.Or(s.Holder, s.Client), latest: s.Latest, identity: s.Identity, origin: s.Origin,
+		recovered: s.Recovered,
 	}
 	for _, x := range s.Said {
 		e.said = append(e.said, statement{
-			began: x.Began, at: x.At, blind: x.Blind, kin: x.Kin, life: x.Life, ends: x.Ends, low: x.Low, held: loadLeaves(x.Held),
-			details: x.Details, omitted: x.Omitted,
+			began: x.Began, at: x.At, blind: x.Blind, kin: x.Kin, life: x.Life, ends: x.Ends, low: x.Low,
+			held: loadLeaves(x.Held), details: x.Details, omitted: x.Omitted,
 		})
 	}
 	return e
@@ -145,7 +146,8 @@ func (l *Ledger) save(now time.Time) error {
 func (l *Ledger) restore() {
 	s, err := l.takeSnapshot()
 	if err != nil {
-		l.config.Logger.Warn("cannot load the saved consumers; rotations may wait until their certificates expire", "file", l.config.File, "reason", err.Error())
+		l.config.Logger.Warn("cannot load the saved consumers; rotations may wait until their certificates expire",
+			"file", l.config.File, "reason", err.Error())
 	}
 	if s == nil {
 		return

@@ -332,8 +332,8 @@ func (s *Server) openState(ctx context.Context) (err error) {
 		return err
 	}
 	s.board = board.Open(board.Config{
-		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(), Format: document.NewestFormat(),
-		Logger: s.logger,
+		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(),
+		Format: document.NewestFormat(), Logger: s.logger,
 	})
 	s.parent, err = c.parent.Open(ParentEnv{
 		Domain: c.domain, Authority: s.authority, Log: s.log, Logger: s.logger, Metrics: s.registry,

@@ -32,7 +32,9 @@ func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
 		return fmt.Errorf("the reason must be %q or empty, not %.40q", document.ReasonCompromised, q.Reason)
 	}
 	m.config.Authority.Follow(ctx) // so that the answer is about the newest document
-	return m.start(ctx, m.config.Authority.Change, stages.Request{Kind: q.Kind, Reason: q.Reason, Actor: actor, Migrate: q.Migrate, Deadline: q.Deadline}, m.readable)
+	return m.start(ctx, m.config.Authority.Change, stages.Request{
+		Kind: q.Kind, Reason: q.Reason, Actor: actor, Migrate: q.Migrate, Deadline: q.Deadline,
+	}, m.readable)
 }
 
 // readable refuses a deadline that a live replica could not read.
@@ -107,7 +109,7 @@ func (m *Manager) refusal(q Asked) error {
 
 // Change is what an admin changes in a rotation that is under way.
 type Change struct {
-	What     string        // "pause", "resume", "abort", "rollback", "override", "retire", "deadline", or, of a migration, "issue"
+	What     string        // pause, resume, abort, rollback, override, retire, deadline, or a migration's issue
 	Gate     string        // of override
 	Because  string        // of override and retire
 	Rotation string        // its ID; empty: whichever is under way
@@ -149,7 +151,8 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		case "issue":
 			return stages.Issue(d, td, actor, c.Share, c.Namespaces, now)
 		}
-		return fmt.Errorf("unknown change %.40q; use pause, resume, abort, rollback, retire, deadline, override or issue", c.What)
+		return fmt.Errorf("unknown change %.40q; use pause, resume, abort, rollback, retire, deadline, override or issue",
+			c.What)
 	}
 	m.config.Authority.Follow(ctx) // so that the answer is about the newest document
 	doc := m.config.Authority.Document()
@@ -180,7 +183,8 @@ func (c Change) detail(was, is *document.Rotation) string {
 	case "retire":
 		return fmt.Sprintf("rotate retire: root %s is removed in phase %s of rotation %s, because %q", was.FromRoot, was.Phase, c.Rotation, c.Because)
 	case "deadline":
-		return fmt.Sprintf("rotate deadline: rotation %s proceeds without lagging consumers in %s", c.Rotation, c.Deadline)
+		return fmt.Sprintf("rotate deadline: rotation %s proceeds without lagging consumers in %s",
+			c.Rotation, c.Deadline)
 	case "issue":
 		return fmt.Sprintf("%s issue: %s", command, stages.Told(is))
 	}

@@ -25,11 +25,12 @@ func TestDeadline(t *testing.T) {
 		removed time.Duration // when the root leaves the bundle
 		named   string
 	}{
-		"healthy":            {func(*board.Note) {}, 0, ""},
-		"disconnected":       {lagging(false), deadline, "machine vm1"},
-		"connected":          {lagging(true), deadline + DeadlineGrace + reissue, "machine vm1"},
-		"unknown consumers":  {func(n *board.Note) { n.Evidence.Lost = epoch.Add(time.Hour) }, deadline, "lost track"},
-		"replica is stopped": {func(n *board.Note) { n.Acknowledged = 0 }, deadline + 2*DeadlineGrace + reissue, "replica "},
+		"healthy":           {func(*board.Note) {}, 0, ""},
+		"disconnected":      {lagging(false), deadline, "machine vm1"},
+		"connected":         {lagging(true), deadline + DeadlineGrace + reissue, "machine vm1"},
+		"unknown consumers": {func(n *board.Note) { n.Evidence.Lost = epoch.Add(time.Hour) }, deadline, "lost track"},
+		"replica is stopped": {func(n *board.Note) { n.Acknowledged = 0 },
+			deadline + 2*DeadlineGrace + reissue, "replica "},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := new(world).first().doc
@@ -44,8 +45,9 @@ func TestDeadline(t *testing.T) {
 			for domain(d).Rotation != nil && now.Before(at(10)) {
 				e := Evidence{LeafTTL: time.Hour, ReissueTime: reissue}
 				for _, name := range serverNames {
-					e.Notes = append(e.Notes,
-						board.Note{Replica: name, Acknowledged: d.Version, Evidence: board.Evidence{Goal: domain(d).Goal()}})
+					e.Notes = append(e.Notes, board.Note{
+						Replica: name, Acknowledged: d.Version, Evidence: board.Evidence{Goal: domain(d).Goal()},
+					})
 				}
 				c.fault(&e.Notes[0])
 				phase := domain(d).Rotation.Phase

@@ -55,8 +55,8 @@ func TestOnlyEvidenceReleases(t *testing.T) {
 	}
 }
 
-// TestEveryEndOfEveryProcess checks the table in docs/rotation.md for the processes behind an agent. The end of a pod is in
-// TestOnlyEvidenceReleases.
+// TestEveryEndOfEveryProcess checks the table in docs/rotation.md for the processes behind an agent. The end of a pod
+// is in TestOnlyEvidenceReleases.
 func TestEveryEndOfEveryProcess(t *testing.T) {
 	crls := revoking(t)
 	stat, _ := os.ReadFile("/proc/self/stat")
@@ -69,7 +69,7 @@ func TestEveryEndOfEveryProcess(t *testing.T) {
 	}{
 		"disconnects":  {false, func(*Table) {}, func(kind) bool { return false }},
 		"exits":        {true, func(*Table) {}, func(k kind) bool { return k.inMemory && k.visible }},
-		"reboot":       {false, func(t *Table) { bootedEarlier(t, "an earlier boot") }, func(k kind) bool { return k.inMemory }},
+		"reboot":       {false, func(t *Table) { bootedEarlier(t, "earlier") }, func(k kind) bool { return k.inMemory }},
 		"boot unknown": {false, func(t *Table) { bootedEarlier(t, "") }, func(kind) bool { return false }},
 		"revoked":      {false, func(*Table) {}, func(kind) bool { return true }},
 	} {

@@ -156,9 +156,10 @@ func waitsFor(s *statusJSON, g *gateJSON) (all []string) {
 	}
 	var sample []string // the consumers that the status records name
 	for _, line := range g.Waiting {
+		describes := func(l laggardJSON) bool { return strings.HasPrefix(line, l.Name+":") }
 		if strings.HasPrefix(line, "replica ") {
 			all = append(all, line)
-		} else if !slices.ContainsFunc(lagging.Consumers, func(l laggardJSON) bool { return strings.HasPrefix(line, l.Name+":") }) {
+		} else if !slices.ContainsFunc(lagging.Consumers, describes) {
 			sample = append(sample, line)
 		}
 	}

@@ -14,11 +14,14 @@ func lagging() *statusJSON {
 	const node, machine = "agent of node east/n2 at 192.0.2.2:1", "machine vm1 (spiffe://a/web) at 192.0.2.3:1"
 	pod := func(name, why string) *inspectionv1.Laggard {
 		return &inspectionv1.Laggard{
-			Consumer: 1, Name: node, Node: "east/n2", Pod: name, Process: "pod " + name + ", pid 7", Why: why, Connected: true,
+			Consumer: 1, Name: node, Node: "east/n2", Pod: name, Process: "pod " + name + ", pid 7", Why: why,
+			Connected: true,
 		}
 	}
 	s := statusOf(full())
-	s.Rotation.Gates[1].Waiting = []string{"replica c has not reported its consumers yet", node + ": summary", "client 3: silent"}
+	s.Rotation.Gates[1].Waiting = []string{
+		"replica c has not reported its consumers yet", node + ": summary", "client 3: silent",
+	}
 	s.Lagging = mergeLagging([]*inspectionv1.ListLaggingResponse{
 		{Laggards: []*inspectionv1.Laggard{
 			{Consumer: 1, Name: node, Why: "moved to another replica", Until: at(time.Hour)},
@@ -79,7 +82,8 @@ func TestProgressKeepsThePhasesOnASmallTerminal(t *testing.T) {
 	}
 	got := progress(&s, &screen{size: func() (int, int) { return 80, 24 }}).fold(80)
 	if text := strings.Join(got, "\n"); len(got) >= 24 || !strings.Contains(text, "later retire") ||
-		!strings.Contains(text, "[########------------]") || !strings.Contains(text, "`chancery rotate status` lists all") {
+		!strings.Contains(text, "[########------------]") ||
+		!strings.Contains(text, "`chancery rotate status` lists all") {
 		t.Errorf("%d rows:\n%s", len(got), text)
 	}
 	if n := len(s.Rotation.Gates[1].Waiting); n != 21 {

@@ -55,7 +55,8 @@ func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationR
 	l.add("Total%s: %s, unless it is paused or a consumer lags for longer than a certificate's lifetime.",
 		aside, between(p.Least, p.Most))
 	if d := q.GetDeadline(); d != nil {
-		l.add("After %s it proceeds without lagging consumers, whatever the phases above would take.", checkup.Span(d.AsDuration()))
+		l.add("After %s it proceeds without lagging consumers, whatever the phases above would take.",
+			checkup.Span(d.AsDuration()))
 	}
 	for _, n := range p.Notes {
 		l.add("Note: %s", n)

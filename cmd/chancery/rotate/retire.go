@@ -40,7 +40,9 @@ func retireCommand(c *Asker) *cobra.Command {
 			if err := errors.Join(printImpact(cmd.ErrOrStderr(), &status), admin.CheckBecause(t.because)); err != nil {
 				return fmt.Errorf("rotate retire: %w", err)
 			}
-			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: "retire", Because: t.because, Rotation: cmp.Or(t.rotation, r.ID)})
+			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{
+				Change: "retire", Because: t.because, Rotation: cmp.Or(t.rotation, r.ID),
+			})
 		},
 	}
 	t.add(cmd)

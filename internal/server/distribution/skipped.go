@@ -45,10 +45,13 @@ func (d *Distributor) auditSkipped(state *document.DomainState) {
 			lines = append(lines, fmt.Sprintf("and %d more", omitted))
 		}
 		for chunk := range slices.Chunk(lines, skippedPerRecord) {
-			detail := fmt.Sprintf("rotation %s left phase %s without: %s", was.rotation, was.phase, strings.Join(chunk, "; "))
+			detail := fmt.Sprintf("rotation %s left phase %s without: %s",
+				was.rotation, was.phase, strings.Join(chunk, "; "))
 			d.config.Logger.Warn("the rotation proceeded without these consumers",
 				"rotation", was.rotation, "phase", string(was.phase), "consumers", chunk)
-			d.config.Log.Note(audit.Record{Event: audit.Admin, Actor: "server " + d.config.Authority.Replica(), Detail: detail})
+			d.config.Log.Note(audit.Record{
+				Event: audit.Admin, Actor: "server " + d.config.Authority.Replica(), Detail: detail,
+			})
 		}
 	}
 	if was.rotation = ""; now != nil {

@@ -42,8 +42,12 @@ func KeepExport(restored, replaced *Document) (kept []string) {
 // removed.
 func everTainted(s *DomainState) map[string]*time.Time {
 	all := s.Tainted()
-	for i := range s.Past {
-		r := &s.Past[i]
+	rotations := s.Past
+	if s.Rotation != nil { // in retire, its predecessor has already left the authorities
+		rotations = append([]PastRotation{{Rotation: *s.Rotation}}, rotations...)
+	}
+	for i := range rotations {
+		r := &rotations[i]
 		root, issuer := string(KindRoot), string(KindIssuer)
 		var keys []string
 		switch {

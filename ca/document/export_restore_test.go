@@ -61,3 +61,15 @@ func TestD6RestoringForgetsNoTaint(t *testing.T) {
 		t.Errorf("a document of nothing keeps %q", kept)
 	}
 }
+
+func TestD6RestoringDuringRetireKeepsTheTaint(t *testing.T) {
+	old, now := New(), New()
+	old.State(backupTd).Authorities = []Authority{{ID: "r1", Kind: KindRoot}, {ID: "i1", Kind: KindIssuer}}
+	now.State(backupTd).Authorities = []Authority{{ID: "r2", Kind: KindRoot}}
+	now.State(backupTd).Rotation = &Rotation{
+		Reason: ReasonCompromised, Phase: PhaseRetire, FromRoot: "r1", FromIssuer: "i1", ToRoot: "r2", Started: time.Now(),
+	}
+	if kept := KeepExport(old, now); len(kept) != 2 || len(old.State(backupTd).Tainted()) != 2 {
+		t.Errorf("kept %q", kept)
+	}
+}

@@ -5757,7 +5757,9 @@ type GetStatusResponse struct {
 	// Why the current plugged-in issuer files were rejected; empty if they were not.
 	IssuerFilesError string `protobuf:"bytes,63,opt,name=issuer_files_error,json=issuerFilesError,proto3" json:"issuer_files_error,omitempty"`
 	// Failing sources and invalid objects of the service registry.
-	MeshError     string `protobuf:"bytes,64,opt,name=mesh_error,json=meshError,proto3" json:"mesh_error,omitempty"`
+	MeshError string `protobuf:"bytes,64,opt,name=mesh_error,json=meshError,proto3" json:"mesh_error,omitempty"`
+	// Current failures of watches and sources, including those that are too recent for the fields above.
+	Retrying      []string `protobuf:"bytes,65,rep,name=retrying,proto3" json:"retrying,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5993,6 +5995,13 @@ func (x *GetStatusResponse) GetMeshError() string {
 		return x.MeshError
 	}
 	return ""
+}
+
+func (x *GetStatusResponse) GetRetrying() []string {
+	if x != nil {
+		return x.Retrying
+	}
+	return nil
 }
 
 type ListTrustRequest struct {
@@ -8777,7 +8786,7 @@ const file_chancery_proto_rawDesc = "" +
 	"generation\x12 \n" +
 	"\vcertificate\x18\x05 \x01(\fR\vcertificate\x124\n" +
 	"\atainted\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\atainted\"\x12\n" +
-	"\x10GetStatusRequest\"\x88#\n" +
+	"\x10GetStatusRequest\"\xa4#\n" +
 	"\x11GetStatusResponse\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x124\n" +
 	"\astarted\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\astarted\x12!\n" +
@@ -8811,7 +8820,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\x15log_maintenance_error\x18> \x01(\tR\x13logMaintenanceError\x12,\n" +
 	"\x12issuer_files_error\x18? \x01(\tR\x10issuerFilesError\x12\x1d\n" +
 	"\n" +
-	"mesh_error\x18@ \x01(\tR\tmeshError\x1a\xb3\x03\n" +
+	"mesh_error\x18@ \x01(\tR\tmeshError\x12\x1a\n" +
+	"\bretrying\x18A \x03(\tR\bretrying\x1a\xb3\x03\n" +
 	"\bPolicies\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x16\n" +
 	"\x06unread\x18\x02 \x01(\bR\x06unread\x12\x18\n" +

@@ -318,7 +318,7 @@ var Catalogue = []Entry{
 		"An agent or another client does not trust this CA, so it gets no new certificates, roots or CRLs. It may " +
 			"have pinned another CA, or have stale roots.",
 		"Read its log. If the CA was replaced by mistake, restore it (docs/recovery.md). Otherwise update the " +
-			"agent's serverRoots, delete its `bundle` file and restart it."},
+			"agent's serverRoots, delete its `bundle` file and restart it. A machine must join again."},
 	{"agent.disconnected", warns,
 		"The sidecar agent of a running pod is connected to no replica, so it may be unable to renew.",
 		"Read the agent's log, and check the pod's network."},

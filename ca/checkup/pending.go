@@ -48,6 +48,13 @@ func Pending(s *State) (all []string) {
 			add("federation.failing", subject, "the bundle of %s has not been fetched yet", f.TrustDomain)
 		}
 	}
+	for _, why := range s.Retrying {
+		said := strings.TrimSuffix(OneLine(why), "...")
+		if !slices.ContainsFunc(findings, func(f Finding) bool { return strings.Contains(f.Problem, said) }) &&
+			!slices.ContainsFunc(all, func(line string) bool { return strings.Contains(line, said) }) {
+			all = append(all, "being retried: "+OneLine(why))
+		}
+	}
 	return all
 }
 

@@ -27,6 +27,10 @@ func TestNoFailureIsSilent(t *testing.T) {
 			young(s)
 			s.Policies = &Policies{Unread: true, Error: "files: not synced yet; policy.yaml: line 1"}
 		}, "warning policy.failing", ""},
+		{"policy file just broke", func(s *State) { s.Retrying = []string{"a.yaml: line 1"} }, "", "a.yaml: line 1"},
+		{"policy file stays broken", func(s *State) {
+			s.Retrying, s.Policies = []string{"a.yaml: line 1"}, &Policies{Error: "a.yaml: line 1"}
+		}, "warning policy.failing", ""},
 		{"naming loading", func(s *State) {
 			young(s)
 			s.Kubernetes = Kubernetes{Unread: true, Naming: "cluster a: not synced yet"}

@@ -41,6 +41,8 @@ type State struct {
 	// Federation lists foreign trust domains; BundleEndpoint is where others get our roots.
 	Federation     []Federated     `json:"federation,omitempty"`
 	BundleEndpoint *BundleEndpoint `json:"bundleEndpoint,omitempty"`
+	// Retrying lists the current failures of watches and sources, including those too recent to be findings.
+	Retrying []string `json:"retrying,omitempty"`
 }
 
 // Who renews an issuer.

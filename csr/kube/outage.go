@@ -67,6 +67,14 @@ func (c *Cluster) CutOff() bool {
 	return listed && lag >= maxBroken
 }
 
+// Failures reports a broken pod watch, also before Ready does.
+func (c *Cluster) Failures() []string {
+	if _, broken := c.pods.outage(time.Now()); !broken || c.CutOff() {
+		return nil
+	}
+	return []string{"cluster " + c.name + ": the pod watch is broken"}
+}
+
 // UntilCutOff implements csr.OutageCluster.
 func (c *Cluster) UntilCutOff() context.Context { return c.connected.context() }
 

@@ -88,7 +88,7 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 			Degraded: int(p.GetDegraded()), DegradedNames: p.GetDegradedNames(),
 		}
 	}
-	s.IssuerFiles = r.GetIssuerFilesError()
+	s.IssuerFiles, s.Retrying = r.GetIssuerFilesError(), r.GetRetrying()
 	s.Kubernetes = checkup.Kubernetes{Signing: r.GetSigningError(), Publishing: r.GetPublishingError(),
 		Naming: r.GetNamingError(), Unread: r.GetNamingUnread(), Mesh: r.GetMeshError()}
 	return s, nil

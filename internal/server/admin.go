@@ -49,8 +49,10 @@ func (s *Server) newReport() *admin.Reporter {
 		Notes: s.notes, Federation: s.federation.Report, BundleKey: s.distributor.BundleKey,
 		Signing: s.signer.Trouble, Publishing: s.publisher.Trouble, Naming: s.naming.Trouble,
 		Policies: s.policies.Status, Mesh: s.mesh.Trouble,
+		Failures: []func() []string{s.policies.Failures, s.naming.Failures, s.mesh.Failures},
 	}
 	for _, k := range s.clusters {
+		r.Failures = append(r.Failures, k.Failures)
 		r.Clusters = append(r.Clusters, admin.ReportCluster{Name: k.Name, Ready: k.Ready, WasReady: k.WasReady})
 	}
 	r.Logs = s.logs.Report

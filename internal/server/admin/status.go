@@ -23,7 +23,14 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminsocket"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
+)
+
+// Limits on the failures that one component adds to a status.
+const (
+	maxRetrying     = 10
+	maxRetryingText = 500
 )
 
 // ReportConfig holds the parts of a server.
@@ -50,6 +57,7 @@ type ReportConfig struct {
 	Mesh        func() string                                 // failing sources and invalid objects; may be nil
 	Naming      func() (trouble string, unread bool)          // watch failures, and whether it has never synced
 	Policies    func() *chanceryv1.GetStatusResponse_Policies // may be nil
+	Failures    []func() []string                             // current failures, without the grace period of the fields above
 	BundleKey   func() ([]byte, error)                        // the public key, and why it cannot sign
 	Crls        func() *chanceryv1.GetStatusResponse_Crls     // may be nil
 	Store       func() *chanceryv1.GetStatusResponse_Store
@@ -124,6 +132,12 @@ func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 	}
 	if c.Policies != nil {
 		resp.Policies = c.Policies()
+	}
+	for _, failures := range c.Failures {
+		all := failures()
+		for _, why := range all[:min(len(all), maxRetrying)] {
+			resp.Retrying = append(resp.Retrying, text.Shorten(why, maxRetryingText))
+		}
 	}
 	if c.Federation != nil {
 		resp.Federation, resp.BundleEndpoint = c.Federation()

@@ -21,6 +21,8 @@ type Cluster struct {
 	Name  string
 	Ready func() error // nil if keys are loaded and pods are synced
 	Run   func(context.Context) error
+	// Failures returns what fails but has not made it unready yet.
+	Failures func() []string
 	// OnTerminated registers, before Run, a function to call for each terminated pod.
 	OnTerminated func(func(pod []byte, hostPath bool))
 	seen         atomic.Bool // was ready once
@@ -38,7 +40,7 @@ func (cs *Clusters) Open(
 		if err != nil {
 			return nil, nil, fmt.Errorf("clusters[%d]: %w", i, err)
 		}
-		one := &Cluster{Name: c.Name, Ready: k.Ready, Run: k.Run, OnTerminated: k.OnTerminated}
+		one := &Cluster{Name: c.Name, Ready: k.Ready, Run: k.Run, OnTerminated: k.OnTerminated, Failures: k.Failures}
 		reg.MustRegister(one.gauge())
 		all = append(all, one)
 		byName[c.Name] = csr.ClusterConfig{Cluster: k, MaxRenewalAge: cs.renewalAges[i]}

@@ -294,6 +294,14 @@ func (d *Controller) Trouble() (trouble string, unread bool) {
 	return strings.Join(d.trouble(failureGrace), "; "), false
 }
 
+// Failures returns the current failures, including those that Trouble does not report yet. d may be nil.
+func (d *Controller) Failures() []string {
+	if d == nil {
+		return nil
+	}
+	return d.trouble(0)
+}
+
 // trouble lists the watches that have failed for at least long, or have not synced.
 func (d *Controller) trouble(long time.Duration) (all []string) {
 	for _, r := range d.readers {

@@ -156,6 +156,17 @@ func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
 	return out
 }
 
+// Failures returns the current failures, including those that Status does not report yet. d may be nil.
+func (d *Controller) Failures() []string {
+	if d == nil {
+		return nil
+	}
+	if why := d.unwritten(0); why != "" {
+		return append(d.trouble(0), why)
+	}
+	return d.trouble(0)
+}
+
 // unresolved counts the objects with unresolved references, and describes the first few.
 func (d *Controller) unresolved() (n uint32, some []string) {
 	if d.unread() || !d.intake.hasReferences() {

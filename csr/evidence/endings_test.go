@@ -33,6 +33,7 @@ func TestEveryEndOfEveryConsumer(t *testing.T) {
 	}
 	const silent, exited, forceDeleted, evicted, revoked, expired = "silent", "pod exited", "pod or node force-deleted",
 		"machine evicted", "identity revoked", "certificate expired"
+	const removed = "root removed"
 	kinds := []struct {
 		name     string
 		start    func(*replica)
@@ -54,7 +55,7 @@ func TestEveryEndOfEveryConsumer(t *testing.T) {
 		{"admin credential", client(evidence.Client{Pod: []byte("hash of its key")}), false, []string{revoked}},
 	}
 	for _, kind := range kinds {
-		for _, end := range []string{silent, exited, forceDeleted, evicted, revoked, expired} {
+		for _, end := range []string{silent, exited, forceDeleted, evicted, revoked, expired, removed} {
 			t.Run(kind.name+"/"+end, func(t *testing.T) {
 				dir := t.TempDir()
 				inTown(t, func(w *town) {
@@ -66,6 +67,9 @@ func TestEveryEndOfEveryConsumer(t *testing.T) {
 							return ended.Load() && (end == evicted && o.Machine != "" ||
 								end == revoked && o.Machine == "" && !o.NodeAgent)
 						})
+						if r.SetRemoved([]string{i2}); ended.Load() && end == removed {
+							r.SetRemoved([]string{i1})
+						}
 						return r
 					}
 					r := start()
@@ -77,11 +81,13 @@ func TestEveryEndOfEveryConsumer(t *testing.T) {
 					switch ended.Store(true); end {
 					case exited:
 						r.PodTerminated(podHash, kind.hostPath)
+					case removed:
+						r.SetRemoved([]string{i1})
 					case expired:
 						sleep(time.Hour + time.Minute)
 					}
 					want := 1
-					if end == expired || slices.Contains(kind.released, end) {
+					if end == expired || end == removed || slices.Contains(kind.released, end) {
 						want = 0
 					}
 					sleep(30 * time.Second)

@@ -89,6 +89,7 @@ type Ledger struct {
 	asked      time.Time                            // when it was called last
 	running    func(Client) (running, known bool)   // see WatchPods
 	excluded   func(identity string, o Origin) bool // see WatchExclusions
+	removed    []uint64                             // see SetRemoved
 	rootsShown func(Client) bool                    // see WatchRoots
 	cut        time.Time                            // when the store last failed to take what was announced in time
 	pointed    map[uint64]time.Time                 // consumers that others have as behind, and since when we know it

@@ -45,23 +45,3 @@ func (o Origin) detailLimit() int {
 	}
 	return maxLagging
 }
-
-// WatchExclusions sets the function that reports whether an admin has excluded a consumer from the mesh: its machine is
-// no longer enrolled, or its identity is revoked. Such a consumer can never renew, so waiting for it would only delay
-// its failure. It counts only while it is connected and reports that it lags. The function must not block.
-func (l *Ledger) WatchExclusions(excluded func(identity string, o Origin) bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.excluded = excluded
-}
-
-// isExcluded requires mu and the entry's shard.
-func (l *Ledger) isExcluded(e *entry) bool {
-	switch c := e.holder; {
-	case l.excluded == nil:
-		return false
-	case c != nil:
-		return l.excluded(c.Identity, Origin{Machine: c.Machine, MachineUID: c.MachineUID})
-	}
-	return e.identity != "" && l.excluded(e.identity, e.origin)
-}

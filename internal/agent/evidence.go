@@ -32,7 +32,8 @@ var repeatSpread = backoff.Backoff{Initial: 10 * time.Second, Max: 10 * time.Min
 // peers that have them already reject this SVID, and a possibly compromised root must not stay trusted.
 func (k *Keeper) apply(b *trust.Bundle) error {
 	if k.table != nil {
-		k.table.SetCRLs(b.CRLs())
+		served, _ := k.Current()
+		k.table.SetBundle(b, served)
 	}
 	err := k.Adopt(b)
 	_, unfit := errors.AsType[*rotate.Unfit](err)

@@ -1,6 +1,8 @@
 package consumers
 
 import (
+	"bytes"
+	"crypto/x509"
 	"maps"
 	"math/big"
 	"os"
@@ -37,24 +39,49 @@ func (c *consumer) endedWithBoot(boot string) bool {
 	return c.InMemory != "" && c.Boot != "" && boot != "" && c.Boot != boot
 }
 
-// SetCRLs gives the table the current CRLs, which may be nil. A revoked SVID does not count as in use: peers already
-// reject it, so no rotation has to wait for its replacement.
-func (t *Table) SetCRLs(crls *trust.CRLs) {
+// SetBundle gives the table the current roots and CRLs, and an SVID of the agent, which may be nil. An SVID that is
+// revoked, or whose root has left the bundle, does not count as in use: peers already reject it, so no rotation has to
+// wait for its replacement.
+func (t *Table) SetBundle(b *trust.Bundle, served *trust.Identity) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.crls != crls {
-		t.crls = crls
+	if served != nil {
+		if root := served.Chain[len(served.Chain)-1].AuthorityKeyId; hasRoot(served.Bundle, root) {
+			t.roots[string(served.Leaf().AuthorityKeyId)] = root
+		}
+	}
+	if t.bundle != b {
+		t.bundle = b
 		t.tell()
 	}
 }
 
-// revoked reports whether an SVID is on its issuer's CRL. mu is held.
-func (t *Table) revoked(h *handed) bool {
-	if t.crls == nil {
+func hasRoot(b *trust.Bundle, keyID []byte) bool {
+	return len(keyID) > 0 &&
+		slices.ContainsFunc(b.All(), func(root *x509.Certificate) bool { return bytes.Equal(root.SubjectKeyId, keyID) })
+}
+
+// rejected reports whether an SVID is on its issuer's CRL, or its root has left the bundle. mu is held.
+func (t *Table) rejected(h *handed) bool {
+	if t.bundle == nil {
 		return false
 	}
+	if root, known := t.roots[string(h.Issuer)]; known && !hasRoot(t.bundle, root) {
+		return true
+	}
 	serial, ok := new(big.Int).SetString(h.Serial, 16)
-	return ok && t.crls.Lists(h.Issuer, serial)
+	return ok && t.bundle.CRLs().Lists(h.Issuer, serial)
+}
+
+// dropRejected removes such SVIDs of disconnected consumers, so that a restart does not bring them back. mu is held.
+func (t *Table) dropRejected() (changed bool) {
+	for _, c := range t.rows() {
+		if n := len(c.SVIDs); len(c.streams) == 0 {
+			c.SVIDs = slices.DeleteFunc(c.SVIDs, func(h handed) bool { return t.rejected(&h) })
+			changed = changed || len(c.SVIDs) != n
+		}
+	}
+	return changed
 }
 
 // DisconnectedPods returns the UIDs of the pods that have a consumer without a stream.

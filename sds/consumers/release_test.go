@@ -58,7 +58,8 @@ func TestOnlyEvidenceReleases(t *testing.T) {
 // TestEveryEndOfEveryProcess checks the table in docs/rotation.md for the processes behind an agent. The end of a pod
 // is in TestOnlyEvidenceReleases.
 func TestEveryEndOfEveryProcess(t *testing.T) {
-	crls := revoking(t)
+	revoked, served := revoking(t, issuer)
+	_, other := revoking(t, []byte("another key ID"))
 	stat, _ := os.ReadFile("/proc/self/stat")
 	start, _ := strconv.ParseUint(strings.Fields(string(stat))[21], 10, 64)
 	type kind struct{ inMemory, visible bool }
@@ -71,6 +72,8 @@ func TestEveryEndOfEveryProcess(t *testing.T) {
 		"exits":        {true, func(*Table) {}, func(k kind) bool { return k.inMemory && k.visible }},
 		"reboot":       {false, func(t *Table) { bootedEarlier(t, "earlier") }, func(k kind) bool { return k.inMemory }},
 		"boot unknown": {false, func(t *Table) { bootedEarlier(t, "") }, func(kind) bool { return false }},
+		"root removed": {false, func(*Table) {}, func(kind) bool { return true }},
+		"root kept":    {false, func(*Table) {}, func(kind) bool { return false }},
 		"revoked":      {false, func(*Table) {}, func(kind) bool { return true }},
 	} {
 		for _, k := range []kind{{true, true}, {true, false}, {false, true}, {false, false}} {
@@ -93,8 +96,13 @@ func TestEveryEndOfEveryProcess(t *testing.T) {
 			written := table.join()
 			table.mu.Unlock()
 			<-written.done
-			if table, _ = table.again(t); name == "revoked" {
-				table.SetCRLs(crls)
+			switch table, _ = table.again(t); name {
+			case "revoked":
+				table.SetBundle(revoked, nil)
+			case "root removed":
+				table.SetBundle(other.Bundle, served)
+			case "root kept":
+				table.SetBundle(served.Bundle, served)
 			}
 			if got := table.State(1); (got.Consumers == 0) != end.released(k) || len(got.Details) != got.Consumers {
 				t.Errorf("%s, %+v: %+v", name, k, got)
@@ -109,7 +117,7 @@ func TestRevokedSVIDOfAConnectedProcess(t *testing.T) {
 	s := table.Join(Process{0, 7, 1}, "sds")
 	hand(t, s, svid("default", "v1", time.Hour))
 	s.See(acked("default", "v1", "ROOTCA", 1))
-	table.SetCRLs(revoking(t))
+	table.SetBundle(revoking(t, issuer))
 	if got := table.State(2); len(got.Held) != 0 || got.Generation != 1 || len(got.Lagging) != 1 {
 		t.Errorf("%+v", got)
 	}
@@ -121,8 +129,8 @@ func bootedEarlier(t *Table, boot string) {
 	}
 }
 
-// revoking returns CRLs that list the SVID that svid returns.
-func revoking(t *testing.T) *trust.CRLs {
+// revoking creates a root that issues directly. It returns its bundle with a CRL of serial 1, and an SVID without CRLs.
+func revoking(t *testing.T, keyID []byte) (*trust.Bundle, *trust.Identity) {
 	t.Helper()
 	check := func(err error) {
 		t.Helper()
@@ -134,7 +142,7 @@ func revoking(t *testing.T) *trust.CRLs {
 	check(err)
 	now := time.Now()
 	root := &x509.Certificate{
-		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "root"}, SubjectKeyId: issuer, IsCA: true,
+		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "root"}, SubjectKeyId: keyID, IsCA: true,
 		BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 		NotBefore: now.Add(-time.Hour), NotAfter: now.Add(time.Hour),
 	}
@@ -153,5 +161,5 @@ func revoking(t *testing.T) *trust.CRLs {
 	check(err)
 	crls, err := trust.NewCRLs(bundle, [][]byte{der}, nil, now)
 	check(err)
-	return crls
+	return bundle.WithCRLs(crls), &trust.Identity{Chain: []*x509.Certificate{{AuthorityKeyId: keyID}}, Bundle: bundle}
 }

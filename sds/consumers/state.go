@@ -119,20 +119,20 @@ func (t *Table) rows() []*consumer {
 }
 
 // inUse returns the last expiry of the SVIDs that a consumer may present, by issuer and overall. A connected consumer
-// whose SVIDs are all revoked still has an overall expiry: it may get a new SVID at any time, so it needs the roots. mu
+// whose SVIDs are all rejected still has an overall expiry: it may get a new SVID at any time, so it needs the roots. mu
 // is held.
 func (t *Table) inUse(c *consumer, now moment) (issuers map[string]time.Time, until time.Time) {
 	issuers = map[string]time.Time{}
 	for i := range c.SVIDs {
 		h := &c.SVIDs[i]
-		revoked := t.revoked(h)
-		if h.ended(now) || revoked && len(c.streams) == 0 {
+		rejected := t.rejected(h)
+		if h.ended(now) || rejected && len(c.streams) == 0 {
 			continue
 		}
 		if h.NotAfter.After(until) {
 			until = h.NotAfter
 		}
-		if key := string(h.Issuer); !revoked && h.NotAfter.After(issuers[key]) {
+		if key := string(h.Issuer); !rejected && h.NotAfter.After(issuers[key]) {
 			issuers[key] = h.NotAfter
 		}
 	}
@@ -160,6 +160,8 @@ func (c *consumer) why(until time.Time) string {
 	case len(c.Rejected) > 0:
 		r := c.Rejected[0]
 		return text.Clip(fmt.Sprintf("rejected %s: %s", text.Clip(r.Name, maxNode), r.Words), maxWords)
+	case len(c.streams) == 0 && c.InMemory == "":
+		return "not connected; its SVID expires at " + end + ", and it may have saved the key"
 	case len(c.streams) == 0:
 		return "not connected; its SVID expires at " + end
 	case len(c.Contexts) == 0:

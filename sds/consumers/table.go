@@ -95,7 +95,8 @@ type Table struct {
 	id      [16]byte
 	live    map[Process]*consumer // of this boot
 	gone    []*consumer           // of earlier boots, and merged rows
-	crls    *trust.CRLs           // see SetCRLs
+	bundle  *trust.Bundle         // see SetBundle
+	roots   map[string][]byte     // the key ID of the root above each issuer, as far as it is known
 	changed chan struct{}         // closed when the result of State changes
 	dirty   bool                  // there are unwritten changes that are safe to lose
 	saved   time.Time             // when the file was last written
@@ -456,7 +457,7 @@ func (t *Table) look(now moment, every time.Duration) *batch {
 
 // prune drops expired entries. mu is held.
 func (t *Table) prune(now moment) {
-	changed := false
+	changed := t.dropRejected()
 	all := t.gone[:0:0]
 	for _, c := range t.gone {
 		changed = c.drop(now) || changed

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"crypto/x509"
+	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"os"
@@ -90,7 +91,22 @@ func TestCompromiseDeadline(t *testing.T) {
 				return err
 			})
 
-			away.start(t)
+			// The machine has nothing left to lose, so the next rotation does not wait for it, nor later for its file.
+			rotateAgain := func() {
+				var started struct{ Rotation struct{ ID string } }
+				out := away.admin(t, "rotate", "start", "--root", "--reason", "compromised", "-o", "json")
+				if err := json.Unmarshal([]byte(out), &started); err != nil {
+					t.Fatal(err)
+				}
+				away.awaitOutput(t, "rotate status", "No rotation is in progress.\nRotation "+started.Rotation.ID)
+			}
+			if flags == nil {
+				rotateAgain()
+				away.start(t)
+			} else {
+				away.start(t)
+				rotateAgain()
+			}
 			Eventually(t, machineWait, "the machine has an SVID under the new root only", func() error {
 				got, err := workloadapi.FetchX509Context(t.Context(), workloadapi.WithAddr("unix://"+away.socket))
 				if err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/evidence"
 )
 
@@ -58,7 +59,19 @@ func (d *Distributor) acknowledge(ctx context.Context, doc *authority.Document) 
 		since = state.Rotation.Version
 	}
 	d.auditSkipped(state)
+	d.ledger.SetRemoved(removedIssuers(state))
 	return d.ledger.Acknowledge(ctx, doc.Version, since, state.Goal())
+}
+
+// removedIssuers returns the issuers that finished root rotations have removed.
+func removedIssuers(state *document.DomainState) (ids []string) {
+	for _, p := range state.Past {
+		if p.Kind == document.KindRoot && p.Phase == document.PhaseRetire &&
+			state.Get(document.KindIssuer, p.FromIssuer) == nil {
+			ids = append(ids, p.FromIssuer)
+		}
+	}
+	return ids
 }
 
 // reissue tells agents to replace the SVIDs of the given issuers, spread over time.

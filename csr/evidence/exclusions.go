@@ -1,0 +1,51 @@
+package evidence
+
+import "slices"
+
+// WatchExclusions sets the function that reports whether an admin has excluded a consumer from the mesh: its machine is
+// no longer enrolled, or its identity is revoked. Such a consumer can never renew, so waiting for it would only delay
+// its failure. It counts only while it is connected and reports that it lags. The function must not block.
+func (l *Ledger) WatchExclusions(excluded func(identity string, o Origin) bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.excluded = excluded
+}
+
+// SetRemoved gives the ledger the IDs of the issuers whose roots earlier rotations have removed. A consumer that holds
+// no other certificate has lost its peers already, so it is excluded too.
+func (l *Ledger) SetRemoved(issuers []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.removed = nil
+	for _, id := range issuers {
+		l.removed = append(l.removed, Leaf{Issuer: id}.key())
+	}
+}
+
+// holdsOnlyRemoved requires mu and the entry's shard.
+func (l *Ledger) holdsOnlyRemoved(e *entry) bool {
+	if len(l.removed) == 0 {
+		return false
+	}
+	held := slices.Clone(e.given)
+	for _, x := range e.said {
+		if x.blind {
+			return false
+		}
+		held = append(held, x.held...)
+	}
+	return len(held) > 0 && !slices.ContainsFunc(held, func(x leaf) bool { return !slices.Contains(l.removed, x.issuer) })
+}
+
+// isExcluded requires mu and the entry's shard.
+func (l *Ledger) isExcluded(e *entry) bool {
+	switch c := e.holder; {
+	case l.holdsOnlyRemoved(e):
+		return true
+	case l.excluded == nil:
+		return false
+	case c != nil:
+		return l.excluded(c.Identity, Origin{Machine: c.Machine, MachineUID: c.MachineUID})
+	}
+	return e.identity != "" && l.excluded(e.identity, e.origin)
+}

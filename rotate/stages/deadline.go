@@ -75,6 +75,16 @@ func grace(p document.Phase, e Evidence) time.Duration {
 	return DeadlineGrace
 }
 
+// limitByDeadline lowers the time until which a gate is said to wait.
+func (v *view) limitByDeadline(g *Gate) {
+	if v.r.Deadline.IsZero() || v.r.Paused != nil || g.Passed || g.Name == GateSuccessor {
+		return
+	}
+	if end := later(v.r.Deadline, v.r.Since.Add(grace(v.r.Phase, v.e))); g.Until.IsZero() || end.Before(g.Until) {
+		g.Until = end
+	}
+}
+
 // overdue reports whether the deadline ends the phase now. It never does without a usable successor.
 func (v *view) overdue(gates []Gate) bool {
 	if v.r.Deadline.IsZero() || v.now.Before(v.r.Deadline) ||

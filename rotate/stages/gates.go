@@ -79,6 +79,7 @@ func (v *view) gates() []Gate {
 		if !g.Passed && v.overridden(g.Name) {
 			g.Passed, g.Overridden = true, true
 		}
+		v.limitByDeadline(g)
 		if keep := min(len(g.Waiting), maxWaiting); len(g.Waiting)-keep+g.more > 0 {
 			g.Waiting, g.more = append(g.Waiting[:keep:keep], fmt.Sprintf("and %d more", len(g.Waiting)-keep+g.more)), 0
 		}

@@ -11,5 +11,7 @@ func testDisaster(n *node) {
 
 	n.step("the README's pods talk")
 	deployExample(n)
-	awaitHealthy(n)
+	// An earlier revocation cannot be looked up in the lost logs, which is the only finding that may remain.
+	n.await(`{ kubectl chancery status -o json || true; } |
+		jq -c '[.complete, [.findings[] | select(.id != "crl.incomplete")]]'`, "[true,[]]")
 }

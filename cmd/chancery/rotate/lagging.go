@@ -38,7 +38,7 @@ type laggardJSON struct {
 	Pod       string    `json:"pod,omitempty"`
 	Process   string    `json:"process,omitempty"`
 	Why       string    `json:"why"`
-	Connected bool      `json:"connected"`
+	Connected bool      `json:"agentConnected"`
 	Until     time.Time `json:"until"`
 }
 

@@ -82,6 +82,7 @@ func TestProgressKeepsThePhasesOnASmallTerminal(t *testing.T) {
 	}
 	got := progress(&s, &screen{size: func() (int, int) { return 80, 24 }}).fold(80)
 	if text := strings.Join(got, "\n"); len(got) >= 24 || !strings.Contains(text, "later retire") ||
+		!strings.Contains(text, "- long name") ||
 		!strings.Contains(text, "[########------------]") ||
 		!strings.Contains(text, "`chancery rotate status` lists all") {
 		t.Errorf("%d rows:\n%s", len(got), text)

@@ -349,6 +349,9 @@ func bar(have, want uint64) string {
 	return "[" + strings.Repeat("#", full) + strings.Repeat("-", barWidth-full) + "]"
 }
 
+// waitingPrefix starts each line that says what a gate waits for.
+const waitingPrefix = "            - "
+
 func gateLines(s *statusJSON, g *gateJSON) (l lines) {
 	count := strings.Repeat(" ", barWidth+2)
 	if g.Want > 0 {
@@ -368,7 +371,7 @@ func gateLines(s *statusJSON, g *gateJSON) (l lines) {
 		return l
 	}
 	for _, w := range waitsFor(s, g) {
-		l.add("            - %s", w)
+		l.add("%s%s", waitingPrefix, w)
 	}
 	return l
 }

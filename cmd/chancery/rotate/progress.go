@@ -13,16 +13,26 @@ import (
 // maxShortError bounds an error in the line that short returns.
 const maxShortError = 120
 
-// progress returns the table for a terminal. It shortens the gates' lists until all phases and bars fit.
+// progress returns the table for a terminal. If that is too tall, it gives each consumer one row, and lists fewer
+// until all phases fit.
 func progress(s *statusJSON, screen *screen) lines {
 	width, height := screen.size()
+	if l := table(s); len(l.fold(width)) < height {
+		return l
+	}
 	fitted, x := *s, *s.Rotation
 	fitted.Rotation = &x
 	for most := 10; ; most-- {
 		x.Gates = slices.Clone(s.Rotation.Gates)
 		for i := range x.Gates {
-			if g := &x.Gates[i]; len(g.Waiting) > most {
-				g.Waiting = append(g.Waiting[:most:most], fmt.Sprintf("... `%s status` lists all", command(&x)))
+			g := &x.Gates[i]
+			all := g.Waiting
+			g.Waiting = nil
+			for _, line := range all[:min(len(all), most)] {
+				g.Waiting = append(g.Waiting, cut(line, width-len(waitingPrefix)))
+			}
+			if len(all) > most {
+				g.Waiting = append(g.Waiting, fmt.Sprintf("... `%s status` lists all", command(&x)))
 			}
 		}
 		if l := table(&fitted); most == 0 || len(l.fold(width)) < height {

@@ -162,7 +162,7 @@ func (d *Rotations) check(q *chanceryv1.ChangeRotationRequest) error {
 	if s.Rotation == nil {
 		return status.Errorf(codes.FailedPrecondition,
 			"no rotation or migration is in progress, so there is nothing to %s; `chancery rotate status` shows "+
-				"past ones", q.GetChange())
+				"past ones", strings.Replace(q.GetChange(), "deadline", "set a deadline for", 1))
 	}
 	if id := q.GetRotation(); id != "" && id != s.Rotation.ID {
 		return status.Errorf(codes.FailedPrecondition,

@@ -148,9 +148,11 @@ func (n *node) partition() (heal func()) {
 	return heal
 }
 
-// stopAPIServer kills the API server, and keeps it down until start is called or the test ends.
+// stopAPIServer kills the API server, and keeps it down until start is called or the test ends. The controller
+// manager exits too, as it does in a real cluster when it loses its lease. Otherwise it would afterwards take the missed
+// heartbeats for failed nodes, and remove every endpoint.
 func (n *node) stopAPIServer() (start func()) {
-	n.on(1).sh(`touch /run/outage; kill -9 "$(</run/kube-apiserver.pid)"`)
+	n.on(1).sh(`touch /run/outage; kill -9 "$(</run/kube-apiserver.pid)" "$(</run/kube-controller-manager.pid)"`)
 	start = func() {
 		n.on(1).sh("rm -f /run/outage")
 		n.await("kubectl get --raw /readyz >/dev/null && echo 'is back'", "is back")

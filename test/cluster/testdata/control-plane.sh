@@ -3,19 +3,13 @@
 set -euo pipefail
 K=/etc/kubernetes P=/etc/kubernetes/pki address=$1
 
-# The API server stays down for as long as /run/outage exists.
-api_server() {
+# supervise PROGRAM ARG...: restarts a program when it exits, but not for as long as /run/outage exists.
+supervise() {
 	while :; do
 		while [[ -e /run/outage ]]; do sleep 0.5; done
-		kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address "$address" --allow-privileged \
-			--service-cluster-ip-range 10.96.0.0/16 --authorization-mode Node,RBAC \
-			--enable-admission-plugins NodeRestriction --kubelet-preferred-address-types InternalIP \
-			--client-ca-file $P/ca.crt --tls-cert-file $P/apiserver.crt --tls-private-key-file $P/apiserver.key \
-			--service-account-issuer https://kubernetes.default.svc.cluster.local \
-			--service-account-key-file $P/sa.pub --service-account-signing-key-file $P/sa.key \
-			--kubelet-client-certificate $P/apiserver-kubelet-client.crt \
-			--kubelet-client-key $P/apiserver-kubelet-client.key &
-		echo $! >/run/kube-apiserver.pid
+		[[ $1 == kube-apiserver ]] || until kubectl get --raw /readyz &>/dev/null; do sleep 1; done
+		"$@" &
+		echo $! >"/run/$1.pid"
 		wait $! || sleep 1
 	done
 }
@@ -25,10 +19,17 @@ for phase in certs kubeconfig; do
 		--kubernetes-version "$(kubeadm version -o short)"
 done &>kubeadm.log
 etcd --data-dir /run/etcd &>etcd.log &
-api_server &>api.log &
+supervise kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address "$address" --allow-privileged \
+	--service-cluster-ip-range 10.96.0.0/16 --authorization-mode Node,RBAC \
+	--enable-admission-plugins NodeRestriction --kubelet-preferred-address-types InternalIP \
+	--client-ca-file $P/ca.crt --tls-cert-file $P/apiserver.crt --tls-private-key-file $P/apiserver.key \
+	--service-account-issuer https://kubernetes.default.svc.cluster.local \
+	--service-account-key-file $P/sa.pub --service-account-signing-key-file $P/sa.key \
+	--kubelet-client-certificate $P/apiserver-kubelet-client.crt \
+	--kubelet-client-key $P/apiserver-kubelet-client.key &>api.log &
 until kubectl get --raw /readyz &>/dev/null; do sleep 1; done
 
-kube-controller-manager --kubeconfig $K/super-admin.conf --leader-elect=false --secure-port 0 \
+supervise kube-controller-manager --kubeconfig $K/super-admin.conf --leader-elect=false --secure-port 0 \
 	--root-ca-file $P/ca.crt --service-account-private-key-file $P/sa.key &>controllers.log &
 kube-scheduler --kubeconfig $K/scheduler.conf --leader-elect=false --secure-port 0 &>scheduler.log &
 cat >$K/Corefile <<X

@@ -76,7 +76,8 @@ func (u upgrade) handOver(patterns ...string) {
 	u.Helper()
 	var files []string
 	check(u.T, fs.WalkDir(os.DirFS(u.old.dir), ".", func(name string, d fs.DirEntry, err error) error {
-		if err == nil && !d.IsDir() && !u.old.inputs[name] {
+		// A process that stops during an atomic write leaves NAME.new, which nothing reads.
+		if err == nil && !d.IsDir() && !u.old.inputs[name] && !strings.HasSuffix(name, ".new") {
 			files = append(files, name)
 		}
 		return err

@@ -53,7 +53,7 @@ test-nodes: ## outages, a reboot and a restore on three nodes; needs root
 	bash test/run.sh nodes
 
 test-full: lint ## before a release, and after changes to rotation, state or parsers
-	CHANCERY_FULL=1 bash test/run.sh tools build packages keystores e2e rings cluster race nodes+portable+fuzz
+	CHANCERY_FULL=1 bash test/run.sh tools build packages keystores e2e cluster rings+race nodes+portable+fuzz
 
 soak: tools ## rotations under kill -9 with ever new seeds, for RING_SOAK (2h); RING_SEED=N repeats one
 	RING_SOAK=$${RING_SOAK:-2h} $(GO) test -v -count=1 -timeout 0 -run '^TestRingSoak$$' ./test/e2e

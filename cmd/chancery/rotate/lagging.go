@@ -25,7 +25,7 @@ const (
 // laggingJSON lists the consumers that the gate consumers waits for.
 type laggingJSON struct {
 	Consumers []laggardJSON `json:"consumers"`
-	// Unlisted counts the lagging agents, clients and consumers that no replica that answered has named.
+	// Unlisted counts the lagging agents, clients and consumers that the replicas that answered cannot vouch for.
 	Unlisted uint64   `json:"unlisted"`
 	Errors   []string `json:"errors,omitempty"` // of the replicas that did not answer
 }
@@ -122,8 +122,11 @@ func mergeLagging(answers []*inspectionv1.ListLaggingResponse, behind uint64) *l
 			}
 		}
 	}
-	out.Unlisted = max(out.Unlisted, behind-min(behind, uint64(len(best))))
+	certain, complete := uint64(0), allAnswered(answers)
 	for _, all := range best {
+		if complete || all[0].GetConnected() { // otherwise it may have moved to a replica that was not asked
+			certain++
+		}
 		for _, l := range all {
 			out.Consumers = append(out.Consumers, laggardJSON{
 				Name: l.GetName(), Node: l.GetNode(), Machine: l.GetMachine(), Pod: l.GetPod(), Process: l.GetProcess(),
@@ -131,11 +134,24 @@ func mergeLagging(answers []*inspectionv1.ListLaggingResponse, behind uint64) *l
 			})
 		}
 	}
+	out.Unlisted = max(out.Unlisted, behind-min(behind, certain))
 	slices.SortFunc(out.Consumers, func(a, b laggardJSON) int {
 		return cmp.Or(cmp.Compare(a.Machine, b.Machine), cmp.Compare(a.Node, b.Node), cmp.Compare(a.Pod, b.Pod),
 			cmp.Compare(a.Name, b.Name), cmp.Compare(a.Process, b.Process))
 	})
 	return out
+}
+
+// allAnswered reports whether every live replica is among the answers.
+func allAnswered(answers []*inspectionv1.ListLaggingResponse) bool {
+	for _, a := range answers {
+		for _, name := range a.GetLiveReplicas() {
+			if !slices.ContainsFunc(answers, func(o *inspectionv1.ListLaggingResponse) bool { return o.GetReplica() == name }) {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 func knowsMore(a, b *inspectionv1.Laggard) bool {
@@ -156,7 +172,9 @@ func waitsFor(s *statusJSON, g *gateJSON) (all []string) {
 	}
 	var sample []string // the consumers that the status records name
 	for _, line := range g.Waiting {
-		describes := func(l laggardJSON) bool { return strings.HasPrefix(line, l.Name+":") }
+		describes := func(l laggardJSON) bool {
+			return l.Connected && strings.HasPrefix(line, l.Name+":") || strings.HasPrefix(line, l.String())
+		}
 		if strings.HasPrefix(line, "replica ") {
 			all = append(all, line)
 		} else if !slices.ContainsFunc(lagging.Consumers, describes) {
@@ -171,9 +189,9 @@ func waitsFor(s *statusJSON, g *gateJSON) (all []string) {
 	}
 	all = append(all, sample...)
 	if len(lagging.Errors) == 0 {
-		return append(all, fmt.Sprintf("INCOMPLETE: %d of these are known only from the replicas' status records; "+
+		return append(all, fmt.Sprintf("INCOMPLETE: %d of these may be described only by a status record; "+
 			"for all details, give --admin the address of every replica", lagging.Unlisted))
 	}
-	return append(all, fmt.Sprintf("INCOMPLETE: %d of these are known only from the replicas' status records: %s",
+	return append(all, fmt.Sprintf("INCOMPLETE: %d of these may be described only by a status record: %s",
 		lagging.Unlisted, strings.Join(lagging.Errors, "; ")))
 }

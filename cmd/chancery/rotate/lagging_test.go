@@ -42,7 +42,7 @@ func TestOverrideDryRunNamesWhoBreaks(t *testing.T) {
   - node east/n2, pod demo/web, pid 7: rejected ` + "\uFFFD" + `[2J
   - machine vm1 (spiffe://a/web) at 192.0.2.3:1: disconnected
   - client 3: silent
-  - INCOMPLETE: 1 of these are known only from the replicas' status records: c: timeout
+  - INCOMPLETE: 1 of these may be described only by a status record: c: timeout
 Nothing has been changed.`
 	if err != nil || strings.Join(got, "\n") != want {
 		t.Errorf("got %v\n%s", err, strings.Join(got, "\n"))
@@ -54,6 +54,20 @@ Nothing has been changed.`
 		if _, err := overrideImpact(lagging(), c[0], c[1]); err == nil || !strings.Contains(err.Error(), c[2]) {
 			t.Errorf("%q: %v", c, err)
 		}
+	}
+}
+
+// TestStaleReplicaDoesNotHideTheReason: the one replica that a socket reaches only issued the agent's certificate.
+func TestStaleReplicaDoesNotHideTheReason(t *testing.T) {
+	s := statusOf(full())
+	s.Rotation.Gates[1].Waiting = []string{"agent a at 192.0.2.1:1: rejected ROOTCA"}
+	s.Lagging = mergeLagging([]*inspectionv1.ListLaggingResponse{{
+		Replica: "a", LiveReplicas: []string{"a", "b"},
+		Laggards: []*inspectionv1.Laggard{{Consumer: 1, Name: "agent a", Why: "has not reported to this server"}},
+	}}, 1)
+	got := strings.Join(waitsFor(&s, &s.Rotation.Gates[1]), "\n")
+	if !strings.Contains(got, "rejected ROOTCA") || !strings.Contains(got, "INCOMPLETE") {
+		t.Error(got)
 	}
 }
 

@@ -506,8 +506,10 @@ type ListLaggingResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Replica string                 `protobuf:"bytes,1,opt,name=replica,proto3" json:"replica,omitempty"`
 	// Sorted by pod. Empty while no gate waits for consumers.
-	Laggards      []*Laggard `protobuf:"bytes,2,rep,name=laggards,proto3" json:"laggards,omitempty"`
-	Omitted       uint64     `protobuf:"varint,3,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	Laggards []*Laggard `protobuf:"bytes,2,rep,name=laggards,proto3" json:"laggards,omitempty"`
+	Omitted  uint64     `protobuf:"varint,3,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	// All replicas that are not declared dead. Any of them may know more about an agent that is not connected here.
+	LiveReplicas  []string `protobuf:"bytes,4,rep,name=live_replicas,json=liveReplicas,proto3" json:"live_replicas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -561,6 +563,13 @@ func (x *ListLaggingResponse) GetOmitted() uint64 {
 		return x.Omitted
 	}
 	return 0
+}
+
+func (x *ListLaggingResponse) GetLiveReplicas() []string {
+	if x != nil {
+		return x.LiveReplicas
+	}
+	return nil
 }
 
 // Laggard is a consumer that is behind. A node agent has one for each pod that it names, which is at most five at a
@@ -1830,11 +1839,12 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\x05first\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05first\x12.\n" +
 	"\x04last\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x04last\"*\n" +
 	"\x12ListLaggingRequest\x12\x14\n" +
-	"\x05limit\x18\x01 \x01(\rR\x05limit\"{\n" +
+	"\x05limit\x18\x01 \x01(\rR\x05limit\"\xa0\x01\n" +
 	"\x13ListLaggingResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x120\n" +
 	"\blaggards\x18\x02 \x03(\v2\x14.chancery.v1.LaggardR\blaggards\x12\x18\n" +
-	"\aomitted\x18\x03 \x01(\x04R\aomitted\"\xf5\x01\n" +
+	"\aomitted\x18\x03 \x01(\x04R\aomitted\x12#\n" +
+	"\rlive_replicas\x18\x04 \x03(\tR\fliveReplicas\"\xf5\x01\n" +
 	"\aLaggard\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x12\n" +

@@ -113,6 +113,9 @@ func (s *Service) ListLagging(
 	if len(all) == 0 {
 		return resp, nil
 	}
+	for _, l := range s.config.Document().Live() {
+		resp.LiveReplicas = append(resp.LiveReplicas, l.Replica)
+	}
 	pods := s.pods()
 	for _, l := range all {
 		if p, ok := pods[l.PodKey]; ok && l.Pod == "" {

@@ -61,13 +61,17 @@ func hasRoot(b *trust.Bundle, keyID []byte) bool {
 		slices.ContainsFunc(b.All(), func(root *x509.Certificate) bool { return bytes.Equal(root.SubjectKeyId, keyID) })
 }
 
-// rejected reports whether an SVID is on its issuer's CRL, or its root has left the bundle. mu is held.
-func (t *Table) rejected(h *handed) bool {
+// rejected reports whether a consumer's SVID is on its issuer's CRL, or its root has left the bundle. A revoked SVID
+// that was left in files still counts, because most programs that use files check no CRL. mu is held.
+func (t *Table) rejected(c *consumer, h *handed) bool {
 	if t.bundle == nil {
 		return false
 	}
 	if root, known := t.roots[string(h.Issuer)]; known && !hasRoot(t.bundle, root) {
 		return true
+	}
+	if c.InMemory == "" && len(c.streams) == 0 {
+		return false
 	}
 	serial, ok := new(big.Int).SetString(h.Serial, 16)
 	return ok && t.bundle.CRLs().Lists(h.Issuer, serial)
@@ -77,7 +81,7 @@ func (t *Table) rejected(h *handed) bool {
 func (t *Table) dropRejected() (changed bool) {
 	for _, c := range t.rows() {
 		if n := len(c.SVIDs); len(c.streams) == 0 {
-			c.SVIDs = slices.DeleteFunc(c.SVIDs, func(h handed) bool { return t.rejected(&h) })
+			c.SVIDs = slices.DeleteFunc(c.SVIDs, func(h handed) bool { return t.rejected(c, &h) })
 			changed = changed || len(c.SVIDs) != n
 		}
 	}

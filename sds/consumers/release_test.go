@@ -74,7 +74,7 @@ func TestEveryEndOfEveryProcess(t *testing.T) {
 		"boot unknown": {false, func(t *Table) { bootedEarlier(t, "") }, func(kind) bool { return false }},
 		"root removed": {false, func(*Table) {}, func(kind) bool { return true }},
 		"root kept":    {false, func(*Table) {}, func(kind) bool { return false }},
-		"revoked":      {false, func(*Table) {}, func(kind) bool { return true }},
+		"revoked":      {false, func(*Table) {}, func(k kind) bool { return k.inMemory }},
 	} {
 		for _, k := range []kind{{true, true}, {true, false}, {false, true}, {false, false}} {
 			p := Process{0, int32(os.Getpid()), start}

@@ -125,7 +125,7 @@ func (t *Table) inUse(c *consumer, now moment) (issuers map[string]time.Time, un
 	issuers = map[string]time.Time{}
 	for i := range c.SVIDs {
 		h := &c.SVIDs[i]
-		rejected := t.rejected(h)
+		rejected := t.rejected(c, h)
 		if h.ended(now) || rejected && len(c.streams) == 0 {
 			continue
 		}

@@ -17,8 +17,8 @@ import (
 // revokedPolicy is the name of the DENY policy in which servers list the revoked identities.
 const revokedPolicy = "chancery:revoked-identities"
 
-// nameOf names a group of endpoints by its first.
-func nameOf(b *call.Backends) string {
+// backendsName names a group of endpoints by its first.
+func backendsName(b *call.Backends) string {
 	name := b.Address
 	if b.Name != "" {
 		name = b.Namespace + "/" + b.Name
@@ -28,9 +28,9 @@ func nameOf(b *call.Backends) string {
 
 func describeBackends(b *call.Backends) string {
 	if b.Count > 1 {
-		return fmt.Sprintf("%s and %d more", nameOf(b), b.Count-1)
+		return fmt.Sprintf("%s and %d more", backendsName(b), b.Count-1)
 	}
-	return nameOf(b)
+	return backendsName(b)
 }
 
 // checkBackends follows the call to one kind of endpoint.
@@ -185,7 +185,7 @@ func (d *callDiagnosis) query(b *call.Backends, mtls bool) policy.Query {
 func (d *callDiagnosis) checkPolicies(b *call.Backends, e *policy.Effective, mtls bool) {
 	at, q := describeBackends(b), d.query(b, mtls)
 	t := e.Explain(q)
-	d.decisions = append(d.decisions, CallDecision{nameOf(b), b.Count, q.Capability, t.Decision})
+	d.decisions = append(d.decisions, CallDecision{backendsName(b), b.Count, q.Capability, t.Decision})
 	what, effect := "the connection", "the server's proxy closes it"
 	if r := q.Request; r != nil {
 		path, _, _ := strings.Cut(r.Path, "?") // a query can hold secrets

@@ -553,7 +553,10 @@ type SyncRequest struct {
 	// Answers to SyncUpdate.queries, at most 4. Unlike the other fields, each is sent once.
 	Answers []*AgentAnswer `protobuf:"bytes,16,rep,name=answers,proto3" json:"answers,omitempty"`
 	// Set with mesh by an agent that also wants the pods of its cluster and the name of its node.
-	MeshPods      bool `protobuf:"varint,17,opt,name=mesh_pods,json=meshPods,proto3" json:"mesh_pods,omitempty"`
+	MeshPods bool `protobuf:"varint,17,opt,name=mesh_pods,json=meshPods,proto3" json:"mesh_pods,omitempty"`
+	// Limits SyncUpdate.mesh to what the agent uses. The first request that sets mesh must have it, or the agent gets
+	// everything, as it does from a server that does not know this field. Each is sent once.
+	MeshInterest  *MeshInterest `protobuf:"bytes,24,opt,name=mesh_interest,json=meshInterest,proto3" json:"mesh_interest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -705,6 +708,13 @@ func (x *SyncRequest) GetMeshPods() bool {
 		return x.MeshPods
 	}
 	return false
+}
+
+func (x *SyncRequest) GetMeshInterest() *MeshInterest {
+	if x != nil {
+		return x.MeshInterest
+	}
+	return nil
 }
 
 // AgentQuery asks an agent for the state of a workload, for `chancery why`.
@@ -1649,22 +1659,131 @@ func (x *SyncUpdate) GetQueries() []*AgentQuery {
 	return nil
 }
 
-// MeshChange is a resource, or one of the two markers.
+// MeshInterest changes the topics that an agent subscribes to. The agent sends the next one after the answer.
+type MeshInterest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Not 0. MeshChange.answers repeats it.
+	Serial uint64 `protobuf:"varint,1,opt,name=serial,proto3" json:"serial,omitempty"`
+	// The subscription starts again without topics. Set in the first of a stream.
+	Restart bool `protobuf:"varint,2,opt,name=restart,proto3" json:"restart,omitempty"`
+	// A topic is an IP address of 4 or 16 bytes, or a hash of 8 bytes. An agent has at most 20,000.
+	Add    [][]byte `protobuf:"bytes,3,rep,name=add,proto3" json:"add,omitempty"`
+	Remove [][]byte `protobuf:"bytes,4,rep,name=remove,proto3" json:"remove,omitempty"`
+	// With restart: a digest of 16 bytes for each resource that the agent has, for at most 32,768.
+	Held []byte `protobuf:"bytes,5,opt,name=held,proto3" json:"held,omitempty"`
+	// The agent wants all resources from now on.
+	All bool `protobuf:"varint,6,opt,name=all,proto3" json:"all,omitempty"`
+	// The request's other fields are absent, and keep their values. Allowed once the server has answered an interest.
+	Alone         bool `protobuf:"varint,7,opt,name=alone,proto3" json:"alone,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MeshInterest) Reset() {
+	*x = MeshInterest{}
+	mi := &file_chancery_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MeshInterest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MeshInterest) ProtoMessage() {}
+
+func (x *MeshInterest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MeshInterest.ProtoReflect.Descriptor instead.
+func (*MeshInterest) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *MeshInterest) GetSerial() uint64 {
+	if x != nil {
+		return x.Serial
+	}
+	return 0
+}
+
+func (x *MeshInterest) GetRestart() bool {
+	if x != nil {
+		return x.Restart
+	}
+	return false
+}
+
+func (x *MeshInterest) GetAdd() [][]byte {
+	if x != nil {
+		return x.Add
+	}
+	return nil
+}
+
+func (x *MeshInterest) GetRemove() [][]byte {
+	if x != nil {
+		return x.Remove
+	}
+	return nil
+}
+
+func (x *MeshInterest) GetHeld() []byte {
+	if x != nil {
+		return x.Held
+	}
+	return nil
+}
+
+func (x *MeshInterest) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+func (x *MeshInterest) GetAlone() bool {
+	if x != nil {
+		return x.Alone
+	}
+	return false
+}
+
+// MeshChange is a resource or a marker.
 type MeshChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Key   string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	// JSON of a destination, a pod, the settings or the agent's node. Empty if the resource was removed.
 	Value []byte `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
 	// The changes that follow are all resources that exist.
-	Restart       bool `protobuf:"varint,3,opt,name=restart,proto3" json:"restart,omitempty"`
-	Complete      bool `protobuf:"varint,4,opt,name=complete,proto3" json:"complete,omitempty"`
+	Restart  bool `protobuf:"varint,3,opt,name=restart,proto3" json:"restart,omitempty"`
+	Complete bool `protobuf:"varint,4,opt,name=complete,proto3" json:"complete,omitempty"`
+	// The remaining fields are sent only after a MeshInterest.
+	// Instead of value: how to derive it from the previous one.
+	Patch []byte `protobuf:"bytes,5,opt,name=patch,proto3" json:"patch,omitempty"`
+	// With complete: the serial of the interest that these changes answer, if any.
+	Answers uint64 `protobuf:"varint,6,opt,name=answers,proto3" json:"answers,omitempty"`
+	// With the answer to a restart: a bit for each of MeshInterest.held, lowest first, that is set if the resource is
+	// current. The agent drops all others that the answer does not contain.
+	Kept []byte `protobuf:"bytes,7,opt,name=kept,proto3" json:"kept,omitempty"`
+	// The server has lost track of the changes, and sends none until the agent restarts its subscription.
+	Lost          bool `protobuf:"varint,8,opt,name=lost,proto3" json:"lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MeshChange) Reset() {
 	*x = MeshChange{}
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1676,7 +1795,7 @@ func (x *MeshChange) String() string {
 func (*MeshChange) ProtoMessage() {}
 
 func (x *MeshChange) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1689,7 +1808,7 @@ func (x *MeshChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshChange.ProtoReflect.Descriptor instead.
 func (*MeshChange) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{19}
+	return file_chancery_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *MeshChange) GetKey() string {
@@ -1720,6 +1839,34 @@ func (x *MeshChange) GetComplete() bool {
 	return false
 }
 
+func (x *MeshChange) GetPatch() []byte {
+	if x != nil {
+		return x.Patch
+	}
+	return nil
+}
+
+func (x *MeshChange) GetAnswers() uint64 {
+	if x != nil {
+		return x.Answers
+	}
+	return 0
+}
+
+func (x *MeshChange) GetKept() []byte {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
+func (x *MeshChange) GetLost() bool {
+	if x != nil {
+		return x.Lost
+	}
+	return false
+}
+
 type GetExternalServicesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1728,7 +1875,7 @@ type GetExternalServicesRequest struct {
 
 func (x *GetExternalServicesRequest) Reset() {
 	*x = GetExternalServicesRequest{}
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1740,7 +1887,7 @@ func (x *GetExternalServicesRequest) String() string {
 func (*GetExternalServicesRequest) ProtoMessage() {}
 
 func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1753,7 +1900,7 @@ func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesRequest.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{20}
+	return file_chancery_proto_rawDescGZIP(), []int{21}
 }
 
 type GetExternalServicesResponse struct {
@@ -1766,7 +1913,7 @@ type GetExternalServicesResponse struct {
 
 func (x *GetExternalServicesResponse) Reset() {
 	*x = GetExternalServicesResponse{}
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1778,7 +1925,7 @@ func (x *GetExternalServicesResponse) String() string {
 func (*GetExternalServicesResponse) ProtoMessage() {}
 
 func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1791,7 +1938,7 @@ func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesResponse.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{21}
+	return file_chancery_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GetExternalServicesResponse) GetStatus() []byte {
@@ -1813,7 +1960,7 @@ type ExplainRouteRequest struct {
 
 func (x *ExplainRouteRequest) Reset() {
 	*x = ExplainRouteRequest{}
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1825,7 +1972,7 @@ func (x *ExplainRouteRequest) String() string {
 func (*ExplainRouteRequest) ProtoMessage() {}
 
 func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1838,7 +1985,7 @@ func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRouteRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{22}
+	return file_chancery_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ExplainRouteRequest) GetFrom() string {
@@ -1865,7 +2012,7 @@ type ExplainRouteResponse struct {
 
 func (x *ExplainRouteResponse) Reset() {
 	*x = ExplainRouteResponse{}
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1877,7 +2024,7 @@ func (x *ExplainRouteResponse) String() string {
 func (*ExplainRouteResponse) ProtoMessage() {}
 
 func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1890,7 +2037,7 @@ func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteResponse.ProtoReflect.Descriptor instead.
 func (*ExplainRouteResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{23}
+	return file_chancery_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ExplainRouteResponse) GetSteps() []string {
@@ -1931,7 +2078,7 @@ type RouteHop struct {
 
 func (x *RouteHop) Reset() {
 	*x = RouteHop{}
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1943,7 +2090,7 @@ func (x *RouteHop) String() string {
 func (*RouteHop) ProtoMessage() {}
 
 func (x *RouteHop) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1956,7 +2103,7 @@ func (x *RouteHop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteHop.ProtoReflect.Descriptor instead.
 func (*RouteHop) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{24}
+	return file_chancery_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RouteHop) GetShare() float64 {
@@ -2030,7 +2177,7 @@ type GetMeshStatusRequest struct {
 
 func (x *GetMeshStatusRequest) Reset() {
 	*x = GetMeshStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2042,7 +2189,7 @@ func (x *GetMeshStatusRequest) String() string {
 func (*GetMeshStatusRequest) ProtoMessage() {}
 
 func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2055,7 +2202,7 @@ func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{25}
+	return file_chancery_proto_rawDescGZIP(), []int{26}
 }
 
 type GetMeshStatusResponse struct {
@@ -2079,7 +2226,7 @@ type GetMeshStatusResponse struct {
 
 func (x *GetMeshStatusResponse) Reset() {
 	*x = GetMeshStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2091,7 +2238,7 @@ func (x *GetMeshStatusResponse) String() string {
 func (*GetMeshStatusResponse) ProtoMessage() {}
 
 func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2104,7 +2251,7 @@ func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{26}
+	return file_chancery_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *GetMeshStatusResponse) GetSynced() bool {
@@ -2191,7 +2338,7 @@ type InvalidMeshObject struct {
 
 func (x *InvalidMeshObject) Reset() {
 	*x = InvalidMeshObject{}
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2203,7 +2350,7 @@ func (x *InvalidMeshObject) String() string {
 func (*InvalidMeshObject) ProtoMessage() {}
 
 func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2216,7 +2363,7 @@ func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InvalidMeshObject.ProtoReflect.Descriptor instead.
 func (*InvalidMeshObject) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{27}
+	return file_chancery_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *InvalidMeshObject) GetKind() string {
@@ -2287,7 +2434,7 @@ type IssueRequest struct {
 
 func (x *IssueRequest) Reset() {
 	*x = IssueRequest{}
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2299,7 +2446,7 @@ func (x *IssueRequest) String() string {
 func (*IssueRequest) ProtoMessage() {}
 
 func (x *IssueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2312,7 +2459,7 @@ func (x *IssueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueRequest.ProtoReflect.Descriptor instead.
 func (*IssueRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{28}
+	return file_chancery_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *IssueRequest) GetRequests() []*CertificateRequest {
@@ -2351,7 +2498,7 @@ type CertificateRequest struct {
 
 func (x *CertificateRequest) Reset() {
 	*x = CertificateRequest{}
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2363,7 +2510,7 @@ func (x *CertificateRequest) String() string {
 func (*CertificateRequest) ProtoMessage() {}
 
 func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2376,7 +2523,7 @@ func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateRequest.ProtoReflect.Descriptor instead.
 func (*CertificateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{29}
+	return file_chancery_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CertificateRequest) GetCsr() []byte {
@@ -2437,7 +2584,7 @@ type IssueResponse struct {
 
 func (x *IssueResponse) Reset() {
 	*x = IssueResponse{}
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2449,7 +2596,7 @@ func (x *IssueResponse) String() string {
 func (*IssueResponse) ProtoMessage() {}
 
 func (x *IssueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2462,7 +2609,7 @@ func (x *IssueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueResponse.ProtoReflect.Descriptor instead.
 func (*IssueResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{30}
+	return file_chancery_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *IssueResponse) GetResults() []*Result {
@@ -2506,7 +2653,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2518,7 +2665,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2531,7 +2678,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{31}
+	return file_chancery_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Result) GetOutcome() isResult_Outcome {
@@ -2590,7 +2737,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2602,7 +2749,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2615,7 +2762,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{32}
+	return file_chancery_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -2658,7 +2805,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2670,7 +2817,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2683,7 +2830,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{33}
+	return file_chancery_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -2723,7 +2870,7 @@ type Bundle struct {
 
 func (x *Bundle) Reset() {
 	*x = Bundle{}
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2735,7 +2882,7 @@ func (x *Bundle) String() string {
 func (*Bundle) ProtoMessage() {}
 
 func (x *Bundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2748,7 +2895,7 @@ func (x *Bundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bundle.ProtoReflect.Descriptor instead.
 func (*Bundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{34}
+	return file_chancery_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Bundle) GetTrustDomain() string {
@@ -2790,7 +2937,7 @@ type DomainRoots struct {
 
 func (x *DomainRoots) Reset() {
 	*x = DomainRoots{}
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2802,7 +2949,7 @@ func (x *DomainRoots) String() string {
 func (*DomainRoots) ProtoMessage() {}
 
 func (x *DomainRoots) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2815,7 +2962,7 @@ func (x *DomainRoots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainRoots.ProtoReflect.Descriptor instead.
 func (*DomainRoots) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{35}
+	return file_chancery_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DomainRoots) GetTrustDomain() string {
@@ -2847,7 +2994,7 @@ type Federation struct {
 
 func (x *Federation) Reset() {
 	*x = Federation{}
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2859,7 +3006,7 @@ func (x *Federation) String() string {
 func (*Federation) ProtoMessage() {}
 
 func (x *Federation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2872,7 +3019,7 @@ func (x *Federation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Federation.ProtoReflect.Descriptor instead.
 func (*Federation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{36}
+	return file_chancery_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Federation) GetTrustDomain() string {
@@ -2910,7 +3057,7 @@ type ForeignBundle struct {
 
 func (x *ForeignBundle) Reset() {
 	*x = ForeignBundle{}
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2922,7 +3069,7 @@ func (x *ForeignBundle) String() string {
 func (*ForeignBundle) ProtoMessage() {}
 
 func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2935,7 +3082,7 @@ func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForeignBundle.ProtoReflect.Descriptor instead.
 func (*ForeignBundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{37}
+	return file_chancery_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ForeignBundle) GetTrustDomain() string {
@@ -2974,7 +3121,7 @@ type SignedFederation struct {
 
 func (x *SignedFederation) Reset() {
 	*x = SignedFederation{}
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2986,7 +3133,7 @@ func (x *SignedFederation) String() string {
 func (*SignedFederation) ProtoMessage() {}
 
 func (x *SignedFederation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2999,7 +3146,7 @@ func (x *SignedFederation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedFederation.ProtoReflect.Descriptor instead.
 func (*SignedFederation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{38}
+	return file_chancery_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SignedFederation) GetFederation() []byte {
@@ -3039,7 +3186,7 @@ type ServiceIdentities struct {
 
 func (x *ServiceIdentities) Reset() {
 	*x = ServiceIdentities{}
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3051,7 +3198,7 @@ func (x *ServiceIdentities) String() string {
 func (*ServiceIdentities) ProtoMessage() {}
 
 func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3064,7 +3211,7 @@ func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceIdentities.ProtoReflect.Descriptor instead.
 func (*ServiceIdentities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{39}
+	return file_chancery_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ServiceIdentities) GetService() string {
@@ -3109,7 +3256,7 @@ type StartRotationRequest struct {
 
 func (x *StartRotationRequest) Reset() {
 	*x = StartRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3121,7 +3268,7 @@ func (x *StartRotationRequest) String() string {
 func (*StartRotationRequest) ProtoMessage() {}
 
 func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3134,7 +3281,7 @@ func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRotationRequest.ProtoReflect.Descriptor instead.
 func (*StartRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{40}
+	return file_chancery_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *StartRotationRequest) GetKind() string {
@@ -3193,7 +3340,7 @@ type PlanRotationResponse struct {
 
 func (x *PlanRotationResponse) Reset() {
 	*x = PlanRotationResponse{}
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3205,7 +3352,7 @@ func (x *PlanRotationResponse) String() string {
 func (*PlanRotationResponse) ProtoMessage() {}
 
 func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3218,7 +3365,7 @@ func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRotationResponse.ProtoReflect.Descriptor instead.
 func (*PlanRotationResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{41}
+	return file_chancery_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PlanRotationResponse) GetPhases() []*PlannedPhase {
@@ -3263,7 +3410,7 @@ type PlannedPhase struct {
 
 func (x *PlannedPhase) Reset() {
 	*x = PlannedPhase{}
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3275,7 +3422,7 @@ func (x *PlannedPhase) String() string {
 func (*PlannedPhase) ProtoMessage() {}
 
 func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3288,7 +3435,7 @@ func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedPhase.ProtoReflect.Descriptor instead.
 func (*PlannedPhase) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{42}
+	return file_chancery_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PlannedPhase) GetPhase() string {
@@ -3334,7 +3481,7 @@ type GetRotationRequest struct {
 
 func (x *GetRotationRequest) Reset() {
 	*x = GetRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3346,7 +3493,7 @@ func (x *GetRotationRequest) String() string {
 func (*GetRotationRequest) ProtoMessage() {}
 
 func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3359,7 +3506,7 @@ func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRotationRequest.ProtoReflect.Descriptor instead.
 func (*GetRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{43}
+	return file_chancery_proto_rawDescGZIP(), []int{44}
 }
 
 type ChangeRotationRequest struct {
@@ -3382,7 +3529,7 @@ type ChangeRotationRequest struct {
 
 func (x *ChangeRotationRequest) Reset() {
 	*x = ChangeRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3394,7 +3541,7 @@ func (x *ChangeRotationRequest) String() string {
 func (*ChangeRotationRequest) ProtoMessage() {}
 
 func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3407,7 +3554,7 @@ func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRotationRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{44}
+	return file_chancery_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ChangeRotationRequest) GetChange() string {
@@ -3478,7 +3625,7 @@ type RotationStatus struct {
 
 func (x *RotationStatus) Reset() {
 	*x = RotationStatus{}
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3490,7 +3637,7 @@ func (x *RotationStatus) String() string {
 func (*RotationStatus) ProtoMessage() {}
 
 func (x *RotationStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3503,7 +3650,7 @@ func (x *RotationStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus.ProtoReflect.Descriptor instead.
 func (*RotationStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{45}
+	return file_chancery_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RotationStatus) GetRotation() *Rotation {
@@ -3564,7 +3711,7 @@ type FormerUse struct {
 
 func (x *FormerUse) Reset() {
 	*x = FormerUse{}
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3576,7 +3723,7 @@ func (x *FormerUse) String() string {
 func (*FormerUse) ProtoMessage() {}
 
 func (x *FormerUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3589,7 +3736,7 @@ func (x *FormerUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerUse.ProtoReflect.Descriptor instead.
 func (*FormerUse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{46}
+	return file_chancery_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *FormerUse) GetKind() string {
@@ -3663,7 +3810,7 @@ type Rotation struct {
 
 func (x *Rotation) Reset() {
 	*x = Rotation{}
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3675,7 +3822,7 @@ func (x *Rotation) String() string {
 func (*Rotation) ProtoMessage() {}
 
 func (x *Rotation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3688,7 +3835,7 @@ func (x *Rotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rotation.ProtoReflect.Descriptor instead.
 func (*Rotation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{47}
+	return file_chancery_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Rotation) GetId() string {
@@ -3899,7 +4046,7 @@ type Gate struct {
 
 func (x *Gate) Reset() {
 	*x = Gate{}
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3911,7 +4058,7 @@ func (x *Gate) String() string {
 func (*Gate) ProtoMessage() {}
 
 func (x *Gate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3924,7 +4071,7 @@ func (x *Gate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gate.ProtoReflect.Descriptor instead.
 func (*Gate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{48}
+	return file_chancery_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Gate) GetName() string {
@@ -3989,7 +4136,7 @@ type RotationOverride struct {
 
 func (x *RotationOverride) Reset() {
 	*x = RotationOverride{}
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4001,7 +4148,7 @@ func (x *RotationOverride) String() string {
 func (*RotationOverride) ProtoMessage() {}
 
 func (x *RotationOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4014,7 +4161,7 @@ func (x *RotationOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationOverride.ProtoReflect.Descriptor instead.
 func (*RotationOverride) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{49}
+	return file_chancery_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RotationOverride) GetGate() string {
@@ -4060,7 +4207,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4072,7 +4219,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4085,7 +4232,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{50}
+	return file_chancery_proto_rawDescGZIP(), []int{51}
 }
 
 type ListReplicasResponse struct {
@@ -4100,7 +4247,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4112,7 +4259,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4125,7 +4272,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51}
+	return file_chancery_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -4171,7 +4318,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4183,7 +4330,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4196,7 +4343,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{52}
+	return file_chancery_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Replica) GetName() string {
@@ -4285,7 +4432,7 @@ type ForgetReplicaRequest struct {
 
 func (x *ForgetReplicaRequest) Reset() {
 	*x = ForgetReplicaRequest{}
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4297,7 +4444,7 @@ func (x *ForgetReplicaRequest) String() string {
 func (*ForgetReplicaRequest) ProtoMessage() {}
 
 func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4310,7 +4457,7 @@ func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaRequest.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{53}
+	return file_chancery_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ForgetReplicaRequest) GetName() string {
@@ -4328,7 +4475,7 @@ type ForgetReplicaResponse struct {
 
 func (x *ForgetReplicaResponse) Reset() {
 	*x = ForgetReplicaResponse{}
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4340,7 +4487,7 @@ func (x *ForgetReplicaResponse) String() string {
 func (*ForgetReplicaResponse) ProtoMessage() {}
 
 func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4353,7 +4500,7 @@ func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{54}
+	return file_chancery_proto_rawDescGZIP(), []int{55}
 }
 
 type ResealStateRequest struct {
@@ -4364,7 +4511,7 @@ type ResealStateRequest struct {
 
 func (x *ResealStateRequest) Reset() {
 	*x = ResealStateRequest{}
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4376,7 +4523,7 @@ func (x *ResealStateRequest) String() string {
 func (*ResealStateRequest) ProtoMessage() {}
 
 func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4389,7 +4536,7 @@ func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateRequest.ProtoReflect.Descriptor instead.
 func (*ResealStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{55}
+	return file_chancery_proto_rawDescGZIP(), []int{56}
 }
 
 type ResealStateResponse struct {
@@ -4402,7 +4549,7 @@ type ResealStateResponse struct {
 
 func (x *ResealStateResponse) Reset() {
 	*x = ResealStateResponse{}
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4414,7 +4561,7 @@ func (x *ResealStateResponse) String() string {
 func (*ResealStateResponse) ProtoMessage() {}
 
 func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4427,7 +4574,7 @@ func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateResponse.ProtoReflect.Descriptor instead.
 func (*ResealStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{56}
+	return file_chancery_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ResealStateResponse) GetRemainingKeys() []string {
@@ -4445,7 +4592,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4457,7 +4604,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4470,7 +4617,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{57}
+	return file_chancery_proto_rawDescGZIP(), []int{58}
 }
 
 type ExportStateResponse struct {
@@ -4483,7 +4630,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4495,7 +4642,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4508,7 +4655,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{58}
+	return file_chancery_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ExportStateResponse) GetExport() []byte {
@@ -4533,7 +4680,7 @@ type Predicate struct {
 
 func (x *Predicate) Reset() {
 	*x = Predicate{}
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4545,7 +4692,7 @@ func (x *Predicate) String() string {
 func (*Predicate) ProtoMessage() {}
 
 func (x *Predicate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4558,7 +4705,7 @@ func (x *Predicate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Predicate.ProtoReflect.Descriptor instead.
 func (*Predicate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{59}
+	return file_chancery_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Predicate) GetSerial() string {
@@ -4603,7 +4750,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4615,7 +4762,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4628,7 +4775,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{60}
+	return file_chancery_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RevokeRequest) GetPredicate() *Predicate {
@@ -4683,7 +4830,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4695,7 +4842,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4708,7 +4855,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{61}
+	return file_chancery_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RevokeResponse) GetCertificates() []*RevokedCertificate {
@@ -4786,7 +4933,7 @@ type RevokedCertificate struct {
 
 func (x *RevokedCertificate) Reset() {
 	*x = RevokedCertificate{}
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4798,7 +4945,7 @@ func (x *RevokedCertificate) String() string {
 func (*RevokedCertificate) ProtoMessage() {}
 
 func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4811,7 +4958,7 @@ func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedCertificate.ProtoReflect.Descriptor instead.
 func (*RevokedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{62}
+	return file_chancery_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RevokedCertificate) GetSerial() string {
@@ -4851,7 +4998,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4863,7 +5010,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4876,7 +5023,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{63}
+	return file_chancery_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RestoreRequest) GetSpiffeId() string {
@@ -4894,7 +5041,7 @@ type RestoreResponse struct {
 
 func (x *RestoreResponse) Reset() {
 	*x = RestoreResponse{}
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4906,7 +5053,7 @@ func (x *RestoreResponse) String() string {
 func (*RestoreResponse) ProtoMessage() {}
 
 func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4919,7 +5066,7 @@ func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
 func (*RestoreResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64}
+	return file_chancery_proto_rawDescGZIP(), []int{65}
 }
 
 type ListRevocationsRequest struct {
@@ -4930,7 +5077,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4942,7 +5089,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4955,7 +5102,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{65}
+	return file_chancery_proto_rawDescGZIP(), []int{66}
 }
 
 type ListRevocationsResponse struct {
@@ -4975,7 +5122,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4987,7 +5134,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5000,7 +5147,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66}
+	return file_chancery_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -5062,7 +5209,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5074,7 +5221,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5087,7 +5234,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{67}
+	return file_chancery_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Revocation) GetId() string {
@@ -5147,7 +5294,7 @@ type ListServedRequest struct {
 
 func (x *ListServedRequest) Reset() {
 	*x = ListServedRequest{}
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5159,7 +5306,7 @@ func (x *ListServedRequest) String() string {
 func (*ListServedRequest) ProtoMessage() {}
 
 func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5172,7 +5319,7 @@ func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedRequest.ProtoReflect.Descriptor instead.
 func (*ListServedRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68}
+	return file_chancery_proto_rawDescGZIP(), []int{69}
 }
 
 type ListServedResponse struct {
@@ -5186,7 +5333,7 @@ type ListServedResponse struct {
 
 func (x *ListServedResponse) Reset() {
 	*x = ListServedResponse{}
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5198,7 +5345,7 @@ func (x *ListServedResponse) String() string {
 func (*ListServedResponse) ProtoMessage() {}
 
 func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5211,7 +5358,7 @@ func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedResponse.ProtoReflect.Descriptor instead.
 func (*ListServedResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{69}
+	return file_chancery_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListServedResponse) GetAgents() []*ServedByAgent {
@@ -5240,7 +5387,7 @@ type ServedByAgent struct {
 
 func (x *ServedByAgent) Reset() {
 	*x = ServedByAgent{}
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5252,7 +5399,7 @@ func (x *ServedByAgent) String() string {
 func (*ServedByAgent) ProtoMessage() {}
 
 func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5265,7 +5412,7 @@ func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedByAgent.ProtoReflect.Descriptor instead.
 func (*ServedByAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{70}
+	return file_chancery_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ServedByAgent) GetSpiffeId() string {
@@ -5299,7 +5446,7 @@ type RequestIssuerRequest struct {
 
 func (x *RequestIssuerRequest) Reset() {
 	*x = RequestIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5311,7 +5458,7 @@ func (x *RequestIssuerRequest) String() string {
 func (*RequestIssuerRequest) ProtoMessage() {}
 
 func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5324,7 +5471,7 @@ func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerRequest.ProtoReflect.Descriptor instead.
 func (*RequestIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{71}
+	return file_chancery_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RequestIssuerRequest) GetFresh() bool {
@@ -5344,7 +5491,7 @@ type RequestIssuerResponse struct {
 
 func (x *RequestIssuerResponse) Reset() {
 	*x = RequestIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5356,7 +5503,7 @@ func (x *RequestIssuerResponse) String() string {
 func (*RequestIssuerResponse) ProtoMessage() {}
 
 func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5369,7 +5516,7 @@ func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerResponse.ProtoReflect.Descriptor instead.
 func (*RequestIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{72}
+	return file_chancery_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RequestIssuerResponse) GetRequest() []byte {
@@ -5389,7 +5536,7 @@ type ImportIssuerRequest struct {
 
 func (x *ImportIssuerRequest) Reset() {
 	*x = ImportIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5401,7 +5548,7 @@ func (x *ImportIssuerRequest) String() string {
 func (*ImportIssuerRequest) ProtoMessage() {}
 
 func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5414,7 +5561,7 @@ func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerRequest.ProtoReflect.Descriptor instead.
 func (*ImportIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{73}
+	return file_chancery_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ImportIssuerRequest) GetCertificates() [][]byte {
@@ -5432,7 +5579,7 @@ type ImportIssuerResponse struct {
 
 func (x *ImportIssuerResponse) Reset() {
 	*x = ImportIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5444,7 +5591,7 @@ func (x *ImportIssuerResponse) String() string {
 func (*ImportIssuerResponse) ProtoMessage() {}
 
 func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5457,7 +5604,7 @@ func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerResponse.ProtoReflect.Descriptor instead.
 func (*ImportIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{74}
+	return file_chancery_proto_rawDescGZIP(), []int{75}
 }
 
 type GetAuthoritiesRequest struct {
@@ -5468,7 +5615,7 @@ type GetAuthoritiesRequest struct {
 
 func (x *GetAuthoritiesRequest) Reset() {
 	*x = GetAuthoritiesRequest{}
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5480,7 +5627,7 @@ func (x *GetAuthoritiesRequest) String() string {
 func (*GetAuthoritiesRequest) ProtoMessage() {}
 
 func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5493,7 +5640,7 @@ func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{75}
+	return file_chancery_proto_rawDescGZIP(), []int{76}
 }
 
 type GetAuthoritiesResponse struct {
@@ -5505,7 +5652,7 @@ type GetAuthoritiesResponse struct {
 
 func (x *GetAuthoritiesResponse) Reset() {
 	*x = GetAuthoritiesResponse{}
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5517,7 +5664,7 @@ func (x *GetAuthoritiesResponse) String() string {
 func (*GetAuthoritiesResponse) ProtoMessage() {}
 
 func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5530,7 +5677,7 @@ func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{76}
+	return file_chancery_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *GetAuthoritiesResponse) GetDomains() []*DomainAuthorities {
@@ -5553,7 +5700,7 @@ type DomainAuthorities struct {
 
 func (x *DomainAuthorities) Reset() {
 	*x = DomainAuthorities{}
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5565,7 +5712,7 @@ func (x *DomainAuthorities) String() string {
 func (*DomainAuthorities) ProtoMessage() {}
 
 func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5578,7 +5725,7 @@ func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainAuthorities.ProtoReflect.Descriptor instead.
 func (*DomainAuthorities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77}
+	return file_chancery_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *DomainAuthorities) GetTrustDomain() string {
@@ -5628,7 +5775,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5640,7 +5787,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5653,7 +5800,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{78}
+	return file_chancery_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Authority) GetId() string {
@@ -5706,7 +5853,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5718,7 +5865,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5731,7 +5878,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79}
+	return file_chancery_proto_rawDescGZIP(), []int{80}
 }
 
 type GetStatusResponse struct {
@@ -5793,7 +5940,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5805,7 +5952,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5818,7 +5965,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80}
+	return file_chancery_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *GetStatusResponse) GetTime() *timestamppb.Timestamp {
@@ -6041,7 +6188,7 @@ type ListTrustRequest struct {
 
 func (x *ListTrustRequest) Reset() {
 	*x = ListTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6053,7 +6200,7 @@ func (x *ListTrustRequest) String() string {
 func (*ListTrustRequest) ProtoMessage() {}
 
 func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6066,7 +6213,7 @@ func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustRequest.ProtoReflect.Descriptor instead.
 func (*ListTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81}
+	return file_chancery_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListTrustRequest) GetTrustDomain() string {
@@ -6088,7 +6235,7 @@ type ListTrustResponse struct {
 
 func (x *ListTrustResponse) Reset() {
 	*x = ListTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6100,7 +6247,7 @@ func (x *ListTrustResponse) String() string {
 func (*ListTrustResponse) ProtoMessage() {}
 
 func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6113,7 +6260,7 @@ func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustResponse.ProtoReflect.Descriptor instead.
 func (*ListTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82}
+	return file_chancery_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListTrustResponse) GetDomains() []*TrustedDomain {
@@ -6153,7 +6300,7 @@ type TrustedDomain struct {
 
 func (x *TrustedDomain) Reset() {
 	*x = TrustedDomain{}
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6165,7 +6312,7 @@ func (x *TrustedDomain) String() string {
 func (*TrustedDomain) ProtoMessage() {}
 
 func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6178,7 +6325,7 @@ func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedDomain.ProtoReflect.Descriptor instead.
 func (*TrustedDomain) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83}
+	return file_chancery_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *TrustedDomain) GetTrustDomain() string {
@@ -6257,7 +6404,7 @@ type Relationship struct {
 
 func (x *Relationship) Reset() {
 	*x = Relationship{}
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6269,7 +6416,7 @@ func (x *Relationship) String() string {
 func (*Relationship) ProtoMessage() {}
 
 func (x *Relationship) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6282,7 +6429,7 @@ func (x *Relationship) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relationship.ProtoReflect.Descriptor instead.
 func (*Relationship) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84}
+	return file_chancery_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Relationship) GetUrl() string {
@@ -6356,7 +6503,7 @@ type ImportTrustRequest struct {
 
 func (x *ImportTrustRequest) Reset() {
 	*x = ImportTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6368,7 +6515,7 @@ func (x *ImportTrustRequest) String() string {
 func (*ImportTrustRequest) ProtoMessage() {}
 
 func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6381,7 +6528,7 @@ func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustRequest.ProtoReflect.Descriptor instead.
 func (*ImportTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{85}
+	return file_chancery_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ImportTrustRequest) GetTrustDomain() string {
@@ -6421,7 +6568,7 @@ type ImportTrustResponse struct {
 
 func (x *ImportTrustResponse) Reset() {
 	*x = ImportTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6433,7 +6580,7 @@ func (x *ImportTrustResponse) String() string {
 func (*ImportTrustResponse) ProtoMessage() {}
 
 func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6446,7 +6593,7 @@ func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustResponse.ProtoReflect.Descriptor instead.
 func (*ImportTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{86}
+	return file_chancery_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ImportTrustResponse) GetChanged() bool {
@@ -6466,7 +6613,7 @@ type RefreshTrustRequest struct {
 
 func (x *RefreshTrustRequest) Reset() {
 	*x = RefreshTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6478,7 +6625,7 @@ func (x *RefreshTrustRequest) String() string {
 func (*RefreshTrustRequest) ProtoMessage() {}
 
 func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6491,7 +6638,7 @@ func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustRequest.ProtoReflect.Descriptor instead.
 func (*RefreshTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{87}
+	return file_chancery_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RefreshTrustRequest) GetTrustDomain() string {
@@ -6510,7 +6657,7 @@ type RefreshTrustResponse struct {
 
 func (x *RefreshTrustResponse) Reset() {
 	*x = RefreshTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6522,7 +6669,7 @@ func (x *RefreshTrustResponse) String() string {
 func (*RefreshTrustResponse) ProtoMessage() {}
 
 func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6535,7 +6682,7 @@ func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustResponse.ProtoReflect.Descriptor instead.
 func (*RefreshTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88}
+	return file_chancery_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RefreshTrustResponse) GetDomains() []*TrustedDomain {
@@ -6555,7 +6702,7 @@ type ShowNamingRequest struct {
 
 func (x *ShowNamingRequest) Reset() {
 	*x = ShowNamingRequest{}
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6567,7 +6714,7 @@ func (x *ShowNamingRequest) String() string {
 func (*ShowNamingRequest) ProtoMessage() {}
 
 func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6580,7 +6727,7 @@ func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingRequest.ProtoReflect.Descriptor instead.
 func (*ShowNamingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{89}
+	return file_chancery_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ShowNamingRequest) GetService() string {
@@ -6603,7 +6750,7 @@ type ShowNamingResponse struct {
 
 func (x *ShowNamingResponse) Reset() {
 	*x = ShowNamingResponse{}
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6615,7 +6762,7 @@ func (x *ShowNamingResponse) String() string {
 func (*ShowNamingResponse) ProtoMessage() {}
 
 func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6628,7 +6775,7 @@ func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingResponse.ProtoReflect.Descriptor instead.
 func (*ShowNamingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{90}
+	return file_chancery_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ShowNamingResponse) GetServices() []*NamedService {
@@ -6665,7 +6812,7 @@ type NamedService struct {
 
 func (x *NamedService) Reset() {
 	*x = NamedService{}
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6677,7 +6824,7 @@ func (x *NamedService) String() string {
 func (*NamedService) ProtoMessage() {}
 
 func (x *NamedService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6690,7 +6837,7 @@ func (x *NamedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedService.ProtoReflect.Descriptor instead.
 func (*NamedService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{91}
+	return file_chancery_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *NamedService) GetService() string {
@@ -6735,7 +6882,7 @@ type NamedIdentity struct {
 
 func (x *NamedIdentity) Reset() {
 	*x = NamedIdentity{}
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6747,7 +6894,7 @@ func (x *NamedIdentity) String() string {
 func (*NamedIdentity) ProtoMessage() {}
 
 func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6760,7 +6907,7 @@ func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedIdentity.ProtoReflect.Descriptor instead.
 func (*NamedIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{92}
+	return file_chancery_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *NamedIdentity) GetSpiffeId() string {
@@ -6802,7 +6949,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6814,7 +6961,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6827,7 +6974,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93}
+	return file_chancery_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -6863,7 +7010,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6875,7 +7022,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6888,7 +7035,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94}
+	return file_chancery_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*PolicyStatus {
@@ -6948,7 +7095,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6960,7 +7107,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6973,7 +7120,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95}
+	return file_chancery_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *PolicyStatus) GetStatus() []byte {
@@ -7012,7 +7159,7 @@ type ExportPoliciesRequest struct {
 
 func (x *ExportPoliciesRequest) Reset() {
 	*x = ExportPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7024,7 +7171,7 @@ func (x *ExportPoliciesRequest) String() string {
 func (*ExportPoliciesRequest) ProtoMessage() {}
 
 func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7037,7 +7184,7 @@ func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96}
+	return file_chancery_proto_rawDescGZIP(), []int{97}
 }
 
 type ExportPoliciesResponse struct {
@@ -7061,7 +7208,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7073,7 +7220,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7086,7 +7233,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97}
+	return file_chancery_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -7168,7 +7315,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7180,7 +7327,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7193,7 +7340,7 @@ func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Policies.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Policies) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{81, 0}
 }
 
 func (x *GetStatusResponse_Policies) GetError() string {
@@ -7309,7 +7456,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7321,7 +7468,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7334,7 +7481,7 @@ func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Federated.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Federated) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{81, 1}
 }
 
 func (x *GetStatusResponse_Federated) GetTrustDomain() string {
@@ -7378,7 +7525,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7390,7 +7537,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7403,7 +7550,7 @@ func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_BundleEndpoint.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_BundleEndpoint) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80, 2}
+	return file_chancery_proto_rawDescGZIP(), []int{81, 2}
 }
 
 func (x *GetStatusResponse_BundleEndpoint) GetListen() string {
@@ -7445,7 +7592,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7457,7 +7604,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7470,7 +7617,7 @@ func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Document.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Document) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80, 3}
+	return file_chancery_proto_rawDescGZIP(), []int{81, 3}
 }
 
 func (x *GetStatusResponse_Document) GetVersion() uint64 {
@@ -7526,7 +7673,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7538,7 +7685,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7551,7 +7698,7 @@ func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Log.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Log) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80, 4}
+	return file_chancery_proto_rawDescGZIP(), []int{81, 4}
 }
 
 func (x *GetStatusResponse_Log) GetId() uint32 {
@@ -7594,7 +7741,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7606,7 +7753,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7619,7 +7766,7 @@ func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Store.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Store) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80, 5}
+	return file_chancery_proto_rawDescGZIP(), []int{81, 5}
 }
 
 func (x *GetStatusResponse_Store) GetKind() string {
@@ -7710,7 +7857,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7722,7 +7869,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7735,7 +7882,7 @@ func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Certificate.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80, 6}
+	return file_chancery_proto_rawDescGZIP(), []int{81, 6}
 }
 
 func (x *GetStatusResponse_Certificate) GetKind() string {
@@ -7792,7 +7939,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7804,7 +7951,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7817,7 +7964,7 @@ func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Key.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Key) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80, 7}
+	return file_chancery_proto_rawDescGZIP(), []int{81, 7}
 }
 
 func (x *GetStatusResponse_Key) GetName() string {
@@ -7877,7 +8024,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7889,7 +8036,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7902,7 +8049,7 @@ func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Outcome.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Outcome) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80, 8}
+	return file_chancery_proto_rawDescGZIP(), []int{81, 8}
 }
 
 func (x *GetStatusResponse_Outcome) GetOutcome() string {
@@ -7948,7 +8095,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7960,7 +8107,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7973,7 +8120,7 @@ func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Disk.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Disk) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{81, 9}
 }
 
 func (x *GetStatusResponse_Disk) GetPath() string {
@@ -8025,7 +8172,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8037,7 +8184,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8050,7 +8197,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{81, 10}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -8100,7 +8247,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8112,7 +8259,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8125,7 +8272,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{81, 11}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -8201,7 +8348,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8213,7 +8360,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8226,7 +8373,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{81, 12}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -8314,7 +8461,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8326,7 +8473,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8339,7 +8486,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80, 13}
+	return file_chancery_proto_rawDescGZIP(), []int{81, 13}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -8414,7 +8561,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x03why\x18\x03 \x01(\tR\x03why\"V\n" +
 	"\aReissue\x12\x18\n" +
 	"\aissuers\x18\x01 \x03(\fR\aissuers\x121\n" +
-	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within\"\x91\x05\n" +
+	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within\"\xd1\x05\n" +
 	"\vSyncRequest\x12\"\n" +
 	"\facknowledged\x18\x01 \x01(\x04R\facknowledged\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\tR\arefused\x12/\n" +
@@ -8434,7 +8581,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\vjwt_version\x18\x0f \x01(\x04R\n" +
 	"jwtVersion\x122\n" +
 	"\aanswers\x18\x10 \x03(\v2\x18.chancery.v1.AgentAnswerR\aanswers\x12\x1b\n" +
-	"\tmesh_pods\x18\x11 \x01(\bR\bmeshPods\"5\n" +
+	"\tmesh_pods\x18\x11 \x01(\bR\bmeshPods\x12>\n" +
+	"\rmesh_interest\x18\x18 \x01(\v2\x19.chancery.v1.MeshInterestR\fmeshInterest\"5\n" +
 	"\n" +
 	"AgentQuery\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x17\n" +
@@ -8524,13 +8672,25 @@ const file_chancery_proto_rawDesc = "" +
 	"\x04mesh\x18\r \x03(\v2\x17.chancery.v1.MeshChangeR\x04mesh\x12G\n" +
 	"\rregistrations\x18\x0e \x01(\v2!.chancery.v1.MachineRegistrationsR\rregistrations\x12/\n" +
 	"\x03jwt\x18\x0f \x01(\v2\x1d.chancery.v1.SignedJWTBundlesR\x03jwt\x121\n" +
-	"\aqueries\x18\x10 \x03(\v2\x17.chancery.v1.AgentQueryR\aqueries\"j\n" +
+	"\aqueries\x18\x10 \x03(\v2\x17.chancery.v1.AgentQueryR\aqueries\"\xa6\x01\n" +
+	"\fMeshInterest\x12\x16\n" +
+	"\x06serial\x18\x01 \x01(\x04R\x06serial\x12\x18\n" +
+	"\arestart\x18\x02 \x01(\bR\arestart\x12\x10\n" +
+	"\x03add\x18\x03 \x03(\fR\x03add\x12\x16\n" +
+	"\x06remove\x18\x04 \x03(\fR\x06remove\x12\x12\n" +
+	"\x04held\x18\x05 \x01(\fR\x04held\x12\x10\n" +
+	"\x03all\x18\x06 \x01(\bR\x03all\x12\x14\n" +
+	"\x05alone\x18\a \x01(\bR\x05alone\"\xc2\x01\n" +
 	"\n" +
 	"MeshChange\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x18\n" +
 	"\arestart\x18\x03 \x01(\bR\arestart\x12\x1a\n" +
-	"\bcomplete\x18\x04 \x01(\bR\bcomplete\"\x1c\n" +
+	"\bcomplete\x18\x04 \x01(\bR\bcomplete\x12\x14\n" +
+	"\x05patch\x18\x05 \x01(\fR\x05patch\x12\x18\n" +
+	"\aanswers\x18\x06 \x01(\x04R\aanswers\x12\x12\n" +
+	"\x04kept\x18\a \x01(\fR\x04kept\x12\x12\n" +
+	"\x04lost\x18\b \x01(\bR\x04lost\"\x1c\n" +
 	"\x1aGetExternalServicesRequest\"5\n" +
 	"\x1bGetExternalServicesResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\fR\x06status\"9\n" +
@@ -9114,7 +9274,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 114)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 115)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -9135,300 +9295,302 @@ var file_chancery_proto_goTypes = []any{
 	(*DocumentMark)(nil),                     // 16: chancery.v1.DocumentMark
 	(*ServedSvid)(nil),                       // 17: chancery.v1.ServedSvid
 	(*SyncUpdate)(nil),                       // 18: chancery.v1.SyncUpdate
-	(*MeshChange)(nil),                       // 19: chancery.v1.MeshChange
-	(*GetExternalServicesRequest)(nil),       // 20: chancery.v1.GetExternalServicesRequest
-	(*GetExternalServicesResponse)(nil),      // 21: chancery.v1.GetExternalServicesResponse
-	(*ExplainRouteRequest)(nil),              // 22: chancery.v1.ExplainRouteRequest
-	(*ExplainRouteResponse)(nil),             // 23: chancery.v1.ExplainRouteResponse
-	(*RouteHop)(nil),                         // 24: chancery.v1.RouteHop
-	(*GetMeshStatusRequest)(nil),             // 25: chancery.v1.GetMeshStatusRequest
-	(*GetMeshStatusResponse)(nil),            // 26: chancery.v1.GetMeshStatusResponse
-	(*InvalidMeshObject)(nil),                // 27: chancery.v1.InvalidMeshObject
-	(*IssueRequest)(nil),                     // 28: chancery.v1.IssueRequest
-	(*CertificateRequest)(nil),               // 29: chancery.v1.CertificateRequest
-	(*IssueResponse)(nil),                    // 30: chancery.v1.IssueResponse
-	(*Result)(nil),                           // 31: chancery.v1.Result
-	(*Refusal)(nil),                          // 32: chancery.v1.Refusal
-	(*Certificate)(nil),                      // 33: chancery.v1.Certificate
-	(*Bundle)(nil),                           // 34: chancery.v1.Bundle
-	(*DomainRoots)(nil),                      // 35: chancery.v1.DomainRoots
-	(*Federation)(nil),                       // 36: chancery.v1.Federation
-	(*ForeignBundle)(nil),                    // 37: chancery.v1.ForeignBundle
-	(*SignedFederation)(nil),                 // 38: chancery.v1.SignedFederation
-	(*ServiceIdentities)(nil),                // 39: chancery.v1.ServiceIdentities
-	(*StartRotationRequest)(nil),             // 40: chancery.v1.StartRotationRequest
-	(*PlanRotationResponse)(nil),             // 41: chancery.v1.PlanRotationResponse
-	(*PlannedPhase)(nil),                     // 42: chancery.v1.PlannedPhase
-	(*GetRotationRequest)(nil),               // 43: chancery.v1.GetRotationRequest
-	(*ChangeRotationRequest)(nil),            // 44: chancery.v1.ChangeRotationRequest
-	(*RotationStatus)(nil),                   // 45: chancery.v1.RotationStatus
-	(*FormerUse)(nil),                        // 46: chancery.v1.FormerUse
-	(*Rotation)(nil),                         // 47: chancery.v1.Rotation
-	(*Gate)(nil),                             // 48: chancery.v1.Gate
-	(*RotationOverride)(nil),                 // 49: chancery.v1.RotationOverride
-	(*ListReplicasRequest)(nil),              // 50: chancery.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),             // 51: chancery.v1.ListReplicasResponse
-	(*Replica)(nil),                          // 52: chancery.v1.Replica
-	(*ForgetReplicaRequest)(nil),             // 53: chancery.v1.ForgetReplicaRequest
-	(*ForgetReplicaResponse)(nil),            // 54: chancery.v1.ForgetReplicaResponse
-	(*ResealStateRequest)(nil),               // 55: chancery.v1.ResealStateRequest
-	(*ResealStateResponse)(nil),              // 56: chancery.v1.ResealStateResponse
-	(*ExportStateRequest)(nil),               // 57: chancery.v1.ExportStateRequest
-	(*ExportStateResponse)(nil),              // 58: chancery.v1.ExportStateResponse
-	(*Predicate)(nil),                        // 59: chancery.v1.Predicate
-	(*RevokeRequest)(nil),                    // 60: chancery.v1.RevokeRequest
-	(*RevokeResponse)(nil),                   // 61: chancery.v1.RevokeResponse
-	(*RevokedCertificate)(nil),               // 62: chancery.v1.RevokedCertificate
-	(*RestoreRequest)(nil),                   // 63: chancery.v1.RestoreRequest
-	(*RestoreResponse)(nil),                  // 64: chancery.v1.RestoreResponse
-	(*ListRevocationsRequest)(nil),           // 65: chancery.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),          // 66: chancery.v1.ListRevocationsResponse
-	(*Revocation)(nil),                       // 67: chancery.v1.Revocation
-	(*ListServedRequest)(nil),                // 68: chancery.v1.ListServedRequest
-	(*ListServedResponse)(nil),               // 69: chancery.v1.ListServedResponse
-	(*ServedByAgent)(nil),                    // 70: chancery.v1.ServedByAgent
-	(*RequestIssuerRequest)(nil),             // 71: chancery.v1.RequestIssuerRequest
-	(*RequestIssuerResponse)(nil),            // 72: chancery.v1.RequestIssuerResponse
-	(*ImportIssuerRequest)(nil),              // 73: chancery.v1.ImportIssuerRequest
-	(*ImportIssuerResponse)(nil),             // 74: chancery.v1.ImportIssuerResponse
-	(*GetAuthoritiesRequest)(nil),            // 75: chancery.v1.GetAuthoritiesRequest
-	(*GetAuthoritiesResponse)(nil),           // 76: chancery.v1.GetAuthoritiesResponse
-	(*DomainAuthorities)(nil),                // 77: chancery.v1.DomainAuthorities
-	(*Authority)(nil),                        // 78: chancery.v1.Authority
-	(*GetStatusRequest)(nil),                 // 79: chancery.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                // 80: chancery.v1.GetStatusResponse
-	(*ListTrustRequest)(nil),                 // 81: chancery.v1.ListTrustRequest
-	(*ListTrustResponse)(nil),                // 82: chancery.v1.ListTrustResponse
-	(*TrustedDomain)(nil),                    // 83: chancery.v1.TrustedDomain
-	(*Relationship)(nil),                     // 84: chancery.v1.Relationship
-	(*ImportTrustRequest)(nil),               // 85: chancery.v1.ImportTrustRequest
-	(*ImportTrustResponse)(nil),              // 86: chancery.v1.ImportTrustResponse
-	(*RefreshTrustRequest)(nil),              // 87: chancery.v1.RefreshTrustRequest
-	(*RefreshTrustResponse)(nil),             // 88: chancery.v1.RefreshTrustResponse
-	(*ShowNamingRequest)(nil),                // 89: chancery.v1.ShowNamingRequest
-	(*ShowNamingResponse)(nil),               // 90: chancery.v1.ShowNamingResponse
-	(*NamedService)(nil),                     // 91: chancery.v1.NamedService
-	(*NamedIdentity)(nil),                    // 92: chancery.v1.NamedIdentity
-	(*ListPoliciesRequest)(nil),              // 93: chancery.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),             // 94: chancery.v1.ListPoliciesResponse
-	(*PolicyStatus)(nil),                     // 95: chancery.v1.PolicyStatus
-	(*ExportPoliciesRequest)(nil),            // 96: chancery.v1.ExportPoliciesRequest
-	(*ExportPoliciesResponse)(nil),           // 97: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 98: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 99: chancery.v1.PolicyWorkload.LabelsEntry
-	(*GetStatusResponse_Policies)(nil),       // 100: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 101: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 102: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 103: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 104: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 105: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 106: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 107: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 108: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 109: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 110: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 111: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 112: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 113: chancery.v1.GetStatusResponse.Cluster
-	(*timestamppb.Timestamp)(nil),            // 114: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 115: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 116: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 117: chancery.v1.SignedJWTBundles
+	(*MeshInterest)(nil),                     // 19: chancery.v1.MeshInterest
+	(*MeshChange)(nil),                       // 20: chancery.v1.MeshChange
+	(*GetExternalServicesRequest)(nil),       // 21: chancery.v1.GetExternalServicesRequest
+	(*GetExternalServicesResponse)(nil),      // 22: chancery.v1.GetExternalServicesResponse
+	(*ExplainRouteRequest)(nil),              // 23: chancery.v1.ExplainRouteRequest
+	(*ExplainRouteResponse)(nil),             // 24: chancery.v1.ExplainRouteResponse
+	(*RouteHop)(nil),                         // 25: chancery.v1.RouteHop
+	(*GetMeshStatusRequest)(nil),             // 26: chancery.v1.GetMeshStatusRequest
+	(*GetMeshStatusResponse)(nil),            // 27: chancery.v1.GetMeshStatusResponse
+	(*InvalidMeshObject)(nil),                // 28: chancery.v1.InvalidMeshObject
+	(*IssueRequest)(nil),                     // 29: chancery.v1.IssueRequest
+	(*CertificateRequest)(nil),               // 30: chancery.v1.CertificateRequest
+	(*IssueResponse)(nil),                    // 31: chancery.v1.IssueResponse
+	(*Result)(nil),                           // 32: chancery.v1.Result
+	(*Refusal)(nil),                          // 33: chancery.v1.Refusal
+	(*Certificate)(nil),                      // 34: chancery.v1.Certificate
+	(*Bundle)(nil),                           // 35: chancery.v1.Bundle
+	(*DomainRoots)(nil),                      // 36: chancery.v1.DomainRoots
+	(*Federation)(nil),                       // 37: chancery.v1.Federation
+	(*ForeignBundle)(nil),                    // 38: chancery.v1.ForeignBundle
+	(*SignedFederation)(nil),                 // 39: chancery.v1.SignedFederation
+	(*ServiceIdentities)(nil),                // 40: chancery.v1.ServiceIdentities
+	(*StartRotationRequest)(nil),             // 41: chancery.v1.StartRotationRequest
+	(*PlanRotationResponse)(nil),             // 42: chancery.v1.PlanRotationResponse
+	(*PlannedPhase)(nil),                     // 43: chancery.v1.PlannedPhase
+	(*GetRotationRequest)(nil),               // 44: chancery.v1.GetRotationRequest
+	(*ChangeRotationRequest)(nil),            // 45: chancery.v1.ChangeRotationRequest
+	(*RotationStatus)(nil),                   // 46: chancery.v1.RotationStatus
+	(*FormerUse)(nil),                        // 47: chancery.v1.FormerUse
+	(*Rotation)(nil),                         // 48: chancery.v1.Rotation
+	(*Gate)(nil),                             // 49: chancery.v1.Gate
+	(*RotationOverride)(nil),                 // 50: chancery.v1.RotationOverride
+	(*ListReplicasRequest)(nil),              // 51: chancery.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),             // 52: chancery.v1.ListReplicasResponse
+	(*Replica)(nil),                          // 53: chancery.v1.Replica
+	(*ForgetReplicaRequest)(nil),             // 54: chancery.v1.ForgetReplicaRequest
+	(*ForgetReplicaResponse)(nil),            // 55: chancery.v1.ForgetReplicaResponse
+	(*ResealStateRequest)(nil),               // 56: chancery.v1.ResealStateRequest
+	(*ResealStateResponse)(nil),              // 57: chancery.v1.ResealStateResponse
+	(*ExportStateRequest)(nil),               // 58: chancery.v1.ExportStateRequest
+	(*ExportStateResponse)(nil),              // 59: chancery.v1.ExportStateResponse
+	(*Predicate)(nil),                        // 60: chancery.v1.Predicate
+	(*RevokeRequest)(nil),                    // 61: chancery.v1.RevokeRequest
+	(*RevokeResponse)(nil),                   // 62: chancery.v1.RevokeResponse
+	(*RevokedCertificate)(nil),               // 63: chancery.v1.RevokedCertificate
+	(*RestoreRequest)(nil),                   // 64: chancery.v1.RestoreRequest
+	(*RestoreResponse)(nil),                  // 65: chancery.v1.RestoreResponse
+	(*ListRevocationsRequest)(nil),           // 66: chancery.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),          // 67: chancery.v1.ListRevocationsResponse
+	(*Revocation)(nil),                       // 68: chancery.v1.Revocation
+	(*ListServedRequest)(nil),                // 69: chancery.v1.ListServedRequest
+	(*ListServedResponse)(nil),               // 70: chancery.v1.ListServedResponse
+	(*ServedByAgent)(nil),                    // 71: chancery.v1.ServedByAgent
+	(*RequestIssuerRequest)(nil),             // 72: chancery.v1.RequestIssuerRequest
+	(*RequestIssuerResponse)(nil),            // 73: chancery.v1.RequestIssuerResponse
+	(*ImportIssuerRequest)(nil),              // 74: chancery.v1.ImportIssuerRequest
+	(*ImportIssuerResponse)(nil),             // 75: chancery.v1.ImportIssuerResponse
+	(*GetAuthoritiesRequest)(nil),            // 76: chancery.v1.GetAuthoritiesRequest
+	(*GetAuthoritiesResponse)(nil),           // 77: chancery.v1.GetAuthoritiesResponse
+	(*DomainAuthorities)(nil),                // 78: chancery.v1.DomainAuthorities
+	(*Authority)(nil),                        // 79: chancery.v1.Authority
+	(*GetStatusRequest)(nil),                 // 80: chancery.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                // 81: chancery.v1.GetStatusResponse
+	(*ListTrustRequest)(nil),                 // 82: chancery.v1.ListTrustRequest
+	(*ListTrustResponse)(nil),                // 83: chancery.v1.ListTrustResponse
+	(*TrustedDomain)(nil),                    // 84: chancery.v1.TrustedDomain
+	(*Relationship)(nil),                     // 85: chancery.v1.Relationship
+	(*ImportTrustRequest)(nil),               // 86: chancery.v1.ImportTrustRequest
+	(*ImportTrustResponse)(nil),              // 87: chancery.v1.ImportTrustResponse
+	(*RefreshTrustRequest)(nil),              // 88: chancery.v1.RefreshTrustRequest
+	(*RefreshTrustResponse)(nil),             // 89: chancery.v1.RefreshTrustResponse
+	(*ShowNamingRequest)(nil),                // 90: chancery.v1.ShowNamingRequest
+	(*ShowNamingResponse)(nil),               // 91: chancery.v1.ShowNamingResponse
+	(*NamedService)(nil),                     // 92: chancery.v1.NamedService
+	(*NamedIdentity)(nil),                    // 93: chancery.v1.NamedIdentity
+	(*ListPoliciesRequest)(nil),              // 94: chancery.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),             // 95: chancery.v1.ListPoliciesResponse
+	(*PolicyStatus)(nil),                     // 96: chancery.v1.PolicyStatus
+	(*ExportPoliciesRequest)(nil),            // 97: chancery.v1.ExportPoliciesRequest
+	(*ExportPoliciesResponse)(nil),           // 98: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 99: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 100: chancery.v1.PolicyWorkload.LabelsEntry
+	(*GetStatusResponse_Policies)(nil),       // 101: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 102: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 103: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 104: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 105: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 106: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 107: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 108: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 109: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 110: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 111: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 112: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 113: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 114: chancery.v1.GetStatusResponse.Cluster
+	(*timestamppb.Timestamp)(nil),            // 115: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 116: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 117: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 118: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	114, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	115, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	4,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	5,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
 	3,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
-	114, // 4: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	115, // 5: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	115, // 4: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	116, // 5: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
 	17,  // 6: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
 	16,  // 7: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 8: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
 	12,  // 9: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
 	9,   // 10: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
-	11,  // 11: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	98,  // 12: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
-	99,  // 13: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
-	14,  // 14: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
-	13,  // 15: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
-	13,  // 16: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	114, // 17: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
-	34,  // 18: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
-	16,  // 19: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
-	1,   // 20: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
-	6,   // 21: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
-	38,  // 22: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
-	39,  // 23: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
-	15,  // 24: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
-	10,  // 25: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
-	19,  // 26: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	116, // 27: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	117, // 28: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
-	8,   // 29: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
-	24,  // 30: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
-	27,  // 31: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
-	29,  // 32: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	115, // 33: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	114, // 34: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
-	31,  // 35: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
-	34,  // 36: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
-	1,   // 37: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
-	33,  // 38: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
-	32,  // 39: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	115, // 40: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	114, // 41: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	35,  // 42: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
-	37,  // 43: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	115, // 44: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
-	42,  // 45: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	115, // 46: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	115, // 47: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	115, // 48: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
-	47,  // 49: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
-	47,  // 50: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	114, // 51: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
-	46,  // 52: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	114, // 53: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	114, // 54: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	114, // 55: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	114, // 56: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
-	48,  // 57: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
-	49,  // 58: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	114, // 59: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	115, // 60: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	114, // 61: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
-	114, // 62: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
-	114, // 63: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	114, // 64: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	52,  // 65: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	114, // 66: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	114, // 67: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	114, // 68: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	59,  // 69: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	115, // 70: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	62,  // 71: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	114, // 72: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	67,  // 73: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	59,  // 74: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	114, // 75: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	114, // 76: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	70,  // 77: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	17,  // 78: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	77,  // 79: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	78,  // 80: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	114, // 81: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	114, // 82: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	114, // 83: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	103, // 84: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	106, // 85: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	115, // 86: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	107, // 87: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	108, // 88: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	110, // 89: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	111, // 90: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	113, // 91: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	112, // 92: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	105, // 93: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	47,  // 94: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	100, // 95: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	101, // 96: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	102, // 97: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	109, // 98: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	83,  // 99: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	114, // 100: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	114, // 101: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	84,  // 102: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	114, // 103: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	114, // 104: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	114, // 105: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	115, // 106: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	83,  // 107: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	91,  // 108: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	92,  // 109: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	114, // 110: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	95,  // 111: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	14,  // 112: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	114, // 113: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	84,  // 114: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	114, // 115: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	104, // 116: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	114, // 117: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	114, // 118: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	52,  // 119: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	114, // 120: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	114, // 121: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	114, // 122: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	114, // 123: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	115, // 124: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	114, // 125: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	115, // 126: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	114, // 127: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	114, // 128: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	114, // 129: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	114, // 130: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	114, // 131: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	28,  // 132: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	7,   // 133: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 134: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	25,  // 135: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	22,  // 136: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	20,  // 137: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	75,  // 138: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	71,  // 139: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	73,  // 140: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	60,  // 141: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	63,  // 142: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	65,  // 143: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	68,  // 144: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	79,  // 145: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	50,  // 146: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	53,  // 147: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	57,  // 148: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	40,  // 149: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	40,  // 150: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	43,  // 151: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	81,  // 152: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	85,  // 153: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	87,  // 154: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	89,  // 155: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	93,  // 156: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	96,  // 157: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	44,  // 158: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	55,  // 159: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	30,  // 160: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	18,  // 161: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 162: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	26,  // 163: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	23,  // 164: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	21,  // 165: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	76,  // 166: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	72,  // 167: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	74,  // 168: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	61,  // 169: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	64,  // 170: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	66,  // 171: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	69,  // 172: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	80,  // 173: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	51,  // 174: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	54,  // 175: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	58,  // 176: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	41,  // 177: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	45,  // 178: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	45,  // 179: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	82,  // 180: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	86,  // 181: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	88,  // 182: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	90,  // 183: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	94,  // 184: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	97,  // 185: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	45,  // 186: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	56,  // 187: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	160, // [160:188] is the sub-list for method output_type
-	132, // [132:160] is the sub-list for method input_type
-	132, // [132:132] is the sub-list for extension type_name
-	132, // [132:132] is the sub-list for extension extendee
-	0,   // [0:132] is the sub-list for field type_name
+	19,  // 11: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
+	11,  // 12: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
+	99,  // 13: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	100, // 14: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	14,  // 15: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
+	13,  // 16: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
+	13,  // 17: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
+	115, // 18: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	35,  // 19: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
+	16,  // 20: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
+	1,   // 21: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
+	6,   // 22: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
+	39,  // 23: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
+	40,  // 24: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
+	15,  // 25: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
+	10,  // 26: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
+	20,  // 27: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
+	117, // 28: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	118, // 29: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	8,   // 30: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
+	25,  // 31: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
+	28,  // 32: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
+	30,  // 33: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
+	116, // 34: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	115, // 35: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	32,  // 36: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
+	35,  // 37: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
+	1,   // 38: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
+	34,  // 39: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
+	33,  // 40: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
+	116, // 41: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	115, // 42: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	36,  // 43: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
+	38,  // 44: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
+	116, // 45: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
+	43,  // 46: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
+	116, // 47: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	116, // 48: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	116, // 49: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
+	48,  // 50: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
+	48,  // 51: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
+	115, // 52: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	47,  // 53: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
+	115, // 54: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	115, // 55: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	115, // 56: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	115, // 57: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	49,  // 58: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
+	50,  // 59: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
+	115, // 60: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	116, // 61: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	115, // 62: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
+	115, // 63: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
+	115, // 64: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	115, // 65: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	53,  // 66: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	115, // 67: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	115, // 68: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	115, // 69: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	60,  // 70: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	116, // 71: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	63,  // 72: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	115, // 73: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	68,  // 74: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	60,  // 75: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	115, // 76: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	115, // 77: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	71,  // 78: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	17,  // 79: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	78,  // 80: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	79,  // 81: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	115, // 82: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	115, // 83: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	115, // 84: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	104, // 85: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	107, // 86: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	116, // 87: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	108, // 88: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	109, // 89: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	111, // 90: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	112, // 91: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	114, // 92: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	113, // 93: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	106, // 94: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	48,  // 95: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	101, // 96: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	102, // 97: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	103, // 98: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	110, // 99: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	84,  // 100: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	115, // 101: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	115, // 102: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	85,  // 103: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	115, // 104: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	115, // 105: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	115, // 106: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	116, // 107: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	84,  // 108: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	92,  // 109: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	93,  // 110: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	115, // 111: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	96,  // 112: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	14,  // 113: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	115, // 114: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	85,  // 115: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	115, // 116: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	105, // 117: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	115, // 118: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	115, // 119: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	53,  // 120: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	115, // 121: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	115, // 122: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	115, // 123: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	115, // 124: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	116, // 125: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	115, // 126: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	116, // 127: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	115, // 128: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	115, // 129: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	115, // 130: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	115, // 131: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	115, // 132: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	29,  // 133: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	7,   // 134: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 135: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	26,  // 136: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	23,  // 137: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	21,  // 138: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	76,  // 139: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	72,  // 140: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	74,  // 141: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	61,  // 142: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	64,  // 143: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	66,  // 144: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	69,  // 145: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	80,  // 146: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	51,  // 147: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	54,  // 148: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	58,  // 149: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	41,  // 150: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	41,  // 151: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	44,  // 152: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	82,  // 153: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	86,  // 154: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	88,  // 155: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	90,  // 156: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	94,  // 157: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	97,  // 158: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	45,  // 159: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	56,  // 160: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	31,  // 161: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	18,  // 162: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 163: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	27,  // 164: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	24,  // 165: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	22,  // 166: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	77,  // 167: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	73,  // 168: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	75,  // 169: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	62,  // 170: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	65,  // 171: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	67,  // 172: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	70,  // 173: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	81,  // 174: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	52,  // 175: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	55,  // 176: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	59,  // 177: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	42,  // 178: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	46,  // 179: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	46,  // 180: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	83,  // 181: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	87,  // 182: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	89,  // 183: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	91,  // 184: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	95,  // 185: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	98,  // 186: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	46,  // 187: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	57,  // 188: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	161, // [161:189] is the sub-list for method output_type
+	133, // [133:161] is the sub-list for method input_type
+	133, // [133:133] is the sub-list for extension type_name
+	133, // [133:133] is the sub-list for extension extendee
+	0,   // [0:133] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -9438,20 +9600,20 @@ func file_chancery_proto_init() {
 	}
 	file_chancery_jwt_proto_init()
 	file_chancery_registration_proto_init()
-	file_chancery_proto_msgTypes[31].OneofWrappers = []any{
+	file_chancery_proto_msgTypes[32].OneofWrappers = []any{
 		(*Result_Certificate)(nil),
 		(*Result_Refusal)(nil),
 	}
-	file_chancery_proto_msgTypes[40].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[44].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[109].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[41].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[45].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[110].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   114,
+			NumMessages:   115,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -556,7 +556,9 @@ type SyncRequest struct {
 	MeshPods bool `protobuf:"varint,17,opt,name=mesh_pods,json=meshPods,proto3" json:"mesh_pods,omitempty"`
 	// Limits SyncUpdate.mesh to what the agent uses. The first request that sets mesh must have it, or the agent gets
 	// everything, as it does from a server that does not know this field. Each is sent once.
-	MeshInterest  *MeshInterest `protobuf:"bytes,24,opt,name=mesh_interest,json=meshInterest,proto3" json:"mesh_interest,omitempty"`
+	MeshInterest *MeshInterest `protobuf:"bytes,24,opt,name=mesh_interest,json=meshInterest,proto3" json:"mesh_interest,omitempty"`
+	// The agent's limits of which at least 70% is used, at most 20.
+	NearLimits    []*Capacity `protobuf:"bytes,30,rep,name=near_limits,json=nearLimits,proto3" json:"near_limits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -713,6 +715,13 @@ func (x *SyncRequest) GetMeshPods() bool {
 func (x *SyncRequest) GetMeshInterest() *MeshInterest {
 	if x != nil {
 		return x.MeshInterest
+	}
+	return nil
+}
+
+func (x *SyncRequest) GetNearLimits() []*Capacity {
+	if x != nil {
+		return x.NearLimits
 	}
 	return nil
 }
@@ -1512,7 +1521,10 @@ type SyncUpdate struct {
 	// this alone.
 	Jwt *SignedJWTBundles `protobuf:"bytes,15,opt,name=jwt,proto3" json:"jwt,omitempty"`
 	// Each is sent once. An update of version 0 may bring this alone.
-	Queries       []*AgentQuery `protobuf:"bytes,16,rep,name=queries,proto3" json:"queries,omitempty"`
+	Queries []*AgentQuery `protobuf:"bytes,16,rep,name=queries,proto3" json:"queries,omitempty"`
+	// crls lists at most 50,000 certificates. If more are revoked, these CRLs replace those of the same issuer and
+	// number, and list all. They are sent only on streams with the header chancery-full-crls. In all at most 16 MiB.
+	FullCrls      [][]byte `protobuf:"bytes,30,rep,name=full_crls,json=fullCrls,proto3" json:"full_crls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1655,6 +1667,13 @@ func (x *SyncUpdate) GetJwt() *SignedJWTBundles {
 func (x *SyncUpdate) GetQueries() []*AgentQuery {
 	if x != nil {
 		return x.Queries
+	}
+	return nil
+}
+
+func (x *SyncUpdate) GetFullCrls() [][]byte {
+	if x != nil {
+		return x.FullCrls
 	}
 	return nil
 }
@@ -5845,6 +5864,85 @@ func (x *Authority) GetTainted() *timestamppb.Timestamp {
 	return nil
 }
 
+// Capacity is the usage of a fixed limit.
+type Capacity struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in docs/sizing.md, at most 64 bytes.
+	Name  string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Used  int64  `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
+	Limit int64  `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	// Only in GetStatusResponse.agent_capacity: the fullest agent, and how many are near the limit.
+	Agent         string `protobuf:"bytes,4,opt,name=agent,proto3" json:"agent,omitempty"`
+	Agents        uint32 `protobuf:"varint,5,opt,name=agents,proto3" json:"agents,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Capacity) Reset() {
+	*x = Capacity{}
+	mi := &file_chancery_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Capacity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Capacity) ProtoMessage() {}
+
+func (x *Capacity) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Capacity.ProtoReflect.Descriptor instead.
+func (*Capacity) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *Capacity) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Capacity) GetUsed() int64 {
+	if x != nil {
+		return x.Used
+	}
+	return 0
+}
+
+func (x *Capacity) GetLimit() int64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *Capacity) GetAgent() string {
+	if x != nil {
+		return x.Agent
+	}
+	return ""
+}
+
+func (x *Capacity) GetAgents() uint32 {
+	if x != nil {
+		return x.Agents
+	}
+	return 0
+}
+
 type GetStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -5853,7 +5951,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5865,7 +5963,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5878,7 +5976,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80}
+	return file_chancery_proto_rawDescGZIP(), []int{81}
 }
 
 type GetStatusResponse struct {
@@ -5930,6 +6028,10 @@ type GetStatusResponse struct {
 	LogMaintenanceError string `protobuf:"bytes,62,opt,name=log_maintenance_error,json=logMaintenanceError,proto3" json:"log_maintenance_error,omitempty"`
 	// Why the current plugged-in issuer files were rejected; empty if they were not.
 	IssuerFilesError string `protobuf:"bytes,63,opt,name=issuer_files_error,json=issuerFilesError,proto3" json:"issuer_files_error,omitempty"`
+	// The server's fixed limits.
+	Capacity []*Capacity `protobuf:"bytes,70,rep,name=capacity,proto3" json:"capacity,omitempty"`
+	// Of each limit that connected agents are near, the fullest agent's usage.
+	AgentCapacity []*Capacity `protobuf:"bytes,71,rep,name=agent_capacity,json=agentCapacity,proto3" json:"agent_capacity,omitempty"`
 	// Failing sources and invalid objects of the service registry.
 	MeshError string `protobuf:"bytes,64,opt,name=mesh_error,json=meshError,proto3" json:"mesh_error,omitempty"`
 	// Current failures of watches and sources, including those that are too recent for the fields above.
@@ -5940,7 +6042,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5952,7 +6054,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5965,7 +6067,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81}
+	return file_chancery_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *GetStatusResponse) GetTime() *timestamppb.Timestamp {
@@ -6164,6 +6266,20 @@ func (x *GetStatusResponse) GetIssuerFilesError() string {
 	return ""
 }
 
+func (x *GetStatusResponse) GetCapacity() []*Capacity {
+	if x != nil {
+		return x.Capacity
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetAgentCapacity() []*Capacity {
+	if x != nil {
+		return x.AgentCapacity
+	}
+	return nil
+}
+
 func (x *GetStatusResponse) GetMeshError() string {
 	if x != nil {
 		return x.MeshError
@@ -6188,7 +6304,7 @@ type ListTrustRequest struct {
 
 func (x *ListTrustRequest) Reset() {
 	*x = ListTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6200,7 +6316,7 @@ func (x *ListTrustRequest) String() string {
 func (*ListTrustRequest) ProtoMessage() {}
 
 func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6213,7 +6329,7 @@ func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustRequest.ProtoReflect.Descriptor instead.
 func (*ListTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82}
+	return file_chancery_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListTrustRequest) GetTrustDomain() string {
@@ -6235,7 +6351,7 @@ type ListTrustResponse struct {
 
 func (x *ListTrustResponse) Reset() {
 	*x = ListTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6247,7 +6363,7 @@ func (x *ListTrustResponse) String() string {
 func (*ListTrustResponse) ProtoMessage() {}
 
 func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6260,7 +6376,7 @@ func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustResponse.ProtoReflect.Descriptor instead.
 func (*ListTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83}
+	return file_chancery_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListTrustResponse) GetDomains() []*TrustedDomain {
@@ -6300,7 +6416,7 @@ type TrustedDomain struct {
 
 func (x *TrustedDomain) Reset() {
 	*x = TrustedDomain{}
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6312,7 +6428,7 @@ func (x *TrustedDomain) String() string {
 func (*TrustedDomain) ProtoMessage() {}
 
 func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6325,7 +6441,7 @@ func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedDomain.ProtoReflect.Descriptor instead.
 func (*TrustedDomain) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84}
+	return file_chancery_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *TrustedDomain) GetTrustDomain() string {
@@ -6404,7 +6520,7 @@ type Relationship struct {
 
 func (x *Relationship) Reset() {
 	*x = Relationship{}
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6416,7 +6532,7 @@ func (x *Relationship) String() string {
 func (*Relationship) ProtoMessage() {}
 
 func (x *Relationship) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6429,7 +6545,7 @@ func (x *Relationship) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relationship.ProtoReflect.Descriptor instead.
 func (*Relationship) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{85}
+	return file_chancery_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Relationship) GetUrl() string {
@@ -6503,7 +6619,7 @@ type ImportTrustRequest struct {
 
 func (x *ImportTrustRequest) Reset() {
 	*x = ImportTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6515,7 +6631,7 @@ func (x *ImportTrustRequest) String() string {
 func (*ImportTrustRequest) ProtoMessage() {}
 
 func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6528,7 +6644,7 @@ func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustRequest.ProtoReflect.Descriptor instead.
 func (*ImportTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{86}
+	return file_chancery_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ImportTrustRequest) GetTrustDomain() string {
@@ -6568,7 +6684,7 @@ type ImportTrustResponse struct {
 
 func (x *ImportTrustResponse) Reset() {
 	*x = ImportTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6580,7 +6696,7 @@ func (x *ImportTrustResponse) String() string {
 func (*ImportTrustResponse) ProtoMessage() {}
 
 func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6593,7 +6709,7 @@ func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustResponse.ProtoReflect.Descriptor instead.
 func (*ImportTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{87}
+	return file_chancery_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ImportTrustResponse) GetChanged() bool {
@@ -6613,7 +6729,7 @@ type RefreshTrustRequest struct {
 
 func (x *RefreshTrustRequest) Reset() {
 	*x = RefreshTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6625,7 +6741,7 @@ func (x *RefreshTrustRequest) String() string {
 func (*RefreshTrustRequest) ProtoMessage() {}
 
 func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6638,7 +6754,7 @@ func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustRequest.ProtoReflect.Descriptor instead.
 func (*RefreshTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88}
+	return file_chancery_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RefreshTrustRequest) GetTrustDomain() string {
@@ -6657,7 +6773,7 @@ type RefreshTrustResponse struct {
 
 func (x *RefreshTrustResponse) Reset() {
 	*x = RefreshTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6669,7 +6785,7 @@ func (x *RefreshTrustResponse) String() string {
 func (*RefreshTrustResponse) ProtoMessage() {}
 
 func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6682,7 +6798,7 @@ func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustResponse.ProtoReflect.Descriptor instead.
 func (*RefreshTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{89}
+	return file_chancery_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *RefreshTrustResponse) GetDomains() []*TrustedDomain {
@@ -6702,7 +6818,7 @@ type ShowNamingRequest struct {
 
 func (x *ShowNamingRequest) Reset() {
 	*x = ShowNamingRequest{}
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6714,7 +6830,7 @@ func (x *ShowNamingRequest) String() string {
 func (*ShowNamingRequest) ProtoMessage() {}
 
 func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6727,7 +6843,7 @@ func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingRequest.ProtoReflect.Descriptor instead.
 func (*ShowNamingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{90}
+	return file_chancery_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ShowNamingRequest) GetService() string {
@@ -6750,7 +6866,7 @@ type ShowNamingResponse struct {
 
 func (x *ShowNamingResponse) Reset() {
 	*x = ShowNamingResponse{}
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6762,7 +6878,7 @@ func (x *ShowNamingResponse) String() string {
 func (*ShowNamingResponse) ProtoMessage() {}
 
 func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6775,7 +6891,7 @@ func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingResponse.ProtoReflect.Descriptor instead.
 func (*ShowNamingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{91}
+	return file_chancery_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ShowNamingResponse) GetServices() []*NamedService {
@@ -6812,7 +6928,7 @@ type NamedService struct {
 
 func (x *NamedService) Reset() {
 	*x = NamedService{}
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6824,7 +6940,7 @@ func (x *NamedService) String() string {
 func (*NamedService) ProtoMessage() {}
 
 func (x *NamedService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6837,7 +6953,7 @@ func (x *NamedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedService.ProtoReflect.Descriptor instead.
 func (*NamedService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{92}
+	return file_chancery_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *NamedService) GetService() string {
@@ -6882,7 +6998,7 @@ type NamedIdentity struct {
 
 func (x *NamedIdentity) Reset() {
 	*x = NamedIdentity{}
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6894,7 +7010,7 @@ func (x *NamedIdentity) String() string {
 func (*NamedIdentity) ProtoMessage() {}
 
 func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6907,7 +7023,7 @@ func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedIdentity.ProtoReflect.Descriptor instead.
 func (*NamedIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93}
+	return file_chancery_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *NamedIdentity) GetSpiffeId() string {
@@ -6949,7 +7065,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6961,7 +7077,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6974,7 +7090,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94}
+	return file_chancery_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -7010,7 +7126,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7022,7 +7138,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7035,7 +7151,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95}
+	return file_chancery_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*PolicyStatus {
@@ -7095,7 +7211,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7107,7 +7223,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7120,7 +7236,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96}
+	return file_chancery_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *PolicyStatus) GetStatus() []byte {
@@ -7159,7 +7275,7 @@ type ExportPoliciesRequest struct {
 
 func (x *ExportPoliciesRequest) Reset() {
 	*x = ExportPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7171,7 +7287,7 @@ func (x *ExportPoliciesRequest) String() string {
 func (*ExportPoliciesRequest) ProtoMessage() {}
 
 func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7184,7 +7300,7 @@ func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97}
+	return file_chancery_proto_rawDescGZIP(), []int{98}
 }
 
 type ExportPoliciesResponse struct {
@@ -7208,7 +7324,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7220,7 +7336,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7233,7 +7349,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{98}
+	return file_chancery_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -7315,7 +7431,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7327,7 +7443,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7340,7 +7456,7 @@ func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Policies.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Policies) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{82, 0}
 }
 
 func (x *GetStatusResponse_Policies) GetError() string {
@@ -7456,7 +7572,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7468,7 +7584,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7481,7 +7597,7 @@ func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Federated.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Federated) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{82, 1}
 }
 
 func (x *GetStatusResponse_Federated) GetTrustDomain() string {
@@ -7525,7 +7641,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7537,7 +7653,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7550,7 +7666,7 @@ func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_BundleEndpoint.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_BundleEndpoint) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81, 2}
+	return file_chancery_proto_rawDescGZIP(), []int{82, 2}
 }
 
 func (x *GetStatusResponse_BundleEndpoint) GetListen() string {
@@ -7592,7 +7708,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7604,7 +7720,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7617,7 +7733,7 @@ func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Document.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Document) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81, 3}
+	return file_chancery_proto_rawDescGZIP(), []int{82, 3}
 }
 
 func (x *GetStatusResponse_Document) GetVersion() uint64 {
@@ -7673,7 +7789,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7685,7 +7801,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7698,7 +7814,7 @@ func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Log.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Log) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81, 4}
+	return file_chancery_proto_rawDescGZIP(), []int{82, 4}
 }
 
 func (x *GetStatusResponse_Log) GetId() uint32 {
@@ -7741,7 +7857,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7753,7 +7869,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7766,7 +7882,7 @@ func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Store.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Store) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81, 5}
+	return file_chancery_proto_rawDescGZIP(), []int{82, 5}
 }
 
 func (x *GetStatusResponse_Store) GetKind() string {
@@ -7857,7 +7973,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7869,7 +7985,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7882,7 +7998,7 @@ func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Certificate.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81, 6}
+	return file_chancery_proto_rawDescGZIP(), []int{82, 6}
 }
 
 func (x *GetStatusResponse_Certificate) GetKind() string {
@@ -7939,7 +8055,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7951,7 +8067,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7964,7 +8080,7 @@ func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Key.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Key) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81, 7}
+	return file_chancery_proto_rawDescGZIP(), []int{82, 7}
 }
 
 func (x *GetStatusResponse_Key) GetName() string {
@@ -8024,7 +8140,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8036,7 +8152,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8049,7 +8165,7 @@ func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Outcome.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Outcome) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81, 8}
+	return file_chancery_proto_rawDescGZIP(), []int{82, 8}
 }
 
 func (x *GetStatusResponse_Outcome) GetOutcome() string {
@@ -8087,15 +8203,19 @@ type GetStatusResponse_Disk struct {
 	// Only the space for admin actions is left.
 	Full bool `protobuf:"varint,3,opt,name=full,proto3" json:"full,omitempty"`
 	// At the growth seen during the last `observed`; absent if there was none.
-	DaysLeft      *float64             `protobuf:"fixed64,4,opt,name=days_left,json=daysLeft,proto3,oneof" json:"days_left,omitempty"`
-	Observed      *durationpb.Duration `protobuf:"bytes,5,opt,name=observed,proto3" json:"observed,omitempty"`
+	DaysLeft *float64             `protobuf:"fixed64,4,opt,name=days_left,json=daysLeft,proto3,oneof" json:"days_left,omitempty"`
+	Observed *durationpb.Duration `protobuf:"bytes,5,opt,name=observed,proto3" json:"observed,omitempty"`
+	// When log entries were last deleted before the end of their retention to free space; absent if none were.
+	Pruned *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=pruned,proto3" json:"pruned,omitempty"`
+	// The logs have nothing left that may be deleted.
+	Exhausted     bool `protobuf:"varint,7,opt,name=exhausted,proto3" json:"exhausted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8107,7 +8227,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8120,7 +8240,7 @@ func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Disk.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Disk) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{82, 9}
 }
 
 func (x *GetStatusResponse_Disk) GetPath() string {
@@ -8158,6 +8278,20 @@ func (x *GetStatusResponse_Disk) GetObserved() *durationpb.Duration {
 	return nil
 }
 
+func (x *GetStatusResponse_Disk) GetPruned() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Pruned
+	}
+	return nil
+}
+
+func (x *GetStatusResponse_Disk) GetExhausted() bool {
+	if x != nil {
+		return x.Exhausted
+	}
+	return false
+}
+
 type GetStatusResponse_AuditLog struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Path  string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -8172,7 +8306,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8184,7 +8318,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8197,7 +8331,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{82, 10}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -8247,7 +8381,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8259,7 +8393,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8272,7 +8406,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{82, 11}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -8348,7 +8482,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8360,7 +8494,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8373,7 +8507,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{82, 12}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -8461,7 +8595,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8473,7 +8607,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8486,7 +8620,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81, 13}
+	return file_chancery_proto_rawDescGZIP(), []int{82, 13}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -8561,7 +8695,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x03why\x18\x03 \x01(\tR\x03why\"V\n" +
 	"\aReissue\x12\x18\n" +
 	"\aissuers\x18\x01 \x03(\fR\aissuers\x121\n" +
-	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within\"\xd1\x05\n" +
+	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within\"\x89\x06\n" +
 	"\vSyncRequest\x12\"\n" +
 	"\facknowledged\x18\x01 \x01(\x04R\facknowledged\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\tR\arefused\x12/\n" +
@@ -8582,7 +8716,9 @@ const file_chancery_proto_rawDesc = "" +
 	"jwtVersion\x122\n" +
 	"\aanswers\x18\x10 \x03(\v2\x18.chancery.v1.AgentAnswerR\aanswers\x12\x1b\n" +
 	"\tmesh_pods\x18\x11 \x01(\bR\bmeshPods\x12>\n" +
-	"\rmesh_interest\x18\x18 \x01(\v2\x19.chancery.v1.MeshInterestR\fmeshInterest\"5\n" +
+	"\rmesh_interest\x18\x18 \x01(\v2\x19.chancery.v1.MeshInterestR\fmeshInterest\x126\n" +
+	"\vnear_limits\x18\x1e \x03(\v2\x15.chancery.v1.CapacityR\n" +
+	"nearLimits\"5\n" +
 	"\n" +
 	"AgentQuery\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x17\n" +
@@ -8651,7 +8787,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x10certificate_hash\x18\x03 \x01(\fR\x0fcertificateHash\x127\n" +
 	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\x12\x16\n" +
 	"\x06issuer\x18\x05 \x01(\fR\x06issuer\x12\x19\n" +
-	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\x83\x06\n" +
+	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\xa0\x06\n" +
 	"\n" +
 	"SyncUpdate\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12+\n" +
@@ -8672,7 +8808,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\x04mesh\x18\r \x03(\v2\x17.chancery.v1.MeshChangeR\x04mesh\x12G\n" +
 	"\rregistrations\x18\x0e \x01(\v2!.chancery.v1.MachineRegistrationsR\rregistrations\x12/\n" +
 	"\x03jwt\x18\x0f \x01(\v2\x1d.chancery.v1.SignedJWTBundlesR\x03jwt\x121\n" +
-	"\aqueries\x18\x10 \x03(\v2\x17.chancery.v1.AgentQueryR\aqueries\"\xa6\x01\n" +
+	"\aqueries\x18\x10 \x03(\v2\x17.chancery.v1.AgentQueryR\aqueries\x12\x1b\n" +
+	"\tfull_crls\x18\x1e \x03(\fR\bfullCrls\"\xa6\x01\n" +
 	"\fMeshInterest\x12\x16\n" +
 	"\x06serial\x18\x01 \x01(\x04R\x06serial\x12\x18\n" +
 	"\arestart\x18\x02 \x01(\bR\arestart\x12\x10\n" +
@@ -8993,8 +9130,14 @@ const file_chancery_proto_rawDesc = "" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\x12 \n" +
 	"\vcertificate\x18\x05 \x01(\fR\vcertificate\x124\n" +
-	"\atainted\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\atainted\"\x12\n" +
-	"\x10GetStatusRequest\"\xd1#\n" +
+	"\atainted\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\atainted\"v\n" +
+	"\bCapacity\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04used\x18\x02 \x01(\x03R\x04used\x12\x14\n" +
+	"\x05limit\x18\x03 \x01(\x03R\x05limit\x12\x14\n" +
+	"\x05agent\x18\x04 \x01(\tR\x05agent\x12\x16\n" +
+	"\x06agents\x18\x05 \x01(\rR\x06agents\"\x12\n" +
+	"\x10GetStatusRequest\"\x94%\n" +
 	"\x11GetStatusResponse\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x124\n" +
 	"\astarted\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\astarted\x12!\n" +
@@ -9026,7 +9169,9 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05disks\x18< \x03(\v2#.chancery.v1.GetStatusResponse.DiskR\x05disks\x12#\n" +
 	"\rlog_retention\x18= \x01(\tR\flogRetention\x122\n" +
 	"\x15log_maintenance_error\x18> \x01(\tR\x13logMaintenanceError\x12,\n" +
-	"\x12issuer_files_error\x18? \x01(\tR\x10issuerFilesError\x12\x1d\n" +
+	"\x12issuer_files_error\x18? \x01(\tR\x10issuerFilesError\x121\n" +
+	"\bcapacity\x18F \x03(\v2\x15.chancery.v1.CapacityR\bcapacity\x12<\n" +
+	"\x0eagent_capacity\x18G \x03(\v2\x15.chancery.v1.CapacityR\ragentCapacity\x12\x1d\n" +
 	"\n" +
 	"mesh_error\x18@ \x01(\tR\tmeshError\x12\x1a\n" +
 	"\bretrying\x18A \x03(\tR\bretrying\x1a\xb3\x03\n" +
@@ -9104,13 +9249,15 @@ const file_chancery_proto_rawDesc = "" +
 	"\aoutcome\x18\x01 \x01(\tR\aoutcome\x12\x16\n" +
 	"\x06minute\x18\x02 \x01(\x04R\x06minute\x12\x12\n" +
 	"\x04hour\x18\x03 \x01(\x04R\x04hour\x12\x14\n" +
-	"\x05total\x18\x04 \x01(\x04R\x05total\x1a\xa9\x01\n" +
+	"\x05total\x18\x04 \x01(\x04R\x05total\x1a\xfb\x01\n" +
 	"\x04Disk\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04free\x18\x02 \x01(\x04R\x04free\x12\x12\n" +
 	"\x04full\x18\x03 \x01(\bR\x04full\x12 \n" +
 	"\tdays_left\x18\x04 \x01(\x01H\x00R\bdaysLeft\x88\x01\x01\x125\n" +
-	"\bobserved\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\bobservedB\f\n" +
+	"\bobserved\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\bobserved\x122\n" +
+	"\x06pruned\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x06pruned\x12\x1c\n" +
+	"\texhausted\x18\a \x01(\bR\texhaustedB\f\n" +
 	"\n" +
 	"_days_left\x1a^\n" +
 	"\bAuditLog\x12\x12\n" +
@@ -9274,7 +9421,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 115)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 116)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -9356,241 +9503,246 @@ var file_chancery_proto_goTypes = []any{
 	(*GetAuthoritiesResponse)(nil),           // 77: chancery.v1.GetAuthoritiesResponse
 	(*DomainAuthorities)(nil),                // 78: chancery.v1.DomainAuthorities
 	(*Authority)(nil),                        // 79: chancery.v1.Authority
-	(*GetStatusRequest)(nil),                 // 80: chancery.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                // 81: chancery.v1.GetStatusResponse
-	(*ListTrustRequest)(nil),                 // 82: chancery.v1.ListTrustRequest
-	(*ListTrustResponse)(nil),                // 83: chancery.v1.ListTrustResponse
-	(*TrustedDomain)(nil),                    // 84: chancery.v1.TrustedDomain
-	(*Relationship)(nil),                     // 85: chancery.v1.Relationship
-	(*ImportTrustRequest)(nil),               // 86: chancery.v1.ImportTrustRequest
-	(*ImportTrustResponse)(nil),              // 87: chancery.v1.ImportTrustResponse
-	(*RefreshTrustRequest)(nil),              // 88: chancery.v1.RefreshTrustRequest
-	(*RefreshTrustResponse)(nil),             // 89: chancery.v1.RefreshTrustResponse
-	(*ShowNamingRequest)(nil),                // 90: chancery.v1.ShowNamingRequest
-	(*ShowNamingResponse)(nil),               // 91: chancery.v1.ShowNamingResponse
-	(*NamedService)(nil),                     // 92: chancery.v1.NamedService
-	(*NamedIdentity)(nil),                    // 93: chancery.v1.NamedIdentity
-	(*ListPoliciesRequest)(nil),              // 94: chancery.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),             // 95: chancery.v1.ListPoliciesResponse
-	(*PolicyStatus)(nil),                     // 96: chancery.v1.PolicyStatus
-	(*ExportPoliciesRequest)(nil),            // 97: chancery.v1.ExportPoliciesRequest
-	(*ExportPoliciesResponse)(nil),           // 98: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 99: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 100: chancery.v1.PolicyWorkload.LabelsEntry
-	(*GetStatusResponse_Policies)(nil),       // 101: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 102: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 103: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 104: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 105: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 106: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 107: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 108: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 109: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 110: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 111: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 112: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 113: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 114: chancery.v1.GetStatusResponse.Cluster
-	(*timestamppb.Timestamp)(nil),            // 115: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 116: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 117: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 118: chancery.v1.SignedJWTBundles
+	(*Capacity)(nil),                         // 80: chancery.v1.Capacity
+	(*GetStatusRequest)(nil),                 // 81: chancery.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                // 82: chancery.v1.GetStatusResponse
+	(*ListTrustRequest)(nil),                 // 83: chancery.v1.ListTrustRequest
+	(*ListTrustResponse)(nil),                // 84: chancery.v1.ListTrustResponse
+	(*TrustedDomain)(nil),                    // 85: chancery.v1.TrustedDomain
+	(*Relationship)(nil),                     // 86: chancery.v1.Relationship
+	(*ImportTrustRequest)(nil),               // 87: chancery.v1.ImportTrustRequest
+	(*ImportTrustResponse)(nil),              // 88: chancery.v1.ImportTrustResponse
+	(*RefreshTrustRequest)(nil),              // 89: chancery.v1.RefreshTrustRequest
+	(*RefreshTrustResponse)(nil),             // 90: chancery.v1.RefreshTrustResponse
+	(*ShowNamingRequest)(nil),                // 91: chancery.v1.ShowNamingRequest
+	(*ShowNamingResponse)(nil),               // 92: chancery.v1.ShowNamingResponse
+	(*NamedService)(nil),                     // 93: chancery.v1.NamedService
+	(*NamedIdentity)(nil),                    // 94: chancery.v1.NamedIdentity
+	(*ListPoliciesRequest)(nil),              // 95: chancery.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),             // 96: chancery.v1.ListPoliciesResponse
+	(*PolicyStatus)(nil),                     // 97: chancery.v1.PolicyStatus
+	(*ExportPoliciesRequest)(nil),            // 98: chancery.v1.ExportPoliciesRequest
+	(*ExportPoliciesResponse)(nil),           // 99: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 100: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 101: chancery.v1.PolicyWorkload.LabelsEntry
+	(*GetStatusResponse_Policies)(nil),       // 102: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 103: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 104: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 105: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 106: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 107: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 108: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 109: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 110: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 111: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 112: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 113: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 114: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 115: chancery.v1.GetStatusResponse.Cluster
+	(*timestamppb.Timestamp)(nil),            // 116: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 117: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 118: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 119: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	115, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	116, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	4,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	5,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
 	3,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
-	115, // 4: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	116, // 5: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	116, // 4: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	117, // 5: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
 	17,  // 6: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
 	16,  // 7: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 8: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
 	12,  // 9: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
 	9,   // 10: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
 	19,  // 11: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
-	11,  // 12: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	99,  // 13: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
-	100, // 14: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
-	14,  // 15: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
-	13,  // 16: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
-	13,  // 17: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	115, // 18: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
-	35,  // 19: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
-	16,  // 20: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
-	1,   // 21: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
-	6,   // 22: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
-	39,  // 23: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
-	40,  // 24: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
-	15,  // 25: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
-	10,  // 26: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
-	20,  // 27: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	117, // 28: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	118, // 29: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
-	8,   // 30: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
-	25,  // 31: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
-	28,  // 32: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
-	30,  // 33: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	116, // 34: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	115, // 35: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
-	32,  // 36: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
-	35,  // 37: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
-	1,   // 38: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
-	34,  // 39: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
-	33,  // 40: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	116, // 41: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	115, // 42: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	36,  // 43: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
-	38,  // 44: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	116, // 45: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
-	43,  // 46: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	116, // 47: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	116, // 48: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	116, // 49: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
-	48,  // 50: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
-	48,  // 51: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	115, // 52: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
-	47,  // 53: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	115, // 54: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	115, // 55: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	115, // 56: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	115, // 57: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
-	49,  // 58: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
-	50,  // 59: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	115, // 60: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	116, // 61: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	115, // 62: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
-	115, // 63: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
-	115, // 64: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	115, // 65: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	53,  // 66: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	115, // 67: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	115, // 68: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	115, // 69: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	60,  // 70: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	116, // 71: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	63,  // 72: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	115, // 73: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	68,  // 74: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	60,  // 75: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	115, // 76: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	115, // 77: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	71,  // 78: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	17,  // 79: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	78,  // 80: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	79,  // 81: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	115, // 82: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	115, // 83: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	115, // 84: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	104, // 85: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	107, // 86: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	116, // 87: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	108, // 88: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	109, // 89: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	111, // 90: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	112, // 91: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	114, // 92: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	113, // 93: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	106, // 94: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	48,  // 95: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	101, // 96: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	102, // 97: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	103, // 98: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	110, // 99: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	84,  // 100: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	115, // 101: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	115, // 102: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	85,  // 103: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	115, // 104: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	115, // 105: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	115, // 106: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	116, // 107: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	84,  // 108: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	92,  // 109: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	93,  // 110: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	115, // 111: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	96,  // 112: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	14,  // 113: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	115, // 114: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	85,  // 115: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	115, // 116: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	105, // 117: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	115, // 118: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	115, // 119: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	53,  // 120: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	115, // 121: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	115, // 122: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	115, // 123: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	115, // 124: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	116, // 125: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	115, // 126: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	116, // 127: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	115, // 128: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	115, // 129: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	115, // 130: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	115, // 131: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	115, // 132: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	29,  // 133: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	7,   // 134: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 135: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	26,  // 136: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	23,  // 137: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	21,  // 138: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	76,  // 139: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	72,  // 140: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	74,  // 141: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	61,  // 142: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	64,  // 143: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	66,  // 144: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	69,  // 145: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	80,  // 146: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	51,  // 147: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	54,  // 148: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	58,  // 149: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	41,  // 150: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	41,  // 151: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	44,  // 152: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	82,  // 153: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	86,  // 154: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	88,  // 155: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	90,  // 156: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	94,  // 157: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	97,  // 158: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	45,  // 159: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	56,  // 160: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	31,  // 161: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	18,  // 162: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 163: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	27,  // 164: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	24,  // 165: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	22,  // 166: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	77,  // 167: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	73,  // 168: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	75,  // 169: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	62,  // 170: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	65,  // 171: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	67,  // 172: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	70,  // 173: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	81,  // 174: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	52,  // 175: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	55,  // 176: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	59,  // 177: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	42,  // 178: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	46,  // 179: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	46,  // 180: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	83,  // 181: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	87,  // 182: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	89,  // 183: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	91,  // 184: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	95,  // 185: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	98,  // 186: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	46,  // 187: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	57,  // 188: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	161, // [161:189] is the sub-list for method output_type
-	133, // [133:161] is the sub-list for method input_type
-	133, // [133:133] is the sub-list for extension type_name
-	133, // [133:133] is the sub-list for extension extendee
-	0,   // [0:133] is the sub-list for field type_name
+	80,  // 12: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
+	11,  // 13: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
+	100, // 14: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	101, // 15: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	14,  // 16: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
+	13,  // 17: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
+	13,  // 18: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
+	116, // 19: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	35,  // 20: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
+	16,  // 21: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
+	1,   // 22: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
+	6,   // 23: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
+	39,  // 24: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
+	40,  // 25: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
+	15,  // 26: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
+	10,  // 27: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
+	20,  // 28: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
+	118, // 29: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	119, // 30: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	8,   // 31: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
+	25,  // 32: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
+	28,  // 33: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
+	30,  // 34: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
+	117, // 35: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	116, // 36: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	32,  // 37: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
+	35,  // 38: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
+	1,   // 39: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
+	34,  // 40: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
+	33,  // 41: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
+	117, // 42: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	116, // 43: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	36,  // 44: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
+	38,  // 45: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
+	117, // 46: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
+	43,  // 47: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
+	117, // 48: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	117, // 49: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	117, // 50: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
+	48,  // 51: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
+	48,  // 52: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
+	116, // 53: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	47,  // 54: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
+	116, // 55: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	116, // 56: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	116, // 57: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	116, // 58: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	49,  // 59: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
+	50,  // 60: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
+	116, // 61: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	117, // 62: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	116, // 63: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
+	116, // 64: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
+	116, // 65: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	116, // 66: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	53,  // 67: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	116, // 68: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	116, // 69: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	116, // 70: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	60,  // 71: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	117, // 72: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	63,  // 73: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	116, // 74: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	68,  // 75: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	60,  // 76: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	116, // 77: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	116, // 78: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	71,  // 79: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	17,  // 80: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	78,  // 81: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	79,  // 82: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	116, // 83: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	116, // 84: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	116, // 85: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	105, // 86: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	108, // 87: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	117, // 88: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	109, // 89: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	110, // 90: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	112, // 91: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	113, // 92: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	115, // 93: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	114, // 94: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	107, // 95: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	48,  // 96: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	102, // 97: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	103, // 98: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	104, // 99: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	111, // 100: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	80,  // 101: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
+	80,  // 102: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
+	85,  // 103: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	116, // 104: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	116, // 105: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	86,  // 106: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	116, // 107: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	116, // 108: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	116, // 109: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	117, // 110: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	85,  // 111: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	93,  // 112: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	94,  // 113: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	116, // 114: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	97,  // 115: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	14,  // 116: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	116, // 117: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	86,  // 118: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	116, // 119: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	106, // 120: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	116, // 121: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	116, // 122: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	53,  // 123: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	116, // 124: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	116, // 125: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	116, // 126: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	116, // 127: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	117, // 128: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	116, // 129: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	117, // 130: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	116, // 131: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	116, // 132: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	116, // 133: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	116, // 134: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	116, // 135: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	116, // 136: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	29,  // 137: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	7,   // 138: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 139: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	26,  // 140: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	23,  // 141: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	21,  // 142: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	76,  // 143: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	72,  // 144: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	74,  // 145: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	61,  // 146: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	64,  // 147: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	66,  // 148: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	69,  // 149: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	81,  // 150: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	51,  // 151: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	54,  // 152: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	58,  // 153: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	41,  // 154: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	41,  // 155: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	44,  // 156: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	83,  // 157: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	87,  // 158: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	89,  // 159: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	91,  // 160: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	95,  // 161: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	98,  // 162: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	45,  // 163: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	56,  // 164: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	31,  // 165: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	18,  // 166: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 167: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	27,  // 168: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	24,  // 169: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	22,  // 170: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	77,  // 171: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	73,  // 172: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	75,  // 173: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	62,  // 174: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	65,  // 175: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	67,  // 176: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	70,  // 177: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	82,  // 178: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	52,  // 179: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	55,  // 180: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	59,  // 181: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	42,  // 182: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	46,  // 183: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	46,  // 184: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	84,  // 185: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	88,  // 186: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	90,  // 187: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	92,  // 188: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	96,  // 189: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	99,  // 190: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	46,  // 191: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	57,  // 192: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	165, // [165:193] is the sub-list for method output_type
+	137, // [137:165] is the sub-list for method input_type
+	137, // [137:137] is the sub-list for extension type_name
+	137, // [137:137] is the sub-list for extension extendee
+	0,   // [0:137] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -9606,14 +9758,14 @@ func file_chancery_proto_init() {
 	}
 	file_chancery_proto_msgTypes[41].OneofWrappers = []any{}
 	file_chancery_proto_msgTypes[45].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[110].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[111].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   115,
+			NumMessages:   116,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -1,0 +1,140 @@
+package main
+
+import (
+	"context"
+	"crypto"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/sha256"
+	"crypto/tls"
+	"encoding/base64"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/csr"
+)
+
+var (
+	subscriptions, policySets, streamsLost atomic.Int64
+
+	wireBytes atomic.Int64 // between the server and simulated agents, both ways
+)
+
+// simulateAgent is a node agent that acknowledges everything, and reports an SVID and subscribes to the policies for
+// each pod. It calls started once it has been answered for all.
+func simulateAgent(node int, started func()) {
+	ctx := metadata.AppendToOutgoingContext(context.Background(),
+		"authorization", "Bearer "+podAt(apps+node).token(), "clusterid", "Kubernetes")
+	stream := must(chanceryv1.NewIssuanceClient(dial()).Sync(ctx, grpc.WaitForReady(true)))
+	table, until := sha256.Sum256(fmt.Append(nil, node)), timestamppb.New(time.Now().Add(time.Hour))
+	m := &chanceryv1.SyncRequest{
+		Reads: 3, Node: true, Mesh: *mesh && node < *meshAgents,
+		Consumers: &chanceryv1.ConsumersState{Agent: table[:16], Until: until},
+	}
+	var sent *chanceryv1.SyncRequest
+	for complete, sets := !m.Mesh, 0; ; {
+		if !proto.Equal(m, sent) {
+			_ = stream.Send(m) // Recv returns the error
+			sent = proto.CloneOf(m)
+		}
+		u, err := stream.Recv()
+		if err != nil {
+			if streamsLost.Add(1) == 1 {
+				fmt.Println("an agent lost its stream:", err)
+			}
+			started()
+			return
+		}
+		if u.GetVersion() > 0 {
+			m.Acknowledged, m.Consumers.Generation = u.GetVersion(), u.GetBundle().GetGeneration()
+		}
+		sets += len(u.GetPolicies())
+		policySets.Add(int64(len(u.GetPolicies())))
+		complete = complete || slices.ContainsFunc(u.GetMesh(), (*chanceryv1.MeshChange).GetComplete)
+		if list := u.GetNode().GetPods(); len(list) > 0 {
+			subscriptions.Add(int64(len(list) - len(m.Workloads)))
+			m.Served, m.Workloads = nil, nil
+			for _, p := range list {
+				uid := []byte(p.GetUid())
+				m.Served = append(m.Served, &chanceryv1.ServedSvid{
+					SpiffeId: "spiffe://cluster.local/ns/" + p.GetNamespace() + "/sa/" + p.GetServiceAccount(),
+					Serial:   uid[:20], CertificateHash: uid[:32], NotAfter: until, Issuer: uid[:20],
+					PodHash: csr.PodHash("Kubernetes", p.GetUid()),
+				})
+				m.Workloads = append(m.Workloads, &chanceryv1.PolicyWorkload{
+					Key: p.GetUid(), Namespace: p.GetNamespace(), Consumers: 1, PodUid: p.GetUid(),
+				})
+			}
+		}
+		if complete && sets > 0 && sets >= len(m.Workloads) {
+			started()
+		}
+	}
+}
+
+// startAgents starts the agents of the first n nodes, 16 at a time.
+func startAgents(n int) {
+	var next atomic.Int64
+	var all sync.WaitGroup
+	for range 16 {
+		all.Go(func() {
+			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
+				started := make(chan struct{})
+				go simulateAgent(i, sync.OnceFunc(func() { close(started) }))
+				select {
+				case <-started:
+				case <-time.After(*patience):
+					fail("the agent of node %d was not answered for all its pods", i)
+				}
+			}
+		})
+	}
+	all.Wait()
+}
+
+type counted struct{ net.Conn }
+
+func (c counted) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	wireBytes.Add(int64(n))
+	return n, err
+}
+
+func (c counted) Write(b []byte) (int, error) {
+	wireBytes.Add(int64(len(b)))
+	return c.Conn.Write(b)
+}
+
+// dial connects to the server of this run. It is in the run's own network namespace, so there is nothing to verify.
+func dial() *grpc.ClientConn {
+	return must(grpc.NewClient("passthrough:///"+serverAddress, grpc.WithNoProxy(),
+		grpc.WithReadBufferSize(4<<10), grpc.WithWriteBufferSize(4<<10),
+		grpc.WithStaticStreamWindowSize(256<<10), grpc.WithStaticConnWindowSize(256<<10),
+		grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{InsecureSkipVerify: true})),
+		grpc.WithContextDialer(func(_ context.Context, address string) (net.Conn, error) {
+			c, err := net.Dial("tcp", address)
+			return counted{c}, err
+		})))
+}
+
+func (p pod) token() string {
+	enc, now := base64.RawURLEncoding.EncodeToString, time.Now().Unix()
+	text := enc([]byte(`{"alg":"RS256","kid":"k"}`)) + "." + enc(fmt.Appendf(nil,
+		`{"iss":%q,"sub":"system:serviceaccount:%s:%s","aud":["chancery"],"iat":%d,"nbf":%[4]d,"exp":%d,`+
+			`"kubernetes.io":{"namespace":%[2]q,"serviceaccount":{"name":%[3]q,"uid":"ServiceAccount-%[3]s"},`+
+			`"pod":{"name":%[6]q,"uid":%q},"node":{"name":%q,"uid":"n"}}}`,
+		issuer, p.namespace(), p.app(), now, now+3600, p.name(), p.uid(), p.nodeName()))
+	sum := sha256.Sum256([]byte(text))
+	return text + "." + enc(must(rsa.SignPKCS1v15(rand.Reader, tokenKey(), crypto.SHA256, sum[:])))
+}

@@ -1,0 +1,9 @@
+// Command scale measures a server with the chart's configuration against a simulated Kubernetes cluster. It reports CPU
+// time, allocations, memory and bytes, which a busy machine hardly affects.
+//
+// The API server is a fake with streaming lists: pods of 7 kB, a Service for 15 of them and a node for 30. Simulated
+// node agents report an SVID for each pod, but request none. Memory is anonymous resident memory, which a container's
+// limit cannot reclaim. The server sees the limit of -limit in its control group, but nothing enforces it.
+//
+// It runs in new network and mount namespaces, so it needs Linux, ip, and root or user namespaces.
+package main
